@@ -136,6 +136,9 @@ impl Service {
 
     /// Applies the rules of keepalived that no single statement shows.
     fn add_implied(&mut self, blocks: &[&Statement]) {
+        if self.starts_as_master && blocks.iter().all(|block| block.value("priority").is_none()) {
+            self.priority = u8::MAX;
+        }
         if !self.preempts && (self.starts_as_master || self.priority == u8::MAX) {
             self.preempts = true;
             self.remarks.note("nopreempt is left out: keepalived ignores it with `state MASTER` or priority 255.");

@@ -55,6 +55,16 @@ fn usual_checks_become_native_probes_and_others_stay_commands() {
     }
 }
 
+#[test]
+fn master_without_a_priority_is_preferred() {
+    let (a, b) = (instance("state MASTER"), instance("state BACKUP\npriority 150"));
+    let output = import(&[("a", &a), ("b", &b)], "a b --host a=192.0.2.1 --host b=192.0.2.2 --witness w=192.0.2.3");
+    assert!(
+        output.code == 0 && output.stdout.contains("failback on") && !output.stdout.contains("nodes b"),
+        "{output:?}"
+    );
+}
+
 /// Each case follows a run of keepalived 2.2.7.
 #[test]
 fn meaning_is_kept_or_the_difference_is_named() {
