@@ -1,5 +1,6 @@
 //! Locates the files and programs of one PostgreSQL server.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -166,6 +167,14 @@ impl Instance {
         let line = output(self.account.command(&bin.join("postgres")).arg("--version")).ok()?;
         let (major, minor) = line.split_whitespace().nth(2)?.split_once('.')?;
         Some((major.parse().ok()?, minor.parse().ok()?))
+    }
+
+    /// The major versions whose programs [`Self::bin`] finds.
+    pub(super) fn installed_majors(&self) -> Vec<u32> {
+        let directories: BTreeSet<PathBuf> =
+            (OLDEST_MAJOR..=HIGHEST_MAJOR).filter_map(|major| self.bin(Some(major)).ok()).collect();
+        let majors: BTreeSet<u32> = directories.iter().filter_map(|bin| Some(self.version_in(bin)?.0)).collect();
+        majors.into_iter().collect()
     }
 
     /// A command for one of PostgreSQL's programs.

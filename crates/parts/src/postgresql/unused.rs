@@ -45,6 +45,10 @@ pub struct Contents {
     pub use_sign: Option<String>,
     /// The major version of the data, or else of the newest programs.
     pub major: Option<u32>,
+    /// The major versions of all installed programs.
+    pub programs: Vec<u32>,
+    /// The configuration file if it is outside the data directory, so that a clone does not bring it.
+    pub outer_config: Option<PathBuf>,
     /// The port of the server.
     pub port: Option<u16>,
 }
@@ -62,6 +66,9 @@ impl Postgresql {
                 database,
                 use_sign: database.and_then(|_| require_unused(instance).err()),
                 major: instance.major().or_else(|| Some(check::version(instance)?.0)),
+                programs: instance.installed_majors(),
+                outer_config: Some(instance.config_file())
+                    .filter(|path| path.is_file() && !path.starts_with(&instance.data)),
                 port: port.and_then(|port| port.parse().ok()),
             })
         })

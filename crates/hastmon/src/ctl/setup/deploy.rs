@@ -73,7 +73,10 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
     };
     let examined = log_in(&members, &wanted, package.as_ref()).and_then(|mut logins| {
         let mut shared = configuration(file, &members, &wanted, &mut logins)?;
-        let facts = each(&mut logins, |login| login.ask::<Facts>(Step::Examine(shared.files.clone())))?;
+        let facts = each(&mut logins, |login| {
+            eprintln!("{}: checking", login.node);
+            login.ask::<Facts>(Step::Examine(shared.files.clone()))
+        })?;
         let hosts: Vec<Host> = members.into_iter().zip(facts).map(|(member, facts)| Host { member, facts }).collect();
         shared.tokens = read_tokens(&hosts, &shared.files)?;
         Ok((plan::plan(&hosts)?, hosts, logins, shared))

@@ -141,6 +141,8 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
                 id: found.database,
                 use_sign: found.use_sign,
                 major: found.major,
+                programs: found.programs,
+                outer_config: found.outer_config,
             });
         }
         _ if facts.daemon.is_some() => {}

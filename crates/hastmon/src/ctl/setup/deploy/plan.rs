@@ -50,7 +50,8 @@ pub(super) fn plan(hosts: &[Host]) -> Result<Plan, Vec<String>> {
         Err(why) => faults.push(why),
     }
     let resources: BTreeSet<&str> = databases(hosts).map(|(_, database)| database.resource.as_str()).collect();
-    faults.extend(resources.into_iter().filter_map(|name| choose_database(hosts, name, &mut plan).err()));
+    // A wrong version also causes other faults, so it comes first.
+    faults.splice(..0, resources.into_iter().filter_map(|name| choose_database(hosts, name, &mut plan).err()));
     plan.start = start_order(hosts, &plan);
     if hosts.iter().any(Host::is_outdated) {
         // A new node that an earlier run has started is not yet accepted by the others, and is not outdated.
@@ -115,8 +116,14 @@ fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<()
     let sign = |database: &Database| database.use_sign.clone().unwrap_or_else(|| "hastmon runs there".to_string());
     for (host, database) in all() {
         let (name, directory) = (host.name(), &database.directory);
-        if let Some((major, needed)) = database.major.zip(kept.major).filter(|(major, needed)| major < needed) {
+        let versions = database.programs.last().zip(kept.major);
+        if let Some((major, needed)) = versions.filter(|(_, needed)| !database.programs.contains(needed)) {
             return Err(format!("{name} has PostgreSQL {major}, but {} has {needed}: install that", keeper.name()));
+        }
+        let lacks_config = !host.runs() && database.id.is_none() && database.outer_config.is_none();
+        if let Some(path) = kept.outer_config.as_ref().filter(|_| lacks_config) {
+            let directory = path.parent().unwrap_or(path).display();
+            return Err(format!("{name} has no configuration for PostgreSQL: copy {directory} from {}", keeper.name()));
         }
         if database.id.is_none() || database.id == kept.id {
             continue;

@@ -101,6 +101,9 @@ pub(super) struct Database {
     pub(super) id: Option<u64>,
     pub(super) use_sign: Option<String>,
     pub(super) major: Option<u32>,
+    #[serde(default)]
+    pub(super) programs: Vec<u32>,
+    pub(super) outer_config: Option<std::path::PathBuf>,
 }
 
 /// The end of the wait.

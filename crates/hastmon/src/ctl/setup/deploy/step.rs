@@ -222,7 +222,12 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         crate::ctl::sleep(POLL_INTERVAL);
     };
     let mut lines: Vec<String> = cluster::lines(&view).into_iter().map(|(_, line)| line).collect();
-    for resource in view.resources.iter().filter(|_| ready_since.is_none()) {
+    let is_well = |resource: &&ResourceView| {
+        resource.health == Health::Healthy
+            && resource.takeover_node.is_some()
+            && resource.standbys.iter().all(|it| it.ready)
+    };
+    for resource in view.resources.iter().filter(|resource| ready_since.is_none() && !is_well(resource)) {
         let standbys = resource.standbys.iter().filter(|standby| !standby.ready).map(|standby| standby.text.clone());
         let sentences = forward::explain(&control, &resource.name).unwrap_or_default();
         let why = crate::ctl::view::sentences(&sentences, &jiff::tz::TimeZone::UTC);

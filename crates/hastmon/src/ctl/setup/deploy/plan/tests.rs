@@ -24,8 +24,15 @@ fn with_data(mut hosts: Vec<Host>, data: &[(u64, bool)]) -> Vec<Host> {
     for (host, (id, is_used)) in hosts.iter_mut().zip(data) {
         let (id, use_sign) = (Some(*id).filter(|id| *id != 0), is_used.then(|| "it has tables".into()));
         host.facts.replicates = true;
-        host.facts.databases =
-            vec![Database { resource: "db".into(), directory: "/d".into(), id, use_sign, major: Some(15) }];
+        host.facts.databases = vec![Database {
+            resource: "db".into(),
+            directory: "/d".into(),
+            id,
+            use_sign,
+            major: Some(15),
+            programs: vec![15, 16],
+            outer_config: None,
+        }];
     }
     hosts
 }
@@ -64,12 +71,17 @@ fn database_under_a_running_daemon_is_never_set_aside() {
 }
 
 #[test]
-fn two_used_databases_none_or_an_older_server_are_refused() {
+fn two_used_databases_none_or_an_unsuitable_server_are_refused() {
     assert!(refusal(&with_data(fresh("a b w"), &[(1, true), (2, true)])).contains("both may be in use"));
     assert!(refusal(&with_data(fresh("a b w"), &[(0, false), (0, false)])).contains("no node has a database"));
     let mut hosts = with_data(fresh("a b w"), &[(1, true), (0, false)]);
-    hosts[1].facts.databases[0].major = Some(14);
-    assert_eq!(refusal(&hosts), "b has PostgreSQL 14, but a has 15: install that");
+    for other in [14, 16] {
+        hosts[1].facts.databases[0].programs = vec![other];
+        assert_eq!(refusal(&hosts), format!("b has PostgreSQL {other}, but a has 15: install that"));
+    }
+    hosts[1].facts.databases[0].programs = vec![15];
+    hosts[0].facts.databases[0].outer_config = Some("/etc/pg/postgresql.conf".into());
+    assert_eq!(refusal(&hosts), "b has no configuration for PostgreSQL: copy /etc/pg from a");
 }
 
 #[test]
