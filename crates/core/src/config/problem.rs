@@ -659,7 +659,7 @@ impl Problem<'_> {
                 )
             }
             Self::NoLine { node, nodes } => format!(
-                "the nodes are {}: add `node {} ADDRESS`, or select one of them with `-n NAME`",
+                "the nodes are {}: if this host was renamed, restore its name; otherwise add `node {} ADDRESS`, or select a node with `-n NAME`",
                 name_list(nodes),
                 clip(node)
             ),

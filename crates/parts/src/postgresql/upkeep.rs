@@ -152,7 +152,7 @@ fn pending_restart(
     let mut next = format!("run on {node}: hastmonctl replica restart {resource}");
     if is_promoted {
         names.extend(limits::lowered(instance).into_iter().map(|(name, _)| name.to_owned()));
-        next = format!("restart the standbys, then run: hastmonctl switchover {resource}");
+        next = format!("run: hastmonctl apply --restart {resource}");
     }
     let verb = if names.len() == 1 { "needs" } else { "need" };
     Ok(names.first().map(|_| format!("{} {verb} a restart: {next}", names.join(", "))))

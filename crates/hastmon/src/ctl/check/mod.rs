@@ -182,10 +182,10 @@ impl CheckReport {
     fn check_in_effect(&mut self, config: &Config, runs: Option<(String, u64)>) {
         let other = runs.filter(|(node, digest)| *node == config.node && *digest != config.digest());
         if let Some((node, _)) = &other {
-            let path = self.file.display();
+            let (path, verb) = (self.file.display(), if config.remote_apply { "apply" } else { "reload" });
             self.found.warning(format!(
                 "{path} is newer than the configuration that hastmon uses on {node}, or is a different file: to \
-                 apply it, run there: hastmonctl reload"
+                 apply it, run there: hastmonctl {verb}"
             ));
         }
         self.is_edited = other.is_some();
