@@ -39,6 +39,8 @@ pub(crate) struct Explanation {
     pub(crate) data: Vec<String>,
     /// The verdict on each standby.
     pub(crate) standbys: Vec<String>,
+    /// The resource is not known to run, so the reader needs the remedy first.
+    pub(crate) is_down: bool,
 }
 
 impl Explanation {
@@ -69,14 +71,16 @@ impl Explanation {
 
     /// Returns all sentences, each with its section heading.
     pub(crate) fn into_sentences(self) -> Vec<(String, String)> {
+        let (remedy, change) = if self.is_down { (self.change, Vec::new()) } else { (Vec::new(), self.change) };
         let parts = [
             ("Paused", self.paused),
             ("Why", self.why),
+            ("What would change that", remedy),
             ("Health", self.probes),
             ("Data", self.data),
             ("Standbys", self.standbys),
             ("Protection", self.protection),
-            ("What would change that", self.change),
+            ("What would change that", change),
             ("What the script said last", self.script),
         ];
         let flat = parts.into_iter().flat_map(|(heading, sentences)| sentences.into_iter().map(move |s| (heading, s)));
@@ -147,22 +151,22 @@ pub(crate) fn explain(
     why.extend(explainer.detail.part_problems.iter().map(|around| format!("{though} all is well: {around}.")));
     why.extend(crate::report::status::move_advice(supervisor).map(|move_it| capitalize(&move_it) + "."));
     why.extend(explainer.describe_silent_nodes());
-    let mut change = match supervisor.role() {
-        Role::Init => explainer.change_init(),
-        Role::Primary => explainer.change_primary(),
-        Role::Secondary => explainer.change_secondary(),
-        Role::Witness => explainer.change_witness(),
-    };
-    if supervisor.is_paused() {
-        let resume = explainer.resume_command();
-        change.insert(0, format!("The end of the pause ({resume}). None of the following happens before then."));
-    }
-    let script = explainer.script_failures();
+    let (change, script) = (explainer.change(), explainer.script_failures());
     let probes = crate::report::probes::explain(now, supervisor, &explainer.detail);
     let data = crate::report::replication::explain(unix_now_s, supervisor, &explainer.detail);
     let standbys = explainer.detail.standbys.iter().map(|verdict| format!("{}.", verdict.describe())).collect();
     let (paused, protection) = (explainer.paused(), explainer.protection());
-    Explanation { paused, why, protection, change, script, probes, data, standbys }
+    Explanation {
+        paused,
+        why,
+        protection,
+        change,
+        script,
+        probes,
+        data,
+        standbys,
+        is_down: explainer.detail.runs_on.is_none(),
+    }
 }
 
 /// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as

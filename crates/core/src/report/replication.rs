@@ -198,11 +198,18 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => None,
         (None, nodes) => Some((true, format!("waiting for an in-sync copy of the data: {}", nodes.join(" or ")))),
     };
+    // The copies that would end the problem: those of the standbys, or else those that could be promoted.
+    let is_awaited = |copy: &&CopyDetail| detail.runs_on.as_ref().map_or(copy.is_in_sync, |node| *node != copy.node);
+    let mut awaited = copies.iter().filter(is_awaited).peekable();
+    let are_absent = awaited.peek().is_some() && awaited.all(|copy| copy.state.is_none());
     unwritable
         .chain(failed)
         .chain(degraded)
         .chain(idle)
-        .chain(summary.map(|(is_severe, text)| StatusProblem::new(is_severe, Message::public(text))))
+        .chain(
+            summary
+                .map(|(is_severe, text)| StatusProblem::new(is_severe, Message::public(text)).of_absence(are_absent)),
+        )
         .collect()
 }
 
@@ -231,13 +238,18 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
         true => "Each write waits for all in-sync copies. A lost replica is removed from them, and writes continue.",
         false => "Writes do not wait for replicas, so a failover can lose the last ones (replication async).",
     }));
-    if detail.runs_on.is_none()
-        && !copies.iter().any(|copy| copy.is_in_sync && copy.state.is_some_and(|state| state != CopyState::Failed))
-    {
-        sentences.push(format!(
+    sentences
+}
+
+/// The remedy for a resource that waits for an in-sync copy.
+pub(super) fn remedy(supervisor: &Supervisor, detail: &StatusDetail) -> Option<String> {
+    let copies = &valid_set(supervisor).and(detail.replication.as_ref())?.copies;
+    let is_available =
+        |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(|state| state != CopyState::Failed);
+    (detail.runs_on.is_none() && !copies.iter().any(is_available)).then(|| {
+        format!(
             "No in-sync copy is available. Bring one back if you can. To accept the loss of writes instead, run this on the node with the best data: hastmonctl role --force primary {}",
             supervisor.settings().name
-        ));
-    }
-    sentences
+        )
+    })
 }

@@ -177,7 +177,7 @@ pub(super) fn next_starts(now: Instant, supervisor: &Supervisor) -> impl Iterato
 
 /// The causes that no other problem reports, and the faults that would make the primary a bad standby later.
 pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
-    let mut texts = Vec::new();
+    let mut problems = Vec::new();
     for Verdict { node, causes } in &detail.standbys {
         let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
         let has_failed =
@@ -189,11 +189,15 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
             Cause::Replication => !has_failed,
             _ => true,
         });
-        texts.extend(new.map(|cause| Verdict { node: node.clone(), causes: [cause.clone()].into() }.describe()));
+        problems.extend(new.map(|cause| {
+            let text = Verdict { node: node.clone(), causes: [cause.clone()].into() }.describe();
+            StatusProblem::new(false, text).of_absence(cause.0 == Cause::Unreachable)
+        }));
     }
     for primary in heard_nodes(now, supervisor).iter().filter(|node| node.role == Role::Primary) {
         let space = primary.copy.and_then(|copy| copy.audit.space.as_ref());
-        texts.extend(space.map(|space| public!("on {}: {space}", primary.name)).into_iter().chain(slow_disk(primary)));
+        let texts = space.map(|space| public!("on {}: {space}", primary.name)).into_iter().chain(slow_disk(primary));
+        problems.extend(texts.map(|text| StatusProblem::new(false, text)));
     }
-    texts.into_iter().map(|text| StatusProblem::new(false, text)).collect()
+    problems
 }

@@ -376,7 +376,9 @@ fn collect_problems(
     problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
-    problems.extend(location_problems(now, supervisor, detail, location));
+    let is_silent = matches!(location, Location::MayRun(_) | Location::Unknown);
+    problems
+        .extend(location_problems(now, supervisor, detail, location).into_iter().map(|it| it.of_absence(is_silent)));
     problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)));
     let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
@@ -384,10 +386,8 @@ fn collect_problems(
     if let Some(why) = &supervisor.inbound().fence.cut_off {
         add(true, public!("this host is cut off: {why}"));
     }
-    for StatusProblem { is_severe, text, .. } in redundancy_problems(now, supervisor, detail, !failed_starts.is_empty())
-    {
-        add(is_severe, text);
-    }
+    problems.extend(redundancy_problems(now, supervisor, detail, !failed_starts.is_empty()));
+    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     if let Some(silent_for) = supervisor.stuck_for(now) {
         add(true, public!("worker silent for {} s", silent_for.as_secs()));
     }
@@ -473,8 +473,10 @@ fn redundancy_problems(
     }
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
         let is_severe = reachable < votes_needed(supervisor) && !supervisor.is_pinned_as_only_copy();
-        add(is_severe, describe_votes(now, supervisor, detail, reachable));
+        problems
+            .push(StatusProblem::new(is_severe, describe_votes(now, supervisor, detail, reachable)).of_absence(true));
     }
+    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     let is_new = |kind: Option<NoTakeover>| match kind {
         Some(NoTakeover::StartsFailed) => !has_failed_starts,
         // A drain is planned, so it is a problem only if the resource is down.

@@ -72,14 +72,29 @@ pub enum TroubleKind {
     FenceAgent,
     /// A new resource waits for `replica init`.
     Uninitialized,
+    /// It follows from a node that is not heard.
+    Absence,
     /// Any other trouble.
     Other,
 }
+
+/// The fields that mark a trouble's kind.
+const KIND_FIELDS: [(TroubleKind, &str); 3] = [
+    (TroubleKind::FenceAgent, "of_fence_agent"),
+    (TroubleKind::Uninitialized, "awaits_init"),
+    (TroubleKind::Absence, "of_absence"),
+];
 
 impl StatusProblem {
     /// A trouble that is only displayed.
     pub fn new(is_severe: bool, text: impl Into<Message>) -> Self {
         Self { is_severe, kind: TroubleKind::Other, text: text.into() }
+    }
+
+    /// Marks the problem as a consequence of a node that is not heard, if `it_is`.
+    #[must_use]
+    pub(crate) fn of_absence(self, it_is: bool) -> Self {
+        Self { kind: if it_is { TroubleKind::Absence } else { self.kind }, ..self }
     }
 }
 
@@ -337,13 +352,10 @@ impl StatusDetail {
         for (j, problem) in self.problems.iter().enumerate() {
             let text = match problem.kind {
                 TroubleKind::StopFailed => STOP_FAILED.add_to(&problem.text),
-                TroubleKind::FenceAgent | TroubleKind::Uninitialized | TroubleKind::Other => problem.text.to_string(),
+                _ => problem.text.to_string(),
             };
-            if problem.kind == TroubleKind::Uninitialized {
-                list = list.with_u8(&format!("awaits_init{i}.{j}"), 1);
-            }
-            if problem.kind == TroubleKind::FenceAgent {
-                list = list.with_u8(&format!("of_fence_agent{i}.{j}"), 1);
+            if let Some((_, field)) = KIND_FIELDS.iter().find(|(kind, _)| *kind == problem.kind) {
+                list = list.with_u8(&format!("{field}{i}.{j}"), 1);
             }
             list = list
                 .with_str(&format!("trouble{i}.{j}"), &text)
@@ -478,10 +490,9 @@ fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, Message)>, Vec<
 fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProblem> {
     let is_severe = fields.u8(&format!("is_grave{i}.{j}"))? != 0;
     let (is_marked, text) = STOP_FAILED.read(fields.str(&format!("trouble{i}.{j}"))?);
-    let kind = match fields.u8(&format!("of_fence_agent{i}.{j}")) {
+    let kind = match KIND_FIELDS.iter().find(|(_, field)| fields.u8(&format!("{field}{i}.{j}")).is_some()) {
         _ if is_marked => TroubleKind::StopFailed,
-        Some(_) => TroubleKind::FenceAgent,
-        None if fields.u8(&format!("awaits_init{i}.{j}")).is_some() => TroubleKind::Uninitialized,
+        Some((kind, _)) => *kind,
         None => TroubleKind::Other,
     };
     Some(StatusProblem { is_severe, kind, text: fields.message_of(&format!("trouble{i}.{j}"), text) })

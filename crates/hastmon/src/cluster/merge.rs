@@ -12,6 +12,7 @@ use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
 
 use super::call::CallError;
+use super::headline;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
 use super::view::{
     ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ReplicaView, ResourceView, SCHEMA,
@@ -45,7 +46,9 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let lineages = Lineages(lineages.collect());
     let mut problems: Vec<Problem> =
         nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all)).collect();
-    for problem in all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view)) {
+    let mut briefs = BTreeMap::new();
+    for (problem, brief) in all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &nodes)) {
+        briefs.extend(brief.map(|brief| (problem.text.clone(), brief)));
         match problems.iter_mut().find(|known| known.text == problem.text) {
             Some(known) if known.resources.ends_with(&problem.resources) => {}
             Some(known) => known.resources.extend(problem.resources),
@@ -54,8 +57,9 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     }
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.level));
     let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
-    let summary = summary(&problems, &nodes, &resources);
-    ClusterView { schema: SCHEMA, node: own.facts.name.clone(), unix_ms, level, summary, problems, nodes, resources }
+    let (node, summary) = (own.facts.name.clone(), String::new());
+    let view = ClusterView { schema: SCHEMA, node, unix_ms, level, summary, problems, nodes, resources };
+    ClusterView { summary: headline::summary(&view, &briefs), ..view }
 }
 
 fn by_resource<'a>(reports: &[&'a NodeReport]) -> Vec<Reports<'a>> {
@@ -75,18 +79,6 @@ fn by_resource<'a>(reports: &[&'a NodeReport]) -> Vec<Reports<'a>> {
         }
     }
     all
-}
-
-fn summary(problems: &[Problem], nodes: &[NodeView], resources: &[ResourceView]) -> String {
-    match problems {
-        [] => {
-            let count = |number: usize, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
-            format!("{} running, {} up", count(resources.len(), "resource"), count(nodes.len(), "node"))
-        }
-        [only] => only.to_string(),
-        [worst, _] => format!("{worst} (and 1 more problem)"),
-        [worst, more @ ..] => format!("{worst} (and {} more problems)", more.len()),
-    }
 }
 
 fn node_view(
@@ -188,8 +180,10 @@ fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Repo
     });
     let command = lineages.outdated(me).is_none().then(|| "hastmonctl apply".to_string());
     let differs = lineages.outdated(name).or(differs).map(|text| (text, command));
-    let all = [node.error.clone().map(|error| (error, None)), differs, drained].into_iter().flatten();
-    all.map(|(text, command)| Problem { level: Severity::Warning, resources: Vec::new(), text, command }).collect()
+    let warning = |(text, command)| Problem { level: Severity::Warning, text, command, ..Problem::default() };
+    let unreachable = Vec::from_iter((!node.up).then(|| name.clone()));
+    let unasked = node.error.clone().map(|error| Problem { unreachable, ..warning((error, None)) });
+    unasked.into_iter().chain(differs.into_iter().chain(drained).map(warning)).collect()
 }
 
 impl<'a> Reports<'a> {
@@ -315,18 +309,15 @@ impl<'a> Reports<'a> {
     }
 
     /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
-    /// for what only one node can know: a failed `stop` or fence agent.
-    fn problems(&self, view: &ResourceView) -> Vec<Problem> {
+    /// for what only one node can know: a failed `stop` or fence agent. Each comes with its text for the headline, unless it
+    /// only says that the resource does not run.
+    fn problems(&self, view: &ResourceView, nodes: &[NodeView]) -> Vec<(Problem, Option<String>)> {
         let name = self.name;
         let mut copies = self.details().flat_map(|detail| &detail.replication).flat_map(|data| &data.copies);
         let is_held = copies.any(|copy| copy.is_held);
-        let mut found = self.details().flat_map(|detail| &detail.problems);
-        if let Some(only) = found.find(|found| found.kind == TroubleKind::Uninitialized) {
-            let (text, command) =
-                (only.text.to_string(), Some(format!("hastmonctl replica init {}", shell_quote(name))));
-            return vec![Problem { level: Severity::Critical, resources: vec![name.to_string()], text, command }];
-        }
+        let uninitialized = self.details().flat_map(|it| &it.problems).find(|it| it.kind == TroubleKind::Uninitialized);
         let verb = match (&view.paused, view.health) {
+            _ if uninitialized.is_some() => "replica init",
             (Some(_), Health::Healthy | Health::Stopped | Health::Down) => "resume",
             // Only the operator knows whether a detached server is to be taken back.
             _ if view.maintenance == Some(Maintenance::Detach) && !is_held => "explain",
@@ -339,26 +330,36 @@ impl<'a> Reports<'a> {
             resources: vec![name.to_string()],
             text,
             command: Some(format!("hastmonctl {verb} {}", shell_quote(name))),
+            unreachable: Vec::new(),
         };
+        if let Some(only) = uninitialized {
+            return vec![(problem(Severity::Critical, only.text.to_string()), Some(only.text.to_string()))];
+        }
+        let is_absent = |node: &&NodeView| !node.up && self.node_names().contains(&node.name);
+        let absent: Vec<String> = nodes.iter().filter(is_absent).map(|node| node.name.clone()).collect();
         let running: Vec<&str> = self.running().collect();
         let headline = match view.health {
             _ if running.len() > 1 => Some(format!("reported as running on {}", running.join(" and "))),
             Health::Down => Some("not running".to_string()),
             _ => None,
         };
-        let mut problems = Vec::from_iter(headline.map(|text| problem(Severity::Critical, text)));
+        let brief = headline.clone().filter(|_| running.len() > 1);
+        let mut problems = Vec::from_iter(headline.map(|text| (problem(Severity::Critical, text), brief)));
         let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.problems.is_empty());
         for detail in self.details() {
             let is_source = source.is_some_and(|source| source.node == detail.node);
-            for found in detail.problems.iter().filter(|found| is_source || found.kind != TroubleKind::Other) {
+            let is_local = |kind| matches!(kind, TroubleKind::StopFailed | TroubleKind::FenceAgent);
+            for found in detail.problems.iter().filter(|found| is_source || is_local(found.kind)) {
                 let is_critical =
                     found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
                 let level = if is_critical { Severity::Critical } else { Severity::Warning };
-                problems.push(problem(level, format!("{} (reported by {})", found.text, detail.node)));
+                let unreachable = if found.kind == TroubleKind::Absence { absent.clone() } else { Vec::new() };
+                let reported = problem(level, format!("{} (reported by {})", found.text, detail.node));
+                problems.push((Problem { unreachable, ..reported }, Some(found.text.to_string())));
             }
         }
         if problems.is_empty() && view.health != Health::Healthy {
-            problems.push(problem(Severity::Critical, "not known to run".to_string()));
+            problems.push((problem(Severity::Critical, "not known to run".to_string()), None));
         }
         problems
     }

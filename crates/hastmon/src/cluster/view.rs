@@ -48,6 +48,9 @@ pub(crate) struct Problem {
     pub(crate) text: String,
     /// A command that helps.
     pub(crate) command: Option<String>,
+    /// The unreachable nodes from which the problem follows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unreachable: Vec<String>,
 }
 
 impl fmt::Display for Problem {

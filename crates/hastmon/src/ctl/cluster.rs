@@ -6,6 +6,7 @@ use std::time::Duration;
 use hastmon_core::report::replication::human_bytes;
 
 use crate::cluster::call::{self, CallError, checked, json_of, with_json};
+use crate::cluster::headline;
 use crate::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
 use crate::cluster::view::{ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
 use crate::ctl::client::{self, ControlError, done};
@@ -79,9 +80,24 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
     let titles = ["RESOURCE", "RUNS ON", "SINCE", "HEALTH", "TAKEOVER", "REPLICA LAG"];
     lines.extend(table(titles, view.resources.iter().map(resource_row)));
     lines.extend(view.problems.first().map(|_| Line::default()));
-    for problem in view.problems.iter().take(MAX_PROBLEMS) {
-        let next = problem.command.as_ref().map_or(String::new(), |command| format!(". Next: {command}"));
-        lines.push((problem.level, clean(&format!("! {problem}{next}"))));
+    let shown = || view.problems.iter().take(MAX_PROBLEMS);
+    let next = |command: Option<&String>| command.map_or(String::new(), |command| format!(". Next: {command}"));
+    let mut absence = headline::absence(view);
+    for problem in shown() {
+        if problem.unreachable.is_empty() {
+            lines.push((problem.level, clean(&format!("! {problem}{}", next(problem.command.as_ref())))));
+        } else if let Some(cause) = absence.take() {
+            // While the services run, only the host needs attention.
+            let command = problem.command.as_ref().filter(|_| problem.level == Severity::Critical);
+            let next = command
+                .map_or_else(|| ". Next: check its power, its network and its hastmon".into(), |it| next(Some(it)));
+            lines.push((problem.level, clean(&format!("! {cause}{next}"))));
+            lines.extend(
+                shown()
+                    .filter(|it| !it.unreachable.is_empty())
+                    .map(|it| (it.level, format!("    {}", clean(&it.to_string())))),
+            );
+        }
     }
     let more = view.problems.len().saturating_sub(MAX_PROBLEMS);
     lines.extend((more > 0).then(|| (Severity::Ok, format!("{more} more: hastmonctl cluster --json"))));

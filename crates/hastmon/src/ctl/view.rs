@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
-use std::time::Duration;
 
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
-use hastmon_core::wire::detail::StatusProblem;
+use hastmon_core::wire::detail::{StatusProblem, TroubleKind};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
+pub(crate) use crate::cluster::headline::roughly;
 use crate::cluster::status::runs;
 use crate::os::log::clean;
 use crate::text::wrap;
@@ -127,7 +127,7 @@ pub(crate) fn summarize<'a>(
 const MAX_NAMES: usize = 3;
 
 /// Names the first of the most severe problems with the resources that share it, and counts the other problems. A
-/// problem that several resources share counts once.
+/// problem that several resources share counts once, and so do all consequences of absent nodes.
 fn verdict(problems: &[(&str, &StatusProblem)]) -> Option<(bool, String)> {
     let (_, worst) = problems.iter().min_by_key(|(_, problem)| !problem.is_severe)?;
     let sharing = problems.iter().filter(|(_, problem)| problem.text == worst.text);
@@ -136,7 +136,8 @@ fn verdict(problems: &[(&str, &StatusProblem)]) -> Option<(bool, String)> {
         [first, rest @ ..] if rest.len() >= MAX_NAMES => format!("{first} and {} more", rest.len()),
         few => few.join(", "),
     };
-    let distinct: BTreeSet<&str> = problems.iter().map(|(_, problem)| problem.text.as_str()).collect();
+    let distinct: BTreeSet<Option<&str>> =
+        problems.iter().map(|(_, it)| (it.kind != TroubleKind::Absence).then(|| it.text.as_str())).collect();
     let others = match distinct.len().saturating_sub(1) {
         0 => String::new(),
         1 => " (and 1 more problem)".to_string(),
@@ -161,17 +162,6 @@ fn problems_of(entry: &Entry<ResourceStatus>) -> &[StatusProblem] {
 /// Whether the resource is in a crash loop.
 fn is_crash_looping(status: &ResourceStatus) -> bool {
     status.detail.as_ref().is_some_and(|detail| detail.recent_exits.is_some())
-}
-
-/// Formats a duration in a single coarse unit.
-pub(crate) fn roughly(span: Duration) -> String {
-    let s = span.as_secs();
-    match s {
-        0..60 => format!("{s} s"),
-        60..3600 => format!("{} min", s / 60),
-        3600..172_800 => format!("{} h", s / 3600),
-        _ => format!("{} d", s / 86_400),
-    }
 }
 
 /// The suffix with which the daemon marks a timestamp in a sentence.
@@ -223,6 +213,7 @@ pub(crate) mod tests {
     use hastmon_core::wire::detail::StatusDetail;
     use hastmon_core::wire::reply::WorkerStatus;
     use serde_json::json;
+    use std::time::Duration;
 
     pub(crate) fn entry(
         name: &str,

@@ -14,6 +14,23 @@ use crate::types::State;
 use crate::wire::detail::Protection;
 
 impl Explainer<'_> {
+    pub(super) fn change(&self) -> Vec<String> {
+        let pause = self.supervisor.is_paused().then(|| {
+            format!("The end of the pause ({}). None of the following happens before then.", self.resume_command())
+        });
+        let of_role = match self.supervisor.role() {
+            Role::Init => self.change_init(),
+            Role::Primary => self.change_primary(),
+            Role::Secondary => self.change_secondary(),
+            Role::Witness => self.change_witness(),
+        };
+        pause
+            .into_iter()
+            .chain(crate::report::replication::remedy(self.supervisor, &self.detail))
+            .chain(of_role)
+            .collect()
+    }
+
     /// Returns advice for the case that no quorum is reachable.
     fn no_quorum_advice(&self) -> String {
         let (name, me) = (self.name(), self.me());

@@ -20,6 +20,7 @@ impl Explainer<'_> {
             }
             (None, _) => format!("{reach}: no node on this side can acquire the lease."),
             _ if self.detail.runs_on.is_none() => format!("{reach}."),
+            (Some(1..), 0) => format!("{reach}, but no further node may fail: no standby could take over."),
             (_, 0) => format!("{reach}: no further node may fail."),
             (_, may_fail) => format!("{reach}: {may_fail} more may fail."),
         }]);
