@@ -185,9 +185,7 @@ impl RoleMachine {
             lateness: Lateness::default(),
             out: Vec::new(),
         };
-        if let Some(old) = changed_from {
-            base.run_hook(Hook::Role { old, new: role }, "the role has changed");
-        }
+        changed_from.into_iter().for_each(|old| base.run_hook(Hook::Role { old, new: role }, "the role has changed"));
         let lease = lease.filter(|_| role != Role::Init);
         let role_state = match role {
             Role::Init => RoleState::Init,

@@ -223,6 +223,9 @@ impl Quorum {
             self.lease.expire_earlier(now);
             self.candidacy = None;
             self.events.extend(peer.node.clone().map(|holder| QuorumEvent::LeaseTaken { holder, epoch: reply.epoch }));
+            // Without a running resource, no expiry would end the role, and this node would stay primary without a campaign.
+            self.events
+                .extend(peer.node.clone().filter(|_| !self.may_run).map(|holder| QuorumEvent::Declined { holder }));
         }
         self.lease.claim.observe_epoch(reply.epoch);
         if reply.role == Role::Primary && reply.state == State::Run {
