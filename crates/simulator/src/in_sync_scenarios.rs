@@ -35,7 +35,7 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
         Rule::CommitRemoval => removal_cannot_commit,
         Rule::CatchUp => replica_is_lost_while_joining,
         Rule::HeardPeer => peer_leaves_unheard,
-        Rule::UnpinFirst | Rule::UnpinnedHold | Rule::LostPin => return crate::only_copy_scenarios::run_scenario(rule),
+        Rule::UnpinnedHold | Rule::LostPin => return crate::only_copy_scenarios::run_scenario(rule),
         _ => return crate::gate_scenarios::run_scenario(rule),
     };
     let mut cluster = Cluster::three().with_lease();

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use hastmon_core::config::ReplicationMode;
 use hastmon_core::lease::rules::Rule;
+use hastmon_core::replication::CopyState;
+use hastmon_core::types::Role;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::trace::TraceLevel;
@@ -40,18 +42,19 @@ pub(crate) fn without_standby(cluster: &Cluster, seed: u64) -> World {
 /// Runs the scenario of a rule with the currently enabled rules and returns the violations; `None` for other rules.
 pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
     let (scenario, mode): (fn(&mut World), _) = match rule {
-        Rule::UnpinFirst | Rule::UnpinnedHold => (standby_joins_unseen, ReplicationMode::Sync),
+        Rule::UnpinnedHold => (standby_joins_unseen, ReplicationMode::Sync),
         Rule::LostPin => (witness_forgets_its_pin, ReplicationMode::Async),
         _ => return None,
     };
     let run_seed = |seed| {
         // A long lease leaves time for an election while the primary still relies on its votes.
-        let mut world = without_standby(&Cluster { complaint_count: 12, ..cluster(mode) }, seed);
-        if rule == Rule::UnpinFirst {
-            // In a pause, the holder's requests never end its pins.
-            world.apply(Fault::PauseResource(A, None));
-            world.run_for(LONG / 4);
+        let mut cluster = Cluster { complaint_count: 12, ..cluster(mode) };
+        if rule == Rule::UnpinnedHold {
+            // A longer stop budget would cover the time since the witnesses' last renewal.
+            cluster.kill_timeout = Some(cluster.heartbeat / 10);
+            cluster.nodes.extend(["x", "y"].map(|name| Node::new(name, Role::Witness)));
         }
+        let mut world = without_standby(&cluster, seed);
         scenario(&mut world);
         world.kernel.exclusion.describe_violations()
     };
@@ -63,14 +66,16 @@ fn separate(world: &mut World, one: HostId, other: HostId) {
     world.apply(Fault::Cut(other, one));
 }
 
-/// The witness hears the primary no more, and learns from the standby that the standby has joined the set.
+/// Three witnesses hear the primary no more, and learn from the standby that the standby has joined the set. With fewer,
+/// the standby would need its own vote, which the primary's last request has bound.
 fn standby_joins_unseen(world: &mut World) {
-    separate(world, A, W);
-    world.run_for(LONG);
     world.apply(Fault::Boot(B));
-    world.try_until(LONG, |world| world.is_member(B, B) && world.is_member(A, B));
+    world.until(LONG, "b streams", |world| world.kernel.copy_state(B) == CopyState::Streaming);
+    [W, HostId(3), HostId(4)].into_iter().for_each(|witness| separate(world, A, witness));
+    world.try_until(LONG, |world| world.is_member(A, B));
+    world.run_for(Duration::from_millis(300));
     world.isolate(A);
-    world.apply(Fault::ResumeResource(B));
+    world.apply(Fault::SetRole(B, Role::Primary));
     world.run_for(LONG * 2);
 }
 

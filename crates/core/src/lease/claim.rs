@@ -192,7 +192,7 @@ impl Claim {
 
     /// Stops relying on the pins of the only in-sync copy. This must precede any version of the set with another member.
     pub fn end_only_copy_pins(&mut self, now: Instant) {
-        if self.has_only_copy_pins && !is_disabled(Rule::UnpinFirst) {
+        if self.has_only_copy_pins {
             // Late replies to earlier requests must not count as pins.
             (self.wanted_pin, self.pinned_until) = (None, None);
             self.first_pin_round = self.last_round + 1;

@@ -87,8 +87,6 @@ pub enum Rule {
     Retired,
     /// Without a set, copies are compared by ancestry, not by position.
     Ancestry,
-    /// The only in-sync copy stops relying on its pins before it proposes another member.
-    UnpinFirst,
     /// A voter that ends the pin of the only in-sync copy stays bound for a full hold.
     UnpinnedHold,
     /// Where the only in-sync copy pins votes, a voter without a set abstains with asynchronous replication too.
