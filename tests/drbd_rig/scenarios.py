@@ -182,6 +182,7 @@ def existing_pair():
     synced_kb = sum(map(int, re.findall(r"will sync (\d+) KB", standby.do("dmesg"))))
     say(f"{standby} has received {received_kb} KB, of which {synced_kb} KB by resynchronization")
     require(max(received_kb, synced_kb) < 48 << 10, "more than half of the disk was copied")
+    require(re.search(r"c-min-rate\s+0", standby.do("drbdsetup show r0")), "DRBD's own rates are in use")
     primary.power_off()
     wait_for_writes(standby)
     primary.power_on()

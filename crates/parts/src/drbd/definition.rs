@@ -297,12 +297,37 @@ fn settings_of<'a, 'x: 'a>(scopes: impl Iterator<Item = Node<'a, 'x>>) -> BTreeM
     settings
 }
 
-fn risks(xml: &str, host: &str, name: &str) -> Option<String> {
-    let document = Document::parse(xml).ok()?;
+/// The options of a resource on a host, with those of the `common` section.
+fn own_settings<'a>(
+    document: &'a Document<'_>,
+    host: &str,
+    name: &str,
+) -> Option<BTreeMap<(&'a str, &'a str), &'a str>> {
     let resource = children(document.root_element(), "resource").find(|node| node.attribute("name") == Some(name))?;
     let own = own_host(resource, host)?;
-    let settings =
-        settings_of(children(document.root_element(), "common").chain([resource, own]).chain(children(own, "volume")));
+    Some(settings_of(children(document.root_element(), "common").chain([resource, own]).chain(children(own, "volume"))))
+}
+
+/// Whether the administrator has left the speed of a resynchronization to DRBD, which throttles it to 250 kB/s.
+fn has_no_rates(xml: &str, host: &str, name: &str) -> bool {
+    let is_rate = |(_, name): &(&str, &str)| name.starts_with("c-") || *name == "resync-rate";
+    let document = Document::parse(xml);
+    document.is_ok_and(|document| own_settings(&document, host, name).is_some_and(|all| !all.keys().any(is_rate)))
+}
+
+/// Gives an attached disk our rates, unless its resource has any of its own. No file is changed.
+pub(super) fn set_missing_rates(name: &str, minor: u32) -> Result<(), String> {
+    if !has_no_rates(&dump()?, &host_name(), name) {
+        return Ok(());
+    }
+    let of_disk = RATES.iter().filter(|(section, ..)| *section == "disk");
+    let options: Vec<String> = of_disk.map(|(_, name, value)| format!("--{name}={value}")).collect();
+    super::kernel::set("disk-options", minor, &options.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn risks(xml: &str, host: &str, name: &str) -> Option<String> {
+    let document = Document::parse(xml).ok()?;
+    let settings = own_settings(&document, host, name)?;
     let is_set = |(section, name, value, _): &&(&str, &str, &str, &str)| {
         settings.get(&(*section, *name)).is_some_and(|found| value.is_empty() || found == value)
     };

@@ -298,8 +298,13 @@ impl DrbdReplica {
         match step {
             Step::Attach => {
                 down().and_then(|()| drbdadm(&["new-resource", "new-minor"]))?;
-                self.attaching =
-                    Some(spawn(move || kernel::tool_within("drbdadm", &["attach", &name], None).map(drop))?);
+                let minor = definition.minor;
+                self.attaching = Some(spawn(move || {
+                    kernel::tool_within("drbdadm", &["attach", &name], None)?;
+                    // A copy also works at DRBD's own rates.
+                    let _ = definition::set_missing_rates(&name, minor);
+                    Ok(())
+                })?);
                 self.verified_in = None;
                 Ok(())
             }
