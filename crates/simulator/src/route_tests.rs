@@ -86,6 +86,23 @@ fn standby_with_a_wrong_token_is_not_ready_and_lets_another_go_first() {
 }
 
 #[test]
+fn primary_with_a_wrong_token_hands_over_only_if_the_route_is_elsewhere() {
+    let mut world = start(0, 3, 1);
+    world.kernel.provider.denies = Some("a");
+    world.run_for(MINUTE * 3);
+    assert!(world.runs_on(A) && world.has_run_for(MINUTE * 4));
+    let now = world.now();
+    world.kernel.provider.write(now, "r0", "b");
+    world.apply(Fault::KillDaemon(A));
+    world.apply(Fault::StartDaemon(A));
+    world.run_for(SECOND * 5);
+    assert!(world.runs_on(A), "b has not read the route yet");
+    world.until(MINUTE * 2, "b runs it", |world| world.runs_on(B));
+    world.run_for(MINUTE * 10);
+    assert!(world.runs_on(B) && world.has_run_for(MINUTE * 10) && holder(&world) == "b");
+}
+
+#[test]
 fn late_request_is_repaired_in_the_stated_time() {
     for (seed, late) in (0..).zip([1, 2, 3, 5, 8, 13, 21, 60, 600].map(Duration::from_secs)) {
         let mut world = start(seed, 3, 1);

@@ -148,7 +148,16 @@ pub(crate) fn explain(
     let worker_problem = supervisor.describe_worker(now).filter(|_| !supervisor.is_left_running());
     why.extend(worker_problem.map(|what| format!("On {}: {what}.", explainer.me())));
     let though = if explainer.detail.runs_on.is_some() { "Though it runs, not" } else { "Not" };
-    why.extend(explainer.detail.part_problems.iter().map(|around| format!("{though} all is well: {around}.")));
+    let routes = crate::report::routes::problems(&explainer.detail).map(|problem| problem.text);
+    why.extend(
+        explainer
+            .detail
+            .part_problems
+            .iter()
+            .cloned()
+            .chain(routes)
+            .map(|around| format!("{though} all is well: {around}.")),
+    );
     why.extend(crate::report::status::move_advice(supervisor).map(|move_it| capitalize(&move_it) + "."));
     why.extend(explainer.describe_silent_nodes());
     let (change, script) = (explainer.change(), explainer.script_failures());

@@ -1,10 +1,11 @@
 //! The routes of one resource on this node: decides the node's duty, and passes calls and results to their trackers.
 
 use alloc::boxed::Box;
-use alloc::string::ToString as _;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use super::{Context, Supervisor};
+use crate::eligibility::is_eligible_peer;
 use crate::io::action::Action;
 use crate::reason::message::Message;
 use crate::role::RoleMachine;
@@ -135,6 +136,20 @@ impl Supervisor {
     pub(super) fn denied_route(&self) -> Option<Message> {
         let mut reports = self.routes.trackers.iter().map(Tracker::report);
         reports.find(|report| report.is_denied() && self.role == Role::Secondary)?.why_unusable()
+    }
+
+    /// If the provider denies this primary a route that has not arrived: a ready standby at which all routes point, and the
+    /// fault. Clients go there anyway, and the resource cannot bounce, because that node needs no write.
+    pub(super) fn standby_with_routes(&self) -> Option<(String, String)> {
+        let mut reports = self.routes.trackers.iter().map(Tracker::report);
+        let denied = reports.find(|report| report.is_primary && report.is_denied() && !report.has_arrived())?;
+        let points_there =
+            |route: &RouteReport| route.fault.is_none() && route.holder.is_some() && route.holder == route.own_id;
+        let (node, _) = self.quorum().filter(|_| !self.runs_by_force())?.replies().find(|(_, reply)| {
+            let routes = &reply.readiness.routes;
+            is_eligible_peer(reply) && !routes.is_empty() && routes.iter().all(points_there)
+        })?;
+        Some((node.to_string(), denied.why_unusable()?.public_form().to_string()))
     }
 
     /// Whether a planned move to `node` might leave a route behind.

@@ -95,11 +95,11 @@ fn json_status_matches_its_schema_in_every_role() {
         let value = json(&lab.ctl(node, &["status", "--json"]));
         assert_eq!(violation(&schema, &value, "status"), None, "{value:#}");
         let resource = &value["resources"][0];
-        // Every property in the schema is present, except the one for replicated resources.
+        // Every property in the schema is present, except those for replication and routes.
         let known = schema["properties"]["resources"]["items"]["oneOf"][0]["properties"].as_object().unwrap();
         assert_eq!(
             resource.as_object().unwrap().len(),
-            known.keys().filter(|key| *key != "replication").count(),
+            known.keys().filter(|key| !["replication", "routes"].contains(&key.as_str())).count(),
             "{value:#}"
         );
         assert_eq!((resource["role"].as_str(), resource["node"].as_str()), (Some(role), Some(node)), "{value:#}");
