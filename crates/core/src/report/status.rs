@@ -526,7 +526,9 @@ fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, 
             ": no quorum, but the only in-sync copy needs none"
         }
         _ if is_isolated || reachable < votes_needed(supervisor) => ": no quorum",
-        0 if detail.runs_on.is_some() && detail.pause.is_none() => ": no other node may fail now",
+        0 if detail.runs_on.is_some() && detail.pause.is_none() && !supervisor.votes_for_only_copy(now) => {
+            ": no other node may fail now"
+        }
         _ => "",
     };
     match redundancy::offline_peer(supervisor) {

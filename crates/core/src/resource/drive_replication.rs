@@ -122,6 +122,11 @@ impl Supervisor {
         self.is_lease_pinned() && self.lease().claim.has_only_copy_pins()
     }
 
+    /// Whether this node's vote is pinned to the only in-sync copy, which then outlasts the loss of all other nodes.
+    pub(crate) fn votes_for_only_copy(&self, now: Instant) -> bool {
+        self.inbound.bound(now).is_some_and(|bound| bound.is_only_copy)
+    }
+
     /// The other node to which this node's vote is pinned, because that node has the only in-sync copy.
     pub(crate) fn pinned_only_copy(&self, now: Instant) -> Option<&str> {
         let bound = self.inbound.bound(now)?;

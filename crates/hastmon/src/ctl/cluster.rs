@@ -90,7 +90,7 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
             // While the services run, only the host needs attention.
             let command = problem.command.as_ref().filter(|_| problem.level == Severity::Critical);
             let next = command
-                .map_or_else(|| ". Next: check its power, its network and its hastmon".into(), |it| next(Some(it)));
+                .map_or_else(|| ". Next: check the power, the network and hastmon there".into(), |it| next(Some(it)));
             lines.push((problem.level, clean(&format!("! {cause}{next}"))));
             lines.extend(
                 shown()

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
-use hastmon_core::wire::detail::{StatusProblem, TroubleKind};
+use hastmon_core::wire::detail::StatusProblem;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -127,7 +127,7 @@ pub(crate) fn summarize<'a>(
 const MAX_NAMES: usize = 3;
 
 /// Names the first of the most severe problems with the resources that share it, and counts the other problems. A
-/// problem that several resources share counts once, and so do all consequences of absent nodes.
+/// problem that several resources share counts once.
 fn verdict(problems: &[(&str, &StatusProblem)]) -> Option<(bool, String)> {
     let (_, worst) = problems.iter().min_by_key(|(_, problem)| !problem.is_severe)?;
     let sharing = problems.iter().filter(|(_, problem)| problem.text == worst.text);
@@ -136,8 +136,7 @@ fn verdict(problems: &[(&str, &StatusProblem)]) -> Option<(bool, String)> {
         [first, rest @ ..] if rest.len() >= MAX_NAMES => format!("{first} and {} more", rest.len()),
         few => few.join(", "),
     };
-    let distinct: BTreeSet<Option<&str>> =
-        problems.iter().map(|(_, it)| (it.kind != TroubleKind::Absence).then(|| it.text.as_str())).collect();
+    let distinct: BTreeSet<&str> = problems.iter().map(|(_, problem)| problem.text.as_str()).collect();
     let others = match distinct.len().saturating_sub(1) {
         0 => String::new(),
         1 => " (and 1 more problem)".to_string(),

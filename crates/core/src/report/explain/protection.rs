@@ -19,7 +19,7 @@ impl Explainer<'_> {
                 format!("{reach} for a new lease. The votes for the present one are pinned.")
             }
             (None, _) => format!("{reach}: no node on this side can acquire the lease."),
-            _ if self.detail.runs_on.is_none() => format!("{reach}."),
+            _ if self.detail.runs_on.is_none() || self.supervisor.votes_for_only_copy(self.now) => format!("{reach}."),
             (Some(1..), 0) => format!("{reach}, but no further node may fail: no standby could take over."),
             (_, 0) => format!("{reach}: no further node may fail."),
             (_, may_fail) => format!("{reach}: {may_fail} more may fail."),
