@@ -663,14 +663,34 @@ def reboots():
     reboot(a, b)
 
 
-@scenario
-def two_hosts_deployed_with_fencing():
+def prepare_ssh():
+    """Boots two hosts with systemd, on which root of a can log in."""
     fresh("systemd")
     key = a.do("ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519 && cat /root/.ssh/id_ed25519.pub")
     for node in a, b:
         node.write("/root/.ssh/authorized_keys", key)
         node.do("mkdir -p /srv/files && systemctl start ssh")
     a.do("ssh-keyscan -t ed25519 -T 60 192.0.2.1 192.0.2.2 a b >/root/.ssh/known_hosts")
+
+
+@scenario
+def token_deployed():
+    """This needs no DRBD, but it is the quickest pair of hosts with systemd and ssh."""
+    prepare_ssh()
+    a.write("/etc/hastmon/token", "only-for-tests")
+    for node in a, b:
+        node.write("/root/move", '#!/bin/sh\ngrep -q only-for-tests "$HASTMON_TOKEN_FILE" || exit 77\necho "$HASTMON_NODE"')
+        node.do("chmod 755 /root/move")
+    options = "--fence /usr/local/sbin/power-switch --process '/bin/sleep 999' --route '/root/move web token_file=/etc/hastmon/token'"
+    output = a.do(f"hastmonctl setup --deploy --yes a=192.0.2.1 b=192.0.2.2 {options}")
+    say(output)
+    require("only-for-tests" not in output, "the token is shown")
+    require(b.do("stat -c %a /etc/hastmon/token && cat /etc/hastmon/token").split() == ["600", "only-for-tests"], "b has not got the token")
+
+
+@scenario
+def two_hosts_deployed_with_fencing():
+    prepare_ssh()
     options = f"--resource files --drbd /dev/vdb --mount /srv/files --process /usr/local/bin/writer --address {FLOATING}/24"
     code, output = a.run(f"hastmonctl setup --deploy --yes a=192.0.2.1 b=192.0.2.2 --fence /usr/local/sbin/power-switch {options}")
     say(output)
