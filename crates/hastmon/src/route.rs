@@ -27,7 +27,7 @@ const MAX_CREDENTIALS: usize = 64 << 10;
 trait Api {
     /// The provider's ID of this node, in the form that readings have.
     fn own_id(&self, call: &Call) -> Result<String, Fault>;
-    /// Where the route points.
+    /// Reads the server at which the route points.
     fn current(&self, call: &Call, own_id: &str) -> Result<Reading, Fault>;
     /// Points the route at this node.
     fn assign(&self, call: &Call, own_id: &str, seen: &Reading) -> Result<(), Fault>;

@@ -89,7 +89,7 @@ pub enum Rule {
     Ancestry,
     /// A voter that ends the pin of the only in-sync copy stays bound for a full hold.
     UnpinnedHold,
-    /// Where the only in-sync copy pins votes, a voter without a set abstains with asynchronous replication too.
+    /// If the only in-sync copy pins votes, a voter without a set abstains with asynchronous replication too.
     LostPin,
     /// [`GateRule::Spare`]
     Spare = GateRule::Spare as u8,

@@ -178,9 +178,9 @@ pub(crate) enum LastHolder {
     /// This node has seen no holder in its present role.
     #[default]
     Unknown,
-    /// It is another node, and the resource returns to it at the least cost.
+    /// The last holder is another node, and the resource returns to it at the least cost.
     GoesFirst,
-    /// It is this node, or it has no advantage.
+    /// The last holder is this node, or has no advantage.
     NotAwaited,
 }
 

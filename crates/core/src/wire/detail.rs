@@ -72,7 +72,7 @@ pub enum TroubleKind {
     FenceAgent,
     /// A new resource waits for `replica init`.
     Uninitialized,
-    /// It follows from a node that is not heard.
+    /// A consequence of a node that is not heard.
     Absence,
     /// Any other trouble.
     Other,

@@ -23,7 +23,7 @@ pub(in crate::resource) struct FailureDetector {
     since: Instant,
     /// A primary has been heard since this node began to listen.
     has_heard: bool,
-    /// That primary was this node, whose lease has expired.
+    /// The last primary was this node, whose lease has expired.
     has_lost_lease: bool,
     queued_peer: Option<QueuedPeer>,
     /// When and why the lease became free before it expired.
