@@ -780,14 +780,29 @@ def figure_resync_rate():
 @scenario
 def figure_throughput():
     def measure(title, node):
-        for size, count in ("1M", 32), ("4k", 300):
-            command = f"dd if=/dev/zero of=/srv/files/ballast bs={size} count={count} oflag=direct,dsync"
-            say(f"FIGURE: synced writes of {size} {title}:", *(node.do(command).split(", ")[-1] for _ in range(3)))
+        # Each run spans several heartbeats.
+        for size, count, passes in (1024, 32, 6), (4, 400, 1):
+            command = f"for _ in $(seq {passes}); do dd if=/dev/zero of=/srv/files/ballast bs={size}k count={count} oflag=direct,dsync; done"
+            rates = []
+            for _ in range(5):
+                seconds = sum(map(float, re.findall(r"copied, ([0-9.]+) s", node.do(command))))
+                rates.append(round(size * count * passes / seconds))
+            say(f"FIGURE: synced writes of {size} kB {title}: {statistics.median(rates)} kB/s, the median of", *rates)
+
+    def processor_time(node):
+        """The seconds that each of hastmon's processes has used, together with the programs that it ran."""
+        lines = node.do("for pid in $(pgrep hastmon); do echo $(tr '\\0' ' ' </proc/$pid/cmdline) @ $(cut -d' ' -f14-17 /proc/$pid/stat); done")
+        return {name: sum(map(int, ticks.split())) / 100 for name, ticks in re.findall(r"(.+) @ ([\d ]+)", lines)}
 
     primary, standby = pair()
     shared.clear()
     # The writer would compete in the first measurement only.
     primary.do("pkill -STOP -x writer")
+    before = {node: processor_time(node) for node in (primary, standby)}
+    time.sleep(60)
+    for node, earlier in before.items():
+        for name, seconds in processor_time(node).items():
+            say(f"FIGURE: processor time in 60 s on {node}: {seconds - earlier.get(name, 0):.2f} s for {name}")
     measure("under hastmon", primary)
     primary.do("pkill -CONT -x writer")
     require("ro:Primary" in drbd(primary) and "in sync" in status(primary), "the measurement has caused a failover")
