@@ -78,7 +78,12 @@ pub(super) struct InboundConnections {
 
 impl InboundConnections {
     /// `descriptors` is the process's descriptor limit; `None` means unlimited.
-    pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>, sockets: Sockets, descriptors: Option<u64>) -> Self {
+    pub(super) fn new(
+        node: String,
+        to_loop: mpsc::Sender<LoopEvent>,
+        sockets: Sockets,
+        descriptors: Option<u64>,
+    ) -> Self {
         Self {
             last_id: 0,
             group: Rc::default(),
@@ -86,7 +91,7 @@ impl InboundConnections {
             calls: HashMap::new(),
             links: HashMap::new(),
             closing: ClosingLinks::default(),
-            joined: MultipathAcceptor::new(CLIENT_TIMEOUT),
+            joined: MultipathAcceptor::new(node, CLIENT_TIMEOUT),
             listeners: Listeners::open(sockets, to_loop.clone()),
             limits: ConnectionLimits::new(descriptors),
             unauthenticated: Unauthenticated::new(to_loop.clone()),

@@ -199,7 +199,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let shell = Shell {
             source,
             apply,
-            inbound: InboundConnections::new(urgent.clone(), sockets, limit.now),
+            inbound: InboundConnections::new(config.node.clone(), urgent.clone(), sockets, limit.now),
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
             replicas: super::replicas::ReplicaHelpers::new(to_loop.clone(), Rc::clone(&starter)),
             probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),

@@ -155,7 +155,10 @@ fn swapped_second_addresses_are_reported_and_not_used() {
     lab.hosts().add_network(SECOND);
     let (of_b, of_w) = (format!(" {}\n", second(&lab, "b")), format!(" {}\n", second(&lab, "w")));
     lab.write_config(&config(&lab, "1s", true).replace(&of_b, "@").replace(&of_w, &of_b).replace('@', &of_w));
-    lab.start_all();
+    // The link from a to b begins while nothing listens at b's second address, and that from a to w when b does.
+    ["a", "b"].into_iter().for_each(|node| lab.start(node));
+    wait_for("a finds nobody at that address", || lost(&lab, "a").contains("does not listen at that address"));
+    lab.start("w");
     lab.wait_runs("a");
     wait_for("a says who answers where", || {
         let reported = lost(&lab, "a");

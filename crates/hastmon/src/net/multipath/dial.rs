@@ -195,7 +195,7 @@ impl MultipathDialer {
                 Ok(()) => PathEvent::Joined(at, session, Box::new(answer)),
                 Err(error) => PathEvent::NotReached(at, error),
             },
-            Err(error) => PathEvent::NotReached(at, error),
+            Err(error) => PathEvent::NotReached(at, self.wrong_node_in(&error).unwrap_or(error)),
         };
         let _ = events.send(event).await;
     }
@@ -203,12 +203,22 @@ impl MultipathDialer {
     /// Checks that all paths lead to the intended node. A daemon reports the full name of its host.
     fn check_node(&self, name: &str) -> Result<(), DialError> {
         let mut known = self.node.borrow_mut();
-        let is_match = |node: &String| node == name || name.split('.').next() == Some(node);
-        if self.request.not_there.iter().any(is_match) || !(known.is_empty() || *known == name) {
+        if self.other_node(name).is_some() || !(known.is_empty() || *known == name) {
             return Err(DialError::WrongNode(name.to_string()));
         }
         name.clone_into(&mut known);
         Ok(())
+    }
+
+    /// The node of this host name, if the configuration places it at other addresses.
+    fn other_node(&self, name: &str) -> Option<&String> {
+        self.request.not_there.iter().find(|node| *node == name || name.split('.').next() == Some(node))
+    }
+
+    /// The better error for a refusal that comes from another node, which cannot know the link.
+    fn wrong_node_in(&self, error: &DialError) -> Option<DialError> {
+        let DialError::Session(SessionError::Refused(refusal)) = error else { return None };
+        self.other_node(refusal.str("node")?).cloned().map(DialError::WrongNode)
     }
 
     pub(super) fn path_address(&self, at: usize) -> Option<&Address> {

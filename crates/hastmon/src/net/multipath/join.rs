@@ -18,6 +18,8 @@ use crate::net::secure::{Session, refuse};
 /// The accepted multipath links, by the random number that each client chose.
 #[derive(Debug)]
 pub(crate) struct MultipathAcceptor {
+    /// This node's name.
+    node: String,
     /// The timeout of a handshake.
     limit: Duration,
     links: HashMap<u64, AcceptedLink>,
@@ -34,8 +36,8 @@ struct AcceptedLink {
 }
 
 impl MultipathAcceptor {
-    pub(crate) fn new(limit: Duration) -> Self {
-        Self { limit, links: HashMap::new(), numbers: HashMap::new() }
+    pub(crate) fn new(node: String, limit: Duration) -> Self {
+        Self { node, limit, links: HashMap::new(), numbers: HashMap::new() }
     }
 
     /// Registers a link that the core has accepted.
@@ -64,8 +66,9 @@ impl MultipathAcceptor {
         let is_same =
             |link: &&AcceptedLink| ["node", "resource"].iter().all(|name| link.hello.str(name) == hello.str(name));
         let Some(link) = self.links.get(&path.link).filter(is_same) else {
+            // The name shows a client whose link goes to another node that it has the wrong address.
+            let why = List::new().with_str("errmsg", "this link is over: begin a new one").with_str("node", &self.node);
             tokio::task::spawn_local(async move {
-                let why = List::new().with_str("errmsg", "this link is over: begin a new one");
                 let _ = tokio::time::timeout(limit, refuse(stream, why)).await;
                 drop(held);
             });
