@@ -787,7 +787,7 @@ def figure_throughput():
             for _ in range(5):
                 seconds = sum(map(float, re.findall(r"copied, ([0-9.]+) s", node.do(command))))
                 rates.append(round(size * count * passes / seconds))
-            say(f"FIGURE: synced writes of {size} kB {title}: {statistics.median(rates)} kB/s, the median of", *rates)
+            say(f"FIGURE: synced writes of {size} kB {title}: {statistics.median(rates)} kB/s, the median of {rates}")
 
     def processor_time(node):
         """The seconds that each of hastmon's processes has used, together with the programs that it ran."""
