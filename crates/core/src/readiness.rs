@@ -122,6 +122,8 @@ pub struct Readiness {
     pub reaches_network: bool,
     /// The node ran the resource as primary, must stop it, and has not confirmed that yet.
     pub is_unstopped: bool,
+    /// A peer that reports `is_unstopped` to the node and no longer has its vote. A candidate may not reach that peer.
+    pub unstopped_peer: Option<String>,
     /// The node votes, but takes long to record a vote.
     pub has_slow_disk: bool,
     /// The probes that run on the node.

@@ -14,16 +14,10 @@ use crate::world::World;
 const PERCENT: u8 = 25;
 /// The length of the phase in heartbeats: enough for the first round of `stop` and for votes to expire.
 const BEATS: u32 = 60;
-/// The restarts that [`World::recover`] schedules are over after this many heartbeats. A failed stop on a node whose
-/// daemon is gone is outside the guarantee.
-const RESTART_BEATS: u32 = 12;
 
 pub(crate) fn inject(world: &mut World, voters: &[HostId], beat: Duration) {
-    if !world.kernel.rng.percent(PERCENT.into()) {
-        return;
-    }
-    world.run_for(beat * RESTART_BEATS);
-    let Some(host) = voters.iter().copied().find(|host| world.runs_on(*host)) else { return };
+    let primary = voters.iter().copied().find(|host| world.runs_on(*host));
+    let Some(host) = primary.filter(|_| world.kernel.rng.percent(PERCENT.into())) else { return };
     let rng = &mut world.kernel.rng;
     let stop = rng.pick(&[Behaviour::Fails(1), Behaviour::Hangs, Behaviour::Unkillable]);
     let command = match rng.below(4) {

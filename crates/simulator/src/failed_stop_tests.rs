@@ -114,6 +114,43 @@ fn second_fault_after_a_failed_stop_starts_no_second_instance() {
 }
 
 #[test]
+fn daemon_with_a_failed_stop_outlasts_a_restart_of_all_peers() {
+    for (seed, stop) in (0..).zip([Behaviour::Fails(1), Behaviour::Hangs, Behaviour::Unkillable]) {
+        let (mut world, peers) = (running(seed), [B, HostId(2)]);
+        set_stop(&mut world, stop);
+        world.apply(Fault::StopDaemon(A));
+        peers.iter().for_each(|peer| world.apply(Fault::StopDaemon(*peer)));
+        world.run_for(LONG);
+        peers.iter().for_each(|peer| world.apply(Fault::StartDaemon(*peer)));
+        world.run_for(LONG);
+        assert_eq!(world.kernel.exclusion.changes.len(), 1, "{stop:?}");
+        world.apply(Fault::ResourceDies(A));
+        set_stop(&mut world, Behaviour::Works);
+        world.until(LONG, "it moves, and the daemon exits", |world| world.runs_on(B) && world.daemon(A).is_none());
+        assert_eq!(world.kernel.exclusion.overlaps, [], "{stop:?}");
+    }
+}
+
+#[test]
+fn standby_waits_for_a_failed_stop_that_only_the_witness_hears_of() {
+    let (mut world, witness) = (running(0), HostId(2));
+    set_stop(&mut world, Behaviour::Fails(1));
+    // The blackout ends the lease. Afterwards, b still does not reach a.
+    [(A, B), (A, witness), (B, witness)].into_iter().for_each(|(one, other)| world.separate(one, other));
+    world.run_for(BEAT * 20);
+    // Otherwise a would win the lease again.
+    world.apply(Fault::StopDaemon(A));
+    for other in [A, B] {
+        world.kernel.heal(other, witness);
+        world.kernel.heal(witness, other);
+        world.run_for(BEAT * 20);
+    }
+    assert_eq!(world.kernel.exclusion.overlaps, []);
+    world.apply(Fault::PowerLoss(A));
+    world.until(BEAT * 30, "it moves", |world| world.runs_on(B));
+}
+
+#[test]
 fn broken_script_of_a_standby_blocks_no_start() {
     let (mut world, fails) = (running(0), Behaviour::Fails(2));
     let broken = ScriptProfile { stop: fails, status: fails, ..ScriptProfile::healthy() };

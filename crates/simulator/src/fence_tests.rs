@@ -42,11 +42,6 @@ fn running(seed: u64) -> World {
     running_on(&THREE, FENCE, seed)
 }
 
-fn cut(world: &mut World, one: HostId, other: HostId) {
-    world.apply(Fault::Cut(one, other));
-    world.apply(Fault::Cut(other, one));
-}
-
 /// Each fencing so far, as (fencing host, target).
 fn fenced(world: &World) -> Vec<(HostId, HostId)> {
     assert_eq!(world.kernel.exclusion.violations, []);
@@ -232,7 +227,7 @@ fn total_network_outage_causes_no_fencing() {
     for seed in 0..SEEDS {
         let mut world = running(seed);
         let paths = [(A, B), (A, W), (B, W)];
-        paths.iter().for_each(|(one, other)| cut(&mut world, *one, *other));
+        paths.iter().for_each(|(one, other)| world.separate(*one, *other));
         let lasts = world.kernel.rng.between((BEAT * 5, BEAT * 30));
         world.run_for(lasts);
         for (one, other) in paths {

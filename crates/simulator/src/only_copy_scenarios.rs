@@ -61,17 +61,12 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
     Some((0..SEEDS).flat_map(run_seed).collect())
 }
 
-fn separate(world: &mut World, one: HostId, other: HostId) {
-    world.apply(Fault::Cut(one, other));
-    world.apply(Fault::Cut(other, one));
-}
-
 /// Three witnesses hear the primary no more, and learn from the standby that the standby has joined the set. With fewer,
 /// the standby would need its own vote, which the primary's last request has bound.
 fn standby_joins_unseen(world: &mut World) {
     world.apply(Fault::Boot(B));
     world.until(LONG, "b streams", |world| world.kernel.copy_state(B) == CopyState::Streaming);
-    [W, HostId(3), HostId(4)].into_iter().for_each(|witness| separate(world, A, witness));
+    [W, HostId(3), HostId(4)].into_iter().for_each(|witness| world.separate(A, witness));
     world.try_until(LONG, |world| world.is_member(A, B));
     world.run_for(Duration::from_millis(300));
     world.isolate(A);

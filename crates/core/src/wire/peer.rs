@@ -431,7 +431,8 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         .with_flag("reaches_network", reasons.reaches_network)
         .with_flag("check_failed", reasons.check_failed)
         .with_flag("slow_disk", reasons.has_slow_disk)
-        .with_flag("unstopped", reasons.is_unstopped);
+        .with_flag("unstopped", reasons.is_unstopped)
+        .with_some(reasons.unstopped_peer.as_ref(), |list, node| list.with_str("unstopped_peer", node));
     let list = (0..)
         .zip(&reasons.probes)
         .fold(list, |list, (at, report): (usize, _)| with_probe(list, &at.to_string(), report));
@@ -464,6 +465,7 @@ fn decode_readiness(list: &List) -> Readiness {
         needs_primary: list.flag("needs_primary"),
         has_slow_disk: list.flag("slow_disk"),
         is_unstopped: list.flag("unstopped"),
+        unstopped_peer: list.str("unstopped_peer").map(sanitize),
         reaches_network: list.flag("reaches_network"),
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
         routes: (0..MAX_ROUTES).map_while(|at| route(list.fields(), &at.to_string())).collect(),

@@ -82,7 +82,7 @@ fn two_nodes_do_not_continue_alone_after_fence_script_is_removed() {
             world.run_for(BEAT * 5);
         }
         world.apply(Fault::FillStartSlots(B, false));
-        cut(&mut world, A, B);
+        world.separate(A, B);
         world.run_for(BEAT * 100);
         assert_no_overlap(&world);
         assert_eq!(world.kernel.exclusion.running(), [], "seed {seed}");

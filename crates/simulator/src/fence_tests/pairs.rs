@@ -92,7 +92,7 @@ fn partitioned_hosts_do_not_both_fence() {
         let mut world = pair(seed);
         set_fence(&mut world, A, Behaviour::Works, BEAT * 4);
         world.kernel.fences.reboot_after = Some(BEAT * 15);
-        cut(&mut world, A, B);
+        world.separate(A, B);
         // The rebooted host has not received from its peer since it started, so it does not fence.
         world.run_for(BEAT * 200);
         assert_eq!(fenced(&world), [(A, B)], "seed {seed}");
@@ -170,7 +170,7 @@ fn returning_host_with_its_own_recorded_vote_lets_new_holder_fence_first() {
         world.apply(Fault::SetScriptProfile(A, Box::new(profile)));
         world.apply(Fault::Boot(A));
         world.run_for(BEAT * 15);
-        cut(&mut world, A, B);
+        world.separate(A, B);
         world.run_for(BEAT * 100);
         assert_eq!(fenced(&world), [(B, A), (B, A)], "{status:?}, seed {seed}");
         assert!(world.runs_on(B) && world.has_run_for(BEAT * 110), "{status:?}, seed {seed}");
@@ -262,7 +262,7 @@ fn third_node_known_to_only_one_host_creates_no_second_quorum() {
         for host in hosts {
             world.run_for(BEAT * 5);
             if after_ms.is_none() && Some(host) == hosts.last() {
-                cut(&mut world, A, B);
+                world.separate(A, B);
             }
             // The second half of the seeds applies the change by a restart.
             if seed >= 24 {
@@ -272,7 +272,7 @@ fn third_node_known_to_only_one_host_creates_no_second_quorum() {
             world.apply(files[host.0].clone());
         }
         world.run_for(Duration::from_millis(after_ms.unwrap_or(0)));
-        cut(&mut world, A, B);
+        world.separate(A, B);
         world.run_for(BEAT * 100);
         assert_eq!(world.kernel.exclusion.overlaps, [], "{hosts:?}, cut after {after_ms:?} ms, seed {seed}");
     }
@@ -297,7 +297,7 @@ fn host_that_shut_down_and_returns_with_a_witness_creates_no_second_quorum() {
         }
         world.apply(file);
         world.run_for(BEAT);
-        cut(&mut world, A, B);
+        world.separate(A, B);
         [B, A].into_iter().for_each(|host| world.apply(Fault::FillStartSlots(host, false)));
         world.run_for(BEAT * 60);
         assert_no_overlap(&world);
@@ -405,11 +405,11 @@ fn host_does_not_continue_alone_while_its_peer_may_count_a_witness() {
         world.apply(for_a);
         world.run_for(BEAT / 100);
         if !is_heard_again {
-            cut(&mut world, A, B);
+            world.separate(A, B);
         }
         world.apply(as_before);
         world.run_for(BEAT * 4);
-        cut(&mut world, A, B);
+        world.separate(A, B);
         world.run_for(BEAT * 100);
         assert_eq!(world.kernel.exclusion.overlaps, [], "seed {seed}, {is_heard_again}");
         assert!(!fenced(&world).contains(&(B, A)), "seed {seed}, {is_heard_again}");
@@ -433,7 +433,7 @@ fn running_peer_cannot_be_removed_from_the_configuration() {
         hosts.iter().for_each(|host| world.apply(config_without_peer(*host)));
         world.run_for(BEAT * 30);
         assert_eq!((fenced(&world).len(), world.kernel.exclusion.changes.len()), (0, 1), "{hosts:?}, seed {seed}");
-        cut(&mut world, A, B);
+        world.separate(A, B);
         world.run_for(BEAT * 200);
         assert_no_overlap(&world);
         assert!(world.kernel.trace.show().contains("was not seen to shut down"), "{hosts:?}, seed {seed}");
@@ -465,7 +465,7 @@ fn later_daemons_do_not_treat_failed_fencing_as_successful() {
     for seed in 0..LONG_SEEDS {
         let mut world = equal_pair(seed);
         [A, B].into_iter().for_each(|host| set_fence(&mut world, host, Behaviour::Fails(1), BEAT));
-        cut(&mut world, A, B);
+        world.separate(A, B);
         for _ in 0..2 {
             world.run_for(BEAT * 20);
             restart(&mut world, A);

@@ -49,7 +49,7 @@ fn stopping_host_does_not_fence_for_queued_resources() {
         A,
         Box::new(ScriptProfile { stop_takes: (BEAT * 2, BEAT * 2), ..ScriptProfile::healthy() }),
     ));
-    cut(&mut world, A, B);
+    world.separate(A, B);
     world.run_for(BEAT * 2);
     world.apply(Fault::StopDaemon(A));
     world.run_for(BEAT * 4);

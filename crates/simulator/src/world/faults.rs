@@ -13,6 +13,13 @@ use crate::kernel::host::{Files, LATENESS};
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
+    /// Cuts the link between two hosts in both directions.
+    #[cfg(any(test, feature = "mutations"))]
+    pub(crate) fn separate(&mut self, one: HostId, other: HostId) {
+        self.apply(Fault::Cut(one, other));
+        self.apply(Fault::Cut(other, one));
+    }
+
     /// Injects a fault now.
     pub(crate) fn apply(&mut self, fault: Fault) {
         if self.skips_abandoning_faults && self.would_abandon(&fault)

@@ -96,10 +96,18 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         has_slow_disk: supervisor.inbound().has_slow_disk(),
         next_start: supervisor.inbound().next_start.clone(),
         is_unstopped: supervisor.owes_stop(),
+        unstopped_peer: unstopped_peer(now, supervisor).map(Into::into),
         reaches_network: supervisor.carryover.network.is_reached,
         trouble: Message::join(not_stopped.into_iter().chain(supervisor.part_problems(now))),
         replica: supervisor.replica_status(now),
     }
+}
+
+/// A peer that has not stopped the resource. It is not reported while it has this node's vote: the vote then bars
+/// others, and every switchover would send a report that is soon stale.
+fn unstopped_peer(now: Instant, supervisor: &Supervisor) -> Option<&str> {
+    let node = supervisor.quorum()?.heard_unstopped_peer()?;
+    supervisor.inbound().bound(now).is_none_or(|bound| bound.holder != node).then_some(node)
 }
 
 /// Whether this node would take over if the primary gave up and made its vote available. This is the case with two

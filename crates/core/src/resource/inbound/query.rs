@@ -17,11 +17,6 @@ use crate::wire::detail::ConfigDifference;
 use crate::wire::peer::Hello;
 
 impl Inbound {
-    /// Whether any other node is connected to this one.
-    pub(crate) fn has_peers(&self) -> bool {
-        self.sessions.values().any(|peer| peer.is_proven)
-    }
-
     /// Why this node currently gives no votes: its vote record cannot be read or written.
     pub(crate) fn storage_error(&self) -> Option<&str> {
         self.record_error.as_deref().or(self.state_dir_error.as_deref())

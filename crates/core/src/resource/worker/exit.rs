@@ -228,8 +228,8 @@ impl Supervisor {
             .iter()
             .flat_map(|machine| machine.failures())
             .any(|failure| failure.outcome.failed_to_spawn());
-        // Peers wait for the stop only while this node answers them.
-        let is_awaited = self.exits.is_unstopped && !self.is_legacy() && self.inbound.has_peers();
+        // Peers wait for the stop only while this node answers them. Those that are away now may return.
+        let is_awaited = self.exits.is_unstopped && !self.is_legacy() && self.settings.nodes.len() > 1;
         let has_no_successor = if self.leaving {
             is_awaited || (!self.daemon_stopping && !script_is_gone)
         } else {

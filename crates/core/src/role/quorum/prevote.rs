@@ -66,7 +66,10 @@ impl Quorum {
         }
         let Some(others) = self.lease.claim.voters().quorum().checked_sub(2) else { return Some(now) };
         let span = base.heartbeat() * FRESH_BEATS;
-        let is_unstopped = |peer: &QuorumPeer| peer.fresh(now, span).is_some_and(|reply| reply.readiness.is_unstopped);
+        let is_unstopped = |peer: &QuorumPeer| {
+            let reply = peer.fresh(now, span);
+            reply.is_some_and(|reply| reply.readiness.is_unstopped || self.unheard_unstopped_peer(reply).is_some())
+        };
         if !self.may_run && self.peers.iter().any(is_unstopped) {
             // The lease would be of no use: the start has to wait for that peer.
             return None;

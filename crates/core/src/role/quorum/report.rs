@@ -59,8 +59,19 @@ impl Quorum {
     }
 
     /// A reachable former primary that has not stopped the resource.
-    pub(crate) fn unstopped_peer(&self) -> Option<&str> {
+    pub(crate) fn heard_unstopped_peer(&self) -> Option<&str> {
         self.replies().find(|(_, reply)| reply.readiness.is_unstopped).map(|(node, _)| node)
+    }
+
+    /// A former primary that has not stopped the resource, by its own reply or that of a node that reaches it.
+    pub(crate) fn unstopped_peer(&self) -> Option<&str> {
+        self.heard_unstopped_peer().or_else(|| self.replies().find_map(|(_, reply)| self.unheard_unstopped_peer(reply)))
+    }
+
+    /// The unstopped node that `reply` names, unless this node knows its state at first hand.
+    pub(super) fn unheard_unstopped_peer<'a>(&self, reply: &'a HeartbeatReply) -> Option<&'a str> {
+        let node = reply.readiness.unstopped_peer.as_deref()?;
+        (node != self.lease.claim.me() && self.reply_of(node).is_none()).then_some(node)
     }
 
     fn peer_named(&self, node: &str) -> Option<&QuorumPeer> {
