@@ -160,7 +160,11 @@ fn has_lost_state(world: &World) -> bool {
 
 /// The manual's way out when no in-sync copy is left, or another copy is newer.
 fn force(world: &mut World, host: HostId, voters: &[HostId], limit: Duration) -> Result<(), String> {
-    let before = std::mem::replace(&mut world.kernel.database.may_lose_writes, true);
+    let before = world.kernel.database.may_lose_writes;
+    // A copy that has all acknowledged writes must keep them, even if it is forced.
+    let acknowledged = &world.kernel.database.acknowledged;
+    world.kernel.database.may_lose_writes |=
+        world.data(host).is_none_or(|data| acknowledged.missing_from(&data.log).is_some());
     world.apply(Fault::Force(host));
     if world.await_write(limit).is_none() {
         // `replication strict` needs a second copy.

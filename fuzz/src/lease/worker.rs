@@ -241,16 +241,18 @@ impl LeaseWorkerHarness {
     fn shut_down(&mut self) {
         self.request_exit(true);
         self.handle(WorkerInput::Dismissed);
+        let mut waits_forever = false;
         for _ in 0..MAX_SHUTDOWN_STEPS {
             for id in std::mem::take(&mut self.killed) {
                 self.finish_hook(id, Exit::Signal(9));
             }
             // End the hooks now: waiting for their timeouts would take one step per heartbeat.
-            // A holder repeats a failed `stop` while its lease lasts (H10), so with an endless lease one must succeed.
-            let is_endless = self.worker.worker.permit().is_some_and(|permit| permit.until == FOREVER);
             for id in self.hooks.clone() {
-                self.finish_hook(id, Exit::Code((!is_endless).into()));
+                self.finish_hook(id, Exit::Code((!waits_forever).into()));
             }
+            // A holder repeats a failed `stop` while its lease lasts (H10). If that is endless, the next one must succeed.
+            waits_forever |= self.worker.machine.as_ref().is_some_and(|machine| machine.keeps_lease())
+                && self.worker.worker.permit().is_some_and(|permit| permit.until == FOREVER);
             // The surrounding process enforces the fence script's timeout, so report its exit here.
             self.handle(WorkerInput::FenceExited(Exit::Code(1), Vec::new()));
             if self.exit_reason.is_some() {

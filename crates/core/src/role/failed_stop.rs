@@ -39,7 +39,7 @@ impl RoleMachine {
     }
 
     /// Whether the lease is renewed only because the final stop has failed.
-    pub(crate) fn keeps_lease(&self) -> bool {
+    pub fn keeps_lease(&self) -> bool {
         let base = &self.base;
         let bars_others = |quorum: &Quorum| {
             quorum.lease_end().is_some_and(|end| self.now < end)
