@@ -4,6 +4,7 @@
 //! A slow machine must not fail these tests. Lower time bounds come from the protocol, and the only upper bound is the
 //! general wait timeout.
 
+#[cfg(target_os = "linux")]
 mod busy;
 mod cluster;
 mod cuts;

@@ -5,10 +5,13 @@
 //! --ignored --nocapture --test-threads 1`. Set HASTMON_TEST_PROGRAMS=DIR to test a release build.
 
 use std::process::{Child, Command, Stdio};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_setaffinity};
 
+use crate::support::command::run;
 use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::process;
@@ -17,6 +20,8 @@ use crate::support::time::{now_ns, pause, seconds};
 /// The environment variable for the duration of the load, and its default in seconds.
 const SECONDS_VAR: &str = "HASTMON_BUSY_SECONDS";
 const DEFAULT_SECONDS: u64 = 60;
+/// A lease of three heartbeats that is renewed at each one cannot outlast a longer freeze of the machine.
+const LONGEST_FREEZE_MS: u64 = 200;
 
 /// A stress-ng process that loads every core and the disk that holds the vote records.
 struct Stress(Child);
@@ -35,6 +40,28 @@ impl Drop for Stress {
         process::signal(i32::try_from(self.0.id()).unwrap(), Signal::TERM);
         let _ = self.0.wait();
     }
+}
+
+/// Starts a thread on each processor that outranks all processes and only sleeps. Each returns its worst delay in ms,
+/// which is time that the kernel or the hypervisor has taken from every program.
+fn watch_for_freezes(until_ns: u64) -> Vec<JoinHandle<u64>> {
+    let allowed = sched_getaffinity(None).unwrap();
+    let watch = move |processor| {
+        let mut only = CpuSet::new();
+        only.set(processor);
+        sched_setaffinity(None, &only).unwrap();
+        let thread = gettid().as_raw_nonzero().to_string();
+        assert_eq!(run(Command::new("chrt").args(["--fifo", "--pid", "90", &thread])).code, 0);
+        let (mut last, mut worst) = (now_ns(), 0);
+        while last < until_ns {
+            pause(Duration::from_millis(2));
+            let before = std::mem::replace(&mut last, now_ns());
+            worst = worst.max((last - before) / 1_000_000);
+        }
+        worst
+    };
+    let processors = (0..CpuSet::MAX_CPU).filter(|processor| allowed.is_set(*processor));
+    processors.map(|processor| std::thread::spawn(move || watch(processor))).collect()
 }
 
 /// The worst lateness reported by a node's `status`, in ms.
@@ -56,6 +83,7 @@ fn false_failovers(realtime: &str) -> usize {
     let epoch = super::epoch(&lab, "a");
     let stress = Stress::begin(&lab);
     let (start, mut late) = (now_ns(), [0; 3]);
+    let watchers = watch_for_freezes(start + span * 1_000_000_000);
     while now_ns() - start < span * 1_000_000_000 {
         pause(Duration::from_secs(10));
         for (worst, node) in late.iter_mut().zip(["a", "b", "w"]) {
@@ -63,13 +91,14 @@ fn false_failovers(realtime: &str) -> usize {
         }
     }
     drop(stress);
+    let freeze_ms = watchers.into_iter().map(|watcher| watcher.join().unwrap()).max().unwrap();
     let events = lab.events().split_off(quiet);
     let count = |node: &str, what: &str| events.iter().filter(|event| event.node == node && event.what == what).count();
     let load = std::fs::read_to_string("/proc/loadavg").unwrap();
     let (stops, ups) = (count("a", "stop") + count("b", "stop"), count("a", "up") + count("b", "up"));
     println!(
         "realtime {realtime}, {:.0} s, load average {}: stops {stops}, starts {ups}, role changes {}, new epochs {}, complaints of w {}, \
-         calls of status on a {}, late by at most (ms) a {} b {} w {}, ran twice: {}",
+         calls of status on a {}, late by at most (ms) a {} b {} w {}, the machine {freeze_ms}, ran twice: {}",
         seconds(now_ns() - start),
         load.split(' ').next().unwrap_or(""),
         ["a", "b", "w"].iter().map(|node| count(node, "role")).sum::<usize>(),
@@ -85,6 +114,10 @@ fn false_failovers(realtime: &str) -> usize {
         for node in ["a", "b", "w"] {
             println!("---- {node} ----\n{}", lab.log_text(node));
         }
+    }
+    if stops + ups > 0 && freeze_ms >= LONGEST_FREEZE_MS {
+        println!("NOT TESTED: realtime scheduling, because the machine itself stood still for {freeze_ms} ms");
+        return 0;
     }
     stops + ups
 }
