@@ -351,6 +351,10 @@ pub enum Event {
         remote: String,
         /// Why there is no connection.
         why: String,
+        /// hastmon is not running there, as is normal while nodes start one by one. A lost connection is reported
+        /// separately.
+        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+        is_expected: bool,
     },
     /// The primary has not reached a node for a long time. The resource keeps running without that node.
     #[error("{node} has not been reached for {}{}", HumanDuration(*.span), text::quorum_warning(*.is_last))]
@@ -368,7 +372,7 @@ pub enum Event {
     Complaining {
         /// The number of complaints within the interval, including this one.
         count: u32,
-        /// The primary has released the lease, as in every switchover, so the complaint reports no failure.
+        /// The complaint reports no failure: the primary has released the lease, or the resource has not run yet.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         is_expected: bool,
     },
@@ -480,6 +484,9 @@ pub enum Event {
         /// The delay until the next attempt.
         #[serde(rename = "again_in_ms", with = "as_ms")]
         again_in: Duration,
+        /// The voters only wait because they have never voted, as in every new cluster.
+        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+        is_expected: bool,
     },
     /// A peer connected from an address that is not configured for it, and was accepted because it proved that it has
     /// the key.

@@ -88,12 +88,11 @@ impl Event {
             Self::VotersDiffer { .. } | Self::VotersUnproven { .. } | Self::FenceFailed { .. } => Level::Error,
             Self::NotRecorded { .. } | Self::RecordUnreadable { .. } | Self::RecordLost { .. } => Level::Error,
             Self::PauseNotRecorded { .. } | Self::HistoryFailed { .. } | Self::ReloadFailed { .. } => Level::Error,
-            Self::ApplyFailed { .. } | Self::UndoFailed { .. } => Level::Error,
+            Self::ApplyFailed { .. } | Self::UndoFailed { .. } | Self::RanTwice { .. } => Level::Error,
             Self::HardwareWatchdogMissing { .. } | Self::CannotTakeOver { .. } | Self::RunsNowhere { .. } => {
                 Level::Error
             }
             Self::FenceAgentFailed { .. } | Self::EndsOften { .. } | Self::StartsInVain { .. } => Level::Error,
-            Self::RanTwice { .. } => Level::Error,
             Self::ProxyFailed { .. } | Self::RouteLost { .. } | Self::RouteFailed { .. } => Level::Warning,
             Self::ClientsHeld { .. } | Self::ClientsReleased { .. } | Self::RouteArrived { .. } => Level::Info,
             Self::GivingUp(_) | Self::RemoteRunsToo { .. } | Self::RunsWithoutLease => Level::Warning,
@@ -108,6 +107,7 @@ impl Event {
             Self::CopyRestart { .. } | Self::OnlyCopy { .. } | Self::DiscardApproved { .. } => Level::Warning,
             Self::DiscardRefused { .. } => Level::Warning,
             Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
+            Self::VotesRefused { is_expected: true, .. } | Self::Unreachable { is_expected: true, .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced => Level::Warning,
             Self::FenceSlow { .. } | Self::FenceSpared { .. } => Level::Warning,

@@ -23,6 +23,8 @@ pub(in crate::resource) struct NotRunningAlert {
     since: Option<Instant>,
     /// The time of the next check; `None` once the alert has been logged.
     next_check: Option<Instant>,
+    /// Whether this daemon has ever seen the resource running.
+    has_run: bool,
 }
 
 impl NotRunningAlert {
@@ -35,6 +37,12 @@ impl Supervisor {
     /// Whether the alert that no node runs the resource has been logged.
     pub(crate) fn runs_nowhere(&self) -> bool {
         self.down_alert.since.is_some() && self.down_alert.next_check.is_none()
+    }
+
+    /// Whether the resource has not been seen running yet. Complaints are then normal, and the alert follows if that
+    /// lasts.
+    pub(in crate::resource) const fn awaits_first_start(&self) -> bool {
+        !self.down_alert.has_run
     }
 
     /// Whether no alert is needed: a node runs the resource or is about to, or it is not meant to run.
@@ -97,8 +105,10 @@ impl Supervisor {
 
     /// Logs the alert once, until some node runs the resource again.
     pub(in crate::resource) fn check_not_running(&mut self, cx: &mut Context<'_>) {
+        let has_run = self.down_alert.has_run || self.state() == Some(State::Run) || self.inbound.runs_on().is_some();
+        self.down_alert.has_run = has_run;
         if self.is_accounted_for(cx.now) {
-            self.down_alert = NotRunningAlert::default();
+            self.down_alert = NotRunningAlert { has_run, ..NotRunningAlert::default() };
             return;
         }
         if self.runs_nowhere() {

@@ -108,7 +108,8 @@ impl Supervisor {
 
     fn complain(&mut self, cx: &mut Context<'_>, released: bool) {
         self.current.witness.is_heard = false;
-        let complaint = self.current.machine.as_mut().map(|machine| machine.base.count_complaint(cx.now, released));
+        let is_expected = released || self.awaits_first_start();
+        let complaint = self.current.machine.as_mut().map(|machine| machine.base.count_complaint(cx.now, is_expected));
         complaint.into_iter().for_each(|complaint| self.event(cx, complaint));
         if released || cx.may_complain() {
             self.update_active_role(cx, |machine| machine.complain(released));

@@ -166,7 +166,10 @@ impl Quorum {
         }
         let kinds = self.refusals.iter().map(|(node, (why, _))| (node.clone(), why.without_time())).collect();
         if self.logged_refusals.as_ref() != Some(&kinds) {
-            base.event(Event::VotesRefused { why: self.refusal_lines(Some(now)).join("; "), again_in: delay });
+            let is_expected =
+                !has_rival && self.refusals.values().all(|(why, _)| matches!(why, Refusal::NeverVoted { .. }));
+            let why = self.refusal_lines(Some(now)).join("; ");
+            base.event(Event::VotesRefused { why, again_in: delay, is_expected });
             self.logged_refusals = Some(kinds);
         }
     }

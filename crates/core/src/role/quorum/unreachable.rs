@@ -36,7 +36,8 @@ impl Unreachable {
             self.logged.clear();
         }
         if self.logged.insert(why.to_string()) {
-            base.event(Event::Unreachable { remote, why: why.to_string() });
+            let is_expected = why.kind == NoContact::NotListening;
+            base.event(Event::Unreachable { remote, why: why.to_string(), is_expected });
         }
         self.why = Some(why);
     }

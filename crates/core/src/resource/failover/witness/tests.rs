@@ -92,15 +92,20 @@ fn witness_warns_about_a_silent_primary_but_not_about_a_released_lease() {
 }
 
 #[test]
-fn secondary_does_not_warn_about_a_complaint_while_the_primary_is_starting() {
-    for (state, level) in [(State::Starting, Level::Info), (State::Stopped, Level::Warning)] {
+fn secondary_does_not_warn_about_a_complaint_before_or_during_a_start() {
+    for (before, state, level) in [
+        (State::Run, State::Starting, Level::Info),
+        (State::Run, State::Stopped, Level::Warning),
+        (State::Stopped, State::Stopped, Level::Info),
+    ] {
         let mut bench = DaemonBench::with_lease("", "");
         bench.set_role(Role::Secondary);
-        bench.peer("b", Role::Primary, 100, state);
+        let b = bench.peer("b", Role::Primary, 100, before);
+        bench.beat(b, 2, state, None);
         let c = bench.peer("c", Role::Witness, 100, State::Unknown);
         bench.take();
         bench.peer_sends(c, &PeerMessage::Complaint { released: false });
-        assert_eq!(complaint_levels(&bench), [level], "{state}");
+        assert_eq!(complaint_levels(&bench), [level], "{before}, {state}");
     }
 }
 
