@@ -21,35 +21,36 @@ const POWER_LOSS: Fault = |cluster, node| cluster.lab.power_off(node);
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         figures: &[Figure { name: "Redis: power loss", unit: "s", goal: Some(4.0) }],
-        measure: |_| with_hastmon(POWER_LOSS),
+        measure: |_| with_hastmon("", POWER_LOSS),
         peer: Some((Peer::Sentinel, |_| with_sentinel(""))),
     },
     Measurement {
-        figures: &[Figure { name: "Redis: power loss, Sentinel tuned to 1 s", unit: "s", goal: Some(4.0) }],
-        measure: |_| with_hastmon(POWER_LOSS),
+        figures: &[Figure { name: "Redis: power loss, both tuned", unit: "s", goal: None }],
+        // Both take a primary for dead after 450 ms.
+        measure: |_| with_hastmon("heartbeat_interval 150ms", POWER_LOSS),
         peer: Some((Peer::Sentinel, |_| {
-            with_sentinel("sentinel down-after-milliseconds data 1000\nsentinel failover-timeout data 5000")
+            with_sentinel("sentinel down-after-milliseconds data 450\nsentinel failover-timeout data 5000")
         })),
     },
     Measurement {
         figures: &[Figure { name: "Redis: planned move", unit: "s", goal: None }],
-        measure: |_| with_hastmon(|cluster, node| drop(cluster.ctl(node, &["switchover"]))),
+        measure: |_| with_hastmon("", |cluster, node| drop(cluster.ctl(node, &["switchover"]))),
         peer: None,
     },
 ];
 
-fn cluster(settings: &str) -> Replicated {
-    redis::cluster(&["a", "b", "w"], settings, "").expect("figures need hosts of their own")
+fn cluster(settings: &str, lines: &str) -> Replicated {
+    redis::cluster(&["a", "b", "w"], settings, lines).expect("figures need hosts of their own")
 }
 
-fn with_hastmon(fault: Fault) -> Vec<f64> {
-    let cluster = cluster("");
+fn with_hastmon(lines: &str, fault: Fault) -> Vec<f64> {
+    let cluster = cluster("", lines);
     cluster.lab.start_all();
     time_without_writes(&cluster, cluster.wait_in_sync(), fault)
 }
 
 fn with_sentinel(settings: &str) -> Vec<f64> {
-    let cluster = cluster(&format!("masterauth {PASSWORD}"));
+    let cluster = cluster(&format!("masterauth {PASSWORD}"), "");
     let (lab, primary) = (&cluster.lab, cluster.lab.ip("a").to_string());
     redis::start_by_hand(&cluster, "a", &[]);
     redis::start_by_hand(&cluster, "b", &["--replicaof", &primary, "6379"]);
