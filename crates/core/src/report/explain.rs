@@ -13,12 +13,12 @@ use alloc::vec::Vec;
 
 use crate::event::RoleReason;
 use crate::pause::TimeOfDay;
-use crate::report::redundancy;
+use crate::report::redundancy::{self, NodeProblem, ProblemKind};
 use crate::resource::Supervisor;
 use crate::resource::inbound::PeerStatus;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
-use crate::wire::detail::{LostPath, StatusDetail};
+use crate::wire::detail::{LostPath, Protection, StatusDetail};
 
 /// The sentences of an explanation, by section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub(crate) struct Explanation {
     pub(crate) paused: Vec<String>,
     /// Why the resource runs where it does.
     pub(crate) why: Vec<String>,
+    /// The unreachable nodes, failed checks of servers and standbys that are not ready, each with its remedy.
+    pub(crate) problems: Vec<String>,
     /// What prevents the resource from running twice.
     pub(crate) protection: Vec<String>,
     /// What would move or start the resource.
@@ -37,7 +39,7 @@ pub(crate) struct Explanation {
     pub(crate) probes: Vec<String>,
     /// The copies of replicated data, and which of them may take over.
     pub(crate) data: Vec<String>,
-    /// The verdict on each standby.
+    /// The standbys that are ready.
     pub(crate) standbys: Vec<String>,
     /// The resource is not known to run, so the reader needs the remedy first.
     pub(crate) is_down: bool,
@@ -76,6 +78,7 @@ impl Explanation {
             ("Paused", self.paused),
             ("Why", self.why),
             ("What would change that", remedy),
+            ("Problems", self.problems),
             ("Health", self.probes),
             ("Data", self.data),
             ("Standbys", self.standbys),
@@ -97,6 +100,8 @@ struct Explainer<'a> {
     secondaries: Vec<&'a str>,
     /// A primary connected to this node, if any.
     primary: Option<&'a str>,
+    /// The nodes that this one does not reach.
+    absent: Vec<NodeProblem>,
 }
 
 /// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `queue_reason` says
@@ -106,17 +111,7 @@ pub(crate) fn explain(
     supervisor: &Supervisor,
     queue_reason: Option<String>,
 ) -> Explanation {
-    let statuses = supervisor.inbound().peer_statuses(now, supervisor.settings());
-    let is_connected = |role: Role, status: &PeerStatus| status.role == role && status.silent_for.is_none();
-    let nodes_with =
-        |role: Role| statuses.iter().filter(move |(_, status)| is_connected(role, status)).map(|(node, _)| *node);
-    let explainer = Explainer {
-        now,
-        supervisor,
-        detail: crate::report::status::detail(now, supervisor, queue_reason),
-        secondaries: nodes_with(Role::Secondary).collect(),
-        primary: nodes_with(Role::Primary).next(),
-    };
+    let explainer = Explainer::new(now, supervisor, queue_reason);
     let mut why = match supervisor.role() {
         _ if supervisor.keeps_lease() => explainer.why_lease_is_kept(),
         _ if supervisor.is_left_running() => explainer.why_left_running(),
@@ -162,12 +157,14 @@ pub(crate) fn explain(
     why.extend(explainer.describe_silent_nodes());
     let (change, script) = (explainer.change(), explainer.script_failures());
     let probes = crate::report::probes::explain(now, supervisor, &explainer.detail);
-    let data = crate::report::replication::explain(unix_now_s, supervisor, &explainer.detail);
-    let standbys = explainer.detail.standbys.iter().map(|verdict| format!("{}.", verdict.describe())).collect();
+    let data = crate::report::replication::explain(unix_now_s, supervisor, &explainer.detail, explainer.is_brief());
+    let ready = explainer.detail.standbys.iter().filter(|verdict| verdict.causes.is_empty());
+    let standbys = ready.map(|verdict| format!("{}.", verdict.describe())).collect();
     let (paused, protection) = (explainer.paused(), explainer.protection());
     Explanation {
         paused,
         why,
+        problems: explainer.problems(),
         protection,
         change,
         script,
@@ -205,7 +202,40 @@ pub(crate) fn explain_refusal(now: Instant, supervisor: &Supervisor, why: String
     format!("{why}: {reach}; {next}")
 }
 
-impl Explainer<'_> {
+impl<'a> Explainer<'a> {
+    fn new(now: Instant, supervisor: &'a Supervisor, queue_reason: Option<String>) -> Self {
+        let statuses = supervisor.inbound().peer_statuses(now, supervisor.settings());
+        let is_connected = |role: Role, status: &PeerStatus| status.role == role && status.silent_for.is_none();
+        let nodes_with =
+            |role: Role| statuses.iter().filter(move |(_, status)| is_connected(role, status)).map(|(node, _)| *node);
+        let mut absent = redundancy::redundancy(now, supervisor).unwrap_or_default().problems;
+        absent.retain(|problem| problem.what == ProblemKind::Unreachable);
+        Self {
+            now,
+            supervisor,
+            detail: crate::report::status::detail(now, supervisor, queue_reason),
+            secondaries: nodes_with(Role::Secondary).collect(),
+            primary: nodes_with(Role::Primary).next(),
+            absent,
+        }
+    }
+
+    /// Whether the general rules are left out. While the resource runs without a node, they would hide that problem.
+    fn is_brief(&self) -> bool {
+        !self.absent.is_empty() && self.detail.runs_on.is_some() && self.detail.protection != Protection::None
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let mut sentences: Vec<String> =
+            self.absent.iter().map(|of| format!("{} {}.", of.node, of.describe())).collect();
+        sentences.extend(self.describe_reserve().filter(|_| self.is_brief()));
+        sentences.extend(crate::report::replication::explain_findings(&self.detail));
+        let is_listed = |node: &String| self.absent.iter().any(|absent| absent.node == *node);
+        let verdicts = self.detail.standbys.iter().filter(|it| !it.causes.is_empty() && !is_listed(&it.node));
+        sentences.extend(verdicts.map(|verdict| format!("{}.", verdict.describe())));
+        sentences
+    }
+
     fn me(&self) -> &str {
         &self.detail.node
     }

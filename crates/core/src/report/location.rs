@@ -3,7 +3,7 @@
 
 use alloc::string::{String, ToString};
 
-use crate::report::redundancy;
+use crate::report::{redundancy, replication};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{Role, State};
@@ -60,8 +60,14 @@ pub(crate) fn locate(now: Instant, supervisor: &Supervisor, detail: &StatusDetai
         return Location::MayRun(holder.to_string());
     }
     let needed = if redundancy::offline_peer(supervisor).is_some() { 1 } else { detail.needed };
+    // Only a copy in the in-sync set is promoted, and only a primary changes that set.
+    let are_members_heard = || {
+        let is_heard = |node: &str| node == detail.node || live_status(node).is_some();
+        let set = replication::valid_set(supervisor).filter(|set| !set.members.is_empty());
+        set.is_some_and(|set| set.members.iter().all(|member| is_heard(&member.node)))
+    };
     match detail.reachable {
-        Some(in_reach) if in_reach < needed => Location::Unknown,
+        Some(in_reach) if in_reach < needed && !are_members_heard() => Location::Unknown,
         _ => down.unwrap_or(Location::Nowhere),
     }
 }

@@ -84,7 +84,7 @@ fn findings(report: &Report) -> Vec<Finding> {
     report.audit.findings.iter().cloned().chain(unknown).collect()
 }
 
-fn valid_set(supervisor: &Supervisor) -> Option<&InSyncSet> {
+pub(super) fn valid_set(supervisor: &Supervisor) -> Option<&InSyncSet> {
     supervisor.inbound().in_sync().newest().filter(|set| !set.is_retired)
 }
 
@@ -206,30 +206,38 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         .chain(failed)
         .chain(degraded)
         .chain(idle)
-        .chain(
-            summary
-                .map(|(is_severe, text)| StatusProblem::new(is_severe, Message::public(text)).of_absence(are_absent)),
-        )
+        .chain(summary.map(|(is_severe, text)| {
+            StatusProblem::new(is_severe, Message::public(text)).effect(detail.runs_on.is_some()).of_absence(are_absent)
+        }))
         .collect()
 }
 
-/// The sentences of `explain`: the state of each copy, and which copies may take over.
-pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
-    let Some(ReplicationDetail { copies, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
-    let mut sentences: Vec<String> = copies.iter().map(|copy| format!("{}.", copy.describe(*is_synchronous))).collect();
-    for copy in copies {
+/// The sentences of `explain` for the failed checks of all servers.
+pub(super) fn explain_findings(detail: &StatusDetail) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for copy in detail.replication.iter().flat_map(|data| &data.copies) {
         let is_primary = copy.state == Some(CopyState::Writable);
         sentences.extend(copy.findings.iter().map(|it| format!("{}.", describe_finding(&copy.node, is_primary, it))));
     }
+    sentences
+}
+
+/// The sentences of `explain`: the state of each copy, and which copies may take over. `is_brief` leaves out the rule
+/// for writes.
+pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusDetail, is_brief: bool) -> Vec<String> {
+    let Some(ReplicationDetail { copies, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
+    let mut sentences: Vec<String> = copies.iter().map(|copy| format!("{}.", copy.describe(*is_synchronous))).collect();
     if valid_set(supervisor).is_none() {
         sentences
             .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());
         return sentences;
     }
     for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync && !copy.is_replica_only) {
-        let since =
-            missing_for.map(|span| format!(" made since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
-        sentences.push(format!("{node} is missing writes{}, so it may not take over.", since.unwrap_or_default()));
+        let since = missing_for.map(|span| format!(" since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
+        sentences.push(format!("{node} is missing writes{} and may not take over.", since.unwrap_or_default()));
+    }
+    if is_brief && !is_strict(supervisor) {
+        return sentences;
     }
     sentences.push(String::from(match is_synchronous {
         true if is_strict(supervisor) => {

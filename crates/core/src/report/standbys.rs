@@ -95,7 +95,7 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
     let routes = node.readiness.routes.iter().filter(|route| !route.is_denied());
     causes.extend(routes.filter_map(|route| Some((Cause::Route, route.why_unusable()?))));
     if let Some(why) = &node.readiness.takeover {
-        causes.push((Cause::Takeover, why.message() + public!("; see hastmonctl explain {resource} there")));
+        causes.push((Cause::Takeover, why.message() + public!("; see hastmonctl explain {resource} on {}", node.name)));
     }
     let voters = nodes.iter().filter(|voter| voter.role != Role::Primary);
     causes.extend(voters.filter_map(slow_disk).map(|text| (Cause::SlowVoter, text)));
@@ -189,9 +189,10 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
             Cause::Replication => !has_failed,
             _ => true,
         });
-        problems.extend(new.map(|cause| {
+        problems.extend(new.enumerate().map(|(index, cause)| {
             let text = Verdict { node: node.clone(), causes: [cause.clone()].into() }.describe();
-            StatusProblem::new(false, text).of_absence(cause.0 == Cause::Unreachable)
+            let is_effect = index > 0 && cause.0 == Cause::Replication;
+            StatusProblem::new(false, text).effect(is_effect).of_absence(cause.0 == Cause::Unreachable)
         }));
     }
     for primary in heard_nodes(now, supervisor).iter().filter(|node| node.role == Role::Primary) {

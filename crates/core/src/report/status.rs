@@ -15,7 +15,7 @@ use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoTakeover;
 use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
-use crate::report::redundancy::{self, ProblemKind, redundancy, votes_needed};
+use crate::report::redundancy::{self, NodeProblem, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
 use crate::report::{findings, probes, replication, routes, standbys};
 use crate::resource::Supervisor;
@@ -376,9 +376,10 @@ fn collect_problems(
     problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
-    let is_silent = matches!(location, Location::MayRun(_) | Location::Unknown);
-    problems
-        .extend(location_problems(now, supervisor, detail, location).into_iter().map(|it| it.of_absence(is_silent)));
+    let is_silent = matches!(location, Location::MayRun(_) | Location::Unknown) || lacks_quorum(supervisor, detail);
+    let is_effect = !matches!(location, Location::LeftPaused(_)) && supervisor.settings().auto_takeover;
+    let outages = location_problems(now, supervisor, detail, location);
+    problems.extend(outages.into_iter().map(|outage| outage.effect(is_effect).of_absence(is_silent)));
     problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)));
     let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
@@ -412,10 +413,13 @@ fn collect_problems(
     paused.into_iter().chain(problems).collect()
 }
 
+fn lacks_quorum(supervisor: &Supervisor, detail: &StatusDetail) -> bool {
+    detail.reachable.is_some_and(|votes| votes < votes_needed(supervisor).min(detail.voters))
+}
+
 /// Whether the lack of a quorum is the reason why this node cannot locate the resource.
 fn is_unknown_without_quorum(supervisor: &Supervisor, detail: &StatusDetail, location: &Location) -> bool {
-    let lacks_quorum = detail.reachable.is_some_and(|votes| votes < votes_needed(supervisor).min(detail.voters));
-    lacks_quorum && detail.is_location_uncertain && matches!(location, Location::Unknown)
+    lacks_quorum(supervisor, detail) && detail.is_location_uncertain && matches!(location, Location::Unknown)
 }
 
 /// Reports that the resource is not known to run, unless another problem already gives the cause.
@@ -465,18 +469,20 @@ fn redundancy_problems(
     has_failed_starts: bool,
 ) -> Vec<StatusProblem> {
     let mut problems = Vec::new();
-    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     let standby = outlook::takeover_outlook(now, supervisor);
     let obstacle = standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| why.kind);
+    let own_outlook = |is_severe| {
+        let problem = StatusProblem::new(is_severe, detail.takeover_outlook.clone()?);
+        Some(problem.effect(obstacle == Some(NoTakeover::Data)))
+    };
     if matches!(obstacle, Some(NoTakeover::NotReady | NoTakeover::Data)) && detail.runs_on.is_none() {
-        detail.takeover_outlook.iter().for_each(|standby| add(true, standby.clone()));
+        problems.extend(own_outlook(true));
     }
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
         let is_severe = reachable < votes_needed(supervisor) && !supervisor.is_pinned_as_only_copy();
         problems
             .push(StatusProblem::new(is_severe, describe_votes(now, supervisor, detail, reachable)).of_absence(true));
     }
-    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     let is_new = |kind: Option<NoTakeover>| match kind {
         Some(NoTakeover::StartsFailed) => !has_failed_starts,
         // A drain is planned, so it is a problem only if the resource is down.
@@ -490,7 +496,7 @@ fn redundancy_problems(
         && detail.takeover_time.is_none()
         && detail.pause.is_none()
     {
-        detail.takeover_outlook.iter().filter(|_| is_new(obstacle)).for_each(|standby| add(false, standby.clone()));
+        problems.extend(own_outlook(false).filter(|_| is_new(obstacle)));
     }
     // During a pause, the votes are pinned on purpose.
     if is_complete && detail.pause.is_none() {
@@ -499,11 +505,16 @@ fn redundancy_problems(
         let others = node_problems
             .iter()
             .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoTakeover || is_new(kind_on(&of.node))));
-        for (nodes, text) in group_by_text(others.map(|of| (of.node.clone(), of.describe()))) {
-            add(false, describe_shared(&nodes, text));
+        for is_effect in [false, true] {
+            let lacks_data =
+                |of: &NodeProblem| of.what == ProblemKind::NoTakeover && kind_on(&of.node) == Some(NoTakeover::Data);
+            let others = others.clone().filter(|of| lacks_data(of) == is_effect);
+            for (nodes, text) in group_by_text(others.map(|of| (of.node.clone(), of.describe()))) {
+                problems.push(StatusProblem::new(false, describe_shared(&nodes, text)).effect(is_effect));
+            }
         }
     }
-    unknown_standbys(now, supervisor, detail).into_iter().for_each(|unknown| add(false, unknown));
+    problems.extend(unknown_standbys(now, supervisor, detail).into_iter().map(|text| StatusProblem::new(false, text)));
     problems
 }
 

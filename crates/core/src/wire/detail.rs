@@ -74,21 +74,30 @@ pub enum TroubleKind {
     Uninitialized,
     /// A consequence of a node that is not heard.
     Absence,
+    /// A state whose cause is usually another problem of the resource.
+    Effect,
     /// Any other trouble.
     Other,
 }
 
 /// The fields that mark a trouble's kind.
-const KIND_FIELDS: [(TroubleKind, &str); 3] = [
+const KIND_FIELDS: [(TroubleKind, &str); 4] = [
     (TroubleKind::FenceAgent, "of_fence_agent"),
     (TroubleKind::Uninitialized, "awaits_init"),
     (TroubleKind::Absence, "of_absence"),
+    (TroubleKind::Effect, "is_effect"),
 ];
 
 impl StatusProblem {
     /// A trouble that is only displayed.
     pub fn new(is_severe: bool, text: impl Into<Message>) -> Self {
         Self { is_severe, kind: TroubleKind::Other, text: text.into() }
+    }
+
+    /// Marks the problem as an [effect](TroubleKind::Effect), if `it_is`.
+    #[must_use]
+    pub(crate) fn effect(self, it_is: bool) -> Self {
+        Self { kind: if it_is { TroubleKind::Effect } else { self.kind }, ..self }
     }
 
     /// Marks the problem as a consequence of a node that is not heard, if `it_is`.

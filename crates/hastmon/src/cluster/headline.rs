@@ -1,12 +1,15 @@
 //! Says in one line whether the services run, and then the cause of the worst problem.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use hastmon_core::types::Role;
 
-use super::view::{ClusterView, Health, Problem, ResourceView, Severity};
+use super::causes::and_more;
+use super::view::{Cause, ClusterView, Health, Problem, ResourceView, Severity, some_of};
 
-/// More names are counted, because an alert shows one line.
-const MAX_NAMES: usize = 3;
+/// With its level, a headline has at most 100 characters. The whole problem is listed below it.
+const MAX_LENGTH: usize = 100 - "CRITICAL: ".len();
+/// A cause keeps this many characters even after long names.
+const MIN_CAUSE_LENGTH: usize = 40;
+const ELLIPSIS: &str = " ...";
 /// The states in which a resource does not serve, the worst first.
 const OUTAGES: [(Health, &str); 6] = [
     (Health::Down, "down"),
@@ -17,34 +20,9 @@ const OUTAGES: [(Health, &str); 6] = [
     (Health::Stopped, "stopped"),
 ];
 
-/// Formats a duration in a single coarse unit.
-pub(crate) fn roughly(span: Duration) -> String {
-    let s = span.as_secs();
-    match s {
-        0..60 => format!("{s} s"),
-        60..3600 => format!("{} min", s / 60),
-        3600..172_800 => format!("{} h", s / 3600),
-        _ => format!("{} d", s / 86_400),
-    }
-}
-
 /// The names, with the verb that fits their number.
 fn subject(names: &[&str], [one, several]: [&str; 2]) -> String {
-    match names {
-        [only] => format!("{only} {one}"),
-        [first, more @ ..] if more.len() >= MAX_NAMES => format!("{first} and {} more {several}", more.len()),
-        few => format!("{} {several}", few.join(", ")),
-    }
-}
-
-/// Names the unreachable nodes, if any problem follows from them.
-pub(crate) fn absence(view: &ClusterView) -> Option<String> {
-    view.problems.iter().find(|problem| !problem.unreachable.is_empty())?;
-    let absent = || view.nodes.iter().filter(|node| !node.up);
-    let names: Vec<&str> = absent().map(|node| node.name.as_str()).collect();
-    let shortest = absent().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min();
-    let time = shortest.map_or(String::new(), |time| format!(" for {}", roughly(time)));
-    Some(format!("{} unreachable{time}", subject(&names, ["is", "are"])))
+    format!("{} {}", some_of(names), if names.len() == 1 { one } else { several })
 }
 
 /// Says whether the services run, and returns the names that it has mentioned.
@@ -58,51 +36,60 @@ fn services(resources: &[ResourceView]) -> (String, Vec<&str>) {
             return (format!("{} {what}", subject(&names, ["is", "are"])), names);
         }
     }
-    let (all, alone) = (with(&|_| true), with(&|it| it.no_takeover.is_some() && it.nodes.len() > 1));
+    let is_alone = |it: &ResourceView| it.no_takeover.is_some() && it.nodes.len() > 1;
+    let has_standby = |it: &ResourceView| it.nodes.iter().any(|on| on.role == Some(Role::Secondary.to_string()));
+    let (all, alone) = (with(&|_| true), with(&is_alone));
+    let lack = if resources.iter().any(|it| is_alone(it) && has_standby(it)) { "failover" } else { "a standby" };
     let place = resources.first().and_then(|first| first.runs_on.as_ref());
     let place = place.filter(|node| resources.iter().all(|it| it.runs_on.as_ref() == Some(node)));
     let place = place.map_or(String::new(), |node| format!(" on {node}"));
     let standby = match alone.len() {
         0 => String::new(),
-        count if count == all.len() => ", without a standby".to_owned(),
-        count => format!(", {count} without a standby"),
+        count if count == all.len() => format!(", without {lack}"),
+        count => format!(", {count} without {lack}"),
     };
     let names = if all.is_empty() { "no resource runs".to_owned() } else { subject(&all, ["runs", "run"]) };
     (format!("{names}{place}{standby}"), all)
 }
 
-/// `briefs` has the short form of each problem of a resource, except for those that only say that it does not run.
-pub(super) fn summary(view: &ClusterView, briefs: &BTreeMap<String, String>) -> String {
+/// Cuts a text after a whole word.
+fn shorten(text: &str, length: usize) -> String {
+    if text.chars().count() <= length {
+        return text.to_owned();
+    }
+    let start: String = text.chars().take(length + 1 - ELLIPSIS.len()).collect();
+    let words = start.rsplit_once(' ').map_or(start.as_str(), |(words, _)| words);
+    format!("{}{ELLIPSIS}", words.trim_end_matches([':', ';', ',']))
+}
+
+pub(super) fn summary(view: &ClusterView) -> String {
     let count = |number: usize, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
     if view.level == Severity::Ok {
         return format!("{} running, {} up", count(view.resources.len(), "resource"), count(view.nodes.len(), "node"));
     }
-    let ((services, named), mut absence) = (services(&view.resources), absence(view));
-    let mut causes = view.problems.iter().filter_map(|problem| match problem {
-        Problem { unreachable, .. } if !unreachable.is_empty() => absence.take(),
-        Problem { resources, text, .. } if resources.is_empty() => Some(text.clone()),
-        Problem { resources, text, .. } if *resources == named => briefs.get(text).cloned(),
-        Problem { text, .. } => Some(Problem { text: briefs.get(text)?.clone(), ..problem.clone() }.to_string()),
+    let (services, named) = services(&view.resources);
+    let mut causes = view.causes.iter().filter_map(|Cause { problem, brief, .. }| {
+        let text = brief.clone()?;
+        Some(if problem.resources == named { text } else { Problem { text, ..problem.clone() }.to_string() })
     });
-    match (causes.next(), causes.count()) {
-        (None, _) => services,
-        (Some(cause), 0) => format!("{services}: {cause}"),
-        (Some(cause), more) => format!("{services}: {cause} (and {})", count(more, "more problem")),
-    }
+    let Some(cause) = causes.next() else { return services };
+    let more = and_more(causes.count());
+    let room = MAX_LENGTH.saturating_sub(services.chars().count() + ": ".len() + more.len());
+    format!("{services}: {}{more}", shorten(&cause, room.max(MIN_CAUSE_LENGTH)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::view::{NodeView, Placement};
+    use std::time::Duration;
+
+    use hastmon_core::wire::detail::TroubleKind;
+
+    use super::super::causes::tests::finding;
+    use super::super::causes::{Absence, Finding, group};
+    use super::super::view::Placement;
     use super::*;
 
-    fn problem(resource: Option<&str>, text: &str, unreachable: Option<&str>) -> Problem {
-        let (resources, unreachable) =
-            (Vec::from_iter(resource.map(Into::into)), Vec::from_iter(unreachable.map(Into::into)));
-        Problem { level: Severity::Warning, resources, text: text.into(), command: None, unreachable }
-    }
-
-    fn headline(resources: &[(&str, Health)], problems: Vec<Problem>) -> String {
+    fn headline(resources: &[(&str, Health)], findings: &[Finding]) -> String {
         let resource = |(name, health): &(&str, Health)| ResourceView {
             name: (*name).into(),
             health: *health,
@@ -111,22 +98,28 @@ mod tests {
             nodes: vec![Placement::default(); 3],
             ..ResourceView::default()
         };
-        let nodes = vec![NodeView { name: "a".into(), silent_seconds: Some(8.4), ..NodeView::default() }];
-        let resources = resources.iter().map(resource).collect();
-        let view = ClusterView { level: Severity::Warning, problems, nodes, resources, ..ClusterView::default() };
-        summary(&view, &[("full (reported by b)".to_owned(), "full".to_owned())].into())
+        let absence = Absence { nodes: vec!["a"], are_hosts_up: false, silent_for: Some(Duration::from_millis(8400)) };
+        let (resources, causes) = (resources.iter().map(resource).collect(), group(findings, &absence));
+        summary(&ClusterView { level: Severity::Warning, causes, resources, ..ClusterView::default() })
     }
 
     #[test]
     fn dead_host_is_one_problem_behind_the_state_of_the_services() {
-        let dead = || vec![problem(None, "no answer", Some("a")), problem(Some("db"), "2 of 3 votes", Some("a"))];
-        let (db, full) = ([("db", Health::Healthy)], || problem(Some("db"), "full (reported by b)", None));
-        assert_eq!(headline(&db, dead()), "db runs on b, without a standby: a is unreachable for 8 s");
-        assert!(headline(&db, [dead(), vec![full()]].concat()).ends_with("for 8 s (and 1 more problem)"));
-        assert_eq!(headline(&db, vec![full()]), "db runs on b, without a standby: full");
+        let dead = || finding(Severity::Warning, TroubleKind::Absence, "db", "2 of 3 votes");
+        let (db, full) = ([("db", Health::Healthy)], || finding(Severity::Warning, TroubleKind::Other, "db", "full"));
+        assert_eq!(headline(&db, &[dead(), dead()]), "db runs on b, without a standby: a is unreachable for 8 s");
+        assert!(headline(&db, &[dead(), full()]).ends_with("for 8 s (and 1 more problem)"));
+        assert_eq!(headline(&db, &[full()]), "db runs on b, without a standby: full");
         let both = [("db", Health::Healthy), ("web", Health::Down)];
-        let down = || problem(Some("web"), "not running", None);
-        assert_eq!(headline(&both, [vec![down()], dead()].concat()), "web is down: a is unreachable for 8 s");
-        assert_eq!(headline(&both, vec![down(), full()]), "web is down: db: full");
+        let down = || Finding { brief: None, ..finding(Severity::Critical, TroubleKind::Effect, "web", "not running") };
+        assert_eq!(headline(&both, &[down(), dead()]), "web is down: a is unreachable for 8 s");
+        assert_eq!(headline(&both, &[down(), full()]), "web is down: db: full");
+    }
+
+    #[test]
+    fn long_cause_is_cut_after_a_word() {
+        let long = finding(Severity::Warning, TroubleKind::Other, "db", &"grün, ".repeat(30));
+        let text = headline(&[("db", Health::Healthy)], &[long]);
+        assert!(text.ends_with(", grün ...") && text.chars().count() <= MAX_LENGTH, "{text}");
     }
 }

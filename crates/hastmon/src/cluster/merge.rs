@@ -12,6 +12,7 @@ use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
 
 use super::call::CallError;
+use super::causes::{self, Absence, Finding};
 use super::headline;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
 use super::view::{
@@ -44,22 +45,26 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
 
     let lineages = reports.iter().filter_map(|of| Some((of.facts.name.as_str(), of.facts.lineage.as_ref()?)));
     let lineages = Lineages(lineages.collect());
-    let mut problems: Vec<Problem> =
-        nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all)).collect();
-    let mut briefs = BTreeMap::new();
-    for (problem, brief) in all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &nodes)) {
-        briefs.extend(brief.map(|brief| (problem.text.clone(), brief)));
-        match problems.iter_mut().find(|known| known.text == problem.text) {
-            Some(known) if known.resources.ends_with(&problem.resources) => {}
-            Some(known) => known.resources.extend(problem.resources),
-            None => problems.push(problem),
-        }
-    }
-    problems.sort_by_key(|problem| std::cmp::Reverse(problem.level));
+    let of_nodes = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all));
+    let of_resources = all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &nodes));
+    let findings = causes::sorted(of_nodes.chain(of_resources));
+    let causes = causes::group(&findings, &absence(&nodes, &all));
+    let problems: Vec<Problem> = findings.into_iter().map(|finding| finding.problem).collect();
     let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
     let (node, summary) = (own.facts.name.clone(), String::new());
-    let view = ClusterView { schema: SCHEMA, node, unix_ms, level, summary, problems, nodes, resources };
-    ClusterView { summary: headline::summary(&view, &briefs), ..view }
+    let view = ClusterView { schema: SCHEMA, node, unix_ms, level, summary, problems, causes, nodes, resources };
+    ClusterView { summary: headline::summary(&view), ..view }
+}
+
+fn absence<'a>(nodes: &'a [NodeView], all: &[Reports<'_>]) -> Absence<'a> {
+    let absent = || nodes.iter().filter(|node| !node.up);
+    let is_host_up =
+        |node: &NodeView| all.iter().flat_map(Reports::details).any(|of| of.not_listening.contains(&node.name));
+    Absence {
+        nodes: absent().map(|node| node.name.as_str()).collect(),
+        are_hosts_up: absent().all(is_host_up),
+        silent_for: absent().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min(),
+    }
 }
 
 fn by_resource<'a>(reports: &[&'a NodeReport]) -> Vec<Reports<'a>> {
@@ -166,7 +171,7 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
         .collect()
 }
 
-fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Problem> {
+fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Finding> {
     let name = &node.name;
     let drained = drain_of(name, all).map(|Order { by, node: from, .. }| {
         let (text, verb) = match node.drained {
@@ -180,9 +185,13 @@ fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Repo
     });
     let command = lineages.outdated(me).is_none().then(|| "hastmonctl apply".to_string());
     let differs = lineages.outdated(name).or(differs).map(|text| (text, command));
-    let warning = |(text, command)| Problem { level: Severity::Warning, text, command, ..Problem::default() };
-    let unreachable = Vec::from_iter((!node.up).then(|| name.clone()));
-    let unasked = node.error.clone().map(|error| Problem { unreachable, ..warning((error, None)) });
+    let warning = |(text, command): (String, _)| Finding {
+        brief: Some(text.clone()),
+        kind: TroubleKind::Other,
+        problem: Problem { level: Severity::Warning, resources: Vec::new(), text, command },
+    };
+    let kind = if node.up { TroubleKind::Other } else { TroubleKind::Absence };
+    let unasked = node.error.clone().map(|error| Finding { kind, ..warning((error, None)) });
     unasked.into_iter().chain(differs.into_iter().chain(drained).map(warning)).collect()
 }
 
@@ -309,9 +318,8 @@ impl<'a> Reports<'a> {
     }
 
     /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
-    /// for what only one node can know: a failed `stop` or fence agent. Each comes with its text for the headline, unless it
-    /// only says that the resource does not run.
-    fn problems(&self, view: &ResourceView, nodes: &[NodeView]) -> Vec<(Problem, Option<String>)> {
+    /// for what only one node can know: a failed `stop` or fence agent.
+    fn problems(&self, view: &ResourceView, nodes: &[NodeView]) -> Vec<Finding> {
         let name = self.name;
         let mut copies = self.details().flat_map(|detail| &detail.replication).flat_map(|data| &data.copies);
         let is_held = copies.any(|copy| copy.is_held);
@@ -330,21 +338,23 @@ impl<'a> Reports<'a> {
             resources: vec![name.to_string()],
             text,
             command: Some(format!("hastmonctl {verb} {}", shell_quote(name))),
-            unreachable: Vec::new(),
         };
+        let cause = |text: String| Finding {
+            problem: problem(Severity::Critical, text.clone()),
+            kind: TroubleKind::Other,
+            brief: Some(text),
+        };
+        let outage = |text: &str| Finding { kind: TroubleKind::Effect, brief: None, ..cause(text.to_string()) };
         if let Some(only) = uninitialized {
-            return vec![(problem(Severity::Critical, only.text.to_string()), Some(only.text.to_string()))];
+            return vec![cause(only.text.to_string())];
         }
-        let is_absent = |node: &&NodeView| !node.up && self.node_names().contains(&node.name);
-        let absent: Vec<String> = nodes.iter().filter(is_absent).map(|node| node.name.clone()).collect();
+        let lacks_a_node = nodes.iter().any(|node| !node.up && self.node_names().contains(&node.name));
         let running: Vec<&str> = self.running().collect();
-        let headline = match view.health {
-            _ if running.len() > 1 => Some(format!("reported as running on {}", running.join(" and "))),
-            Health::Down => Some("not running".to_string()),
+        let mut problems = Vec::from_iter(match view.health {
+            _ if running.len() > 1 => Some(cause(format!("reported as running on {}", running.join(" and ")))),
+            Health::Down => Some(outage("not running")),
             _ => None,
-        };
-        let brief = headline.clone().filter(|_| running.len() > 1);
-        let mut problems = Vec::from_iter(headline.map(|text| (problem(Severity::Critical, text), brief)));
+        });
         let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.problems.is_empty());
         for detail in self.details() {
             let is_source = source.is_some_and(|source| source.node == detail.node);
@@ -353,13 +363,14 @@ impl<'a> Reports<'a> {
                 let is_critical =
                     found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
                 let level = if is_critical { Severity::Critical } else { Severity::Warning };
-                let unreachable = if found.kind == TroubleKind::Absence { absent.clone() } else { Vec::new() };
-                let reported = problem(level, format!("{} (reported by {})", found.text, detail.node));
-                problems.push((Problem { unreachable, ..reported }, Some(found.text.to_string())));
+                let kind =
+                    if found.kind == TroubleKind::Absence && !lacks_a_node { TroubleKind::Other } else { found.kind };
+                let problem = problem(level, format!("{} (reported by {})", found.text, detail.node));
+                problems.push(Finding { problem, kind, brief: Some(found.text.to_string()) });
             }
         }
         if problems.is_empty() && view.health != Health::Healthy {
-            problems.push((problem(Severity::Critical, "not known to run".to_string()), None));
+            problems.push(outage("not known to run"));
         }
         problems
     }

@@ -4,7 +4,8 @@
 pub(crate) mod apply;
 pub(crate) mod apply_key;
 pub(crate) mod call;
-pub(crate) mod headline;
+pub(crate) mod causes;
+mod headline;
 pub(crate) mod history;
 mod merge;
 pub(crate) mod peer;

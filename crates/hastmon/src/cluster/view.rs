@@ -24,6 +24,9 @@ pub(crate) struct ClusterView {
     pub(crate) summary: String,
     /// The most severe problems come first.
     pub(crate) problems: Vec<Problem>,
+    /// The same problems, sorted under their causes. Earlier releases leave this out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) causes: Vec<Cause>,
     pub(crate) nodes: Vec<NodeView>,
     pub(crate) resources: Vec<ResourceView>,
 }
@@ -48,17 +51,35 @@ pub(crate) struct Problem {
     pub(crate) text: String,
     /// A command that helps.
     pub(crate) command: Option<String>,
-    /// The unreachable nodes from which the problem follows.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) unreachable: Vec<String>,
+}
+
+/// A problem, with those that follow from it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Cause {
+    #[serde(flatten)]
+    pub(crate) problem: Problem,
+    /// The next step, if that is no command.
+    pub(crate) advice: Option<String>,
+    pub(crate) consequences: Vec<String>,
+    /// The text for a headline. `None` if the problem only says that the resource does not run.
+    #[serde(skip)]
+    pub(crate) brief: Option<String>,
+}
+
+/// Lists up to three names and counts more, because an alert shows one line.
+pub(crate) fn some_of(names: &[impl AsRef<str>]) -> String {
+    match names {
+        [first, more @ ..] if more.len() >= 3 => format!("{} and {} more", first.as_ref(), more.len()),
+        few => few.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(", "),
+    }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.resources.as_slice() {
             [] => f.write_str(&self.text),
-            few @ ([_] | [_, _] | [_, _, _]) => write!(f, "{}: {}", few.join(", "), self.text),
-            [first, more @ ..] => write!(f, "{first} and {} more: {}", more.len(), self.text),
+            names => write!(f, "{}: {}", some_of(names), self.text),
         }
     }
 }

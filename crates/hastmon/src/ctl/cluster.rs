@@ -6,9 +6,8 @@ use std::time::Duration;
 use hastmon_core::report::replication::human_bytes;
 
 use crate::cluster::call::{self, CallError, checked, json_of, with_json};
-use crate::cluster::headline;
 use crate::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
-use crate::cluster::view::{ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
+use crate::cluster::view::{Cause, ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
 use crate::ctl::client::{self, ControlError, done};
 use crate::ctl::view::{Screen, roughly};
 use crate::history::show::format_lines;
@@ -80,26 +79,17 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
     let titles = ["RESOURCE", "RUNS ON", "SINCE", "HEALTH", "TAKEOVER", "REPLICA LAG"];
     lines.extend(table(titles, view.resources.iter().map(resource_row)));
     lines.extend(view.problems.first().map(|_| Line::default()));
-    let shown = || view.problems.iter().take(MAX_PROBLEMS);
-    let next = |command: Option<&String>| command.map_or(String::new(), |command| format!(". Next: {command}"));
-    let mut absence = headline::absence(view);
-    for problem in shown() {
-        if problem.unreachable.is_empty() {
-            lines.push((problem.level, clean(&format!("! {problem}{}", next(problem.command.as_ref())))));
-        } else if let Some(cause) = absence.take() {
-            // While the services run, only the host needs attention.
-            let command = problem.command.as_ref().filter(|_| problem.level == Severity::Critical);
-            let next = command
-                .map_or_else(|| ". Next: check the power, the network and hastmon there".into(), |it| next(Some(it)));
-            lines.push((problem.level, clean(&format!("! {cause}{next}"))));
-            lines.extend(
-                shown()
-                    .filter(|it| !it.unreachable.is_empty())
-                    .map(|it| (it.level, format!("    {}", clean(&it.to_string())))),
-            );
-        }
+    // A daemon of an earlier release names no causes.
+    let plain = view.problems.iter().map(|problem| Cause { problem: problem.clone(), ..Cause::default() });
+    let causes = if view.causes.is_empty() { plain.collect() } else { view.causes.clone() };
+    for Cause { problem, advice, consequences, .. } in causes.iter().take(MAX_PROBLEMS) {
+        let next = problem.command.as_ref().or(advice.as_ref()).map_or(String::new(), |next| format!(". Next: {next}"));
+        lines.push((problem.level, clean(&format!("! {problem}{next}"))));
+        let shown = consequences.iter().take(MAX_PROBLEMS);
+        lines.extend(shown.map(|text| (problem.level, format!("    {}", clean(text)))));
     }
-    let more = view.problems.len().saturating_sub(MAX_PROBLEMS);
+    let cut = causes.iter().take(MAX_PROBLEMS).map(|cause| cause.consequences.len().saturating_sub(MAX_PROBLEMS));
+    let more = causes.len().saturating_sub(MAX_PROBLEMS) + cut.sum::<usize>();
     lines.extend((more > 0).then(|| (Severity::Ok, format!("{more} more: hastmonctl cluster --json"))));
     lines
 }

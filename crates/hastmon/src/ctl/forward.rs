@@ -110,7 +110,10 @@ pub(super) fn explain(control: &Path, resource: &str) -> Result<Vec<(String, Str
         let reply = call(control, Some(node), &request.encode(Via::ControlSocket), QUERY_TIMEOUT);
         let reply = reply.map_err(|error| error.to_string());
         match reply.and_then(|reply| ExplainReply::decode(&reply).map_err(|error| error.to_string())?.0) {
-            Ok(more) => sentences.extend(more.into_iter().map(|(title, text)| (format!("{title}, on {node}"), text))),
+            Ok(mut more) => {
+                more.retain(|sentence| !sentences.contains(sentence));
+                sentences.extend(more.into_iter().map(|(title, text)| (format!("{title}, on {node}"), text)));
+            }
             Err(why) => sentences.push((format!("On {node}"), why)),
         }
     }

@@ -29,6 +29,14 @@ pub(super) fn request(
 }
 
 pub(super) fn stop(control: &Path, names: &[String]) -> Result<u8, ControlError> {
+    // Only the only in-sync copy and a forced primary run without a quorum.
+    let lacks_quorum = |name: &&String| {
+        let detail = detail_of(control, name).filter(|detail| detail.runs_on.is_some() && detail.voters > 2);
+        detail.is_some_and(|detail| detail.reachable.is_some_and(|votes| votes < detail.needed))
+    };
+    for name in names.iter().filter(lacks_quorum) {
+        log::warn!("{name} runs without a quorum. It cannot start again until more nodes are back, or you force it.");
+    }
     show_pause_reply(&request(control, None, names, Operation::Restrict(Scope::Everywhere))?)
 }
 

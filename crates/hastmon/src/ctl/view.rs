@@ -6,13 +6,16 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
-use hastmon_core::wire::detail::StatusProblem;
+use hastmon_core::readiness::{Cause, Verdict};
+use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-pub(crate) use crate::cluster::headline::roughly;
+pub(crate) use crate::cluster::causes::roughly;
+use crate::cluster::causes::{self, Absence, Finding};
 use crate::cluster::status::runs;
+use crate::cluster::view::{Problem, Severity};
 use crate::os::log::clean;
 use crate::text::wrap;
 
@@ -112,37 +115,51 @@ pub(crate) fn summarize<'a>(
     let mut entries: Vec<_> = entries.collect();
     entries.sort_by_key(|entry| entry.outcome.as_ref().is_ok_and(runs));
     let mut problems: Vec<(&str, &StatusProblem)> = extra.iter().map(|(name, problem)| (*name, problem)).collect();
-    for entry in entries {
+    for entry in &entries {
         problems.extend(problems_of(entry).iter().map(|problem| (entry.resource.as_str(), problem)));
     }
-    let verdict = verdict(&problems);
+    let details: Vec<&StatusDetail> =
+        entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref()).collect();
+    let verdict = verdict(&problems, &absence(&details));
     // A pause prevents recovery, so it stays visible when a severe problem takes its place.
     let is_severe = verdict.as_ref().is_some_and(|(is_severe, _)| *is_severe);
     let paused = if is_severe && paused > 0 { format!(", {paused} paused") } else { String::new() };
-    StatusSummary { counts: format!("{running} of {all} {resources} {verb}{paused}"), verdict }
+    let alone = match details.iter().filter(|detail| has_lost_its_standbys(detail)).count() {
+        0 => String::new(),
+        count if count == running => ", without a standby".to_owned(),
+        count => format!(", {count} without a standby"),
+    };
+    StatusSummary { counts: format!("{running} of {all} {resources} {verb}{alone}{paused}"), verdict }
 }
 
-/// The maximum number of resources named for one problem; the rest are counted. A lost node affects all resources, and
-/// an alert shows only one line.
-const MAX_NAMES: usize = 3;
+fn has_lost_its_standbys(detail: &StatusDetail) -> bool {
+    let is_lost = |standby: &Verdict| standby.causes.iter().any(|(cause, _)| *cause == Cause::Unreachable);
+    detail.runs_on.is_some() && !detail.standbys.is_empty() && detail.standbys.iter().all(is_lost)
+}
 
-/// Names the first of the most severe problems with the resources that share it, and counts the other problems. A
-/// problem that several resources share counts once.
-fn verdict(problems: &[(&str, &StatusProblem)]) -> Option<(bool, String)> {
-    let (_, worst) = problems.iter().min_by_key(|(_, problem)| !problem.is_severe)?;
-    let sharing = problems.iter().filter(|(_, problem)| problem.text == worst.text);
-    let names: Vec<&str> = sharing.map(|(name, _)| *name).collect();
-    let names = match names.as_slice() {
-        [first, rest @ ..] if rest.len() >= MAX_NAMES => format!("{first} and {} more", rest.len()),
-        few => few.join(", "),
-    };
-    let distinct: BTreeSet<&str> = problems.iter().map(|(_, problem)| problem.text.as_str()).collect();
-    let others = match distinct.len().saturating_sub(1) {
-        0 => String::new(),
-        1 => " (and 1 more problem)".to_string(),
-        many => format!(" (and {many} more problems)"),
-    };
-    Some((worst.is_severe, format!("{names}: {}{others}", worst.text)))
+/// The nodes that this one neither hears nor reaches.
+fn absence<'a>(details: &[&'a StatusDetail]) -> Absence<'a> {
+    let (mut nodes, mut are_hosts_up) = (BTreeSet::new(), true);
+    for detail in details {
+        let has_problem = |name: &String| detail.node_problems.iter().any(|(node, _)| node == name);
+        for absent in detail.nodes.iter().filter(|node| node.role.is_none() && has_problem(&node.node)) {
+            nodes.insert(absent.node.as_str());
+            are_hosts_up &= detail.not_listening.contains(&absent.node);
+        }
+    }
+    Absence { nodes: nodes.into_iter().collect(), are_hosts_up, silent_for: None }
+}
+
+/// Names the cause of the worst problem with the resources that share it, and counts the other causes.
+fn verdict(problems: &[(&str, &StatusProblem)], absence: &Absence<'_>) -> Option<(bool, String)> {
+    let findings = problems.iter().map(|(name, found)| {
+        let level = if found.is_severe { Severity::Critical } else { Severity::Warning };
+        let problem = Problem { level, resources: vec![(*name).into()], text: found.text.to_string(), command: None };
+        Finding { problem, kind: found.kind, brief: None }
+    });
+    let causes = causes::group(&causes::sorted(findings), absence);
+    let (worst, others) = causes.split_first()?;
+    Some((worst.problem.level == Severity::Critical, format!("{}{}", worst.problem, causes::and_more(others.len()))))
 }
 
 fn summary<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone, screen: Screen) -> String {
@@ -209,7 +226,6 @@ pub(crate) mod tests {
     use super::*;
     use crate::cluster::status::json_of;
     use hastmon_core::types::{Role, State};
-    use hastmon_core::wire::detail::StatusDetail;
     use hastmon_core::wire::reply::WorkerStatus;
     use serde_json::json;
     use std::time::Duration;

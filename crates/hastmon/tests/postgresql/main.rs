@@ -37,6 +37,7 @@ mod from_patroni;
 mod haproxy;
 mod interruptions;
 mod mistakes;
+mod outages;
 #[path = "../../benches/figures/patroni.rs"]
 #[expect(dead_code, reason = "this test only starts Patroni")]
 mod patroni;

@@ -154,10 +154,10 @@ fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
     let coloured = wait_some("it has stopped", || {
         Some(on_terminal(&lab, "a", "env -u NO_COLOR TERM=xterm")).filter(|text| {
             text.contains("role: secondary")
-                && text.contains("res: 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
+                && text.contains("! 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
         })
     });
-    let unknown = "res: 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere";
+    let unknown = "hastmon does not run on b, w";
     let start = format!("0 of 1 resource is known to run; \u{1b}[31m{unknown}");
     assert!(coloured.starts_with(&start), "{coloured:?}");
     for environment in ["env NO_COLOR=1 TERM=xterm", "env -u NO_COLOR TERM=dumb"] {

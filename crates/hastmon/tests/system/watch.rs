@@ -216,7 +216,7 @@ fn watch_reports_a_missing_history_and_honours_no_color() {
         let mut command = Command::new(lab::hastmonctl());
         command.args(["watch", "-s", "/nonexistent", "-n", "a", "-c"]).arg(lab.config()).env("NO_COLOR", no_color);
         let terminal = Terminal::run(&command, 80, 24);
-        terminal.wait_text("0 of 1 resource is known to run; res: 1 of 3 votes");
+        terminal.wait_text("0 of 1 resource is known to run; hastmon does not run on b, w");
         terminal.wait_text("-- No events: ");
         let bytes = terminal.bytes();
         assert_eq!(bytes.contains("38;5;1"), is_coloured, "red: {bytes:?}");

@@ -79,7 +79,7 @@ impl Explainer<'_> {
             change.push(format!(
                 "{away} is silent. Its vote stays pinned to {me} until {me} is fenced, so {me} keeps running the resource, even if the fence script cannot turn {away} off."
             ));
-        } else if self.detail.protection != Protection::None && !self.detail.is_forced {
+        } else if self.detail.protection != Protection::None && !(self.is_brief() && self.has_quorum() == Some(true)) {
             change.push(match (self.has_quorum(), self.state()) {
                 (Some(false), Some(State::Run)) => {
                     format!(
@@ -97,11 +97,11 @@ impl Explainer<'_> {
             });
         }
         let attempts = settings.attempts;
-        change.push(format!(
+        change.extend((!self.is_brief()).then(|| format!(
             "After {attempts} failed starts, {me} leaves the resource to another node that can run it, and does not take it back for {:?} unless an operator requests that. On {me}: hastmonctl role primary {}.",
             settings.complaint_interval,
             self.name()
-        ));
+        )));
         change.extend(self.successors());
         change
     }
@@ -234,7 +234,7 @@ impl Explainer<'_> {
             [] => format!("No secondary is connected to {me}: nobody would take over."),
             nodes => format!("Connected secondaries: {}.", nodes.join(", ")),
         };
-        Vec::from([first, second])
+        if self.is_brief() { Vec::from([second]) } else { Vec::from([first, second]) }
     }
 }
 

@@ -10,11 +10,11 @@ use crate::report::redundancy::{self, NodeProblem, ProblemKind};
 use crate::wire::detail::Protection;
 
 impl Explainer<'_> {
-    /// Explains how many nodes may fail, and which nodes have problems.
-    fn describe_redundancy(&self) -> Vec<String> {
-        let Some(reserve) = redundancy::redundancy(self.now, self.supervisor) else { return Vec::new() };
+    /// Explains how many nodes may fail.
+    pub(super) fn describe_reserve(&self) -> Option<String> {
+        let reserve = redundancy::redundancy(self.now, self.supervisor)?;
         let reach = capitalize(&self.describe_reach());
-        let mut sentences = Vec::from([match (reserve.spare_votes, reserve.may_fail) {
+        Some(match (reserve.spare_votes, reserve.may_fail) {
             (None, _) if self.supervisor.is_pinned_as_only_copy() => {
                 format!("{reach} for a new lease. The votes for the present one are pinned.")
             }
@@ -23,16 +23,26 @@ impl Explainer<'_> {
             (Some(1..), 0) => format!("{reach}, but no further node may fail: no standby could take over."),
             (_, 0) => format!("{reach}: no further node may fail."),
             (_, may_fail) => format!("{reach}: {may_fail} more may fail."),
-        }]);
-        // A later section explains whether this node itself would take over.
-        let is_shown_later =
-            |lacking: &&NodeProblem| lacking.node == self.me() && lacking.what == ProblemKind::NoTakeover;
-        let lacking = reserve.problems.iter().filter(|lacking| !is_shown_later(lacking));
-        sentences.extend(lacking.map(|lacking| format!("{} {}.", lacking.node, lacking.describe())));
-        sentences
+        })
+    }
+
+    /// Explains the problems of nodes that no other section names.
+    fn describe_node_problems(&self) -> Vec<String> {
+        let has_verdict =
+            |node: &String| self.detail.standbys.iter().any(|it| it.node == *node && !it.causes.is_empty());
+        let is_named = |problem: &NodeProblem| match problem.what {
+            ProblemKind::Unreachable => true,
+            ProblemKind::NoTakeover => problem.node == self.me() || has_verdict(&problem.node),
+            _ => false,
+        };
+        let problems = redundancy::redundancy(self.now, self.supervisor).unwrap_or_default().problems;
+        problems.iter().filter(|it| !is_named(it)).map(|it| format!("{} {}.", it.node, it.describe())).collect()
     }
 
     pub(super) fn protection(&self) -> Vec<String> {
+        if self.is_brief() {
+            return self.describe_node_problems();
+        }
         let detail = &self.detail;
         let (voters, needed) = (detail.voters, detail.needed);
         let mut sentences = Vec::new();
@@ -58,7 +68,7 @@ impl Explainer<'_> {
         if detail.protection == Protection::LeaseAndFencing {
             sentences.push("A node that may still run the resource can be turned off by the fence script.".to_string());
         }
-        sentences.extend(self.describe_redundancy());
+        sentences.extend(self.describe_reserve().into_iter().chain(self.describe_node_problems()));
         sentences
     }
 }

@@ -45,7 +45,8 @@ fn every_role_and_state_has_an_explanation() {
         for state in State::ALL {
             for in_reach in 1..=3 {
                 let bench = bench_in(role, state, in_reach);
-                let Explanation { why, protection, change, .. } = explained(&bench);
+                let Explanation { why, problems, protection, change, .. } = explained(&bench);
+                let protection = [problems, protection].concat();
                 assert!(!why.is_empty() && !protection.is_empty() && !change.is_empty(), "{role} {state}");
                 let all = [why, protection, change].concat();
                 assert!(all.iter().all(|sentence| sentence.ends_with('.') && !sentence.contains("  ")), "{all:#?}");
@@ -471,10 +472,10 @@ fn primary_that_only_connects_outbound_is_not_reported_as_unreachable() {
     bench.lose("b c", "nothing listens");
     bench.set_role(Role::Secondary);
     bench.peer("b", Role::Primary, 100, State::Run);
-    let Explanation { protection, change, .. } = explained(&bench);
+    let Explanation { problems, protection, change, .. } = explained(&bench);
     assert_contains(&change, "b is primary and connected to a: as long as it is, a stays secondary.");
     assert_contains(&protection, "b connects to this node, but does not answer: nothing listens.");
-    assert_contains(&protection, "c is not in reach: nothing listens.");
+    assert_contains(&problems, "c is not in reach: nothing listens.");
     assert_eq!(bench.line("lacks").as_deref(), Some("b connects to this node, but does not answer: nothing listens"));
 }
 

@@ -420,7 +420,7 @@ fn replica_that_missed_writes_takes_over_only_by_force() {
     cluster.net.set_role(B, Role::Primary);
     cluster.run(20_000);
     assert_eq!(cluster.primary(), None);
-    cluster.assert_shows(B, "b is missing writes made since");
+    cluster.assert_shows(B, "b is missing writes since");
     cluster.net.control(B, &Request::SetRole { role: Role::Primary, resources: [RESOURCE.into()].into(), force: true });
     assert!(cluster.run(5000), "{:?}", cluster.net.events(B));
     assert_eq!(cluster.members(), ["b"]);

@@ -10,6 +10,7 @@ const SILENCE_MS = 7000;
 const RETRY_MS = 1000;
 const TOAST_MS = 2000;
 const MAX_PROBLEMS = 3;
+const MAX_CONSEQUENCES = 5;
 
 const byId = (id) => document.getElementById(id);
 const expanded = new Set();
@@ -83,24 +84,17 @@ function showLostContact() {
 
 /** Says in one sentence whether the services work. The daemon decides the level, and its problems are listed below. */
 function headline() {
-  const say = (items, test, what) => {
-    const names = items.filter(test).map(({ name }) => name);
-    return names.length > 0 && `${someOf(names)} ${names.length > 1 ? "are" : "is"} ${what}`;
-  };
-  const { resources: all, nodes, problems } = view;
-  if (!all.length) return view.summary;
-  const states = { down: "down", failing: "failing", unknown: "not known to run", starting: "starting", stopping: "stopping", stopped: "stopped" };
-  const outage = Object.entries(states).map(([state, what]) => say(all, ({ health }) => health === state, what)).find(Boolean);
-  const away = say(nodes, ({ up }) => !up, "unreachable") || say(nodes, ({ error }) => error, "not reporting");
-  if (outage) return away ? `${outage}, and ${away}` : outage;
-  const running = all.length > 3 ? `${all.length} resources are running` : say(all, Boolean, "running");
-  if (view.level === "ok") return `All is well: ${running}`;
-  const count = problems.length > 1 ? `there are ${problems.length} problems` : "there is a problem";
-  return `${running}, but ${away || say(all, ({ paused }) => paused, "paused") || say(nodes, ({ drained }) => drained, "drained") || count}`;
+  const names = view.resources.map(({ name }) => name);
+  if (view.level !== "ok" || !names.length) return view.summary;
+  return `All is well: ${names.length > 3 ? `${names.length} resources` : someOf(names)} ${names.length > 1 ? "are" : "is"} running`;
 }
 
-function problem({ level, resources, text, command: line }) {
-  return html("li", "", fact(level, resources.length > 0 && html("strong", "", `${someOf(resources)}: `), text), line && command(line));
+function problem({ level, resources, text, command: line, advice, consequences }) {
+  const names = resources.length > 0 && html("strong", "", `${someOf(resources)}: `);
+  const more = consequences.length - MAX_CONSEQUENCES;
+  const shown = [...consequences.slice(0, MAX_CONSEQUENCES), ...(more > 0 ? [`and ${more} more`] : [])];
+  const below = shown.map((consequence) => html("div", "muted consequence", consequence));
+  return html("li", "", fact(level, names, text, advice && `. Next: ${advice}`), line && command(line), below);
 }
 
 function render() {
@@ -111,7 +105,7 @@ function render() {
     const list = (shown) => shown.length > 0 && html("ul", "", shown.map(problem));
     const isCut = view.problems.some(({ text }) => text.endsWith("[…]"));
     const hint = isCut && html("p", "muted", "[…] may be the output of a program, which only hastmonctl shows.");
-    showVerdict(view.level, headline(), limited("problems", expanded, view.problems, MAX_PROBLEMS, list), hint);
+    showVerdict(view.level, headline(), limited("problems", expanded, view.causes ?? [], MAX_PROBLEMS, list), hint);
   }
   const page = (node) => (node.name === view.node ? html("span", { "aria-current": "page" }, node.name) : linkTo(node, node.name));
   show("pages", html("span", "muted", "Seen from"), view.nodes.map(page));

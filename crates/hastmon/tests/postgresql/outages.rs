@@ -1,0 +1,161 @@
+//! The ten most common failures, as an administrator sees them: each is one problem, and its headline says first
+//! whether the database runs.
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use super::TWO_COPIES;
+use super::database::{Database, address};
+use crate::support::command::run;
+use crate::support::process;
+use crate::support::time::wait_for;
+
+/// `setup` writes this line.
+const ONLY_COPY: &str = "only_copy_needs_quorum off";
+
+/// Waits until `cluster` shows one problem under a short headline, and the probe names the same cause. `headline` and
+/// `probe` are the beginnings of those lines. Returns the output of `explain`.
+#[track_caller]
+fn await_one_problem(db: &Database, node: &str, headline: &str, probe: &str) -> String {
+    let mut shown = String::new();
+    wait_for(headline, || {
+        let (cluster, line) = (db.ctl(node, &["cluster"]).stdout, db.ctl(node, &["status", "--probe"]).stdout);
+        let first = cluster.lines().next().unwrap_or_default();
+        let problems: Vec<&str> = cluster.lines().filter(|line| line.starts_with("! ")).collect();
+        if std::mem::replace(&mut shown, format!("{first}\n{line}")) != shown {
+            println!("{cluster}{line}");
+        }
+        first.starts_with(headline)
+            && first.chars().count() <= 100
+            && matches!(problems[..], [only] if only.contains(". Next: "))
+            && line.starts_with(probe)
+            && !line.contains("more problem")
+    });
+    let explanation = db.ctl(node, &["explain", "db"]).stdout;
+    println!("{explanation}");
+    explanation
+}
+
+/// The same for a node that is off while the database runs on `node`.
+#[track_caller]
+fn await_dead_host(db: &Database, node: &str, dead: &str, [lack, probe_lack]: [&str; 2]) {
+    let headline = format!("WARNING: db runs on {node}, without {lack}: {dead} is unreachable for ");
+    await_one_problem(
+        db,
+        node,
+        &headline,
+        &format!("WARNING: 1 of 1 resource runs{probe_lack}; {dead} is unreachable\n"),
+    );
+    wait_for("explain is short, and begins with the answer and the remedy", || {
+        let text = db.ctl(node, &["explain", "db"]).stdout;
+        let mut sections = text.split("\n\n");
+        text.lines().count() <= 20
+            && sections.next().is_some_and(|why| why.starts_with(&format!("Why:\n  - db runs on {node}")))
+            && sections.next().is_some_and(|next| next.starts_with(&format!("Problems:\n  - {dead} is not in reach")))
+    });
+}
+
+#[test]
+fn each_dead_host_is_one_problem() {
+    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+    let no_standby = ["a standby", ", without a standby"];
+    for (dead, lack) in [("b", no_standby), ("w", ["failover", ""])] {
+        db.power_off(dead);
+        await_dead_host(&db, "a", dead, lack);
+        db.power_on(dead);
+        assert_eq!(db.settle(), "a");
+    }
+    db.power_off("a");
+    await_dead_host(&db, "b", "a", no_standby);
+
+    // The only in-sync copy is lost, and the stale one returns.
+    db.power_off("b");
+    db.power_on("a");
+    let headline = "CRITICAL: db is not known to run: b is unreachable";
+    let text = await_one_problem(&db, "a", headline, "CRITICAL: 0 of 1 resource is known to run; b is unreachable");
+    assert!(text.split("\n\n").nth(1).unwrap().contains("No in-sync copy is available"), "{text}");
+    let (force, stop) = (db.ctl("a", &["role", "--force", "primary", "db"]), db.ctl("w", &["stop", "db"]));
+    for output in [force, stop] {
+        assert!(format!("{output:?}").contains("b is unreachable and MAY STILL BE SERVING"), "{output:?}");
+    }
+
+    // The only in-sync copy returns alone, so no other node can be running the database.
+    ["a", "w"].into_iter().for_each(|node| db.power_off(node));
+    db.power_on("b");
+    let (headline, probe) = ("CRITICAL: db is down: a, w are unreachable", "CRITICAL: 0 of 1 resource runs; a, w are");
+    let text = await_one_problem(&db, "b", headline, probe) + &db.ctl("b", &["cluster"]).stdout;
+    assert!(text.starts_with("Why:\n  - Nobody runs db") && !text.contains("elsewhere"), "{text}");
+
+    db.power_on("w");
+    wait_for("b learns of the stop", || db.ctl("b", &["status"]).stdout.contains("stopped: "));
+    assert_eq!(db.ctl("b", &["start", "db"]).code, 0);
+    wait_for("b runs it again", || db.ctl("b", &["status"]).stdout.contains("votes are kept"));
+    db.power_off("w");
+    await_one_problem(&db, "b", "WARNING: db runs on b, without a standby: a, w are unreachable", "WARNING");
+    assert!(db.ctl("b", &["stop", "db"]).stderr.contains("cannot start again until more nodes are back"));
+}
+
+#[test]
+fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
+    let Some(db) = Database::create(&TWO_COPIES, "", ONLY_COPY) else { return };
+    let log = |node| fs::read_to_string(db.path(node, "log")).unwrap();
+    // The nodes start one by one, as with `setup --deploy`.
+    db.start_daemon("w");
+    wait_for("w misses a primary", || log("w").contains("no primary runs"));
+    db.start_daemon("b");
+    wait_for("b misses a", || log("b").contains(&format!("no connection to {}", address("a"))));
+    db.start_daemon("a");
+    db.start_clients();
+    assert_eq!(db.settle(), "a");
+    for node in TWO_COPIES {
+        // The times of a busy test machine are not at issue.
+        let is_about_time = |line: &&str| line.contains(" late") || line.contains("only in-sync copy");
+        let log = log(node);
+        let mut lines = log.lines().filter(|line| !is_about_time(line));
+        assert_eq!(lines.find(|line| line.starts_with("[WARNING]") || line.starts_with("[ERROR]")), None, "{log}");
+    }
+
+    process::signal(db.pid("b", "run/pid"), Signal::TERM);
+    let headline = "WARNING: db runs on a, without a standby: hastmon does not run on b";
+    await_one_problem(
+        &db,
+        "a",
+        headline,
+        "WARNING: 1 of 1 resource runs, without a standby; hastmon does not run on b",
+    );
+    db.start_daemon("b");
+    db.settle();
+
+    db.hosts.isolate("b");
+    let headline = "CRITICAL: db is not known to run: a, w are unreachable";
+    await_one_problem(&db, "b", headline, "CRITICAL: 0 of 1 resource is known to run; a, w are unreachable");
+    db.hosts.heal();
+    db.settle();
+
+    assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
+    let headline = "WARNING: db runs on a, without failover: paused by root";
+    await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: paused by root");
+    assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
+    db.settle();
+
+    let firewall = |verb| {
+        let rule = format!("-w {verb} INPUT -s {} -p tcp --dport 5432 -j REJECT --reject-with tcp-reset", address("b"));
+        assert_eq!(run(db.hosts.command("a", "iptables").args(rule.split(' '))).code, 0);
+    };
+    firewall("-I");
+    let headline = "WARNING: db runs on a, without failover: b is not ready: b cannot reach the server on a";
+    await_one_problem(
+        &db,
+        "a",
+        headline,
+        "WARNING: 1 of 1 resource runs; db: b is not ready: b cannot reach the server",
+    );
+    firewall("-D");
+    db.settle();
+
+    db.shell("b", "echo 'wrok_mem = 1' >>disk/data/postgresql.conf");
+    let headline = "WARNING: db runs on a, without failover: the copy on b has failed";
+    let text = await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
+    assert!(text.split("\n\n").nth(1).unwrap().contains("postgresql.conf"), "{text}");
+}
