@@ -274,6 +274,11 @@ impl StatusDetail {
         (self.pause.is_some() && self.not_listening.contains(holder)).then_some(holder)
     }
 
+    /// Whether this node reaches too few voters. One of two nodes may do without the other, so that does not count.
+    pub fn lacks_quorum(&self) -> bool {
+        self.voters > 2 && self.reachable.is_some_and(|votes| votes < self.needed)
+    }
+
     /// Appends the fields of resource number `i`.
     pub fn append_to(&self, list: List, i: usize) -> List {
         let name = |field: &str| format!("{field}{i}");

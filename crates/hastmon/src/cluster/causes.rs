@@ -24,6 +24,8 @@ pub(crate) struct Absence<'a> {
     /// The hosts of all these nodes refuse connections, so they are up.
     pub(crate) are_hosts_up: bool,
     pub(crate) silent_for: Option<Duration>,
+    /// The remaining nodes are too few for some resource.
+    pub(crate) ends_quorum: bool,
 }
 
 /// Formats a duration in a single coarse unit.
@@ -48,6 +50,7 @@ impl Absence<'_> {
             let verb = if self.nodes.len() == 1 { "is" } else { "are" };
             (format!("{nodes} {verb} unreachable{time}"), "check the power, the network and hastmon there")
         };
+        let text = if self.ends_quorum { text + ", so there is no quorum" } else { text };
         // While the services run, only the host needs attention.
         let command = worst.command.clone().filter(|_| worst.level == Severity::Critical);
         let advice = command.is_none().then(|| advice.to_owned());

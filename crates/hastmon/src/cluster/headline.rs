@@ -98,7 +98,7 @@ mod tests {
             nodes: vec![Placement::default(); 3],
             ..ResourceView::default()
         };
-        let absence = Absence { nodes: vec!["a"], are_hosts_up: false, silent_for: Some(Duration::from_millis(8400)) };
+        let absence = Absence { nodes: vec!["a"], silent_for: Some(Duration::from_millis(8400)), ..Absence::default() };
         let (resources, causes) = (resources.iter().map(resource).collect(), group(findings, &absence));
         summary(&ClusterView { level: Severity::Warning, causes, resources, ..ClusterView::default() })
     }

@@ -63,6 +63,7 @@ fn absence<'a>(nodes: &'a [NodeView], all: &[Reports<'_>]) -> Absence<'a> {
     Absence {
         nodes: absent().map(|node| node.name.as_str()).collect(),
         are_hosts_up: absent().all(is_host_up),
+        ends_quorum: all.iter().filter_map(Reports::best).any(StatusDetail::lacks_quorum),
         silent_for: absent().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min(),
     }
 }

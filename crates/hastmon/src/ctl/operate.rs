@@ -29,10 +29,9 @@ pub(super) fn request(
 }
 
 pub(super) fn stop(control: &Path, names: &[String]) -> Result<u8, ControlError> {
-    // Only the only in-sync copy and a forced primary run without a quorum.
+    // A forced primary runs without a quorum, and so can the only in-sync copy.
     let lacks_quorum = |name: &&String| {
-        let detail = detail_of(control, name).filter(|detail| detail.runs_on.is_some() && detail.voters > 2);
-        detail.is_some_and(|detail| detail.reachable.is_some_and(|votes| votes < detail.needed))
+        detail_of(control, name).is_some_and(|detail| detail.runs_on.is_some() && detail.lacks_quorum())
     };
     for name in names.iter().filter(lacks_quorum) {
         log::warn!("{name} runs without a quorum. It cannot start again until more nodes are back, or you force it.");

@@ -147,7 +147,8 @@ fn absence<'a>(details: &[&'a StatusDetail]) -> Absence<'a> {
             are_hosts_up &= detail.not_listening.contains(&absent.node);
         }
     }
-    Absence { nodes: nodes.into_iter().collect(), are_hosts_up, silent_for: None }
+    let ends_quorum = details.iter().any(|detail| detail.lacks_quorum());
+    Absence { nodes: nodes.into_iter().collect(), are_hosts_up, silent_for: None, ends_quorum }
 }
 
 /// Names the cause of the worst problem with the resources that share it, and counts the other causes.

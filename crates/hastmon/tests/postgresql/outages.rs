@@ -83,7 +83,10 @@ fn each_dead_host_is_one_problem() {
     // The only in-sync copy returns alone, so no other node can be running the database.
     ["a", "w"].into_iter().for_each(|node| db.power_off(node));
     db.power_on("b");
-    let (headline, probe) = ("CRITICAL: db is down: a, w are unreachable", "CRITICAL: 0 of 1 resource runs; a, w are");
+    let (headline, probe) = (
+        "CRITICAL: db is down: a, w are unreachable, so there is no quorum",
+        "CRITICAL: 0 of 1 resource runs; a, w are",
+    );
     let text = await_one_problem(&db, "b", headline, probe) + &db.ctl("b", &["cluster"]).stdout;
     assert!(text.starts_with("Why:\n  - Nobody runs db") && !text.contains("elsewhere"), "{text}");
 
