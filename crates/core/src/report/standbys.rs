@@ -121,10 +121,11 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
     let audit = &copy.audit;
     let disk = copy.disk.filter(|fault| fault.is_failure()).map(|fault| public!("{fault}"));
     let stream = (has_primary && copy.state != CopyState::Streaming && audit.replay.is_none()).then(|| {
-        let why = copy
-            .detail
-            .clone()
-            .map_or_else(|| "if this lasts, see the server's log, and check the network's MTU".into(), Message::from);
+        let why = match (&copy.detail, copy.state) {
+            (Some(detail), _) => Message::from(detail.clone()),
+            (None, CopyState::Preparing) => "it is starting".into(),
+            (None, _) => "if this lasts, see the server's log, and check the network's MTU".into(),
+        };
         public!("its copy does not replicate ({}): ", copy.state) + why
     });
     let untested = audit.findings.iter().find(|finding| finding.check == Check::Unknown).map(|finding| &finding.text);

@@ -5,18 +5,22 @@ use std::time::Duration;
 use hastmon_core::config::{Part, Program};
 use hastmon_core::replication::{CopyDetail, CopyState, Initialization, ReplicaCommand};
 use hastmon_core::report::replication::human_bytes;
+use hastmon_core::rollout::verdict::Verdict;
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::Request;
 
 use crate::cli::CtlArgs;
 use crate::config_file::ConfigSource;
 use crate::ctl::client::{ControlError, confirm, control_in_use, print, status};
-use crate::ctl::forward::ask;
+use crate::ctl::forward::{ask, detail_of};
 use crate::ctl::replies::{no_resource, show_pause_reply};
+use crate::ctl::verdict;
 use crate::os::{log::clean, sysexits};
 
 /// The file system for a `filesystem` line that names none.
 const DEFAULT_FILESYSTEM: &str = "ext4";
+/// The time for the first election and the connection of the copies.
+const START_TIME: Duration = Duration::from_secs(30);
 
 pub(super) fn run(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlError> {
     let (config, _) = ConfigSource::new(&args.common)?.read()?;
@@ -53,7 +57,20 @@ pub(super) fn run(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlEr
             return Ok(sysexits::REFUSED);
         }
     }
-    print(&format!("The copies now synchronize. To see the progress: hastmonctl status {name}\n"))?;
+    // A blank device asks for this command until it finds the primary, so `cluster` would advise to repeat it.
+    let begun = verdict::wait(name, Duration::ZERO, || {
+        let copies = detail_of(&control, name).and_then(|detail| detail.replication).map(|data| data.copies);
+        match copies.is_some_and(|copies| !copies.iter().any(is_new)) {
+            true => Verdict::Passed,
+            false => Verdict::Pending(START_TIME, "the copies have not connected yet".into()),
+        }
+    });
+    print(&match begun {
+        Ok(()) => format!("The copies now synchronize. To see the progress: hastmonctl status {name}\n"),
+        Err(_) => {
+            format!("The copies synchronize once {name} runs. To see why it does not: hastmonctl explain {name}\n")
+        }
+    })?;
     Ok(sysexits::OK)
 }
 

@@ -21,7 +21,7 @@ pub(super) fn replica(args: &CtlArgs, action: ReplicaAction, resource: &str, yes
             ReplicaCommand::Rebuild,
             format!(
                 "The data of {resource} on this node is replaced with that of the primary. This node cannot take over \
-                 meanwhile. The old data is set aside only if there is room.\n"
+                 meanwhile. The old data is set aside only if there is room, and never with DRBD.\n"
             ),
             "replace the data on this node",
         ),

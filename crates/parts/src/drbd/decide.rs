@@ -253,7 +253,7 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
             None if differing > 0 => {
                 let (resource, node, bytes) = (facts.resource, facts.node, human_bytes(differing));
                 let why = format!(
-                    "{bytes} differ from the primary's data. If that is right, run on {node}: hastmonctl replica rebuild {resource}"
+                    "{bytes} differ from the primary's data. If the primary's is good, run on {node}: hastmonctl replica rebuild {resource}"
                 );
                 with_problem(&mut report, CopyState::Diverged, why);
                 report.refused = Some(Refusal::OwnWrites(None));

@@ -93,7 +93,10 @@ impl Replicas {
                 Role::Secondary => Ok(()),
                 // A node with the role primary may be waiting for the choice between two copies.
                 Role::Primary if *command != ReplicaCommand::Restart && !facts.holds_lease => Ok(()),
-                Role::Primary => Err(format!("this node is the primary; first run: hastmonctl switchover {name}")),
+                Role::Primary => Err(format!(
+                    "this node is the primary, and the command acts on the copy of its own node. If you mean this one, \
+                     first run: hastmonctl switchover {name}"
+                )),
                 role => Err(format!("this node has the role {role}, and runs no replica")),
             };
         };

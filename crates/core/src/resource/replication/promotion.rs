@@ -98,6 +98,10 @@ impl Replicas {
             Err(veto) if self.has_no_asynchronous_member(facts, set) => self
                 .check_all_copies(facts, true)
                 .map_err(|why| Obstacle::Unfit(format!("{}, and {why}", describe_veto(veto, set)))),
+            // A DRBD copy takes the primary's counter a moment after it has caught up.
+            Err(Veto::BehindFloor) if set.is_synchronous && report.state == CopyState::Streaming => {
+                Err(Obstacle::Unfit("its copy of the data is still catching up".into()))
+            }
             Err(veto) => Err(Obstacle::Unfit(describe_veto(veto, set))),
         }
     }
