@@ -39,6 +39,8 @@ const RECOVERY_BEATS: u32 = 60;
 const RECOVERY_EXTRA: Duration = Duration::from_secs(20);
 /// The resource counts as recovered once it has run on one node for this many heartbeats without interruption.
 const MIN_UPTIME_BEATS: u32 = 8;
+/// The restarts that [`World::recover`] schedules are over after this many heartbeats.
+const RESTART_BEATS: u32 = 12;
 
 /// Interval of progress messages, in cluster hours. This is every few minutes on one processor.
 const PROGRESS_INTERVAL_HOURS: f64 = 1000.0;
@@ -355,6 +357,10 @@ fn finish(
         }
         world.try_until(beat * RECOVERY_BEATS + RECOVERY_EXTRA + steady, |world| world.has_run_for(steady)).is_some()
     };
+    if generator.probes.is_some() {
+        // The probes are judged after the restarts of `recover`, which can leave diverged voter sets without a quorum.
+        world.run_for(beat * RESTART_BEATS);
+    }
     let mut lives = live(&mut world);
     let needed_reset = !lives && !generator.is_agreed(&world);
     if needed_reset {
