@@ -166,6 +166,19 @@ mod tests {
     }
 
     #[test]
+    fn stop_waits_for_a_primary_that_gets_the_role_init_while_it_stops() {
+        use crate::kernel::scripts::ScriptProfile;
+        let (mut world, slow) = (running(), Duration::from_millis(700));
+        let profile = ScriptProfile { stop_takes: (slow, slow), ..ScriptProfile::healthy() };
+        world.apply(Fault::SetScriptProfile(A, Box::new(profile)));
+        world.apply(Fault::Operate(B, Operation::Restrict(Scope::Everywhere)));
+        world.at(world.now() + slow / 10, Fault::SetRole(A, hastmon_core::types::Role::Init));
+        world.run_for(LONG);
+        verify(&mut world);
+        assert_eq!((world.faults["verified stops and drains"], world.kernel.violations()), (1, Vec::new()));
+    }
+
+    #[test]
     fn resource_on_a_drained_node_is_detected() {
         for is_known in [true, false] {
             let mut world = running();

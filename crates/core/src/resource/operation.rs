@@ -40,6 +40,8 @@ struct NodeState<'a> {
     state: State,
     /// Its `status` cannot tell whether the resource runs, so `Unknown` is its lasting state.
     cannot_tell: bool,
+    /// It ran the resource as primary and has not confirmed the stop, whatever its role is now.
+    is_unstopped: bool,
     bound: Option<&'a str>,
     /// The peer has saved the same value of the restriction as this node.
     has_recorded: bool,
@@ -48,7 +50,7 @@ struct NodeState<'a> {
 impl NodeState<'_> {
     fn runs_nothing(&self) -> bool {
         match self.role {
-            Role::Init | Role::Witness => true,
+            Role::Init | Role::Witness => !self.is_unstopped,
             Role::Secondary => self.state == State::Stopped || (self.state == State::Unknown && self.cannot_tell),
             Role::Primary => false,
         }
@@ -67,6 +69,7 @@ impl Supervisor {
             role: self.role,
             state: self.local_status().state,
             cannot_tell: self.current_failures().any(|failure| failure.is_status_unknown()),
+            is_unstopped: self.owes_stop(),
             bound: self.inbound.bound(now).map(|bound| bound.holder),
             has_recorded: self.recorded_restrictions() == Some(self.restrictions().digest()),
         };
@@ -75,6 +78,7 @@ impl Supervisor {
             role: reply.role,
             state: reply.state,
             cannot_tell: reply.readiness.script.is_some(),
+            is_unstopped: reply.readiness.is_unstopped,
             bound: reply.bound.as_deref(),
             has_recorded: reply.pause.as_ref().map(|pause| &pause.restrictions).is_some_and(|theirs| {
                 let mut scopes = self.restrictions().iter().filter(|(of, _)| scope.is_none_or(|scope| scope == *of));
