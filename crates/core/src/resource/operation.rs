@@ -40,7 +40,7 @@ struct NodeState<'a> {
     state: State,
     /// Its `status` cannot tell whether the resource runs, so `Unknown` is its lasting state.
     cannot_tell: bool,
-    /// It ran the resource as primary and has not confirmed the stop, whatever its role is now.
+    /// The node ran the resource as primary and has not confirmed the stop, whatever its role is now.
     is_unstopped: bool,
     bound: Option<&'a str>,
     /// The peer has saved the same value of the restriction as this node.
