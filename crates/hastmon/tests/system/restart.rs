@@ -35,7 +35,9 @@ fn assert_undisturbed(lab: &Lab, service_before: i32) {
 
 #[test]
 fn repeatedly_killing_the_daemon_does_not_affect_the_service() {
-    let lab = running();
+    // After the longest downtime, the default lease would leave a busy machine only 0.5 s to start the daemon.
+    let lab = Plan::new(&["a", "b", "w"]).lease().set("lease", "5").loopback();
+    lab.run_standard();
     let before = service(&lab);
     let old = wait_some("there is a worker", || lab.worker("a", PRIMARY));
     for downtime in [0, 300, 1500].map(Duration::from_millis) {

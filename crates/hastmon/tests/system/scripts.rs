@@ -258,12 +258,15 @@ fn aborted_start_starts_nothing_after_the_stop() {
     assert_eq!(lab.running("a"), 0);
 }
 
+/// A `start` that hangs once its service has its own session. Before that, the service would die with the script.
+const HANGS_AFTER_DETACHING: &str = "setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service
+    for _ in $(seq 1000); do [ $(ps -o pgid= -p $!) != $! ] || break; sleep 0.01; done; log hung; sleep 1000";
+
 #[test]
 fn leftovers_of_an_aborted_start_that_stop_misses_are_killed() {
     // Leave enough time to search for leftover processes during the stop, even on a busy machine.
     let lab = alone().in_resource("stop_timeout 10").loopback();
-    let unknown = "setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service; log hung; sleep 1000";
-    lab.before_hook("a", "start", unknown);
+    lab.before_hook("a", "start", HANGS_AFTER_DETACHING);
     start_primary(&lab);
     lab.wait_call("a", "hung", 1);
     let service = number(&lab, "service");
@@ -284,8 +287,7 @@ fn check_leftovers_killed(stop: &str) {
     // Give b the better priority, so that it ends up with the lease even if a wins the free votes first.
     let plan = Plan::new(&["a", "b", "w"]).priority("a", 5).priority("b", 1);
     let lab = plan.lease().set("lease", "5").set("stop_timeout", "2").loopback();
-    let unknown = "setsid sleep 100000 </dev/null >/dev/null 2>&1 & echo $! >$dir/service; log hung; sleep 1000";
-    lab.before_hook("a", "start", unknown);
+    lab.before_hook("a", "start", HANGS_AFTER_DETACHING);
     lab.before_hook("a", "stop", stop);
     lab.start_all();
     lab.standard_roles();
