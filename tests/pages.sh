@@ -156,7 +156,7 @@ before_section() { :; }
 follow() { # PAGE
     local page=$1
     local lines inside='' at=0 steps=0 line shown exit_code
-    local is_typed='^([abw])# (.+)$' is_action='^\((pull the plug of|shut|switch|install) .*\)$' is_code='^\(exit code ([0-9]+)\)$'
+    local is_typed='^([abw])# (.+)$' is_action='^\((pull the plug of|shut|switch|reinstall) .*\)$' is_code='^\(exit code ([0-9]+)\)$'
     mapfile -t lines <$page
     while [ $at -lt ${#lines[@]} ]; do
         line=${lines[at]}
