@@ -18,6 +18,8 @@ use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some, wait_som
 use crate::{TWO_COPIES, number};
 
 const WEB: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 102);
+/// The exit code for a file that is refused.
+const CONFIG_ERROR: i32 = 78;
 /// The time in which the nodes must have undone a mistake, and be in sync again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -147,6 +149,10 @@ fn one_word_mistakes_lose_no_write_and_need_no_repair() {
         let began = now_ns();
         let (code, output) = apply(database, &text);
         println!("{round}: {line}\n{output}");
+        if code == Some(CONFIG_ERROR) {
+            // The refused edit is still in the file, and `cluster` rightly warns if the next start would fail on it.
+            write_file(database, "a", &good);
+        }
         await_health(database);
         let [cache_gap, web_gap] = [&cache, &web].map(|client| client.longest_gap(began));
         assert!(database.lost(0).is_empty() && database.clients.overlap().is_none());
