@@ -62,12 +62,12 @@ pub(super) fn find(
     for (node, name, it) in view.all().filter(|(_, name, _)| !terms.stops.contains(*name)) {
         let Some(before) = terms.before.get(node, name) else { continue };
         // A resource that was down, perhaps only for a failover, need not run afterwards. But its servers must not break.
-        if let Some((CopyState::Failed, text)) = &it.copy
-            && !wanted.contains(name)
-            && starting.contains(name)
-            && before.copy.as_ref().is_some_and(|(state, _)| state.is_promotable())
-        {
-            found.push(Trouble::new(name, GRACE, &format!("the copy on {text}")));
+        if !wanted.contains(name) && before.copy.as_ref().is_some_and(|(state, _)| state.is_promotable()) {
+            if let Some((CopyState::Failed, text)) = it.copy.as_ref().filter(|_| starting.contains(name)) {
+                found.push(Trouble::new(name, GRACE, &format!("the copy on {text}")));
+            }
+            // Only a standby has earlier results to compare with. An old fault of the primary must not undo a repair.
+            found.extend(checks(terms, view, node, name).filter(|_| !it.is_primary && !before.is_pending));
         }
         let lost = it.unheard.difference(&before.unheard).filter(|other| terms.nodes.contains(other));
         let limit = GRACE.max(it.heartbeat * BEATS);

@@ -2,8 +2,9 @@
 //! them at every step. A step is one request, or one write or reload in a daemon.
 
 use super::*;
-use crate::replication::CopyState;
+use crate::replication::{Check, CopyState, Finding};
 use crate::rollout::guard::{Act, Guard, Record};
+use crate::rollout::verdict::CHECK_TIME;
 use crate::rollout::{Condition, Preview};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
@@ -379,5 +380,26 @@ fn only_a_new_fault_counts_and_a_restarted_service_gets_time() {
         let starting = is_restarted.then(|| "web".into()).into_iter().collect();
         let found = trouble::find(&terms, &view(after), &terms.before.healthy().collect(), &starting);
         assert_eq!(found.iter().map(|it| it.limit).min(), limit, "{after:?}");
+    }
+}
+
+#[test]
+fn change_during_a_failover_must_not_make_a_standby_fail_its_checks() {
+    let standby = Condition { copy: Some((CopyState::Standby, String::new())), ..Condition::default() };
+    let refuses = Condition { findings: [Finding::new(Check::Login, "app", "no")].into(), ..standby.clone() };
+    let untested = Condition { is_pending: true, ..standby.clone() };
+    let cases = [
+        (&standby, &standby, None),
+        (&standby, &refuses, Some(GRACE)),
+        (&standby, &untested, Some(CHECK_TIME)),
+        (&refuses, &refuses, None),
+        (&untested, &refuses, None),
+        (&standby, &Condition { is_primary: true, runs: true, ..refuses.clone() }, None),
+    ];
+    for (before, after, limit) in cases {
+        let view = |it: &Condition| View([("a".into(), [("db".into(), it.clone())].into())].into());
+        let terms = Terms { before: view(before), ..Terms::default() };
+        let found = trouble::find(&terms, &view(after), &terms.before.healthy().collect(), &BTreeSet::new());
+        assert_eq!(found.iter().map(|it| it.limit).min(), limit, "{before:?} {after:?}");
     }
 }
