@@ -425,7 +425,11 @@ impl Admin {
             // primary.
             world.run_for(if operation == Operation::NewHost && others.len() > 1 { takeover } else { Duration::ZERO });
         }
-        let allowed = AllowedDisruption::once(takeover + self.cluster.heartbeat + self.max_handover_time());
+        let mut allowed = AllowedDisruption::once(takeover + self.cluster.heartbeat + self.max_handover_time());
+        if operation == Operation::Isolation && world.kernel.fences.is_under_way(lost) {
+            // The fence cannot be recalled, and may strike after the host has won a new lease.
+            (allowed.interruptions, allowed.downtime) = (2, allowed.downtime * 2);
+        }
         let allowed = if lost == runner { allowed } else { AllowedDisruption::default() };
         AllowedDisruption { fenced: Vec::from_iter((lost == runner || others.len() == 1).then_some(lost)), ..allowed }
     }

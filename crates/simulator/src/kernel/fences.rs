@@ -67,6 +67,13 @@ pub(crate) struct Fences {
     pub(crate) reboot_after: Option<Duration>,
 }
 
+impl Fences {
+    /// Whether a fence script is running against this host.
+    pub(crate) fn is_under_way(&self, target: HostId) -> bool {
+        self.runs.values().any(|run| run.target == target)
+    }
+}
+
 /// A report of silence may be this many heartbeats old when a node acts on it, because it can be the reply to a delayed
 /// heartbeat.
 const STALE_BEATS: u32 = 3;
