@@ -54,7 +54,12 @@ pub(crate) fn locate(now: Instant, supervisor: &Supervisor, detail: &StatusDetai
     }
     let quorum = supervisor.quorum();
     let bound = detail.bound.as_ref().map(|(holder, _)| holder.as_str());
-    let holders = bound.into_iter().chain(quorum.and_then(|quorum| quorum.renewed_by()));
+    // The only in-sync copy needs no renewals while votes are bound to it.
+    let only_copy = replication::valid_set(supervisor).and_then(|set| match &set.members[..] {
+        [only] => quorum?.replies().find_map(|(_, reply)| reply.bound.as_deref().filter(|to| *to == only.node)),
+        _ => None,
+    });
+    let holders = bound.into_iter().chain(quorum.and_then(|quorum| quorum.renewed_by())).chain(only_copy);
     // A holder that is in contact reports its state itself.
     if let Some(holder) = holders.into_iter().find(|holder| *holder != detail.node && live_status(holder).is_none()) {
         return Location::MayRun(holder.to_string());

@@ -254,9 +254,14 @@ pub(super) fn remedy(supervisor: &Supervisor, detail: &StatusDetail) -> Option<S
     let copies = &valid_set(supervisor).and(detail.replication.as_ref())?.copies;
     let is_available =
         |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(|state| state != CopyState::Failed);
+    let (repair, precaution) = if detail.is_location_uncertain {
+        ("One may still be serving, so check the network first", "switch its host off, and ")
+    } else {
+        ("Bring one back if you can", "")
+    };
     (detail.runs_on.is_none() && !copies.iter().any(is_available)).then(|| {
         format!(
-            "No in-sync copy is available. Bring one back if you can. To accept the loss of writes instead, run this on the node with the best data: hastmonctl role --force primary {}",
+            "No in-sync copy is available. {repair}. To accept the loss of writes instead, {precaution}run this on the node with the best data: hastmonctl role --force primary {}",
             supervisor.settings().name
         )
     })

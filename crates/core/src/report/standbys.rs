@@ -15,7 +15,7 @@ use crate::resource::Supervisor;
 use crate::resource::failover::outlook;
 use crate::time::Instant;
 use crate::types::Role;
-use crate::wire::detail::{StatusDetail, StatusProblem};
+use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
 
 /// More differing settings are only counted, because an alert shows one line.
 const MAX_NAMES: usize = 5;
@@ -192,8 +192,13 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
         });
         problems.extend(new.enumerate().map(|(index, cause)| {
             let text = Verdict { node: node.clone(), causes: [cause.clone()].into() }.describe();
-            let is_effect = index > 0 && cause.0 == Cause::Replication;
-            StatusProblem::new(false, text).effect(is_effect).of_absence(cause.0 == Cause::Unreachable)
+            let kind = match cause.0 {
+                Cause::Unreachable => TroubleKind::Absence,
+                Cause::Port => TroubleKind::ClosedPort,
+                Cause::Replication if index > 0 => TroubleKind::Effect,
+                _ => TroubleKind::Other,
+            };
+            StatusProblem { kind, ..StatusProblem::new(false, text) }
         }));
     }
     for primary in heard_nodes(now, supervisor).iter().filter(|node| node.role == Role::Primary) {

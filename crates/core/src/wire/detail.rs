@@ -74,6 +74,8 @@ pub enum TroubleKind {
     Uninitialized,
     /// A consequence of a node that is not heard.
     Absence,
+    /// One server cannot connect to another.
+    ClosedPort,
     /// A state whose cause is usually another problem of the resource.
     Effect,
     /// Any other trouble.
@@ -81,11 +83,12 @@ pub enum TroubleKind {
 }
 
 /// The fields that mark a trouble's kind.
-const KIND_FIELDS: [(TroubleKind, &str); 4] = [
+const KIND_FIELDS: [(TroubleKind, &str); 5] = [
     (TroubleKind::FenceAgent, "of_fence_agent"),
     (TroubleKind::Uninitialized, "awaits_init"),
     (TroubleKind::Absence, "of_absence"),
     (TroubleKind::Effect, "is_effect"),
+    (TroubleKind::ClosedPort, "of_closed_port"),
 ];
 
 impl StatusProblem {

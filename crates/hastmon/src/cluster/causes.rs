@@ -26,6 +26,8 @@ pub(crate) struct Absence<'a> {
     pub(crate) silent_for: Option<Duration>,
     /// The remaining nodes are too few for some resource.
     pub(crate) ends_quorum: bool,
+    /// Two nodes that are both up, but do not hear each other. `None` unless `nodes` is empty.
+    pub(crate) cut_link: Option<[&'a str; 2]>,
 }
 
 /// Formats a duration in a single coarse unit.
@@ -40,11 +42,19 @@ pub(crate) fn roughly(span: Duration) -> String {
 }
 
 impl Absence<'_> {
+    /// Whether a node of this resource is not heard by some other.
+    pub(crate) fn concerns(&self, nodes: &[String]) -> bool {
+        let has = |node: &&str| nodes.iter().any(|own| own == node);
+        self.nodes.iter().any(has) || self.cut_link.is_some_and(|ends| ends.iter().all(has))
+    }
+
     /// The cause for all that follows from the absence. `worst` is the first of those problems.
     fn cause(&self, worst: &Problem) -> Cause {
         let nodes = some_of(&self.nodes);
         let time = self.silent_for.map_or(String::new(), |time| format!(" for {}", roughly(time)));
-        let (text, advice) = if self.are_hosts_up {
+        let (text, advice) = if let Some([one, other]) = self.cut_link {
+            (format!("{one} and {other} cannot reach each other"), "check the network and the firewalls between them")
+        } else if self.are_hosts_up {
             (format!("hastmon does not run on {nodes}"), "start hastmon there")
         } else {
             let verb = if self.nodes.len() == 1 { "is" } else { "are" };
@@ -92,7 +102,8 @@ fn explanation_of(findings: &[Finding], index: usize) -> Option<usize> {
 
 /// Groups `findings`, which are [`sorted`]. An effect whose cause is not known is listed as a cause.
 pub(crate) fn group(findings: &[Finding], absence: &Absence<'_>) -> Vec<Cause> {
-    let is_of_absence = |finding: &Finding| finding.kind == TroubleKind::Absence && !absence.nodes.is_empty();
+    let has_cause = !absence.nodes.is_empty() || absence.cut_link.is_some();
+    let is_of_absence = |finding: &Finding| finding.kind == TroubleKind::Absence && has_cause;
     let first_of_absence = findings.iter().position(is_of_absence);
     let mut causes: Vec<Option<Cause>> = Vec::new();
     let mut consequences = Vec::new();

@@ -13,6 +13,7 @@ use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
 
 use super::call::CallError;
 use super::causes::{self, Absence, Finding};
+use super::cut_link;
 use super::headline;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
 use super::view::{
@@ -45,10 +46,13 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
 
     let lineages = reports.iter().filter_map(|of| Some((of.facts.name.as_str(), of.facts.lineage.as_ref()?)));
     let lineages = Lineages(lineages.collect());
-    let of_nodes = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all));
-    let of_resources = all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &nodes));
+    // Any other error has a more exact cause than the network.
+    let may_be_network = unasked.iter().all(|node| matches!(node.error, CallError::Unreachable(_)));
+    let absence = absence(&nodes, cut_link::find(&nodes, &reports).filter(|_| may_be_network), &all);
+    let of_nodes = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all, &absence));
+    let of_resources = all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &absence));
     let findings = causes::sorted(of_nodes.chain(of_resources));
-    let causes = causes::group(&findings, &absence(&nodes, &all));
+    let causes = causes::group(&findings, &absence);
     let problems: Vec<Problem> = findings.into_iter().map(|finding| finding.problem).collect();
     let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
     let (node, summary) = (own.facts.name.clone(), String::new());
@@ -56,13 +60,14 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     ClusterView { summary: headline::summary(&view), ..view }
 }
 
-fn absence<'a>(nodes: &'a [NodeView], all: &[Reports<'_>]) -> Absence<'a> {
+fn absence<'a>(nodes: &'a [NodeView], cut_link: Option<[&'a str; 2]>, all: &[Reports<'_>]) -> Absence<'a> {
     let absent = || nodes.iter().filter(|node| !node.up);
     let is_host_up =
         |node: &NodeView| all.iter().flat_map(Reports::details).any(|of| of.not_listening.contains(&node.name));
     Absence {
         nodes: absent().map(|node| node.name.as_str()).collect(),
         are_hosts_up: absent().all(is_host_up),
+        cut_link,
         ends_quorum: all.iter().filter_map(Reports::best).any(StatusDetail::lacks_quorum),
         silent_for: absent().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min(),
     }
@@ -172,7 +177,13 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
         .collect()
 }
 
-fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Finding> {
+fn node_problems(
+    node: &NodeView,
+    me: &str,
+    lineages: &Lineages<'_>,
+    all: &[Reports<'_>],
+    absence: &Absence<'_>,
+) -> Vec<Finding> {
     let name = &node.name;
     let drained = drain_of(name, all).map(|Order { by, node: from, .. }| {
         let (text, verb) = match node.drained {
@@ -191,7 +202,8 @@ fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Repo
         kind: TroubleKind::Other,
         problem: Problem { level: Severity::Warning, resources: Vec::new(), text, command },
     };
-    let kind = if node.up { TroubleKind::Other } else { TroubleKind::Absence };
+    let is_cut_off = absence.cut_link.is_some_and(|ends| ends.contains(&name.as_str()));
+    let kind = if node.up && !is_cut_off { TroubleKind::Other } else { TroubleKind::Absence };
     let unasked = node.error.clone().map(|error| Finding { kind, ..warning((error, None)) });
     unasked.into_iter().chain(differs.into_iter().chain(drained).map(warning)).collect()
 }
@@ -320,7 +332,7 @@ impl<'a> Reports<'a> {
 
     /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
     /// for what only one node can know: a failed `stop` or fence agent.
-    fn problems(&self, view: &ResourceView, nodes: &[NodeView]) -> Vec<Finding> {
+    fn problems(&self, view: &ResourceView, absence: &Absence<'_>) -> Vec<Finding> {
         let name = self.name;
         let mut copies = self.details().flat_map(|detail| &detail.replication).flat_map(|data| &data.copies);
         let is_held = copies.any(|copy| copy.is_held);
@@ -349,7 +361,9 @@ impl<'a> Reports<'a> {
         if let Some(only) = uninitialized {
             return vec![cause(only.text.to_string())];
         }
-        let lacks_a_node = nodes.iter().any(|node| !node.up && self.node_names().contains(&node.name));
+        let lacks_a_node = absence.concerns(self.node_names());
+        let has_copy = |node: &&str| self.on(node).is_some_and(|on| on.role != Some(Role::Witness));
+        let are_copies_cut = absence.cut_link.is_some_and(|ends| ends.iter().all(has_copy));
         let running: Vec<&str> = self.running().collect();
         let mut problems = Vec::from_iter(match view.health {
             _ if running.len() > 1 => Some(cause(format!("reported as running on {}", running.join(" and ")))),
@@ -364,8 +378,11 @@ impl<'a> Reports<'a> {
                 let is_critical =
                     found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
                 let level = if is_critical { Severity::Critical } else { Severity::Warning };
-                let kind =
-                    if found.kind == TroubleKind::Absence && !lacks_a_node { TroubleKind::Other } else { found.kind };
+                let kind = match found.kind {
+                    TroubleKind::Absence if !lacks_a_node => TroubleKind::Other,
+                    TroubleKind::ClosedPort if are_copies_cut => TroubleKind::Absence,
+                    kind => kind,
+                };
                 let problem = problem(level, format!("{} (reported by {})", found.text, detail.node));
                 problems.push(Finding { problem, kind, brief: Some(found.text.to_string()) });
             }

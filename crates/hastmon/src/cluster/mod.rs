@@ -5,6 +5,7 @@ pub(crate) mod apply;
 pub(crate) mod apply_key;
 pub(crate) mod call;
 pub(crate) mod causes;
+mod cut_link;
 mod headline;
 pub(crate) mod history;
 mod merge;

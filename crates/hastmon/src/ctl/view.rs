@@ -148,7 +148,7 @@ fn absence<'a>(details: &[&'a StatusDetail]) -> Absence<'a> {
         }
     }
     let ends_quorum = details.iter().any(|detail| detail.lacks_quorum());
-    Absence { nodes: nodes.into_iter().collect(), are_hosts_up, silent_for: None, ends_quorum }
+    Absence { nodes: nodes.into_iter().collect(), are_hosts_up, ends_quorum, ..Absence::default() }
 }
 
 /// Names the cause of the worst problem with the resources that share it, and counts the other causes.

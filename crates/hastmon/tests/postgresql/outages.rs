@@ -1,4 +1,4 @@
-//! The ten most common failures, as an administrator sees them: each is one problem, and its headline says first
+//! The most common failures, as an administrator sees them: each is one problem, and its headline says first
 //! whether the database runs.
 
 use std::fs;
@@ -97,6 +97,40 @@ fn each_dead_host_is_one_problem() {
     db.power_off("w");
     await_one_problem(&db, "b", "WARNING: db runs on b, without a standby: a, w are unreachable", "WARNING");
     assert!(db.ctl("b", &["stop", "db"]).stderr.contains("cannot start again until more nodes are back"));
+}
+
+#[test]
+fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
+    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+    let explain = |node| db.ctl(node, &["explain", "db"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
+    assert!(explain("a").contains("If a fails during the pause, nobody takes over"), "{}", explain("a"));
+    assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
+    db.settle();
+
+    db.hosts.cut("a", "b");
+    wait_for("a continues alone", || db.ctl("a", &["status"]).stdout.contains("votes are kept"));
+    for node in TWO_COPIES {
+        let mut shown = String::new();
+        wait_for(&format!("{node} shows the cut link"), || {
+            let text = db.ctl(node, &["cluster"]).stdout;
+            if std::mem::replace(&mut shown, text.clone()) != text {
+                println!("{text}");
+            }
+            let first = text.lines().next().unwrap_or_default();
+            first.starts_with("WARNING: db runs on a") && first.ends_with(": a and b cannot reach each other")
+        });
+    }
+    wait_for("b warns before it offers --force", || explain("b").contains("switch its host off, and run this"));
+
+    // After a reboot, only the stored vote of w shows that a needs no quorum.
+    ["b", "w"].into_iter().for_each(|node| db.power_off(node));
+    db.hosts.isolate("a");
+    ["b", "w"].into_iter().for_each(|node| db.power_on(node));
+    wait_for("b hears of that vote", || explain("b").contains("a may run db") || explain("b").contains("a may still"));
+    let text = db.ctl("b", &["cluster"]).stdout;
+    assert!(text.starts_with("CRITICAL: db is not known to run: a is unreachable"), "{text}");
+    assert!(db.ctl("a", &["status"]).stdout.contains("state: run"));
 }
 
 #[test]

@@ -120,6 +120,9 @@ impl Explainer<'_> {
     /// Explains which secondaries would take over if this primary failed, according to their own reports.
     fn successors(&self) -> Vec<String> {
         let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
+        if self.supervisor.is_paused() {
+            return Vec::from([format!("If {me} fails during the pause, nobody takes over.")]);
+        }
         let outbound_only = self.outbound_only_peers();
         if self.secondaries.is_empty() && !outbound_only.is_empty() {
             return Vec::from([format!(

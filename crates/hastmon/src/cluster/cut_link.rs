@@ -1,0 +1,35 @@
+//! Finds two nodes that are both up, but have no connection to each other.
+
+use std::time::Duration;
+
+use super::report::NodeReport;
+use super::view::NodeView;
+
+/// The others notice a dead host at slightly different times. A node therefore counts as alive only if one end of the
+/// link has missed it for this many times as long as some other node.
+const SILENCE_RATIO: u32 = 3;
+
+/// Returns `None` if a node is down, because that explains more.
+pub(super) fn find<'a>(nodes: &'a [NodeView], reports: &[&NodeReport]) -> Option<[&'a str; 2]> {
+    let report_of = |node: &NodeView| reports.iter().find(|report| report.facts.name == node.name);
+    let is_alive = |node: &NodeView, other_end: &NodeView| {
+        let silence = |report: &&NodeReport| report.facts.heard.get(&node.name).copied();
+        let shortest = reports.iter().filter_map(silence).min().unwrap_or(Duration::MAX);
+        let longest = report_of(other_end).and_then(silence);
+        report_of(node).is_some() || longest.is_none_or(|longest| shortest < longest / SILENCE_RATIO)
+    };
+    let hears = |one: &NodeView, other: &NodeView| one.links.iter().find(|link| link.to == other.name).map(|it| it.up);
+    let is_cut = |&(one, other): &(&NodeView, &NodeView)| {
+        let ways = [hears(one, other), hears(other, one)];
+        // Witnesses do not connect to each other, and nodes with different files may refuse each other.
+        [one, other].iter().any(|end| end.witness == Some(false))
+            && [one, other].iter().all(|end| end.same_configuration != Some(false))
+            && ways.contains(&Some(false))
+            && !ways.contains(&Some(true))
+            && is_alive(one, other)
+            && is_alive(other, one)
+    };
+    let mut pairs = nodes.iter().enumerate().flat_map(|(at, one)| nodes.iter().skip(at + 1).map(move |it| (one, it)));
+    let (one, other) = pairs.find(is_cut).filter(|_| nodes.iter().all(|node| node.up))?;
+    Some([&one.name, &other.name])
+}
