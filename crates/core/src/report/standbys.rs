@@ -124,6 +124,7 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
         let why = match (&copy.detail, copy.state) {
             (Some(detail), _) => Message::from(detail.clone()),
             (None, CopyState::Preparing) => "it is starting".into(),
+            (None, CopyState::Empty) => "it has no data yet, and waits for a clone".into(),
             (None, _) => "if this lasts, see the server's log, and check the network's MTU".into(),
         };
         public!("its copy does not replicate ({}): ", copy.state) + why

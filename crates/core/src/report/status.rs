@@ -280,6 +280,13 @@ fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
     Some(StatusProblem::new(false, public!("paused by {} on {node} {until}", paused.by)))
 }
 
+/// Makes the pause the cause of an outage that has no other cause, because only the pause prevents the recovery.
+fn blame_pause(pause: StatusProblem, others: &[StatusProblem]) -> StatusProblem {
+    let mut severe = others.iter().filter(|problem| problem.is_severe).peekable();
+    let is_cause = severe.peek().is_some() && severe.all(|problem| problem.kind == TroubleKind::Effect);
+    if is_cause { StatusProblem::new(true, pause.text + ", so nobody starts it") } else { pause }
+}
+
 /// Reports a task of `hastmonctl postgresql` with its progress.
 fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
     let text = Message::public(detail.restrictions.describe_maintenance(&supervisor.settings().name)?);
@@ -410,7 +417,7 @@ fn collect_problems(
     problems.sort_by_key(|problem| !problem.is_severe);
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.text.to_string()));
-    paused.into_iter().chain(problems).collect()
+    paused.map(|pause| blame_pause(pause, &problems)).into_iter().chain(problems).collect()
 }
 
 fn lacks_quorum(supervisor: &Supervisor, detail: &StatusDetail) -> bool {

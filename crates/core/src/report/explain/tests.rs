@@ -202,7 +202,7 @@ fn vote_pinned_after_the_pause_names_the_node_to_bring_back() {
 #[test]
 fn primary_without_votes_explains_what_it_waits_for() {
     let Explanation { why, change, .. } = explained(&bench_in(Role::Primary, State::Stopped, 1));
-    assert_contains(&why, "r has not been started: waiting for votes: 1 of 3 nodes in reach, needs 2.");
+    assert_contains(&why, "does not start r now: waiting for votes: 1 of 3 nodes in reach, needs 2.");
     assert_contains(&change, "More nodes in reach: 1 of 3 nodes are in reach, and 2 are needed.");
 }
 

@@ -211,7 +211,7 @@ impl Explainer<'_> {
         });
         if self.state() != Some(State::Run) {
             if let Some(waits) = &self.detail.waiting_for {
-                why.push(format!("{name} has not been started: {waits}."));
+                why.push(format!("{me} does not start {name} now: {waits}."));
             }
             if let Some(node) = self.detail.runs_on.as_ref().filter(|node| *node != me) {
                 why.push(format!("{node} reports that it runs {name}."));

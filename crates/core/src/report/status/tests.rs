@@ -241,7 +241,7 @@ fn pause_is_the_first_line_and_the_first_problem() {
     let detail = bench.detail();
     let problems: Vec<(bool, &str)> =
         detail.problems.iter().map(|trouble| (trouble.is_severe, &*trouble.text)).collect();
-    assert_eq!(problems[0], (false, "paused by root on a for another 90 s"));
+    assert_eq!(problems[0], (true, "paused by root on a for another 90 s, so nobody starts it"));
     assert!(problems[1].0, "{problems:?}");
     assert_eq!(
         (detail.is_lease_pinned, detail.lease_left, detail.pinned_votes),
