@@ -317,6 +317,9 @@ pub enum Event {
         /// The lines of the output in which faulty parts of the resource report their problem.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         parts: Vec<String>,
+        /// `status` found some parts running while the resource was not, such as a server that was started by its package.
+        #[serde(skip)]
+        is_left_over: bool,
     },
     /// A hook has been running for a long time.
     #[error("{hook} has been running for {running_for:?}")]

@@ -382,7 +382,7 @@ impl Worker {
             self.report.events.push(WorkerEvent::Finished(finished.clone(), output.clone()));
         }
         let (FinishedHook { hook, outcome, took }, parts) = (finished, part_faults(&self.resource().exec, &output));
-        self.log_if_orphaned(Event::HookEnded { hook, outcome, took, output, parts });
+        self.log_if_orphaned(Event::HookEnded { hook, outcome, took, output, parts, is_left_over: false });
     }
 
     fn on_state(&mut self, new: State, worker_event: WorkerEvent) {

@@ -58,6 +58,7 @@ fn event(number: u64) -> Event {
             took: Duration::from_millis(number % 5000),
             output: vec!["mount: /srv/web: no such device".to_string(), "giving up".to_string()],
             parts: Vec::new(),
+            is_left_over: false,
         },
     }
 }

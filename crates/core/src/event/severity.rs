@@ -79,6 +79,7 @@ impl Event {
             {
                 Level::Warning
             }
+            Self::HookEnded { is_left_over: true, .. } => Level::Info,
             Self::HookEnded { hook, outcome, .. } => hook_level(*hook, outcome),
             Self::RoleChanged { reason, .. } => role_change_level(reason),
             Self::MayStillRun | Self::LeftAlone | Self::Rebooting | Self::WorkerKilled(_) => Level::Error,
@@ -96,7 +97,7 @@ impl Event {
             Self::ProxyFailed { .. } | Self::RouteLost { .. } | Self::RouteFailed { .. } => Level::Warning,
             Self::ClientsHeld { .. } | Self::ClientsReleased { .. } | Self::RouteArrived { .. } => Level::Info,
             Self::GivingUp(_) | Self::RemoteRunsToo { .. } | Self::RunsWithoutLease => Level::Warning,
-            Self::LeftOver { .. } | Self::PartsFaulty { .. } => Level::Warning,
+            Self::LeftOver { .. } | Self::PartsFaulty { .. } | Self::DiscardRefused { .. } => Level::Warning,
             Self::HookSlow { .. } | Self::HookDropped(_) | Self::NotifyFailed { .. } | Self::EventsLost { .. } => {
                 Level::Warning
             }
@@ -105,7 +106,6 @@ impl Event {
             Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
             Self::DiscardApproved { ground, .. } if ground.is_lossless() => Level::Info,
             Self::CopyRestart { .. } | Self::OnlyCopy { .. } | Self::DiscardApproved { .. } => Level::Warning,
-            Self::DiscardRefused { .. } => Level::Warning,
             Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
             Self::VotesRefused { is_expected: true, .. } | Self::Unreachable { is_expected: true, .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,

@@ -21,7 +21,14 @@ fn events_round_trip_through_json_with_durations_in_milliseconds() {
     let role = |reason| Event::RoleChanged { old: Role::Primary, new: Role::Secondary, reason };
     let ended = |hook, outcome| {
         let output = Vec::from(["no such device".to_string()]);
-        Event::HookEnded { hook, outcome, took: Duration::from_micros(1_234_567), output, parts: Vec::new() }
+        Event::HookEnded {
+            hook,
+            outcome,
+            took: Duration::from_micros(1_234_567),
+            output,
+            parts: Vec::new(),
+            is_left_over: false,
+        }
     };
     let start_failed = json!({
         "kind": "hook_ended",
@@ -83,7 +90,15 @@ fn a_takeover_after_a_dead_host_has_the_members_that_readers_of_each_release_loo
 fn hook_with_an_expected_result_is_logged_at_debug_level() {
     let level = |hook, code| {
         let outcome = HookOutcome::Ended(Exit::Code(code));
-        Event::HookEnded { hook, outcome, took: Duration::ZERO, output: Vec::new(), parts: Vec::new() }.level()
+        Event::HookEnded {
+            hook,
+            outcome,
+            took: Duration::ZERO,
+            output: Vec::new(),
+            parts: Vec::new(),
+            is_left_over: false,
+        }
+        .level()
     };
     assert_eq!([level(Hook::Start, 0), level(Hook::Status, 0), level(Hook::Status, 1)], [Level::Debug; 3]);
     assert_eq!([level(Hook::Start, 1), level(Hook::Stop, 1), level(Hook::Status, 2)], [Level::Warning; 3]);

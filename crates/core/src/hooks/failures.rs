@@ -141,6 +141,11 @@ pub fn is_part_fault(names: &[String], line: &str) -> bool {
     message.is_some_and(|message| message != PART_RUNS)
 }
 
+/// Whether the output of `status` reports a running part. It does so only while some other part does not run.
+pub(crate) fn has_running_part(exec: &Program, output: &[String]) -> bool {
+    part_names(exec).iter().any(|name| output.contains(&format!("{name}: {PART_RUNS}")))
+}
+
 /// Describes the outcome of a hook run, and explains an exit code of `status` other than 0 or 1. If there are fault
 /// messages in `parts`, they replace the exit code, which is only an internal signal from the parts to hastmon.
 pub(crate) fn describe_outcome(hook: Hook, outcome: &HookOutcome, parts: &[String]) -> String {
@@ -475,6 +480,7 @@ mod tests {
             took: Duration::from_secs(1),
             output: parts.clone(),
             parts,
+            is_left_over: false,
         };
         assert_eq!(event.to_string(), "status: process /bin/webd: does not run: webd has ended (after 1.0s)");
     }

@@ -12,7 +12,7 @@ use core::ops::RangeInclusive;
 use super::failover::outlook;
 use super::{Context, Supervisor};
 use crate::event::Event;
-use crate::hooks::failures::{part_faults, why_not_ready};
+use crate::hooks::failures::{has_running_part, part_faults, why_not_ready};
 use crate::hooks::{Exit, Hook, HookOutcome};
 use crate::io::action::{Action, StatusProbe};
 use crate::io::ids::{ConnId, LinkId, WorkerId};
@@ -276,7 +276,8 @@ impl Supervisor {
         }
         if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) {
             let (parts, outcome) = (part_faults(&steady.probe.exec, &output), HookOutcome::Ended(exit.clone()));
-            self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts });
+            let is_left_over = self.role != Role::Primary && has_running_part(&steady.probe.exec, &output);
+            self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts, is_left_over });
         } else if self.role == Role::Primary || machine.not_ready().is_some() == why_not_ready(&output).is_some() {
             return false;
         }

@@ -8,7 +8,7 @@ use super::action::Action;
 use super::shared::state_from_status;
 use crate::config::Program;
 use crate::event::Event;
-use crate::hooks::failures::{part_faults, why_not_ready};
+use crate::hooks::failures::{has_running_part, part_faults, why_not_ready};
 use crate::hooks::{FinishedHook, Hook, Reason};
 use crate::time::Instant;
 use crate::types::State;
@@ -112,7 +112,8 @@ impl RoleShared {
             let FinishedHook { hook, outcome, took } = finished.clone();
 
             let parts = part_faults(&self.resource.exec, &output);
-            self.event(Event::HookEnded { hook, outcome, took, output, parts });
+            let is_left_over = is_status && self.state != State::Run && has_running_part(&self.resource.exec, &output);
+            self.event(Event::HookEnded { hook, outcome, took, output, parts, is_left_over });
         }
         self.finished.push_back(finished);
     }

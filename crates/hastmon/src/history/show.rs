@@ -154,6 +154,7 @@ mod tests {
             took: Duration::from_millis(1500),
             output: vec!["no such device".to_string(), "\u{1b}[2J".to_string()],
             parts: Vec::new(),
+            is_left_over: false,
         };
         let text = shown(vec![event], false);
         assert!(

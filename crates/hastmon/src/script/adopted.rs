@@ -65,6 +65,7 @@ mod tests {
             took,
             output: vec![line.to_string()],
             parts: Vec::new(),
+            is_left_over: false,
         };
         let (raw, clean) = ("a\0\x1b[31mb", "a\\u{0}b");
         assert_eq!(account(report(raw)), report(clean));

@@ -6,7 +6,7 @@ use std::fs;
 use rustix::process::Signal;
 
 use super::TWO_COPIES;
-use super::database::{Database, address};
+use super::database::{Database, address, bin};
 use crate::support::command::run;
 use crate::support::process;
 use crate::support::time::wait_for;
@@ -135,8 +135,13 @@ fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
 
 #[test]
 fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
-    let Some(db) = Database::create(&TWO_COPIES, "", ONLY_COPY) else { return };
+    let lines = format!("{ONLY_COPY}\naddress 10.78.0.100/24");
+    let Some(db) = Database::create(&TWO_COPIES, "", &lines) else { return };
     let log = |node| fs::read_to_string(db.path(node, "log")).unwrap();
+    // Debian's package has started the server already.
+    let start = "mount --bind run /run && runuser -u postgres -- $0/pg_ctl -w -D disk/data -l disk/first.log start";
+    let mut command = db.hosts.command("a", "sh");
+    assert_eq!(run(command.args(["-c", start]).arg(bin()).current_dir(db.path("a", ""))).code, 0);
     // The nodes start one by one, as with `setup --deploy`.
     db.start_daemon("w");
     wait_for("w misses a primary", || log("w").contains("no primary runs"));
@@ -147,7 +152,7 @@ fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
     assert_eq!(db.settle(), "a");
     for node in TWO_COPIES {
         // The times of a busy test machine are not at issue.
-        let is_about_time = |line: &&str| line.contains(" late") || line.contains("only in-sync copy");
+        let is_about_time = |line: &&str| line.contains(" late");
         let log = log(node);
         let mut lines = log.lines().filter(|line| !is_about_time(line));
         assert_eq!(lines.find(|line| line.starts_with("[WARNING]") || line.starts_with("[ERROR]")), None, "{log}");
@@ -173,8 +178,16 @@ fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
     assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
     let headline = "WARNING: db runs on a, without failover: paused by root";
     await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: paused by root");
+    process::signal(db.pid("a", "disk/data/postmaster.pid"), Signal::KILL);
+    let headline = "CRITICAL: db is down: paused by root on a until it is resumed, so nobody starts it";
+    for node in TWO_COPIES {
+        await_one_problem(&db, node, headline, "CRITICAL: 0 of 1 resource runs, 1 paused; db: paused by root");
+    }
     assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
-    db.settle();
+    if db.settle() != "a" {
+        assert_eq!(db.ctl("a", &["switchover", "db", "a"]).code, 0);
+        db.settle();
+    }
 
     let firewall = |verb| {
         let rule = format!("-w {verb} INPUT -s {} -p tcp --dport 5432 -j REJECT --reject-with tcp-reset", address("b"));

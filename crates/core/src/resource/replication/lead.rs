@@ -21,6 +21,8 @@ use crate::types::{Role, State};
 
 /// The warning about the only in-sync copy waits this long. After a switchover, the old primary is back sooner.
 const ONLY_COPY_DELAY: Duration = Duration::from_secs(5);
+/// The same for a new cluster, in which no other copy has ever been in sync. Its first clone is no fault.
+const FIRST_CLONE_DELAY: Duration = Duration::from_secs(15 * 60);
 /// The interval between warnings that only one copy is in sync.
 const ONLY_COPY_REPEAT: Duration = Duration::from_secs(60 * 60);
 
@@ -264,12 +266,14 @@ impl Replicas {
         facts.settings.data_nodes().nth(1)?;
         let blocks_writes = facts.is_strict();
         let lead = self.lead.as_mut()?;
-        let is_alone = lead.holder.committed()?.members.len() == 1 || (blocks_writes && lead.followers.has_missing());
+        let set = lead.holder.committed()?;
+        let delay = if set.version == 0 && !blocks_writes { FIRST_CLONE_DELAY } else { ONLY_COPY_DELAY };
+        let is_alone = set.members.len() == 1 || (blocks_writes && lead.followers.has_missing());
         if !is_alone {
             lead.only_copy = None;
             return None;
         }
-        if cx.now >= lead.only_copy.get_or_insert((cx.now + ONLY_COPY_DELAY, false)).0 {
+        if cx.now >= lead.only_copy.get_or_insert((cx.now + delay, false)).0 {
             lead.only_copy = Some((cx.now + ONLY_COPY_REPEAT, true));
             cx.event(facts.settings, Event::OnlyCopy { blocks_writes });
         }

@@ -428,6 +428,16 @@ fn replica_that_missed_writes_takes_over_only_by_force() {
 }
 
 #[test]
+fn first_clone_is_reported_only_if_it_takes_long() {
+    let mut cluster = Cluster::starting("witness", DATABASE, A);
+    cluster.stores[B].is_cut_off = true;
+    let has_warned = |cluster: &Cluster| cluster.net.events(A).iter().any(|it| matches!(it, Event::OnlyCopy { .. }));
+    assert!(cluster.run(60_000) && !has_warned(&cluster));
+    assert_eq!(cluster.members(), ["a"]);
+    assert!(cluster.run(15 * 60_000) && has_warned(&cluster));
+}
+
+#[test]
 fn restored_backup_is_not_promoted() {
     let mut cluster = Cluster::running("witness", DATABASE);
     cluster.power_off(A);

@@ -363,7 +363,14 @@ mod tests {
 
     fn ended(hook: Hook, code: i32, ms: u64) -> Event {
         let outcome = HookOutcome::Ended(Exit::Code(code));
-        Event::HookEnded { hook, outcome, took: Duration::from_millis(ms), output: Vec::new(), parts: Vec::new() }
+        Event::HookEnded {
+            hook,
+            outcome,
+            took: Duration::from_millis(ms),
+            output: Vec::new(),
+            parts: Vec::new(),
+            is_left_over: false,
+        }
     }
 
     #[test]
