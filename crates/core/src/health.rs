@@ -220,6 +220,13 @@ impl ProbeTracker {
         self.failures_before_start = self.failures;
     }
 
+    /// Withdraws a pass, which says nothing about a service that has changed since.
+    pub(crate) fn await_new_result(&mut self) {
+        if self.report.state == ProbeState::Passing {
+            (self.report.state, self.starts_by) = (ProbeState::Pending, None);
+        }
+    }
+
     /// Counts an outcome. Returns the previous state if the state has changed.
     pub(crate) fn record(&mut self, now: Instant, outcome: ProbeOutcome) -> Option<ProbeState> {
         let error = match outcome {

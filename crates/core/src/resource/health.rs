@@ -175,6 +175,15 @@ impl Supervisor {
         self.update_probes(cx);
     }
 
+    /// Tries the checks again after a change that needs no restart, so that `apply` does not rely on an earlier pass.
+    pub(super) fn retest_checks(&mut self, cx: &mut Context<'_>) {
+        for tracker in &mut self.health.checks {
+            tracker.await_new_result();
+            cx.out.extend(tracker.run.take().map(|run| Action::StopProbe(run.id)));
+        }
+        self.update_probes(cx);
+    }
+
     /// Whether a requirement has no result yet. This includes those that have not been started.
     pub(super) fn awaits_requirements(&self, now: Instant) -> bool {
         let requirements = &self.health.requirements;

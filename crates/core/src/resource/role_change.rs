@@ -257,10 +257,12 @@ impl Supervisor {
     /// change has failed.
     fn follow_address_change(&mut self, cx: &mut Context<'_>) {
         let Some(machine) = &self.current.machine else { return };
+        let has_failed = machine.has_failed_address_change();
         if self.current.runs.exec != machine.base.resource.exec {
             self.current.runs = StartedBy::of(&machine.base.resource);
+            self.retest_checks(cx);
         }
-        if machine.has_failed_address_change() && self.active_worker().is_some() && !self.is_paused() {
+        if has_failed && self.active_worker().is_some() && !self.is_paused() {
             self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
             self.restart_resource(cx, "its addresses could not be changed while it was running");
         }
@@ -313,6 +315,7 @@ impl Supervisor {
             self.restart_as_planned(cx, NEW_PROGRAM);
         } else {
             self.reconfigure_role(cx);
+            self.retest_checks(cx);
         }
     }
 

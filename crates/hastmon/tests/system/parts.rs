@@ -157,6 +157,16 @@ fn reload_changes_addresses_without_touching_the_other_parts() {
 }
 
 #[test]
+fn check_is_repeated_after_the_addresses_have_changed() {
+    let check = format!("check command /bin/sh -c \"ip address | grep -q {FLOATING}/\" interval 600");
+    let Some(lab) = cluster(&format!("address {FLOATING}/24\n{check}")) else { return };
+    ["a", "w"].into_iter().for_each(|node| lab.start(node));
+    lab.wait_status("a", "primary", "run");
+    edit(&lab, &format!("address {FLOATING}/24"), "address 10.77.0.101/24");
+    wait_for("the check has failed", || lab.ctl("a", &["status"]).stdout.contains("has not passed on a yet"));
+}
+
+#[test]
 fn worker_killed_while_it_changes_addresses_leaves_none_behind() {
     let Some(lab) = cluster(&format!("address {FLOATING}/24")) else { return };
     ["a", "w"].into_iter().for_each(|node| lab.start(node));

@@ -223,6 +223,18 @@ fn reload_that_changes_probes_does_not_restart_the_resource() {
 }
 
 #[test]
+fn reload_repeats_a_check_without_waiting_for_its_interval() {
+    let slow = format!("{CHECK} interval 600");
+    let mut net = running(&slow);
+    fail(&mut net, &[A], URL);
+    net.wait(s(5));
+    assert_eq!(problems(&net, A), "[]");
+    net.reload(A, &file(&format!("{slow}\nattempts 7")));
+    net.wait(s(1));
+    assert!(problems(&net, A).contains(URL), "{}", problems(&net, A));
+}
+
+#[test]
 fn primary_that_fails_a_requirement_hands_over_within_moments() {
     let mut net = running(REQUIRE);
     fail(&mut net, &[A], UNIT);
