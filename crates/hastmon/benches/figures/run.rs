@@ -29,7 +29,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
     .flatten()
 }
 
-const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived|sentinel|patroni|patroni-defaults]... [--runs N] [--once WORD]... [--resources N]... [--watch SECONDS] [--list] [WORD...]";
+const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived|sentinel|patroni|patroni-defaults]... [--runs N] [--resources N]... [--watch SECONDS] [--list] [WORD...]";
 
 /// The subject of one table column.
 #[derive(Clone, Debug)]
@@ -42,8 +42,6 @@ enum Measured {
 pub(crate) struct Options {
     columns: Vec<(String, Measured)>,
     runs: usize,
-    /// Figures whose names contain one of these words are measured only once.
-    once: Vec<String>,
     /// The resource counts for measurements with many resources. Each is measured.
     many: Vec<usize>,
     pub(crate) resources: usize,
@@ -60,7 +58,6 @@ impl Options {
         let mut options = Options {
             columns: Vec::new(),
             runs: 5,
-            once: Vec::new(),
             many: Vec::new(),
             resources: 100,
             watch: Duration::ZERO,
@@ -80,7 +77,6 @@ impl Options {
                 }
                 "--peer" => peers.push(Peer::named(&arguments.next()?)?),
                 "--runs" => options.runs = arguments.next()?.parse().ok().filter(|runs| *runs > 0)?,
-                "--once" => options.once.push(arguments.next()?),
                 "--resources" => options.many.push(arguments.next()?.parse().ok().filter(|count| *count > 0)?),
                 "--watch" => options.watch = Duration::from_secs(arguments.next()?.parse().ok()?),
                 "--one" => options.one = Some(arguments.next()?.parse().ok()?),
@@ -143,8 +139,7 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
         return;
     }
     let mut columns: Vec<Vec<Column>> = names.iter().map(|_| vec![Column::default(); options.columns.len()]).collect();
-    let is_once = names.iter().any(|name| options.once.iter().any(|word| name.contains(word.as_str())));
-    let runs = if measurement.is_of_many() || is_once { 1 } else { options.runs };
+    let runs = if measurement.is_of_many() { 1 } else { options.runs };
     let number = |count: usize| f64::from(u32::try_from(count).unwrap());
     // The faults are evenly spaced from a random phase, so that no timer is always hit at the same points.
     let phase = f64::from(u32::try_from(now_ns() / 1000 % 1000).unwrap()) / 1e3;
