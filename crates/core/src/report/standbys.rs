@@ -95,7 +95,11 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
     let routes = node.readiness.routes.iter().filter(|route| !route.is_denied());
     causes.extend(routes.filter_map(|route| Some((Cause::Route, route.why_unusable()?))));
     if let Some(why) = &node.readiness.takeover {
-        causes.push((Cause::Takeover, why.message() + public!("; see hastmonctl explain {resource} on {}", node.name)));
+        let mut text = why.message();
+        if node.name != supervisor.inbound().me() {
+            text = text + public!("; see hastmonctl explain {resource} on {}", node.name);
+        }
+        causes.push((Cause::Takeover, text));
     }
     let voters = nodes.iter().filter(|voter| voter.role != Role::Primary);
     causes.extend(voters.filter_map(slow_disk).map(|text| (Cause::SlowVoter, text)));
@@ -127,7 +131,11 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
             (None, CopyState::Empty) => "it has no data yet, and waits for a clone".into(),
             (None, _) => "if this lasts, see the server's log, and check the network's MTU".into(),
         };
-        public!("its copy does not replicate ({}): ", copy.state) + why
+        match copy.state {
+            // A server with an error in its files may still be streaming.
+            CopyState::Failed => public!("its copy has failed: ") + why,
+            state => public!("its copy does not replicate ({state}): ") + why,
+        }
     });
     let untested = audit.findings.iter().find(|finding| finding.check == Check::Unknown).map(|finding| &finding.text);
     let error =

@@ -378,7 +378,9 @@ fn collect_problems(
     problems.extend(maintenance);
     problems.extend(detail.is_forced.then(|| StatusProblem::new(true, FORCED_PROBLEM)));
     let failed_starts = failed_starts(now, supervisor, detail);
-    problems.extend(failed_starts.iter().map(|failed| StatusProblem::new(true, failed.clone())));
+    // A service that starts nowhere is one problem, although its error differs between the hosts.
+    let starts = failed_starts.iter().enumerate();
+    problems.extend(starts.map(|(index, failed)| StatusProblem::new(true, failed.clone()).effect(index > 0)));
     problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
     problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));

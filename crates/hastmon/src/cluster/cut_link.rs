@@ -33,3 +33,33 @@ pub(super) fn find<'a>(nodes: &'a [NodeView], reports: &[&NodeReport]) -> Option
     let (one, other) = pairs.find(is_cut).filter(|_| nodes.iter().all(|node| node.up))?;
     Some([&one.name, &other.name])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::report::NodeFacts;
+    use super::super::view::LinkView;
+    use super::*;
+
+    /// Node a cannot be asked. Node b has missed it for 3 s, while w still counts it as connected.
+    fn is_cut_if_witness_heard_a(ago: Duration) -> bool {
+        let node = |name: &str, links: &[(&str, bool)]| NodeView {
+            name: name.into(),
+            up: true,
+            witness: Some(name == "w"),
+            links: links.iter().map(|&(to, up)| LinkView { to: to.into(), up, ..LinkView::default() }).collect(),
+            ..NodeView::default()
+        };
+        let report = |name: &str, silence| NodeReport {
+            facts: NodeFacts { name: name.into(), heard: [("a".into(), silence)].into(), ..NodeFacts::default() },
+            statuses: Vec::new(),
+        };
+        let nodes = [node("a", &[]), node("b", &[("a", false), ("w", true)]), node("w", &[("a", true), ("b", true)])];
+        find(&nodes, &[&report("b", Duration::from_secs(3)), &report("w", ago)]) == Some(["a", "b"])
+    }
+
+    #[test]
+    fn host_that_has_just_died_is_no_cut_link() {
+        assert!(!is_cut_if_witness_heard_a(Duration::from_millis(2500)));
+        assert!(is_cut_if_witness_heard_a(Duration::from_millis(500)));
+    }
+}

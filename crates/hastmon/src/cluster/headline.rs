@@ -25,7 +25,14 @@ fn subject(names: &[&str], [one, several]: [&str; 2]) -> String {
     format!("{} {}", some_of(names), if names.len() == 1 { one } else { several })
 }
 
-/// Says whether the services run, and returns the names that it has mentioned.
+/// Whether no other node could take over. For a standby that cannot be asked, the state of its copy decides.
+fn is_alone(resource: &ResourceView) -> bool {
+    let ResourceView { replicas, takeover_node, no_takeover, nodes, .. } = resource;
+    let has_only_copy = !replicas.is_empty() && replicas.iter().all(|replica| !replica.in_sync);
+    nodes.len() > 1 && (no_takeover.is_some() || (takeover_node.is_none() && has_only_copy))
+}
+
+/// Says whether the services run, and returns the names of those that the cause is expected to concern.
 fn services(resources: &[ResourceView]) -> (String, Vec<&str>) {
     let with = |test: &dyn Fn(&ResourceView) -> bool| -> Vec<&str> {
         resources.iter().filter(|it| test(it)).map(|it| it.name.as_str()).collect()
@@ -33,23 +40,27 @@ fn services(resources: &[ResourceView]) -> (String, Vec<&str>) {
     for (health, what) in OUTAGES {
         let names = with(&|it| it.health == health);
         if !names.is_empty() {
-            return (format!("{} {what}", subject(&names, ["is", "are"])), names);
+            let others = match with(&|it| matches!(it.health, Health::Healthy | Health::Forced)).as_slice() {
+                [] => String::new(),
+                [only] => format!(" ({only} runs)"),
+                several => format!(" ({} others run)", several.len()),
+            };
+            return (format!("{} {what}{others}", subject(&names, ["is", "are"])), names);
         }
     }
-    let is_alone = |it: &ResourceView| it.no_takeover.is_some() && it.nodes.len() > 1;
     let has_standby = |it: &ResourceView| it.nodes.iter().any(|on| on.role == Some(Role::Secondary.to_string()));
     let (all, alone) = (with(&|_| true), with(&is_alone));
     let lack = if resources.iter().any(|it| is_alone(it) && has_standby(it)) { "failover" } else { "a standby" };
     let place = resources.first().and_then(|first| first.runs_on.as_ref());
     let place = place.filter(|node| resources.iter().all(|it| it.runs_on.as_ref() == Some(node)));
     let place = place.map_or(String::new(), |node| format!(" on {node}"));
-    let standby = match alone.len() {
-        0 => String::new(),
-        count if count == all.len() => format!(", without {lack}"),
-        count => format!(", {count} without {lack}"),
-    };
     let names = if all.is_empty() { "no resource runs".to_owned() } else { subject(&all, ["runs", "run"]) };
-    (format!("{names}{place}{standby}"), all)
+    match alone.as_slice() {
+        [] => (format!("{names}{place}"), all),
+        _ if alone == all => (format!("{names}{place}, without {lack}"), all),
+        [only] => (format!("{names}{place} ({only} without {lack})"), alone),
+        several => (format!("{names}{place} ({} without {lack})", several.len()), all),
+    }
 }
 
 /// Cuts a text after a whole word.
@@ -86,7 +97,7 @@ mod tests {
 
     use super::super::causes::tests::finding;
     use super::super::causes::{Absence, Finding, group};
-    use super::super::view::Placement;
+    use super::super::view::{Placement, ReplicaView};
     use super::*;
 
     fn headline(resources: &[(&str, Health)], findings: &[Finding]) -> String {
@@ -112,8 +123,22 @@ mod tests {
         assert_eq!(headline(&db, &[full()]), "db runs on b, without a standby: full");
         let both = [("db", Health::Healthy), ("web", Health::Down)];
         let down = || Finding { brief: None, ..finding(Severity::Critical, TroubleKind::Effect, "web", "not running") };
-        assert_eq!(headline(&both, &[down(), dead()]), "web is down: a is unreachable for 8 s");
-        assert_eq!(headline(&both, &[down(), full()]), "web is down: db: full");
+        assert_eq!(headline(&both, &[down(), dead()]), "web is down (db runs): a is unreachable for 8 s");
+        assert_eq!(headline(&both, &[down(), full()]), "web is down (db runs): db: full");
+    }
+
+    #[test]
+    fn database_without_an_in_sync_replica_is_named_although_its_standby_was_not_asked() {
+        let resource = |name: &str, in_sync| ResourceView {
+            name: name.into(),
+            health: Health::Healthy,
+            runs_on: Some("a".into()),
+            nodes: vec![Placement { role: Some(Role::Secondary.to_string()), ..Placement::default() }; 2],
+            replicas: vec![ReplicaView { in_sync, ..ReplicaView::default() }],
+            ..ResourceView::default()
+        };
+        let resources = [resource("db", false), resource("cache", true)];
+        assert_eq!(services(&resources), ("db, cache run on a (db without failover)".into(), vec!["db"]));
     }
 
     #[test]

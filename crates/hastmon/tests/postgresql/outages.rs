@@ -121,7 +121,16 @@ fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
             first.starts_with("WARNING: db runs on a") && first.ends_with(": a and b cannot reach each other")
         });
     }
+    // The probe asks no other node, so each end of the link reports the other one.
+    for (node, probe) in [
+        ("a", "WARNING: 1 of 1 resource runs, without a standby; b is unreachable\n"),
+        ("b", "CRITICAL: 0 of 1 resource is known to run; a is unreachable\n"),
+    ] {
+        await_one_problem(&db, node, "WARNING: db runs on a, without failover", probe);
+    }
     wait_for("b warns before it offers --force", || explain("b").contains("switch its host off, and run this"));
+    let text = explain("b");
+    assert!(!text.contains("explain db on b") && !text.contains("2 are needed: no node on this side"), "{text}");
 
     // After a reboot, only the stored vote of w shows that a needs no quorum.
     ["b", "w"].into_iter().for_each(|node| db.power_off(node));
@@ -208,4 +217,5 @@ fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
     let headline = "WARNING: db runs on a, without failover: the copy on b has failed";
     let text = await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
     assert!(text.split("\n\n").nth(1).unwrap().contains("postgresql.conf"), "{text}");
+    assert!(text.contains("b is not ready: its copy has failed"), "{text}");
 }

@@ -18,6 +18,9 @@ impl Explainer<'_> {
             (None, _) if self.supervisor.is_pinned_as_only_copy() => {
                 format!("{reach} for a new lease. The votes for the present one are pinned.")
             }
+            (None, _) if self.detail.reachable >= Some(redundancy::votes_needed(self.supervisor)) => {
+                format!("{reach}, but too few of them can vote for a node on this side.")
+            }
             (None, _) => format!("{reach}: no node on this side can acquire the lease."),
             _ if self.detail.runs_on.is_none() || self.supervisor.votes_for_only_copy(self.now) => format!("{reach}."),
             (Some(1..), 0) => format!("{reach}, but no further node may fail: no standby could take over."),

@@ -276,6 +276,7 @@ fn failed_starts_on_each_node_are_listed_first() {
         "on b: start: process /bin/webd: no such file",
     ];
     assert_eq!(first, expected);
+    assert_eq!([troubles[0].kind, troubles[1].kind], [TroubleKind::Other, TroubleKind::Effect], "one problem");
     let explained = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None);
     let expected = expected.map(|text| format!("It cannot be started {text}."));
     assert!(explained.why.starts_with(&expected), "{:?}", explained.why);
