@@ -232,7 +232,9 @@ impl<'a> Explainer<'a> {
         sentences.extend(crate::report::replication::explain_findings(&self.detail));
         let is_listed = |node: &String| self.absent.iter().any(|absent| absent.node == *node);
         let verdicts = self.detail.standbys.iter().filter(|it| !it.causes.is_empty() && !is_listed(&it.node));
-        sentences.extend(verdicts.map(|verdict| format!("{}.", verdict.describe())));
+        // All nodes give the same verdict, but this output must not refer to itself.
+        let this_output = crate::report::standbys::see_explain(self.name(), self.me());
+        sentences.extend(verdicts.map(|verdict| format!("{}.", verdict.describe()).replace(this_output.as_str(), "")));
         sentences
     }
 

@@ -95,15 +95,16 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
     let routes = node.readiness.routes.iter().filter(|route| !route.is_denied());
     causes.extend(routes.filter_map(|route| Some((Cause::Route, route.why_unusable()?))));
     if let Some(why) = &node.readiness.takeover {
-        let mut text = why.message();
-        if node.name != supervisor.inbound().me() {
-            text = text + public!("; see hastmonctl explain {resource} on {}", node.name);
-        }
-        causes.push((Cause::Takeover, text));
+        causes.push((Cause::Takeover, why.message() + see_explain(resource, node.name)));
     }
     let voters = nodes.iter().filter(|voter| voter.role != Role::Primary);
     causes.extend(voters.filter_map(slow_disk).map(|text| (Cause::SlowVoter, text)));
     causes
+}
+
+/// The advice that follows a standby's reason not to take over.
+pub(super) fn see_explain(resource: &str, node: &str) -> Message {
+    public!("; see hastmonctl explain {resource} on {node}")
 }
 
 /// The failed connections to this standby's server, and from the standby to the primary's.
