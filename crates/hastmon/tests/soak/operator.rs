@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hastmon_core::rollout::LOCK_TIME;
 use serde_json::Value;
 
 use crate::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
@@ -75,7 +76,9 @@ impl<'a> Operator<'a> {
                 return Err([&describe(&view), obstacle.unwrap_or_default(), trial.unwrap_or_default()].concat());
             }
             let are_all_up = view["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node["up"] == true));
-            let is_due = self.order.words.starts_with("apply") && now() > self.acted + APPLY_PATIENCE;
+            // An apply that was killed in the previous round still has its lock, and the refusal says to wait for that.
+            let patience = if self.repeats + 1 == MAX_REPEATS { LOCK_TIME } else { APPLY_PATIENCE };
+            let is_due = self.order.words.starts_with("apply") && now() > self.acted + patience;
             if is_due && are_all_up && !has_trial && self.follow_up_apply(cluster, &view) {
                 end = end.max(now() + AFTER_REPEAT);
             }
