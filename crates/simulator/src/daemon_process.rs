@@ -9,6 +9,7 @@ mod workers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hastmon_core::event::Event;
 use hastmon_core::hooks::{Exit, Hook, HookRun};
 use hastmon_core::lease::record::RecordLoadError;
 use hastmon_core::node::{Action, Client, ConnId, Daemon, Input, PeerProtocol, RemoteOperator, StatusResult, WorkerId};
@@ -376,9 +377,7 @@ impl DaemonProcess {
             Action::CommitConfig => self.commit_config(kernel),
             // The simulation has no host names and no metrics.
             Action::SaveDnsCache(_) | Action::CountStatus(..) => {}
-            Action::Event(resource, event) => kernel.log(self.host, "daemon", || {
-                format!("{}{event}", resource.as_deref().map_or(ResourceId::FIRST, ResourceId::of).prefix())
-            }),
+            Action::Event(resource, event) => self.report(kernel, resource.as_deref(), &event),
             Action::Exit => return ProcessStatus::Exited,
             Action::Leave => {
                 kernel.host_mut(self.host).roles = SavedRoles::from_resources(self.core.resources());
@@ -386,6 +385,14 @@ impl DaemonProcess {
             }
         }
         ProcessStatus::Running
+    }
+
+    fn report(&self, kernel: &mut Kernel, resource: Option<&str>, event: &Event) {
+        if let Event::MoveDelayed { seconds, .. } = event {
+            kernel.moves_delayed_until = kernel.moves_delayed_until.max(kernel.now + Time::from_secs(*seconds));
+        }
+        let prefix = || resource.map_or(ResourceId::FIRST, ResourceId::of).prefix();
+        kernel.log(self.host, "daemon", || format!("{}{event}", prefix()));
     }
 
     fn commit_config(&mut self, kernel: &mut Kernel) {

@@ -160,6 +160,8 @@ pub(crate) struct Kernel {
     pub(crate) late_starts: Vec<LateStart>,
     /// When and where a node has reported that a resource may still run.
     pub(crate) late_reports: Vec<(Time, Site)>,
+    /// The latest time for which a node has announced a delayed move.
+    pub(crate) moves_delayed_until: Time,
     pub(crate) database: Database,
     /// Tracks where the first resource runs.
     pub(crate) exclusion: ExclusionChecker,
@@ -211,6 +213,7 @@ impl Kernel {
             client_orders: Vec::new(),
             late_starts: Vec::new(),
             late_reports: Vec::new(),
+            moves_delayed_until: Time::ZERO,
             probe_attempts: 0,
             next_id: 0,
         }

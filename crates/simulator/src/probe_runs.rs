@@ -34,6 +34,8 @@ pub(crate) fn verify(
         // Only an operator repairs a hung service then.
         candidates.iter().for_each(|host| world.kernel.site_state_mut((*host, ResourceId::FIRST)).is_hung = false);
     }
+    // A failback that the earlier faults have delayed would count as a move for the shared cause.
+    world.run_for(world.kernel.moves_delayed_until.saturating_sub(world.now()));
     world.run_for(beat * SETTLE_BEATS);
     wait_until_passing(world, beat, SETTLE_BEATS)?;
     let ((kind, behaviour), since) = (probes.shared_cause(), world.now());
