@@ -279,7 +279,9 @@ impl Kernel {
             StoreFault::Restore => {
                 let Some(backup) = store.backup.clone() else { return };
                 let before = store.data.take().filter(|data| data.log.database() == backup.log.database());
-                let before = before.map(|data| data.before_restore.unwrap_or(data.log)).or(backup.before_restore);
+                // Another copy may have been in its place meanwhile, with fewer writes than the original.
+                let logs = before.map(|data| data.before_restore.unwrap_or(data.log)).into_iter();
+                let before = backup.before_restore.into_iter().chain(logs).max_by_key(|log| log.tip().end);
                 store.data = Some(Data { before_restore: before, was_hidden: true, ..backup });
             }
             StoreFault::Replace => {
