@@ -25,7 +25,7 @@ use crate::role::action::Action;
 use crate::role::setup::LeaseSetup;
 use crate::role::shared::RoleShared;
 use crate::role::steady_plan::REST_BEATS;
-use crate::time::{Instant, next_beat};
+use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
 use crate::wire::peer::{HeartbeatReply, PeerMessage};
 
@@ -144,6 +144,8 @@ struct Candidacy {
     request_at: Instant,
     /// When votes last became free for certain, whatever was reported about them before.
     freed_at: Option<Instant>,
+    /// When the last round was lost, and the least wait after it. News of free votes does not shorten that wait.
+    lost: Option<(Instant, Duration)>,
     /// When to check again: the time at which enough votes may be free, according to the latest replies.
     next_check: Option<Instant>,
     /// The first and the last of this node's consecutive requests that the holder give up the lease.

@@ -25,6 +25,15 @@ pub(super) const URGENT_RETRY_DIVISOR: u32 = 4;
 /// not split the votes repeatedly.
 const RANDOM_STEPS: u32 = 8;
 
+/// The least wait after a round that is lost now. Votes can seem free and be refused again and again: rivals take them,
+/// or the voters still see the resource running. Each round costs an epoch and disk writes on every voter, so the wait
+/// about doubles while rounds are lost in quick succession.
+fn least_wait(now: Instant, previous: Option<(Instant, Duration)>, heartbeat: Duration, random: u32) -> Duration {
+    let Some((_, wait)) = previous.filter(|(at, _)| now.since(*at) < heartbeat) else { return Duration::ZERO };
+    let doubled = (wait * 2).max(heartbeat / MIN_RETRY_DIVISOR).min(heartbeat / URGENT_RETRY_DIVISOR);
+    doubled - doubled / (4 * RANDOM_STEPS) * random
+}
+
 impl Quorum {
     /// Campaigns for the lease until `until`, or extends a running campaign. Does nothing if this node holds the lease.
     pub(crate) fn campaign(&mut self, now: Instant, base: &RoleShared, until: Instant) {
@@ -97,10 +106,11 @@ impl Quorum {
         }
         self.repeat_if_due(now, base);
         let Some(candidacy) = self.candidacy.as_ref().filter(|_| !self.lease.claim.is_campaigning()) else { return };
-        let asks_at = candidacy.request_at.max(now);
+        let request_at = candidacy.lost.map_or(candidacy.request_at, |(at, wait)| candidacy.request_at.max(at + wait));
+        let asks_at = request_at.max(now);
         let is_freed = candidacy.freed_at.is_some_and(|freed| asks_at.since(freed) < base.heartbeat());
         let free = if is_freed { Some(now) } else { self.votes_free_at(now, base) };
-        let earliest = candidacy.request_at.max(self.head_start_end(base).unwrap_or_default());
+        let earliest = request_at.max(self.head_start_end(base).unwrap_or_default());
         let due = free.map(|free| free.max(earliest)).filter(|_| self.has_staying_quorum());
         if due.is_some_and(|due| now >= due) {
             return self.request_votes(now, base, false);
@@ -163,6 +173,7 @@ impl Quorum {
         }
         if let Some(candidacy) = &mut self.candidacy {
             candidacy.request_at = now + delay;
+            candidacy.lost = Some((now, least_wait(now, candidacy.lost, base.heartbeat(), random)));
         }
         let kinds = self.refusals.iter().map(|(node, (why, _))| (node.clone(), why.without_time())).collect();
         if self.logged_refusals.as_ref() != Some(&kinds) {

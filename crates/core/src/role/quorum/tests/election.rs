@@ -178,6 +178,21 @@ fn lost_round_releases_its_votes_and_retries_when_votes_may_be_free() {
 }
 
 #[test]
+fn votes_that_only_seem_free_are_requested_a_few_times_in_a_heartbeat() {
+    let mut cluster = campaigning("", "", &["b"], |cluster| cluster.peer("b").refuses = reserved("c", s(2)));
+    for _ in 0..1_000 {
+        cluster.order(RoleCall::Campaign { highest: 0, released: true, given_back: None });
+        cluster.wait(ms(2));
+    }
+    let rounds = cluster.vote_requests(VoteKind::Vote).len();
+    assert!((8..=24).contains(&rounds), "{rounds}");
+    cluster.peer("b").refuses = None;
+    cluster.order(RoleCall::Campaign { highest: 0, released: true, given_back: None });
+    cluster.wait(ms(250));
+    assert!(cluster.bench.machine().won_lease().is_some());
+}
+
+#[test]
 fn unanswered_round_is_abandoned() {
     let cluster = campaigning("", "", &["b", "c"], |_| {});
     // This candidate wins at once. The next one gets no replies.
