@@ -393,7 +393,7 @@ pub enum Event {
         is_advisory: bool,
         /// Why this secondary does not take over although it has received enough complaints.
         stays: Option<StaysSecondary>,
-        /// Lease mode: a connected primary is still starting the resource, so the complaint reports no failure.
+        /// Lease mode: a primary is starting the resource or has just started it, so the complaint reports no failure.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         is_expected: bool,
     },

@@ -23,8 +23,10 @@ pub(in crate::resource) struct NotRunningAlert {
     since: Option<Instant>,
     /// The time of the next check; `None` once the alert has been logged.
     next_check: Option<Instant>,
-    /// Whether this daemon has ever seen the resource running.
-    has_run: bool,
+    /// When this daemon last saw the resource begin to run.
+    began_at: Option<Instant>,
+    /// Whether the resource ran at the last check.
+    runs: bool,
 }
 
 impl NotRunningAlert {
@@ -42,7 +44,13 @@ impl Supervisor {
     /// Whether the resource has not been seen running yet. Complaints are then normal, and the alert follows if that
     /// lasts.
     pub(in crate::resource) const fn awaits_first_start(&self) -> bool {
-        !self.down_alert.has_run
+        self.down_alert.began_at.is_none()
+    }
+
+    /// Whether the resource began to run so recently that a witness may have complained before it heard of that.
+    pub(in crate::resource) fn has_just_begun(&self, now: Instant) -> bool {
+        let alert = &self.down_alert;
+        alert.runs && alert.began_at.is_some_and(|at| now.since(at) < self.settings.heartbeat_interval)
     }
 
     /// Whether no alert is needed: a node runs the resource or is about to, or it is not meant to run.
@@ -105,10 +113,11 @@ impl Supervisor {
 
     /// Logs the alert once, until some node runs the resource again.
     pub(in crate::resource) fn check_not_running(&mut self, cx: &mut Context<'_>) {
-        let has_run = self.down_alert.has_run || self.state() == Some(State::Run) || self.inbound.runs_on().is_some();
-        self.down_alert.has_run = has_run;
+        let runs = self.state() == Some(State::Run) || self.inbound.runs_on().is_some();
+        let began_at = if runs && !self.down_alert.runs { Some(cx.now) } else { self.down_alert.began_at };
+        (self.down_alert.began_at, self.down_alert.runs) = (began_at, runs);
         if self.is_accounted_for(cx.now) {
-            self.down_alert = NotRunningAlert { has_run, ..NotRunningAlert::default() };
+            self.down_alert = NotRunningAlert { began_at, runs, ..NotRunningAlert::default() };
             return;
         }
         if self.runs_nowhere() {

@@ -51,7 +51,10 @@ impl Supervisor {
             _ => None,
         };
         let is_starting = |node: &String| self.inbound.state_on(node) == Some((Role::Primary, State::Starting));
-        let is_expected = is_advisory && (self.awaits_first_start() || self.settings.nodes.iter().any(is_starting));
+        let is_expected = is_advisory
+            && (self.awaits_first_start()
+                || self.has_just_begun(cx.now)
+                || self.settings.nodes.iter().any(is_starting));
         self.event(cx, Event::ComplaintHeard { from, count, threshold, is_advisory, stays, is_expected });
         if cx.may_complain() {
             self.update_active_role(cx, RoleMachine::on_complaint);

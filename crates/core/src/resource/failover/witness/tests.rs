@@ -110,6 +110,21 @@ fn secondary_does_not_warn_about_a_complaint_before_or_during_a_start() {
 }
 
 #[test]
+fn secondary_does_not_warn_about_a_complaint_that_crosses_the_end_of_a_start() {
+    for (later, level) in [(ms(5), Level::Info), (ms(1_100), Level::Warning)] {
+        let mut bench = DaemonBench::with_lease("", "");
+        bench.set_role(Role::Secondary);
+        let b = bench.peer("b", Role::Primary, 100, State::Starting);
+        let c = bench.peer("c", Role::Witness, 100, State::Unknown);
+        bench.beat(b, 2, State::Run, None);
+        bench.wait(later);
+        bench.take();
+        bench.peer_sends(c, &PeerMessage::Complaint { released: false });
+        assert_eq!(complaint_levels(&bench), [level], "{later:?}");
+    }
+}
+
+#[test]
 fn witness_does_not_complain_before_its_worker_has_reported() {
     let mut bench = DaemonBench::with_lease("", "").late();
     bench.set_role(Role::Witness);
