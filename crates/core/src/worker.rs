@@ -318,7 +318,10 @@ impl Worker {
     /// hung or dead daemon does not.
     fn retry_failed_stop(&mut self, now: Instant, is_request: bool) {
         let has_given_up = self.policy.state == State::Failed && !self.runner.is_open() && !self.runner.is_stopping();
-        let at = self.retry_at.filter(|_| !is_request).unwrap_or(now + self.retry_delay);
+        // A healthy daemon may say nothing for a heartbeat.
+        let beats = if self.daemon == DaemonStatus::Connected { 2 } else { 0 };
+        let delay = self.retry_delay.max(self.resource().heartbeat_interval * beats);
+        let at = self.retry_at.filter(|_| !is_request).unwrap_or(now + delay);
         let should_retry = if let DaemonStatus::Gone(until) = self.daemon {
             now < until
         } else {
