@@ -46,12 +46,18 @@ pub(super) fn format_size(bytes: u64) -> String {
     whole.map_or_else(|| bytes.to_string(), |(shift, unit)| format!("{}{unit}", bytes >> shift))
 }
 
-/// Replaces a control character or invalid text with U+FFFD, so that it is safe to print on a terminal.
+/// Whether this is a control character (C0, DEL, C1), or another one that changes the direction or ends a line.
+pub fn is_deceptive(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Replaces such a character or invalid text with U+FFFD, so that it is safe to print on a terminal.
 pub(super) fn printable(character: char) -> char {
-    if character.is_control() || character == NOT_TEXT { char::REPLACEMENT_CHARACTER } else { character }
+    if is_deceptive(character) || character == NOT_TEXT { char::REPLACEMENT_CHARACTER } else { character }
 }
 
 /// Whether a decoded text has neither control characters nor invalid bytes.
 pub fn is_one_line(text: &str) -> bool {
-    text.chars().all(|character| printable(character) == character)
+    !text.contains(|character: char| character.is_control() || character == NOT_TEXT)
 }

@@ -95,7 +95,7 @@ pub use diagnostic::{Diagnostic, MAX_SHOWN};
 pub use drbd::{DrbdLine, DrbdOptions};
 pub use fence_agent::FenceAgent;
 pub use files::{ConfigFiles, Include, SecretFile};
-pub use format::{is_one_line, quote as word};
+pub use format::{is_deceptive, is_one_line, quote as word};
 pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;

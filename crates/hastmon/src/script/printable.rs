@@ -4,7 +4,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::os::log::is_deceptive;
+use hastmon_core::config::is_deceptive;
 
 const ESCAPE: char = '\u{1b}';
 const BELL: char = '\u{7}';

@@ -3,6 +3,8 @@
 
 use std::fmt::{self, Write};
 
+use hastmon_core::config::is_deceptive;
+
 /// The maximum length of an event's text, in bytes. Every syslogd accepts this much, and it is more than an
 /// administrator reads.
 pub(super) const TEXT_BYTES_MAX: usize = 2048;
@@ -60,12 +62,6 @@ impl Write for Line {
         self.left_out_bytes += characters.as_str().len();
         Ok(())
     }
-}
-
-/// Whether this is a control character (C0, DEL, C1), or another one that changes the direction or ends a line.
-pub(crate) fn is_deceptive(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! (sd-daemon(3)), and a foreground loop logs to syslog.
 
 mod line;
-pub(crate) use line::{clean, format as format_line, is_deceptive};
+pub(crate) use line::{clean, format as format_line};
 
 mod queue;
 mod syslog;
