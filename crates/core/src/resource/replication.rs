@@ -54,6 +54,8 @@ pub(super) struct Replicas {
     knows_peers_set: bool,
     /// When another node was last known to be the writable primary, and its name.
     last_leader: Option<(Instant, String)>,
+    /// When this node's copy was last found unfit for promotion.
+    barred_at: Instant,
     /// Set from the decision to promote this copy.
     lead: Option<Lead>,
     /// The primary is being restarted on purpose, and its copy has not been writable since.
@@ -306,6 +308,9 @@ impl Replicas {
         }
         self.check_at = Some(facts.now + if is_quiet { facts.settings.heartbeat_interval } else { TICK });
         let copy = self.copy_facts(facts);
+        if copy.bar.is_some() {
+            self.barred_at = facts.now;
+        }
         let is_blocked = facts.role == Role::Secondary && (copy.bar.is_some() || self.has_better_copy_elsewhere(facts));
         let change =
             FitnessChange { has_new_facts: self.copy_facts != copy, is_unblocked: self.was_blocked && !is_blocked };

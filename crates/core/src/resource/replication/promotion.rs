@@ -316,9 +316,11 @@ impl Replicas {
     pub(in crate::resource) fn has_better_copy_elsewhere(&self, facts: &Facts<'_>) -> bool {
         let (me, heartbeat) = (Some(facts.me), facts.settings.heartbeat_interval);
         let is_chosen = facts.reserved_for == me || facts.votes_for == me;
-        let limit =
-            facts.silent_at + facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
-        if is_chosen || facts.now >= limit {
+        let head_start = facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
+        if !is_chosen && facts.now < self.barred_at + head_start && self.was_primary_elsewhere(facts) {
+            return true;
+        }
+        if is_chosen || facts.now >= facts.silent_at + head_start {
             return false;
         }
         if self.has_failed_disk() && self.has_standby_with_sound_disk(facts) {
@@ -340,6 +342,16 @@ impl Replicas {
                 == Some(CopyState::Streaming);
             (is_early && is_streaming) || is_better(node)
         })
+    }
+
+    /// Whether this is the first start of existing servers, and their primary is on another node. Its clients still
+    /// connect there, so it goes first among equal copies.
+    fn was_primary_elsewhere(&self, facts: &Facts<'_>) -> bool {
+        let was_primary = |report: &Report| report.ancestry.origin == Origin::OutsidePrimary;
+        let is_rival = |report: &Report| was_primary(report) && self.report().is_some_and(|own| report.contains(own));
+        facts.in_sync.newest().is_none()
+            && !self.report().is_some_and(was_primary)
+            && self.recent_copies(facts).any(|(_, status)| status.report.as_ref().is_some_and(is_rival))
     }
 
     pub(super) fn has_failed_disk(&self) -> bool {

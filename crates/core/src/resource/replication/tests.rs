@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::{LeaderReport, Rebuild};
+use hastmon_replica::{Ancestry, Branch, LeaderReport, Origin, Rebuild};
 
 use crate::event::Event;
 use crate::hooks::Hook;
@@ -246,6 +246,25 @@ fn first_start_uses_the_node_with_data_and_records_the_set() {
     let record = record.unwrap();
     assert!(record.in_sync.is_some());
     assert_eq!(VoteRecord::from_text(&record.to_text()).unwrap().in_sync, record.in_sync);
+}
+
+#[test]
+fn first_start_keeps_the_primary_of_existing_servers_unless_it_cannot_be_promoted() {
+    for (line, expected) in [("", B), ("replica_only b", A)] {
+        let mut cluster = Cluster::starting("witness", &format!("{DATABASE}\n{line}"), A);
+        cluster.stores[B].copy = Some(CopyId(2));
+        for (at, origin) in [(A, Origin::OutsideStandby), (B, Origin::OutsidePrimary)] {
+            let branches = [Branch { generation: 0, begin: 0, id: None }].into();
+            cluster.stores[at].offset = 50;
+            cluster.stores[at].more.ancestry = Ancestry { branches, origin, ..Ancestry::default() };
+        }
+        // The primary's daemon is started last, long after the standby has begun to wait.
+        cluster.stores[B].is_starting = true;
+        cluster.run(20_000);
+        cluster.stores[B].is_starting = false;
+        cluster.run(10_000);
+        assert_eq!(cluster.primary(), Some(expected), "{:?}", cluster.net.events(A));
+    }
 }
 
 #[test]
