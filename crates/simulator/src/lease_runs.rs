@@ -418,6 +418,23 @@ pub(crate) fn count_in_runs(runs: u64, mode: FaultMode, extras: &[Extra], what: 
     count
 }
 
+#[test]
+fn seeds_that_once_failed_break_no_guarantee() {
+    for (seed, mode) in [
+        // Lost rounds were retried without a pause: by one candidate, and by four rivals.
+        (3_403_050_281, FaultMode::Replicated),
+        (562_950_051_015_017, FaultMode::Replicated),
+        // The new primary is stopped before a late `kill` on the old one has ended.
+        (562_954_159_068_100, FaultMode::Covered),
+        // A delayed failback.
+        (1_437_834_990, FaultMode::Covered),
+        // A backup is restored on the primary.
+        (1_313_160_458, FaultMode::Replicated),
+    ] {
+        assert_eq!(run_one(seed, mode, None, TraceLevel::Off).1.violations, [""; 0], "seed {seed}");
+    }
+}
+
 /// The command-line options.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {

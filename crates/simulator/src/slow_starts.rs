@@ -49,7 +49,13 @@ pub(crate) fn judge_overlaps(world: &mut World) {
         for (from, to) in world.kernel.exclusion_of(resource).overlaps.clone() {
             let Some(to) = to else { continue };
             let changes = &world.kernel.exclusion_of(resource).changes;
-            let Some(&(_, host, _)) = changes.iter().find(|(at, _, runs)| *at == to && !runs) else { continue };
+            // The other host may stop first, for reasons of its own.
+            let mut before = changes.iter().rev().filter(|(at, _, _)| *at < from);
+            let has_stopped =
+                |host, since| changes.iter().any(|it| (it.1, it.2) == (host, false) && (since..from).contains(&it.0));
+            let Some(&(_, host, _)) = before.find(|(at, host, runs)| *runs && !has_stopped(*host, *at)) else {
+                continue;
+            };
             let (site, window) = ((host, resource), from.saturating_sub(WINDOW)..=to);
             if to - from > allowed_overlap(world, site, &window) {
                 continue;
