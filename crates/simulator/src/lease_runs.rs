@@ -426,6 +426,10 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (562_950_051_015_017, FaultMode::Replicated),
         // The new primary is stopped before a late `kill` on the old one has ended.
         (562_954_159_068_100, FaultMode::Covered),
+        // The late host is frozen and thawed at the same instant.
+        (562_950_648_253_186, FaultMode::Covered),
+        // A fence begins just after the links are repaired.
+        (386_829_448, FaultMode::Fair),
         // A delayed failback.
         (1_437_834_990, FaultMode::Covered),
         // A backup is restored on the primary.

@@ -426,7 +426,9 @@ impl Admin {
             world.run_for(if operation == Operation::NewHost && others.len() > 1 { takeover } else { Duration::ZERO });
         }
         let mut allowed = AllowedDisruption::once(takeover + self.cluster.heartbeat + self.max_handover_time());
-        if operation == Operation::Isolation && world.kernel.fences.is_under_way(lost) {
+        // The nodes notice the repaired links within a heartbeat, and a fence may still begin until then.
+        let is_fenced = |world: &World| world.kernel.fences.is_under_way(lost);
+        if operation == Operation::Isolation && world.try_until(self.cluster.heartbeat, is_fenced).is_some() {
             // The fence cannot be recalled, and may strike after the host has won a new lease.
             (allowed.interruptions, allowed.downtime) = (2, allowed.downtime * 2);
         }

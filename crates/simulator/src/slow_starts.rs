@@ -50,12 +50,8 @@ pub(crate) fn judge_overlaps(world: &mut World) {
             let Some(to) = to else { continue };
             let changes = &world.kernel.exclusion_of(resource).changes;
             // The other host may stop first, for reasons of its own.
-            let mut before = changes.iter().rev().filter(|(at, _, _)| *at < from);
-            let has_stopped =
-                |host, since| changes.iter().any(|it| (it.1, it.2) == (host, false) && (since..from).contains(&it.0));
-            let Some(&(_, host, _)) = before.find(|(at, host, runs)| *runs && !has_stopped(*host, *at)) else {
-                continue;
-            };
+            let ran_before = |host| changes.iter().rfind(|it| it.0 < from && it.1 == host).is_some_and(|it| it.2);
+            let Some(host) = changes.iter().map(|it| it.1).find(|host| ran_before(*host)) else { continue };
             let (site, window) = ((host, resource), from.saturating_sub(WINDOW)..=to);
             if to - from > allowed_overlap(world, site, &window) {
                 continue;
