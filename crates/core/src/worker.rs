@@ -34,8 +34,8 @@ use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::worker::protocol::MIN_RESTART_TIME;
 
-/// After a failed stop, the worker retries on its own once the daemon has been silent for this long. The delay then
-/// doubles, because the worker's reports queue up in the meantime.
+/// After a failed stop, the worker retries on its own once the daemon has been silent for this long, and for at least
+/// two heartbeats. The delay then doubles, because the worker's reports queue up in the meantime.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(4);
 
 /// How long a worker without a daemon keeps retrying a failed stop, unless a new daemon starts. The time is limited
