@@ -10,6 +10,7 @@ mod commands;
 mod comparison;
 mod exchange;
 mod facts;
+mod final_position;
 mod lead;
 mod membership;
 mod promotion;
