@@ -49,6 +49,16 @@ pub struct ReplicaStatus {
     pub is_holder: bool,
     /// The node has committed `set`, and no change is in progress.
     pub is_settled: bool,
+    /// The node is forced, or holds the lease and has not replaced its provisional set yet.
+    pub is_forced: bool,
+    /// The node hears another that `is_forced`.
+    pub hears_forced: bool,
+    /// How long ago an operator forced this node, if its daemon remembers that and no other primary has followed.
+    pub forced_for: Option<Duration>,
+    /// The copy has acknowledged writes that the primary lacks.
+    pub is_disputed: bool,
+    /// An operator has chosen this disputed copy, so the primary must stop, and no other copy may start.
+    pub is_chosen: bool,
     /// See [`Candidate::is_first_start`].
     pub is_first_start: bool,
     /// With two voters: the node takes its peer to be off, so it may change the set alone.

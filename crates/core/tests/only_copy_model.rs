@@ -8,7 +8,7 @@
 
 use hastmon_core::lease::claim::{Claim, Pin};
 use hastmon_core::lease::in_sync::InSyncSet;
-use hastmon_core::lease::in_sync::voter::{Candidate, InSyncVoter};
+use hastmon_core::lease::in_sync::voter::{Candidate, Forcing, InSyncVoter};
 use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::lease::voter::Voter;
 use hastmon_core::lease::{FOREVER, LeaseTerms, VoteReply, VoteRequest, Voters};
@@ -117,7 +117,7 @@ impl World {
 impl Scenario {
     fn learn(&self, world: &mut World, at: usize, set: &InSyncSet, is_from_holder: bool) {
         let (voter, sets) = &mut world.voters[at];
-        sets.learn(set, is_from_holder);
+        sets.learn(set, is_from_holder, Forcing::None);
         let Some(newest) = sets.newest() else { return };
         let was_pinned = voter.bound(world.now).is_some_and(|bound| bound.pinned);
         voter.observe_set(world.now, newest);

@@ -77,6 +77,10 @@ pub struct Evidence {
     pub coverage: Option<Coverage>,
     /// The ancestry of that primary. Its last branch has no end, so compare with an offset of `u64::MAX`.
     pub primary: Ancestry,
+    /// This node's own record shows that its copy's writes up to here were acknowledged, and no forcing has accepted
+    /// their loss. With [`Position::END`], any write that the primary lacks may have been acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acknowledged: Option<Position>,
     /// Another node is heard whose copy is in the in-sync set and could be promoted now, or is the primary.
     pub has_spare: bool,
     /// The refused act that an operator has confirmed since.
@@ -182,6 +186,8 @@ pub enum Refusal {
     Unrelated,
     /// The copy may have writes that the cluster does not account for, after this position if it is known.
     OwnWrites(Option<Position>),
+    /// The primary lacks writes that this node has recorded as acknowledged.
+    Acknowledged,
     /// The copy may have acknowledged writes, and they cannot be kept.
     NoRoom,
     /// No other copy has the data that this act would destroy.
@@ -207,6 +213,10 @@ impl Refusal {
                 let after = fork.map(Position::after).unwrap_or_default();
                 format!("it may have data of its own{after} that the primary lacks, and is left as it is. {rebuild}")
             }
+            Self::Acknowledged => format!(
+                "it has acknowledged writes that the primary lacks, and is left as it is. {rebuild}. To serve it instead, \
+                 run on {node}: hastmonctl role --force primary {resource}"
+            ),
             Self::NoRoom => format!(
                 "it may have writes that the primary lacks, and there is no room to keep them. Free some space. {rebuild}"
             ),
@@ -247,13 +257,13 @@ pub fn authorize(act: Act, facts: &Facts, evidence: &Evidence) -> Result<Approva
         Act::Follow | Act::TrimLog if facts.is_empty => Ground::Empty,
         Act::Follow | Act::TrimLog if facts.relation.is_contained() => Ground::Redundant,
         _ if !holds(GateRule::LeftSet, facts.has_left_set) => return Err(Refusal::Member),
-        _ => judge_replacement(facts, evidence.coverage)?,
+        _ => judge_replacement(facts, evidence)?,
     };
     Ok(Approval { act, ground, keeps: facts.has_room && ground != Ground::Empty })
 }
 
-fn judge_replacement(facts: &Facts, coverage: Option<Coverage>) -> Result<Ground, Refusal> {
-    match account_for_writes(facts, coverage) {
+fn judge_replacement(facts: &Facts, evidence: &Evidence) -> Result<Ground, Refusal> {
+    match account_for_writes(facts, evidence) {
         Ok(ground) if ground.is_lossless() => Ok(ground),
         _ if facts.is_ordered => Ok(Ground::Ordered),
         Ok(_) if !holds(GateRule::Room, facts.has_room) => Err(Refusal::NoRoom),
@@ -262,7 +272,8 @@ fn judge_replacement(facts: &Facts, coverage: Option<Coverage>) -> Result<Ground
 }
 
 /// Finds out what became of the writes that the copy may have acknowledged.
-fn account_for_writes(facts: &Facts, coverage: Option<Coverage>) -> Result<Ground, Refusal> {
+fn account_for_writes(facts: &Facts, evidence: &Evidence) -> Result<Ground, Refusal> {
+    let coverage = evidence.coverage;
     let fork = match facts.relation {
         _ if facts.is_empty => return Ok(Ground::Empty),
         relation if holds(GateRule::Contained, relation.is_contained()) => return Ok(Ground::Redundant),
@@ -275,9 +286,32 @@ fn account_for_writes(facts: &Facts, coverage: Option<Coverage>) -> Result<Groun
     if !holds(GateRule::Origin, facts.origin == Origin::Cluster) || !holds(GateRule::Covered, is_covered) {
         return Err(Refusal::OwnWrites(fork));
     }
+    // The coverage is the primary's claim. A primary that was restored from an image makes it too.
+    if !holds(GateRule::OwnFloor, !primary_lacks_acknowledged(facts, fork, evidence)) {
+        return Err(Refusal::Acknowledged);
+    }
     let lossless_since = coverage.and_then(|coverage| coverage.lossless_since);
     let is_lossless = fork.zip(lossless_since).is_some_and(|(fork, since)| fork >= since);
     Ok(if holds(GateRule::Lossless, is_lossless) { Ground::Unacknowledged } else { Ground::AcceptedLoss })
+}
+
+/// Whether the primary's log leaves that of the copy before the end of the copy's acknowledged writes.
+fn primary_lacks_acknowledged(facts: &Facts, fork: Option<Position>, evidence: &Evidence) -> bool {
+    let Some(acknowledged) = evidence.acknowledged else { return false };
+    if acknowledged == Position::END {
+        return true;
+    }
+    match fork {
+        Some(fork) if Some(fork) < facts.position => fork.offset < acknowledged.offset,
+        // The end of a log that no server can read is known only roughly, so the primary's history decides.
+        _ => {
+            let branches = &evidence.primary.branches;
+            match branches.iter().find(|branch| branch.generation > acknowledged.generation) {
+                Some(next) => next.begin < acknowledged.offset,
+                None => branches.last().is_some_and(|last| last.generation < acknowledged.generation),
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -297,6 +331,32 @@ mod tests {
     fn former_primary(generation: u64) -> Facts {
         let (relation, position) = (Relation::Diverged(at(generation)), Some(at(generation)));
         Facts { relation, position, origin: Origin::Cluster, has_left_set: true, ..Facts::default() }
+    }
+
+    #[test]
+    fn copy_is_not_rewound_below_its_acknowledged_writes_without_an_order() {
+        let position = |offset| Position { generation: 5, offset };
+        let branches = [(5, 0), (6, 100)].map(|(generation, begin)| crate::Branch { generation, begin, id: None });
+        let evidence = |acknowledged| Evidence {
+            coverage: Some(Coverage { since: at(3), lossless_since: Some(at(3)) }),
+            primary: Ancestry { branches: branches.into(), ..Ancestry::default() },
+            acknowledged: Some(acknowledged),
+            ..Evidence::default()
+        };
+        let running = Facts { position: Some(position(900)), has_room: true, ..former_primary(5) };
+        let damaged = Facts { relation: Relation::Diverged(position(40)), position: Some(position(40)), ..running };
+        for facts in [running, damaged, Facts { relation: Relation::Unknown, ..running }] {
+            assert!(authorize(Act::Rewind, &facts, &evidence(position(100))).is_ok(), "{facts:?}");
+            for acknowledged in [position(101), Position::END] {
+                let evidence = evidence(acknowledged);
+                for act in [Act::Rewind, Act::Clone, Act::Follow, Act::TrimLog] {
+                    assert_eq!(authorize(act, &facts, &evidence), Err(Refusal::Acknowledged), "{facts:?}");
+                }
+                let ordered = authorize(Act::Clone, &Facts { is_ordered: true, ..facts }, &evidence).unwrap();
+                assert_eq!((ordered.ground, ordered.keeps), (Ground::Ordered, true));
+                assert!(authorize(Act::Clone, &Facts { relation: Relation::Behind, ..facts }, &evidence).is_ok());
+            }
+        }
     }
 
     #[test]

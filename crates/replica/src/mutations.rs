@@ -7,8 +7,10 @@ use core::sync::atomic::{AtomicU64, Ordering};
 /// A rule of [`authorize`](crate::authorize). The numbers below these belong to the rules of the lease.
 #[derive(Clone, Copy, Debug)]
 pub enum GateRule {
+    /// Writes that the copy's own record shows as acknowledged are never discarded.
+    OwnFloor = 55,
     /// A server with unsaved data is ended only while another copy has that data.
-    Spare = 56,
+    Spare,
     /// A copy is rebuilt only after it has left the in-sync set.
     LeftSet,
     /// A copy is redundant only if the primary contains it.

@@ -17,6 +17,9 @@ pub struct Position {
 }
 
 impl Position {
+    /// A position beyond all writes of any copy.
+    pub const END: Self = Self { generation: u64::MAX, offset: u64::MAX };
+
     /// The words " after POSITION" for a message about a fork. Empty for a store without a log.
     pub fn after(self) -> String {
         if self == Self::default() { String::new() } else { format!(" after {self}") }

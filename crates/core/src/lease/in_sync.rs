@@ -9,7 +9,7 @@ pub mod voter;
 
 use alloc::vec::Vec;
 
-use hastmon_replica::{CopyId, Coverage, Member};
+use hastmon_replica::{CopyId, Coverage, Member, Position};
 use serde::{Deserialize, Serialize};
 
 use super::rules::{Rule, is_disabled};
@@ -32,12 +32,47 @@ pub struct InSyncSet {
     /// The resource has been out of this node's configuration, so the data may have taken writes under another name or
     /// without hastmon. The mark is this node's own, and does not spread with the version.
     pub is_retired: bool,
+    /// The epoch of the last forced promotion in the members' history, or zero. Its operator has accepted the loss of
+    /// the writes of earlier epochs that the forced copy lacked.
+    pub forced_epoch: u64,
+    /// Set while the version is provisional, because a forced primary has written it without a quorum: the ID of the
+    /// newest regular version that it has replaced.
+    pub overrides: Option<(u64, u64)>,
+    /// This node's record of its own copy. It outlasts all versions, and no other node adopts it.
+    pub own_floor: Option<OwnFloor>,
+}
+
+/// The acknowledged writes of one copy. Every primary that is promoted by the rules has them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct OwnFloor {
+    /// The copy.
+    pub copy: CopyId,
+    /// Only a forcing in a higher epoch accepts their loss.
+    pub epoch: u64,
+    /// Where they end; see [`hastmon_replica::Evidence::acknowledged`].
+    pub until: Position,
 }
 
 impl InSyncSet {
     /// The value by which versions are ordered.
     pub const fn id(&self) -> (u64, u64) {
         (self.epoch, self.version)
+    }
+
+    /// Whether a forced primary has written this version without a quorum.
+    pub const fn is_provisional(&self) -> bool {
+        self.overrides.is_some()
+    }
+
+    /// The ID of the newest regular version that this one is, or replaces.
+    pub fn regular_id(&self) -> (u64, u64) {
+        self.overrides.unwrap_or(self.id())
+    }
+
+    /// Whether this version is preferred to another while no forcing is in effect. A provisional version ranks just
+    /// above the one that it overrides, so its epoch does not count against what a quorum has committed since.
+    pub fn outranks(&self, other: &Self) -> bool {
+        self.id() != other.id() && (self.regular_id(), self.id()) > (other.regular_id(), other.id())
     }
 
     /// The member on this node, if it has one.

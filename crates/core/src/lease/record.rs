@@ -10,13 +10,13 @@ use hastmon_replica::{CopyId, Coverage, Member, Position};
 use sha2::{Digest, Sha256};
 
 use super::Voters;
-use super::in_sync::InSyncSet;
+use super::in_sync::{InSyncSet, OwnFloor};
 use crate::config::{MAX_NAME_LEN, MAX_NODES};
 use crate::time::Duration;
 
 /// The maximum size of a record in bytes: one line each for the holder, the voters and the in-sync copies, plus about
-/// 400 bytes for the fixed part.
-pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + MAX_NODES * (MAX_NAME_LEN + 24) + 512;
+/// 600 bytes for the fixed part.
+pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + MAX_NODES * (MAX_NAME_LEN + 24) + 768;
 
 /// The first line, up to the version number.
 const TITLE: &str = "hastmon vote ";
@@ -155,7 +155,8 @@ impl VoteRecord {
 }
 
 /// Formats `in_sync EPOCH VERSION FLOOR sync|async`, a line `copy ID NODE` for each member, and the optional lines
-/// `covered GENERATION OFFSET`, `lossless GENERATION OFFSET` and `retired yes`.
+/// `covered GENERATION OFFSET`, `lossless GENERATION OFFSET`, `forced EPOCH`, `overrides EPOCH VERSION`,
+/// `acknowledged ID EPOCH GENERATION OFFSET` and `retired yes`.
 fn format_set(set: &InSyncSet) -> String {
     let mode = if set.is_synchronous { "sync" } else { "async" };
     let mut text = format!("in_sync {} {} {} {mode}\n", set.epoch, set.version, set.floor);
@@ -163,6 +164,15 @@ fn format_set(set: &InSyncSet) -> String {
     let Coverage { since, lossless_since } = set.coverage;
     for (name, at) in [("covered", Some(since).filter(|at| *at != Position::default())), ("lossless", lossless_since)] {
         text.extend(at.map(|at| format!("{name} {} {}\n", at.generation, at.offset)));
+    }
+    if set.forced_epoch > 0 {
+        let _ = writeln!(text, "forced {}", set.forced_epoch);
+    }
+    if let Some((epoch, version)) = set.overrides {
+        let _ = writeln!(text, "overrides {epoch} {version}");
+    }
+    if let Some(OwnFloor { copy, epoch, until }) = set.own_floor {
+        let _ = writeln!(text, "acknowledged {copy} {epoch} {} {}", until.generation, until.offset);
     }
     text + if set.is_retired { "retired yes\n" } else { "" }
 }
@@ -183,6 +193,13 @@ fn parse_set(text: &str) -> Option<InSyncSet> {
             }
             ["covered", generation, offset] => set.coverage.since = at(generation, offset)?,
             ["lossless", generation, offset] => set.coverage.lossless_since = Some(at(generation, offset)?),
+            ["forced", epoch] => set.forced_epoch = epoch.parse().ok()?,
+            ["overrides", epoch, version] => set.overrides = Some((epoch.parse().ok()?, version.parse().ok()?)),
+            ["acknowledged", id, rest] => {
+                let [epoch, generation, offset] = *rest.split(' ').collect::<Vec<_>>() else { return None };
+                let copy = CopyId(u64::from_str_radix(id, 16).ok()?);
+                set.own_floor = Some(OwnFloor { copy, epoch: epoch.parse().ok()?, until: at(generation, offset)? });
+            }
             ["retired", "yes"] => set.is_retired = true,
             _ => return None,
         }
@@ -262,7 +279,11 @@ mod tests {
     fn in_sync_set_is_read_with_and_without_its_optional_lines() {
         let plain =
             "hastmon vote 1\nepoch 7\nhold_ms 0\nholder a\nvoter a\nin_sync 7 2 90 sync\ncopy 00000000000000ff a\n";
-        for more in ["", "covered 2 10\nlossless 3 40\nretired yes\n"] {
+        for more in [
+            "",
+            "covered 2 10\nlossless 3 40\nretired yes\n",
+            "forced 7\noverrides 3 1\nacknowledged 00000000000000ff 7 3 80\n",
+        ] {
             let text = with_checksum(&[plain, more].concat());
             assert_eq!(VoteRecord::from_text(&text).unwrap().to_text(), text);
         }

@@ -91,6 +91,14 @@ pub enum Rule {
     UnpinnedHold,
     /// If the only in-sync copy pins votes, a voter without a set abstains with asynchronous replication too.
     LostPin,
+    /// The set of a forcing that has ended without a quorum does not outrank the quorum's later versions.
+    Provisional,
+    /// A forcing does not accept the loss of writes that another primary has acknowledged after the order.
+    LaterWrites,
+    /// A primary whose copy is not a member of a newer set gives up.
+    Superseded,
+    /// [`GateRule::OwnFloor`]
+    OwnFloor = GateRule::OwnFloor as u8,
     /// [`GateRule::Spare`]
     Spare = GateRule::Spare as u8,
     /// [`GateRule::LeftSet`]

@@ -3,6 +3,7 @@
 //! nothing.
 
 mod change;
+mod data_remedy;
 mod paused;
 mod protection;
 mod why;

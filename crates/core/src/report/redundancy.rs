@@ -167,7 +167,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     differ.for_each(|node| add_problem(node, ProblemKind::DifferentSecret, SECRET_ADVICE.into()));
     let votes = quorum.readiness().map(|(node, unfit)| (node, unfit.vote));
     let expected = expected_pin(now, supervisor);
-    for (node, why) in votes.chain([(peers.me(), peers.why_no_vote(now, true))]).filter(|(_, why)| *why != expected) {
+    for (node, why) in votes.chain([(peers.me(), supervisor.why_no_vote(now))]).filter(|(_, why)| *why != expected) {
         why.iter().for_each(|why| add_problem(node, ProblemKind::NoVote, public!("{why}")));
     }
 

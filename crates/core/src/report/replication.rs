@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::Relation;
 pub use hastmon_replica::human_bytes;
 
 use super::findings::describe_finding;
@@ -12,7 +13,7 @@ use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::reason::message::{Message, public};
-use crate::replication::{Check, CopyDetail, CopyState, Finding, ReplicationDetail, Report};
+use crate::replication::{Check, CopyDetail, CopyState, Finding, Position, ReplicaStatus, ReplicationDetail, Report};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
@@ -46,8 +47,11 @@ impl CopyDetail {
 pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetail> {
     let own = supervisor.replica_status(now)?;
     let (me, set) = (supervisor.inbound().me(), valid_set(supervisor));
+    let status_of = |node: &str| if node == me { Some(&*own) } else { supervisor.shown_status(now, node) };
+    let mut heard = supervisor.settings().data_nodes().filter_map(|node| Some((node, status_of(node)?)));
+    let primary = heard.find(|(_, status)| status.leads.is_some());
     let copy = |node: &str| {
-        let status = if node == me { Some(&*own) } else { supervisor.shown_status(now, node) };
+        let status = status_of(node);
         let report = status.and_then(|status| status.report.as_ref());
         let is_member = set.and_then(|set| set.member_on(node)).is_some_and(|member| {
             report.is_none_or(|report| {
@@ -59,7 +63,12 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
         CopyDetail {
             node: node.to_string(),
             state: report.map(|report| report.state),
-            detail: report.and_then(|report| report.detail.clone()),
+            detail: match (status, primary) {
+                (Some(status), Some(primary)) if status.is_disputed => {
+                    describe_dispute(&supervisor.settings().name, (node, status), primary)
+                }
+                _ => report.and_then(|report| report.detail.clone()),
+            },
             is_in_sync: is_member && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
             is_replica_only: supervisor.settings().is_replica_only(node),
             needs_operator: status.is_some_and(|status| status.needs_operator),
@@ -74,8 +83,37 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
         }
     };
     let copies: Vec<CopyDetail> = supervisor.settings().data_nodes().map(copy).collect();
-    let force_warning = force_warning(now, supervisor, &copies);
+    let force_warning = match primary {
+        Some((primary, _)) if own.is_disputed => format!(
+            "{primary} is stopped first. The writes that it has taken since the two copies diverged will be LOST: the other \
+             nodes replace their data with that of {me}."
+        ),
+        _ => force_warning(now, supervisor, &copies),
+    };
     Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, force_warning })
+}
+
+/// Says what a copy and the primary each have that the other lacks, and names the command for each choice.
+fn describe_dispute(
+    resource: &str,
+    (node, status): (&str, &ReplicaStatus),
+    (primary, of_primary): (&str, &ReplicaStatus),
+) -> Option<String> {
+    if status.is_chosen {
+        return Some(format!("an operator has chosen it, and it waits until {primary} has stopped"));
+    }
+    let (own, theirs) = (status.report.as_ref()?, of_primary.report.as_ref()?);
+    let sides = match (own.relation_to(theirs), own.position.zip(theirs.position)) {
+        (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends)) if fork != Position::default() => {
+            let [own, theirs] = [ends.0, ends.1].map(|end| human_bytes(end.offset.saturating_sub(fork.offset)));
+            format!("Since they diverged, the log has grown by {own} on {node}, and by {theirs} on {primary}")
+        }
+        _ => format!("Only {primary} has the writes that it has taken since they diverged"),
+    };
+    Some(format!(
+        "it has acknowledged writes that the primary {primary} lacks. {sides}. To keep the data of {node}, run on {node}: \
+         hastmonctl role --force primary {resource}. To keep that of {primary}, run on {node}: hastmonctl replica rebuild {resource}"
+    ))
 }
 
 /// A server that cannot be examined has not passed its checks.
@@ -247,22 +285,4 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
         false => "Writes do not wait for replicas, so a failover can lose the last ones (replication async).",
     }));
     sentences
-}
-
-/// The remedy for a resource that waits for an in-sync copy.
-pub(super) fn remedy(supervisor: &Supervisor, detail: &StatusDetail) -> Option<String> {
-    let copies = &valid_set(supervisor).and(detail.replication.as_ref())?.copies;
-    let is_available =
-        |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(|state| state != CopyState::Failed);
-    let (repair, precaution) = if detail.is_location_uncertain {
-        ("One may still be serving, so check the network first", "switch its host off, and ")
-    } else {
-        ("Bring one back if you can", "")
-    };
-    (detail.runs_on.is_none() && !copies.iter().any(is_available)).then(|| {
-        format!(
-            "No in-sync copy is available. {repair}. To accept the loss of writes instead, {precaution}run this on the node with the best data: hastmonctl role --force primary {}",
-            supervisor.settings().name
-        )
-    })
 }

@@ -9,9 +9,12 @@ use super::{Context, Supervisor};
 use crate::eligibility::CopyFacts;
 use crate::event::{Event, GiveUpReason, RoleReason};
 use crate::io::ids::ConnId;
+use crate::lease::in_sync::voter::Forcing;
 use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::{AssumedVote, Refusal, VoteKind, VoteRequest};
+use crate::readiness::NoVote;
+use crate::reason::Reason;
 use crate::replication::{ReplicaCommand, ReplicaStatus, Report};
 use crate::role::{RoleMachine, SessionId};
 use crate::time::Instant;
@@ -41,6 +44,11 @@ impl Supervisor {
             has_read_record: self.inbound.voter().is_some(),
             in_sync: self.inbound.in_sync(),
             votes_for: self.inbound.bound(now).map(|bound| bound.holder),
+            supported_primary: match self.inbound.bound(now) {
+                _ if self.holds_lease(now) => Some(self.inbound.me()),
+                Some(vote) if vote.is_renewed || vote.pinned => Some(vote.holder),
+                _ => None,
+            },
             reserved_for: self.inbound.voter().and_then(|voter| voter.reserved_for(now)),
             peer_known_off: self.peer_known_off(),
             silent_at: self.silent_at(),
@@ -79,6 +87,9 @@ impl Supervisor {
 
     /// Each step sees the effects of the steps before it, such as a new role or a new set.
     fn drive_replicas(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        if let Some(reason) = self.step_replicas(cx.now, Replicas::check_forcing)? {
+            self.force_now(cx, reason);
+        }
         let missed_member = self.replicas.as_ref()?.misses_member();
         let step = self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))?;
         if !missed_member && self.replicas.as_ref()?.misses_member() {
@@ -88,10 +99,15 @@ impl Supervisor {
         match step {
             Some(LeadStep::Learn(set)) => self.learn_own_set(cx, &set),
             Some(LeadStep::CopyFailed(report)) => self.on_copy_failed(cx, &report),
+            Some(LeadStep::GiveUp(why)) => self.set_role(cx, Role::Secondary, RoleReason::GaveUp(why)),
+            Some(LeadStep::ForceAgain) => self.update_active_role(cx, RoleMachine::force),
             None => {}
         }
         if let Some(set) = self.step_replicas(cx.now, |replicas, facts| replicas.check_command(cx, facts))? {
             self.learn_own_set(cx, &set);
+        }
+        if let Some(floor) = self.step_replicas(cx.now, Replicas::next_own_floor)? {
+            self.inbound.set_own_floor(floor);
         }
         self.step_replicas(cx.now, |replicas, facts| replicas.update_goal(cx, facts));
         if self.step_replicas(cx.now, Replicas::take_announcement)? {
@@ -110,7 +126,8 @@ impl Supervisor {
     /// Adopts a version of this holder. If it ends the pins of the only copy, the worker gets its shorter permit before
     /// the version is written.
     fn learn_own_set(&mut self, cx: &mut Context<'_>, set: &InSyncSet) {
-        self.inbound.learn_set(cx.now, set, true);
+        let forcing = if set.is_provisional() { Forcing::BySender } else { Forcing::None };
+        self.inbound.learn_set(cx.now, set, true, forcing);
         if set.has_member_besides(self.inbound.me()) && self.lease().claim.has_only_copy_pins() {
             self.update_role(cx, |_| {});
             self.drive_role(cx);
@@ -149,6 +166,11 @@ impl Supervisor {
         }
     }
 
+    /// Handles `role --force primary` while another primary runs. Returns whether that primary is asked to stop.
+    pub(super) fn choose_own_copy(&mut self, now: Instant, reason: &RoleReason) -> bool {
+        self.step_replicas(now, |replicas, facts| replicas.choose_own_copy(facts, reason)) == Some(true)
+    }
+
     pub(crate) fn on_copy_report(&mut self, cx: &mut Context<'_>, id: u64, report: Report) {
         self.step_replicas(cx.now, |replicas, facts| replicas.on_copy_report(cx, facts, id, report));
     }
@@ -161,10 +183,10 @@ impl Supervisor {
 
     fn on_replica_status(&mut self, now: Instant, node: &str, status: &ReplicaStatus) {
         if self.inbound.voter().is_some()
-            && self.step_replicas(now, |replicas, facts| replicas.on_status(facts, node, status)).is_some()
+            && let Some(forcing) = self.step_replicas(now, |replicas, facts| replicas.on_status(facts, node, status))
             && let Some(set) = &status.set
         {
-            self.inbound.learn_set(now, set, status.is_holder && !self.leaving);
+            self.inbound.learn_set(now, set, status.is_holder && !self.leaving, forcing);
         }
     }
 
@@ -197,10 +219,27 @@ impl Supervisor {
     pub(super) fn veto(&self, request: &VoteRequest, status: Option<&ReplicaStatus>) -> Option<Veto> {
         self.settings.replication.as_ref().filter(|_| request.kind != VoteKind::Renew)?;
         let Some(status) = status else { return Some(Veto::Unsupported) };
+        self.inbound.in_sync().judge(&status.as_candidate(&request.node), self.needs_set()).err()
+    }
+
+    /// Whether a voter without an in-sync set must abstain.
+    pub(crate) fn needs_set(&self) -> bool {
         // A lost record may have held a pin.
-        let needs_set =
-            self.settings.is_synchronous() || (self.settings.pins_only_copy() && !is_disabled(Rule::LostPin));
-        self.inbound.in_sync().judge(&status.as_candidate(&request.node), needs_set).err()
+        self.settings.is_synchronous() || (self.settings.pins_only_copy() && !is_disabled(Rule::LostPin))
+    }
+
+    /// Why no candidate could get this node's vote.
+    pub(crate) fn why_no_vote(&self, now: Instant) -> Option<Reason<NoVote>> {
+        self.inbound.why_no_vote(now, true).or_else(|| self.abstains(now).then(|| Veto::NoSet.to_string().into()))
+    }
+
+    /// Whether this node lacks the set that others have, and no primary or first start is about to change that.
+    fn abstains(&self, now: Instant) -> bool {
+        if self.inbound.in_sync().newest().is_some() || !self.needs_set() || self.holds_lease(now) {
+            return false;
+        }
+        let peers = || self.settings.nodes.iter().filter_map(|node| self.shown_status(now, node));
+        peers().any(|peer| peer.set.is_some()) && !peers().any(|peer| peer.is_holder || peer.is_first_start)
     }
 
     /// The latest report about this node's copy.
@@ -227,7 +266,7 @@ impl Supervisor {
         self.replicas.as_ref().is_some_and(|replicas| replicas.has_better_copy_elsewhere(&self.replication_facts(now)))
     }
 
-    pub(super) fn copy_facts(&self, now: Instant) -> CopyFacts {
+    pub(crate) fn copy_facts(&self, now: Instant) -> CopyFacts {
         if self.settings.replication.is_none() {
             return CopyFacts::default();
         }

@@ -2,7 +2,8 @@
 //!
 //! `exchange.rs` handles the status that nodes send each other. `promotion.rs` decides whether this copy may be promoted.
 //! On the primary, `lead.rs` commits changes of the in-sync set, and `membership.rs` chooses them. `commands.rs` handles
-//! operators' requests. The safety rules themselves are in [`crate::lease::in_sync`].
+//! operators' requests, and `forcing.rs` their forced promotions. `own_floor.rs` records which writes were acknowledged.
+//! The safety rules themselves are in [`crate::lease::in_sync`].
 //!
 //! [`Replicas`] reads the rest of the resource only through [`Facts`]. `drive_replication.rs` acts on its results.
 
@@ -11,8 +12,10 @@ mod comparison;
 mod exchange;
 mod facts;
 mod final_position;
+mod forcing;
 mod lead;
 mod membership;
+mod own_floor;
 mod promotion;
 
 use alloc::boxed::Box;
@@ -59,6 +62,8 @@ pub(super) struct Replicas {
     barred_at: Instant,
     /// Set from the decision to promote this copy.
     lead: Option<Lead>,
+    forced: forcing::Forced,
+    writes: own_floor::OwnWrites,
     /// The primary is being restarted on purpose, and its copy has not been writable since.
     is_restarting: bool,
     /// The last report before the latest such restart.
@@ -211,6 +216,7 @@ impl Replicas {
             (Goal::Follow { rebuild, .. }, Some(ReplicaStatus { report: Some(report), set, .. })) => Evidence {
                 coverage: set.as_ref().filter(|_| *rebuild != Rebuild::Forbidden).map(|set| set.coverage),
                 primary: report.ancestry.clone(),
+                acknowledged: self.acknowledged(facts, set.as_ref()),
                 primary_size: report.size,
                 peer_offset: report.position.filter(|_| !report.ancestry.generations.is_empty()).map(|at| at.offset),
                 ..Evidence::default()

@@ -406,7 +406,7 @@ impl Supervisor {
 
     /// Makes this node primary without a quorum, at the operator's risk.
     pub(crate) fn force(&mut self, cx: &mut Context<'_>, reason: RoleReason) {
-        if self.leaving {
+        if self.leaving || self.choose_own_copy(cx.now, &reason) {
             return;
         }
         // Do not force while another node runs the resource: this node would start nothing now, but run a second copy
@@ -414,6 +414,10 @@ impl Supervisor {
         if self.is_legacy() || self.inbound.runs_on_now(cx.now, &self.settings).is_some() {
             return self.assign_role(cx, Role::Primary, reason);
         }
+        self.force_now(cx, reason);
+    }
+
+    pub(super) fn force_now(&mut self, cx: &mut Context<'_>, reason: RoleReason) {
         self.event(cx, Event::Forced);
         if self.role == Role::Primary {
             return self.update_active_role(cx, RoleMachine::force);

@@ -12,7 +12,7 @@ use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, Kept, MAX_BRANCHES,
 use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
 use crate::config::{MAX_NODES, NodeName};
-use crate::lease::in_sync::InSyncSet;
+use crate::lease::in_sync::{InSyncSet, OwnFloor};
 use crate::readiness::sanitize;
 use crate::replication::{CopyDetail, CopyId, CopyState, Member, Position, ReplicaStatus, ReplicationDetail, Report};
 use crate::time::Duration;
@@ -36,6 +36,11 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_flag("sync_settled", status.is_settled)
         .with_flag("sync_first", status.is_first_start)
         .with_flag("sync_alone", status.is_alone)
+        .with_flag("sync_forcing", status.is_forced)
+        .with_flag("sync_hears_forcing", status.hears_forced)
+        .with_some(status.forced_for, |list, span| list.with_u64("sync_forced_ms", millis(span)))
+        .with_flag("copy_disputed", status.is_disputed)
+        .with_flag("copy_chosen", status.is_chosen)
         .with_flag("copy_refused", status.needs_operator)
         .with_flag("copy_rebuild", status.wants_rebuild);
     status.removed.iter().enumerate().fold(list, |list, (at, (node, age))| {
@@ -61,6 +66,11 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
             is_settled: list.flag("sync_settled"),
             is_first_start: list.flag("sync_first"),
             is_alone: list.flag("sync_alone"),
+            is_forced: list.flag("sync_forcing"),
+            hears_forced: list.flag("sync_hears_forcing"),
+            forced_for: list.u64("sync_forced_ms").map(Duration::from_millis),
+            is_disputed: list.flag("copy_disputed"),
+            is_chosen: list.flag("copy_chosen"),
             needs_operator: list.flag("copy_refused"),
             wants_rebuild: list.flag("copy_rebuild"),
         })
@@ -166,6 +176,11 @@ fn with_set(list: List, set: &InSyncSet) -> List {
             list.with_u64s("sync_covered", &[at.generation, at.offset])
         })
         .with_some(set.coverage.lossless_since, |list, at| list.with_u64s("sync_lossless", &[at.generation, at.offset]))
+        .with_some(Some(set.forced_epoch).filter(|epoch| *epoch > 0), |list, epoch| list.with_u64("sync_forced", epoch))
+        .with_some(set.overrides, |list, (epoch, version)| list.with_u64s("sync_overrides", &[epoch, version]))
+        .with_some(set.own_floor, |list, OwnFloor { copy, epoch, until }| {
+            list.with_u64s("sync_acknowledged", &[copy.0, epoch, until.generation, until.offset])
+        })
         .with_flag("sync_retired", set.is_retired)
         .with_flag("sync_waits", set.is_synchronous);
     set.members.iter().enumerate().fold(list, |list, (at, member)| {
@@ -187,6 +202,17 @@ fn set(list: &List) -> Option<InSyncSet> {
             lossless_since: position(list, "sync_lossless"),
         },
         is_retired: list.flag("sync_retired"),
+        forced_epoch: list.u64("sync_forced").unwrap_or(0),
+        overrides: match list.u64s("sync_overrides") {
+            Some(&[epoch, version]) => Some((epoch, version)),
+            _ => None,
+        },
+        own_floor: match list.u64s("sync_acknowledged") {
+            Some(&[copy, epoch, generation, offset]) => {
+                Some(OwnFloor { copy: CopyId(copy), epoch, until: Position { generation, offset } })
+            }
+            _ => None,
+        },
     })
 }
 

@@ -7,7 +7,7 @@
 use hastmon_core::lease::Voters;
 use hastmon_core::lease::in_sync::InSyncSet;
 use hastmon_core::lease::in_sync::holder::InSyncHolder;
-use hastmon_core::lease::in_sync::voter::{Candidate, InSyncVoter, is_first_start};
+use hastmon_core::lease::in_sync::voter::{Candidate, Forcing, InSyncVoter, is_first_start};
 use hastmon_replica::{CopyId, LeaderReport, Member};
 use stateright::{Model, Property};
 
@@ -149,7 +149,7 @@ impl World {
 
     fn store(&mut self, at: usize, set: &InSyncSet, is_from_holder: bool) {
         let voter = &mut self.nodes[at].voter;
-        voter.learn(set, is_from_holder);
+        voter.learn(set, is_from_holder, Forcing::None);
         voter.on_recorded(voter.newest().cloned());
     }
 

@@ -2,6 +2,7 @@
 //! hastmon 0.3.
 
 use std::collections::BTreeSet;
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -183,11 +184,19 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
 fn report_forced(control: &Path, names: &[String]) {
     let (until, runs_here) =
         (clock::now() + FORCE_WAIT, |detail: &StatusDetail| detail.runs_on.as_ref() == Some(&detail.node));
+    let mut chosen = BTreeSet::new();
     let details = loop {
         let entries = status(control, names).unwrap_or_default().into_iter();
         let details: Vec<_> = entries.filter_map(|entry| Some((entry.resource, entry.outcome.ok()?.detail?))).collect();
-        let has_result =
-            |(_, detail): &(String, StatusDetail)| detail.runs_on.is_some() || !detail.script_failures.is_empty();
+        let has_result = |(name, detail): &(String, StatusDetail)| {
+            // A copy that was waiting for a decision starts only after the other primary has stopped.
+            let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
+            if copies.any(|copy| copy.node == detail.node && copy.needs_operator) {
+                chosen.insert(name.clone());
+            }
+            let runs = if chosen.contains(name) { runs_here(detail) } else { detail.runs_on.is_some() };
+            runs || !detail.script_failures.is_empty()
+        };
         if details.iter().all(has_result) || clock::now() >= until {
             break details;
         }

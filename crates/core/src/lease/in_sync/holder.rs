@@ -45,6 +45,11 @@ impl InSyncHolder {
         self.committed.as_ref().filter(|_| self.proposed.is_none())
     }
 
+    /// The last version that this holder has written.
+    pub fn latest(&self) -> Option<&InSyncSet> {
+        self.proposed.as_ref().map(|(set, _)| set).or(self.committed.as_ref())
+    }
+
     /// Whether this holder has not proposed anything yet.
     pub const fn is_new(&self) -> bool {
         self.committed.is_none() && self.proposed.is_none()
@@ -101,7 +106,9 @@ impl InSyncHolder {
 
     /// Records that a voter has `set` on disk, and that its vote was bound to this holder when it said so.
     pub fn on_recorded(&mut self, voter: &str, set: &InSyncSet) {
-        if let Some((_, voters)) = self.proposed.as_mut().filter(|(proposed, _)| proposed.id() == set.id()) {
+        if let Some((proposed, voters)) = &mut self.proposed
+            && (proposed.id(), &proposed.members) == (set.id(), &set.members)
+        {
             voters.insert(voter.into());
         }
     }

@@ -1,8 +1,8 @@
 //! A voter's part of the in-sync rules: which version it keeps, and which candidates it refuses.
 
-use hastmon_replica::CopyId;
+use hastmon_replica::{CopyId, Position};
 
-use super::{InSyncSet, Veto};
+use super::{InSyncSet, OwnFloor, Veto};
 use crate::lease::rules::{Rule, is_disabled};
 
 /// The in-sync set as this node knows it.
@@ -33,6 +33,39 @@ pub fn is_first_start<'a>(candidate: &str, sets: impl IntoIterator<Item = Option
     sets.into_iter().flatten().all(|set| set.version == 0 && set.member_on(candidate).is_some())
 }
 
+/// What a voter knows of a forced primary when it receives a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forcing {
+    /// The version comes from a forced primary.
+    BySender,
+    /// This node is forced.
+    Here,
+    /// Another node is forced.
+    Elsewhere,
+    /// No node is known to be forced, and this vote supports a primary that is not a member of the version.
+    Contradicted,
+    /// No node is known to be forced.
+    None,
+}
+
+/// Whether a version replaces a different one.
+fn replaces(set: &InSyncSet, known: &InSyncSet, is_from_holder: bool, forcing: Forcing) -> bool {
+    if set.id() == known.id() {
+        // Hosts that were restored from images use the same numbers again.
+        return is_from_holder;
+    }
+    let is_newer = set.id() > known.id();
+    let is_other_forcing = set.is_provisional() && known.is_provisional() && set.epoch != known.epoch;
+    match forcing {
+        Forcing::BySender => is_newer || is_other_forcing,
+        Forcing::Here => is_newer && !set.is_provisional(),
+        Forcing::Elsewhere => is_newer && !is_other_forcing,
+        Forcing::Contradicted if set.is_provisional() => false,
+        _ if is_from_holder && known.is_provisional() && !set.is_provisional() => true,
+        Forcing::Contradicted | Forcing::None => set.outranks(known),
+    }
+}
+
 impl InSyncVoter {
     /// Starts from the version found in the vote record.
     pub fn new(found: Option<InSyncSet>) -> Self {
@@ -52,8 +85,16 @@ impl InSyncVoter {
 
     /// Whether the newest version is on disk, possibly with a lower floor.
     pub fn is_version_recorded(&self) -> bool {
-        let version = |set: &InSyncSet| (set.id(), set.is_retired);
-        self.newest.as_ref().map(version) == self.recorded.as_ref().map(version)
+        let [newest, recorded] =
+            [&self.newest, &self.recorded].map(|set| set.as_ref().map(|set| (set.id(), set.is_retired, &set.members)));
+        newest == recorded
+    }
+
+    /// Whether the next write may wait, because only a floor has moved.
+    pub fn may_defer_write(&self) -> bool {
+        let keeps_all = |set: &InSyncSet| set.own_floor.filter(|floor| floor.until == Position::END);
+        self.is_version_recorded()
+            && self.newest.as_ref().and_then(keeps_all) == self.recorded.as_ref().and_then(keeps_all)
     }
 
     /// Whether there is nothing to write.
@@ -77,19 +118,33 @@ impl InSyncVoter {
         set.is_some_and(|set| !core::mem::replace(&mut set.is_retired, true))
     }
 
+    /// Records the acknowledged writes of this node's copy.
+    pub fn set_own_floor(&mut self, floor: OwnFloor) {
+        if let Some(set) = &mut self.newest {
+            set.own_floor = Some(floor);
+        }
+    }
+
     /// Adopts a newer version from any node. A voter without a set accepts only the lease holder's, because another
     /// node's version may be older than one that this voter helped to commit before it lost its record.
-    pub fn learn(&mut self, set: &InSyncSet, is_from_holder: bool) {
+    pub fn learn(&mut self, set: &InSyncSet, is_from_holder: bool, forcing: Forcing) {
         // Only a lease holder's valid set shows that the resource is in use again.
         let was_retired = self.newest.as_ref().unwrap_or(set).is_retired;
         let is_retired = was_retired && (set.is_retired || !is_from_holder);
-        match &mut self.newest {
-            None if !is_from_holder && !is_disabled(Rule::LostSet) => {}
-            Some(known) if known.id() > set.id() => {}
-            Some(known) if known.id() == set.id() => {
-                (known.floor, known.is_retired) = (known.floor.max(set.floor), is_retired)
+        let Some(known) = &mut self.newest else {
+            if is_from_holder || is_disabled(Rule::LostSet) {
+                self.newest = Some(InSyncSet { is_retired, own_floor: None, ..set.clone() });
             }
-            _ => self.newest = Some(InSyncSet { is_retired, ..set.clone() }),
+            return;
+        };
+        if known.id() == set.id() && known.members == set.members {
+            (known.floor, known.is_retired) = (known.floor.max(set.floor), is_retired);
+            // A node of an earlier release passes a version on without these two.
+            known.forced_epoch = known.forced_epoch.max(set.forced_epoch);
+            known.overrides = known.overrides.max(set.overrides);
+        } else if replaces(set, known, is_from_holder, forcing) {
+            let overrides = set.overrides.map(|id| id.max(known.regular_id()));
+            *known = InSyncSet { is_retired, overrides, own_floor: known.own_floor, ..set.clone() };
         }
     }
 
@@ -107,7 +162,7 @@ impl InSyncVoter {
             return if candidate.is_first_start { Ok(()) } else { Err(Veto::NoSet) };
         }
         // The winner derives its first version from the one that it knows.
-        if candidate.set.is_none_or(|set| set.id() < known.id()) {
+        if candidate.set.is_none_or(|set| known.outranks(set)) {
             return Err(Veto::NewerSet);
         }
         let (copy, offset) = candidate.copy.ok_or(Veto::NoCopy)?;

@@ -24,11 +24,7 @@ impl Explainer<'_> {
             Role::Secondary => self.change_secondary(),
             Role::Witness => self.change_witness(),
         };
-        pause
-            .into_iter()
-            .chain(crate::report::replication::remedy(self.supervisor, &self.detail))
-            .chain(of_role)
-            .collect()
+        pause.into_iter().chain(self.data_remedy()).chain(of_role).collect()
     }
 
     /// Returns advice for the case that no quorum is reachable.
@@ -37,6 +33,11 @@ impl Explainer<'_> {
         let is_alone =
             redundancy::redundancy(self.now, self.supervisor).is_some_and(|r| r.is_isolated(self.detail.voters));
         let first = if is_alone { "Check this host's network first: no other node is reachable. " } else { "" };
+        if self.data_remedy().is_some() {
+            // That remedy names the node with the best data.
+            return format!("{first}Bring a node back: start hastmon there, or repair the network.");
+        }
+        let me = if self.supervisor.role() == Role::Witness { "a node that can run it" } else { me };
         format!(
             "{first}Bring a node back: start hastmon there, or repair the network. Only if the other nodes are certainly off, run on {me}: \
              hastmonctl role --force primary {name}. If one of them is still running the resource, it will run twice and may lose data."
@@ -237,7 +238,11 @@ impl Explainer<'_> {
             [] => format!("No secondary is connected to {me}: nobody would take over."),
             nodes => format!("Connected secondaries: {}.", nodes.join(", ")),
         };
-        if self.is_brief() { Vec::from([second]) } else { Vec::from([first, second]) }
+        let mut change = if self.is_brief() { Vec::from([second]) } else { Vec::from([first, second]) };
+        if self.has_quorum() == Some(false) && self.detail.runs_on.is_none() && !self.supervisor.is_legacy() {
+            change.push(self.no_quorum_advice());
+        }
+        change
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let outlook = takeover_outlook(now, supervisor);
     let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
     Readiness {
-        vote: supervisor.inbound().why_no_vote(now, true),
+        vote: supervisor.why_no_vote(now),
         needs_primary: matches!(outlook, Some(TakeoverOutlook::LacksVotes(_)))
             && takes_over_after_release(now, supervisor),
         takeover: outlook.and_then(TakeoverOutlook::into_peer_reason),
@@ -239,7 +239,7 @@ fn why_no_quorum(now: Instant, supervisor: &Supervisor, lease: &Quorum, primary:
         .filter(|(node, _)| counts(node))
         .filter_map(|(node, peer)| Some(format!("{node}: {}", peer.vote.as_ref().filter(is_lost)?)))
         .collect();
-    lost.extend(peers.why_no_vote(now, true).filter(|why| is_lost(&why)).map(|why| format!("{}: {why}", peers.me())));
+    lost.extend(supervisor.why_no_vote(now).filter(|why| is_lost(&why)).map(|why| format!("{}: {why}", peers.me())));
     // With two nodes, the vote of a fenced peer is assumed.
     if lost.is_empty() && is_fenced_pair(settings) {
         let why = supervisor.why_not_fence_peer()?;

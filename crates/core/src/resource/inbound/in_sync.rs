@@ -2,8 +2,8 @@
 
 use super::Inbound;
 use crate::config::Resource;
-use crate::lease::in_sync::InSyncSet;
-use crate::lease::in_sync::voter::InSyncVoter;
+use crate::lease::in_sync::voter::{Forcing, InSyncVoter};
+use crate::lease::in_sync::{InSyncSet, OwnFloor};
 use crate::resource::context::Context;
 use crate::time::{Duration, Instant};
 
@@ -18,15 +18,20 @@ impl Inbound {
     }
 
     /// Adopts a version of the set if it is newer. Does nothing before the vote record has been read.
-    pub(crate) fn learn_set(&mut self, now: Instant, set: &InSyncSet, is_from_holder: bool) {
+    pub(crate) fn learn_set(&mut self, now: Instant, set: &InSyncSet, is_from_holder: bool, forcing: Forcing) {
         if let Some(voter) = &mut self.voter {
             // The next holder's versions must be newer than this one.
             voter.observe_epoch(set.epoch);
-            self.in_sync.learn(set, is_from_holder);
+            self.in_sync.learn(set, is_from_holder, forcing);
             if let Some(newest) = self.in_sync.newest() {
                 voter.observe_set(now, newest);
             }
         }
+    }
+
+    /// Puts the acknowledged writes of this node's copy into the next record.
+    pub(crate) fn set_own_floor(&mut self, floor: OwnFloor) {
+        self.in_sync.set_own_floor(floor);
     }
 
     /// Retires the set of a removed resource. The write is queued at once, because the resource may be gone after this step.
@@ -43,7 +48,7 @@ impl Inbound {
         if settings.replication.is_none() {
             self.in_sync.forget();
         }
-        let is_due = !self.in_sync.is_version_recorded() || cx.now >= self.write_floor_at;
+        let is_due = !self.in_sync.may_defer_write() || cx.now >= self.write_floor_at;
         if self.in_sync.is_recorded() || !is_due || !self.writing.is_empty() || cx.now < self.retry_write_at {
             return;
         }

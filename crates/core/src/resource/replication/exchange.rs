@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Facts, Replicas};
 use crate::lease::in_sync::InSyncSet;
+use crate::lease::in_sync::voter::Forcing;
 use crate::replication::{CopyState, ReplicaStatus, Report};
 use crate::role::steady_plan::REST_BEATS;
 use crate::time::Duration;
@@ -38,6 +39,11 @@ impl Replicas {
             // No voter has compared a forced primary's set with its own.
             is_holder: is_holder && (is_settled || !facts.runs_by_force),
             is_settled,
+            is_forced: facts.is_forced(),
+            hears_forced: self.hears_forced(facts),
+            forced_for: self.forced.at.map(|at| facts.now.since(at)),
+            is_disputed: self.is_disputed(),
+            is_chosen: self.forced.is_chosen(),
             is_first_start: self.may_start_first(facts),
             is_alone: facts.peer_known_off.is_some(),
             needs_operator: self.report().and_then(|report| report.refused).is_some_and(|why| why.needs_operator()),
@@ -48,8 +54,8 @@ impl Replicas {
     /// Whether the status has changed since the last call, in a way that other nodes act on.
     pub(in crate::resource) fn take_announcement(&mut self, facts: &Facts<'_>) -> bool {
         let mut status = self.status(facts);
-        (status.lag, status.removed) = (None, Vec::new());
-        status.set.iter_mut().for_each(|set| set.floor = 0);
+        (status.lag, status.forced_for, status.removed) = (None, None, Vec::new());
+        status.set.iter_mut().for_each(|set| (set.floor, set.own_floor) = (0, None));
         if let Some(report) = &mut status.report {
             (report.detail, report.backlog, report.kept, report.ancestry.checksum) = Default::default();
             report.position.take_if(|_| !matches!(report.state, CopyState::Standby | CopyState::Down));
@@ -58,10 +64,11 @@ impl Replicas {
     }
 
     /// Handles the status of another node, before this node's voter learns the set in it.
-    pub(in crate::resource) fn on_status(&mut self, facts: &Facts<'_>, node: &str, status: &ReplicaStatus) {
+    pub(in crate::resource) fn on_status(&mut self, facts: &Facts<'_>, node: &str, status: &ReplicaStatus) -> Forcing {
         if let Some(set) = &status.set {
             let before = facts.in_sync.newest().map(InSyncSet::id);
-            if before < Some(set.id()) || (before == Some(set.id()) && self.removed.is_empty()) {
+            let is_ended = set.is_provisional() && !status.is_forced;
+            if (before < Some(set.id()) && !is_ended) || (before == Some(set.id()) && self.removed.is_empty()) {
                 self.removed = status.removed.iter().map(|(node, age)| (node.clone(), (facts.now, *age))).collect();
             }
             if let Some(lead) = self.lead.as_mut().filter(|_| status.votes_for.as_deref() == Some(facts.me)) {
@@ -73,6 +80,7 @@ impl Replicas {
         }
         self.peers.retain(|known, _| facts.settings.nodes.contains(known));
         self.peers.insert(node.into(), (facts.now, status.clone()));
+        self.forcing(facts, status)
     }
 
     /// A peer's status, if it is no older than `limit`.

@@ -39,6 +39,8 @@ pub(in crate::resource) struct Facts<'a> {
     pub in_sync: &'a InSyncVoter,
     /// The node to which this node's vote is bound.
     pub votes_for: Option<&'a str>,
+    /// The node that holds the lease with this node's vote, or may still hold it with its pin.
+    pub supported_primary: Option<&'a str>,
     /// The target of a switchover, for which this node's vote is reserved.
     pub reserved_for: Option<&'a str>,
     /// With two voters: the peer, if it was fenced or has shut down.

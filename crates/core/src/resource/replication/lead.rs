@@ -10,10 +10,11 @@ use super::membership::Followers;
 use super::promotion::is_admitted;
 use super::{Facts, Replicas};
 use crate::eligibility::Members;
-use crate::event::Event;
+use crate::event::{Event, GiveUpReason};
 use crate::hooks::Hook;
 use crate::lease::in_sync::holder::InSyncHolder;
 use crate::lease::in_sync::{InSyncSet, Veto};
+use crate::lease::rules::{Rule, is_disabled};
 use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, Report};
 use crate::resource::Context;
 use crate::time::{Duration, Instant};
@@ -33,6 +34,8 @@ pub(super) struct Lead {
     pub(super) followers: Followers,
     /// The copy was already writable at the beginning, because the daemon or the worker was replaced.
     is_resumed: bool,
+    /// An operator has forced the promotion.
+    is_forced: bool,
     /// The coverage that this promotion continues. `None` if it begins with the first version.
     inherited: Option<Coverage>,
     was_writable: bool,
@@ -61,6 +64,10 @@ pub(in crate::resource) enum LeadStep {
     Learn(InSyncSet),
     /// The writable server has died, hangs or cannot write.
     CopyFailed(Box<Report>),
+    /// Another copy must be the primary.
+    GiveUp(GiveUpReason),
+    /// The epoch of the forced lease is too low for a new version of the set.
+    ForceAgain,
 }
 
 impl Replicas {
@@ -103,6 +110,9 @@ impl Replicas {
             self.lead = None;
             return None;
         }
+        if let Some(step) = self.check_superseded(facts) {
+            return Some(step);
+        }
         if self.lead.is_none() {
             return self.begin_lead(cx, facts);
         }
@@ -134,6 +144,10 @@ impl Replicas {
         self.is_restarting &= !lead.was_writable;
         let set = if lead.was_writable && lead.holder.is_new() {
             self.propose_first_set(facts)
+        } else if let Some(set) = lead.holder.settled().filter(|set| set.is_provisional() && !facts.runs_by_force) {
+            // The forced primary has won the lease, so a quorum can commit its set.
+            let members = set.members.clone();
+            self.propose_set(facts, facts.in_sync.newest(), members)
         } else if lead.was_writable && self.goal() == self.lead_goal(facts).as_ref() {
             self.maintain_set(facts, &report)
         } else {
@@ -141,6 +155,31 @@ impl Replicas {
         };
         self.warn_of_only_copy(cx, facts);
         set.map(LeadStep::Learn)
+    }
+
+    /// Reacts to an operator's choice of another copy, and to a version of the set that this holder has not written. Such
+    /// a version comes from a forced node, or from a node that was not restored from an image with the others.
+    fn check_superseded(&mut self, facts: &Facts<'_>) -> Option<LeadStep> {
+        if let Some(node) = self.chosen_node(facts).filter(|_| !facts.is_paused && !self.forced.is_chosen()) {
+            return Some(LeadStep::GiveUp(GiveUpReason::Forced { remote: node.into() }));
+        }
+        let newest = facts.in_sync.newest().filter(|set| !set.is_retired)?;
+        if facts.runs_by_force && Some(newest.epoch) > facts.epoch {
+            return Some(LeadStep::ForceAgain);
+        }
+        let own = self.lead.as_ref()?.holder.latest()?;
+        if own.id() == newest.id() || is_disabled(Rule::Superseded) {
+            return None;
+        }
+        // The role machine stops for a forced primary that it hears, and reports that the resource ran twice.
+        let hears_forced = facts.quorum()?.replies().any(|(_, reply)| reply.is_forced);
+        if facts.runs_by_force || is_admitted(newest, facts.me, self.report()?) {
+            self.lead = None;
+        } else if !facts.is_paused && !hears_forced {
+            let why = "another copy has writes that this one lacks, according to a newer in-sync set";
+            return Some(LeadStep::GiveUp(GiveUpReason::CopyFailed(why.into())));
+        }
+        None
     }
 
     fn begin_lead(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<LeadStep> {
@@ -156,6 +195,7 @@ impl Replicas {
             holder,
             followers: Followers::default(),
             is_resumed,
+            is_forced: facts.runs_by_force,
             inherited,
             was_writable: false,
             was_running: false,
@@ -223,6 +263,7 @@ impl Replicas {
     ) -> Option<InSyncSet> {
         let (lead, epoch, is_synchronous) = (self.lead.as_ref()?, facts.epoch?, facts.settings.is_synchronous());
         let position @ Position { offset, .. } = self.report()?.position.unwrap_or_default();
+        let overridden = known.map(InSyncSet::regular_id).unwrap_or_default();
         let mut known = known.cloned().unwrap_or_else(|| {
             // A running primary may have lost its record. The clock is ahead of any version that it has used.
             let is_first = !lead.is_resumed && !facts.runs_by_force;
@@ -241,6 +282,15 @@ impl Replicas {
         if lead.holder.is_new() {
             known.coverage = lead.inherited.unwrap_or(Coverage { since: position, lossless_since: None });
         }
+        if lead.holder.is_new() && !lead.is_resumed {
+            if lead.is_forced {
+                known.forced_epoch = epoch;
+            } else if known.is_provisional() {
+                // The forcing has ended, and another primary may have acknowledged writes since.
+                known.forced_epoch = 0;
+            }
+        }
+        known.overrides = (facts.runs_by_force && !is_disabled(Rule::Provisional)).then_some(overridden);
         known.coverage.lossless_since = known.coverage.lossless_since.or(Some(position)).filter(|_| is_synchronous);
         known.is_synchronous = is_synchronous;
         let set = self.lead.as_mut()?.holder.propose(&known, epoch, replicas)?;

@@ -66,6 +66,9 @@ impl Replicas {
         let (copy, position) =
             ready.ok_or_else(|| Obstacle::Unready(format!("its copy of the data is not ready ({})", report.state)))?;
         let is_running = facts.holds_lease && report.state == CopyState::Writable;
+        if let Some(node) = self.chosen_node(facts).filter(|_| !is_running && !facts.runs_by_force) {
+            return Err(Obstacle::Unfit(format!("an operator has chosen the copy on {node}")));
+        }
         let set = match facts.in_sync.newest() {
             _ if facts.runs_by_force => return Ok(()),
             // A forced promotion makes such a copy the only member, and it must then be able to start again.

@@ -1,0 +1,128 @@
+//! Tracks which writes of this node's copy were acknowledged. The gate needs that record, because the primary's in-sync
+//! set proves nothing after its hosts were restored from images, or after a forcing.
+
+use hastmon_replica::{Position, Refusal, Relation};
+
+use super::{Facts, Replicas};
+use crate::lease::in_sync::{InSyncSet, OwnFloor};
+use crate::lease::rules::{Rule, is_disabled};
+use crate::replication::{CopyState, Goal, ReplicaStatus, Report};
+use crate::time::Instant;
+
+/// The writes that this node has taken as a primary, since its daemon started.
+#[derive(Debug, Default)]
+pub(super) struct OwnWrites {
+    /// The end of the acknowledged writes at the last check of the present lead.
+    offset: Option<u64>,
+    /// When that end last moved.
+    moved_at: Option<Instant>,
+    /// Asynchronous replication: the end of a record, which becomes the own floor when every successor has it.
+    awaited: Option<u64>,
+}
+
+impl Replicas {
+    /// The new own floor, if there is news about the copy.
+    pub(in crate::resource) fn next_own_floor(&mut self, facts: &Facts<'_>) -> Option<OwnFloor> {
+        if self.lead.is_none() {
+            (self.writes.offset, self.writes.awaited) = (None, None);
+        }
+        let set = facts.in_sync.newest()?;
+        let reached =
+            if self.lead.is_some() { self.reached_as_primary(facts, set) } else { self.reached_as_replica(facts, set) };
+        let Some(reached) = reached else { return self.protect_whole_copy(facts, set.own_floor?) };
+        let (copy, position) = self.report().and_then(|own| own.copy.zip(own.position))?;
+        if self.lead.is_some() && set.is_provisional() {
+            return Some(OwnFloor { copy, epoch: set.epoch, until: Position::END });
+        }
+        let earlier = set.own_floor.filter(|floor| floor.copy == copy && floor.until != Position::END);
+        let offset = earlier.map_or(0, |floor| floor.until.offset).max(reached).min(position.offset);
+        Some(OwnFloor { copy, epoch: set.epoch, until: Position { offset, ..position } })
+    }
+
+    /// The offset that every copy has reached that could follow this one as primary.
+    fn reached_as_primary(&mut self, facts: &Facts<'_>, set: &InSyncSet) -> Option<u64> {
+        let holder = &self.lead.as_ref()?.holder;
+        // The first version of a forced primary is written together with its own floor.
+        let own = if set.is_provisional() { holder.latest() } else { holder.settled() };
+        own.filter(|own| own.id() == set.id())?;
+        let report = self.report().filter(|report| report.state == CopyState::Writable)?;
+        let written = report.position?.offset;
+        let record_end = report.leader.as_ref().map_or(Some(written), |leader| leader.floor);
+        let acknowledged = if set.is_synchronous { set.floor } else { written };
+        if self.writes.offset.replace(acknowledged).is_some_and(|before| before < acknowledged) {
+            self.writes.moved_at = Some(facts.now);
+        }
+        if set.is_synchronous {
+            return Some(set.floor);
+        }
+        let successors =
+            facts.settings.data_nodes().filter(|node| *node != facts.me && !facts.settings.is_replica_only(node));
+        let offset_on = |node| match set.member_on(node) {
+            Some(member) => self.reported_offset(facts, member).unwrap_or(0),
+            // A copy joins once it has reached the floor.
+            None => set.floor,
+        };
+        let least = successors.map(offset_on).min().unwrap_or(written);
+        let passed = self.writes.awaited.take_if(|end| *end <= least);
+        self.writes.awaited = self.writes.awaited.or(record_end);
+        Some(passed.unwrap_or(0))
+    }
+
+    /// The primary's own floor, if this copy is a part of that primary's history.
+    fn reached_as_replica(&self, facts: &Facts<'_>, set: &InSyncSet) -> Option<u64> {
+        let own = self.current_report().filter(|own| own.state == CopyState::Streaming)?;
+        let Some(Goal::Follow { primary: followed, .. }) = self.goal() else { return None };
+        let (_, primary) = self.leader(facts).filter(|(_, primary)| primary.leads == Some(followed.epoch))?;
+        let theirs = primary.set.as_ref().filter(|theirs| primary.is_settled && theirs.id() == set.id())?;
+        if matches!(own.relation_to(primary.report.as_ref()?), Relation::Diverged(_) | Relation::Unrelated) {
+            return None;
+        }
+        Some(match theirs.own_floor {
+            _ if theirs.is_synchronous => theirs.floor,
+            Some(floor) if floor.until != Position::END => floor.until.offset,
+            _ => 0,
+        })
+    }
+
+    /// Records that another primary lacks acknowledged writes of this copy, in the cases that the gate cannot see.
+    fn protect_whole_copy(&self, facts: &Facts<'_>, floor: OwnFloor) -> Option<OwnFloor> {
+        for (_, status) in self.recent_copies(facts) {
+            let forced_epoch = status.set.as_ref().map_or(0, |set| set.forced_epoch);
+            if forced_epoch > floor.epoch && self.has_written_since_forcing(facts, status) {
+                return Some(OwnFloor { epoch: forced_epoch, until: Position::END, ..floor });
+            }
+        }
+        // Without branches, the gap shows only until the primary has written as much again.
+        let primary = self.leader(facts)?.1.report.as_ref()?;
+        let is_behind = primary.ancestry.branches.is_empty() && primary.position?.offset < floor.until.offset;
+        (is_behind && self.report()?.copy == Some(floor.copy)).then_some(OwnFloor { until: Position::END, ..floor })
+    }
+
+    fn has_written_since_forcing(&self, facts: &Facts<'_>, forced: &ReplicaStatus) -> bool {
+        match (self.writes.moved_at, forced.forced_for) {
+            (Some(at), Some(span)) => facts.now.since(at) < span && !is_disabled(Rule::LaterWrites),
+            _ => false,
+        }
+    }
+
+    /// The end of the writes that the gate must keep, if the primary has committed `set`.
+    pub(super) fn acknowledged(&self, facts: &Facts<'_>, set: Option<&InSyncSet>) -> Option<Position> {
+        let floor = facts.in_sync.newest()?.own_floor?;
+        if set.is_some_and(|set| set.forced_epoch > floor.epoch) {
+            return None;
+        }
+        // A store in memory is a new copy after a restart. It may still have its writes, but not their offsets.
+        let is_other_copy = self.report().and_then(|own| own.copy).is_some_and(|copy| copy != floor.copy);
+        (floor.until == Position::END || !is_other_copy).then_some(floor.until)
+    }
+
+    /// Whether the gate keeps this copy because it has acknowledged writes that the primary lacks.
+    pub(super) fn is_disputed(&self) -> bool {
+        let keeps_all = self.order.as_ref().is_some_and(|order| order.evidence.acknowledged == Some(Position::END));
+        match self.report() {
+            Some(Report { refused: Some(Refusal::Acknowledged), .. }) => true,
+            Some(Report { refused: Some(Refusal::OwnWrites(_)), .. }) => keeps_all,
+            _ => false,
+        }
+    }
+}
