@@ -13,6 +13,8 @@ pub(crate) enum Extra {
     FairDatabase,
     /// A proxy holds the clients during planned moves.
     Proxy,
+    /// An operator forces, restores, reinstalls and replaces hosts. This replaces the usual faults.
+    Recoveries,
 }
 
 impl Extra {

@@ -34,7 +34,7 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
         Rule::SameDatabase => (Sync, |world| world.apply(Fault::Store(B, StoreFault::OtherDatabase))),
         Rule::Covered => (Sync, first_start_misses_a_disk),
         Rule::Lossless | Rule::Room => (Async, former_primary_has_no_room),
-        _ => return None,
+        _ => return crate::recoveries::scenarios::run_scenario(rule),
     };
     let mut cluster = Cluster::three().with_lease();
     (cluster.replication, cluster.kill_timeout, cluster.resources) = (Some(mode), Some(cluster.heartbeat), 2);

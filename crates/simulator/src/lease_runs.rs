@@ -23,6 +23,7 @@ use crate::probe_faults::ProbeFaults;
 use crate::probe_runs;
 use crate::proxy_runs;
 use crate::random_faults::{BudgetSplit, FaultGenerator};
+use crate::recoveries;
 use crate::replicated_runs;
 use crate::rng::Rng;
 use crate::slow_starts;
@@ -262,8 +263,9 @@ pub(crate) fn run_one(
     resources: Option<NonZero<usize>>,
     detail: TraceLevel,
 ) -> (World, RunOutcome) {
-    if mode == FaultMode::Fair {
-        let (world, violations) = fair_runs::run_one(seed, detail);
+    if mode == FaultMode::Fair || Extra::Recoveries.is_in(seed) {
+        let run = if mode == FaultMode::Fair { fair_runs::run_one } else { recoveries::run_one };
+        let (world, violations) = run(seed, detail);
         let outcome = RunOutcome { violations, ..RunOutcome::of(&world) };
         return (world, outcome);
     }

@@ -16,6 +16,7 @@
 //! - [`kernel::store`], `replicated_runs`, `in_sync_scenarios`: a replicated database, which must lose no write.
 //!   `only_copy_scenarios`: the rules by which its only in-sync copy serves without a quorum.
 //!   `operator`, `gate_scenarios`: the actions that could destroy its data.
+//! - `recoveries`: an operator's recovery steps, which must lose only the writes that an order has named.
 //! - `fair_runs`, `maintenance`, `second_faults`: everyday operations, which must cause no unnecessary interruption.
 //! - `operations`: random stops, drains and applies, and their guarantees. [`ctl`] runs the real machines of these commands.
 //! - `proxy_runs`: proxies that hold clients, which must be released in time.
@@ -50,6 +51,7 @@ mod probe_runs;
 mod process;
 mod proxy_runs;
 mod random_faults;
+mod recoveries;
 mod replicated_runs;
 mod restarts;
 mod rng;
@@ -106,7 +108,7 @@ use lease_runs::Options;
 
 const USAGE: &str = "\
 usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--replicated] [--mixed]
-                         [--operations] [--slow-starts] [--unloadable] [--proxy] [--resources N] [--trace]
+                         [--operations] [--slow-starts] [--unloadable] [--proxy] [--recoveries] [--resources N] [--trace]
   --hours N      simulate N cluster hours (default: 10)
   --seed S       use the seeds S, S + 1, ... for the runs (default: random)
   --threads N    execute N runs in parallel (default: one per processor)
@@ -120,11 +122,13 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
   --slow-starts  add hosts on which programs begin late; an overlap must be within that delay, and be reported
   --unloadable   with --replicated, add copies that cannot be loaded after a power loss
   --proxy        add a proxy that holds the clients during planned moves, and check that it is released in time
+  --recoveries   with --replicated, let an operator force, take that back, and restore, reinstall or replace hosts;
+                 check that only an order loses writes, and that the advice of explain brings the service back
   --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
   --trace        execute only the run with seed S, and print its events
   --mutation R   disable the rule R and expect two primaries or a lost write, then enable it and expect none;
                  R+S: both together; R,S: one after the other; all: each in turn (needs --features mutations)
---operations, --slow-starts, --unloadable and --proxy set high bits of the seeds, so a seed alone replays them.";
+--operations, --slow-starts, --unloadable, --proxy and --recoveries set high bits of the seeds, so a seed alone replays them.";
 
 fn main() -> ExitCode {
     match parse_args(std::env::args().skip(1)) {
@@ -164,6 +168,7 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
             "--slow-starts" => seed_bits |= Extra::SlowStarts.bit(),
             "--unloadable" => seed_bits |= Extra::Unloadable.bit(),
             "--proxy" => seed_bits |= Extra::Proxy.bit(),
+            "--recoveries" => seed_bits |= Extra::Recoveries.bit(),
             "--mixed" => options.only_mixed = true,
             "--trace" => options.trace = true,
             _ => return Err(format!("{arg}: unknown option")),
@@ -180,6 +185,11 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
     }
     if (Extra::SlowStarts.is_in(seed_bits) || Extra::Proxy.is_in(seed_bits)) && options.mode == FaultMode::Fair {
         return Err("--slow-starts and --proxy cannot be combined with --fair".to_string());
+    }
+    if Extra::Recoveries.is_in(seed_bits)
+        && (options.mode != FaultMode::Replicated || seed_bits != Extra::Recoveries.bit())
+    {
+        return Err("--recoveries needs --replicated, without other additions".to_string());
     }
     if is_replicated && options.resources.is_some() {
         return Err("--replicated simulates one resource; omit --resources".to_string());

@@ -8,7 +8,8 @@ use hastmon_core::config::Config;
 use hastmon_core::resource::WorkerExit;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
-use hastmon_core::wire::reply::StatusReply;
+use hastmon_core::wire::nv::List;
+use hastmon_core::wire::reply::{ExplainReply, StatusReply};
 use hastmon_core::wire::request::Request;
 use hastmon_core::worker::OrderlyExit;
 
@@ -285,12 +286,25 @@ impl World {
         self.kernel.close_all_of(pid);
     }
 
+    /// The immediate reply of a host's daemon to a request.
+    fn ask(&mut self, host: HostId, request: Request) -> Option<List> {
+        let pid = self.daemon_of(host)?;
+        self.deliver(pid, ProcessEvent::Control(request));
+        let Process::Daemon(daemon) = self.processes.get_mut(&pid)? else { return None };
+        daemon.last_reply.take()
+    }
+
+    /// The text of `hastmonctl explain` on a host, if its daemon replies.
+    pub(crate) fn explain(&mut self, host: HostId) -> Option<String> {
+        let reply = self.ask(host, Request::Explain { resource: RESOURCE.to_string() })?;
+        let sentences = ExplainReply::decode(&reply).ok()?.0.ok()?;
+        Some(sentences.into_iter().map(|(_, sentence)| sentence + "\n").collect())
+    }
+
     /// The result of `hastmonctl status` on a host, if its daemon replies.
     pub(crate) fn status(&mut self, host: HostId) -> Option<StatusDetail> {
-        let pid = self.daemon_of(host)?;
-        self.deliver(pid, ProcessEvent::Control(Request::Status { resources: vec![RESOURCE.to_string()] }));
-        let Process::Daemon(daemon) = self.processes.get_mut(&pid)? else { return None };
-        let StatusReply::Entries(mut entries) = StatusReply::decode(&daemon.last_reply.take()?).ok()? else {
+        let reply = self.ask(host, Request::Status { resources: vec![RESOURCE.to_string()] })?;
+        let StatusReply::Entries(mut entries) = StatusReply::decode(&reply).ok()? else {
             return None;
         };
         entries.pop()?.outcome.ok()?.detail

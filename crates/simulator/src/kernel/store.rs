@@ -4,6 +4,7 @@
 //! [`helper`] moves a copy towards its daemon's goal, and [`stream`] carries the clients' writes to the standbys.
 
 mod helper;
+pub(crate) mod ledger;
 pub(crate) mod log;
 mod losses;
 mod stream;
@@ -23,6 +24,8 @@ use crate::kernel::{Kernel, SimEvent};
 
 /// A server starts within this many periods.
 pub(crate) const START_PERIODS: u32 = 3;
+/// The floor is this many writes old. A current one would hide faults of the other rules.
+pub(crate) const FLOOR_LAG: u64 = 20;
 /// A connection counts as lost after this many periods of silence.
 pub(crate) const SILENT_PERIODS: u32 = 4;
 
@@ -38,6 +41,8 @@ pub(crate) struct Database {
     given_up: Acknowledged,
     /// The writes that were made without hastmon, or that a first start could not see. Only an operator discards them.
     outside: Acknowledged,
+    /// Set in a run with recoveries.
+    pub(crate) ledger: Option<ledger::Ledger>,
     /// Whether a first start may find existing writes.
     pub(crate) has_first_starts: bool,
     /// Whether hastmon destroys a copy by ending its server.

@@ -14,7 +14,6 @@ use crate::kernel::ids::{HostId, Pid, ResourceId};
 
 impl World {
     /// Cuts the link between two hosts in both directions.
-    #[cfg(any(test, feature = "mutations"))]
     pub(crate) fn separate(&mut self, one: HostId, other: HostId) {
         self.apply(Fault::Cut(one, other));
         self.apply(Fault::Cut(other, one));
@@ -115,6 +114,7 @@ impl World {
             }
             Fault::Force(host) => {
                 self.kernel.give_up_outside_writes();
+                self.kernel.accept_missing_writes(host);
                 let resources = vec![self.kernel.host(host).first_resource().name()];
                 let request = Request::SetRole { role: Role::Primary, resources, force: true };
                 self.notify_daemon(host, ProcessEvent::Control(request));

@@ -9,7 +9,7 @@ use hastmon_replica::{
     Relation, Report, Upstream, authorize,
 };
 
-use super::{Damage, Data, SILENT_PERIODS, START_PERIODS, Server, Store, StoreEvent};
+use super::{Damage, Data, FLOOR_LAG, SILENT_PERIODS, START_PERIODS, Server, Store, StoreEvent};
 use crate::event_queue::Time;
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::late_starts::ProgramKind;
@@ -20,8 +20,6 @@ use crate::kernel::{Kernel, ProcessEvent, SimEvent};
 const REBUILD_PERIODS: u32 = 10;
 /// The percentage of steps in which a new list of copies to wait for takes effect. A server reloads in its own time.
 const RELOAD_PERCENT: u64 = 60;
-/// The floor is this many writes old. A current one would hide faults of the other rules.
-const FLOOR_LAG: u64 = 20;
 /// How long a goal takes to reach the helper.
 const GOAL_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
@@ -72,7 +70,8 @@ impl Kernel {
         orders.retain(|_, (daemon, _)| Some(*daemon) == running);
         for (resource, (daemon, order)) in &orders {
             self.carry_out(host, order);
-            let report = self.report(host, &order.goal);
+            let mut report = self.report(host, &order.goal);
+            report.detail = report.refused.map(|refusal| refusal.explain(&order.settings.name, &order.node));
             self.deliver_now(*daemon, ProcessEvent::CopyReport(*resource, order.id, Box::new(report)));
         }
         self.store(host).orders = orders;

@@ -49,6 +49,9 @@ impl Kernel {
     pub(crate) fn discard(&mut self, host: HostId, other: Option<&Log>, is_kept: bool) {
         let Some(data) = self.store(host).data.take().filter(|data| !data.is_unwanted) else { return };
         let database = &self.database;
+        if database.ledger.is_some() {
+            return self.check_ledger(host, &data.log, other);
+        }
         let protected =
             [Some(&database.acknowledged), Some(&database.outside), (!is_kept).then_some(&database.given_up)];
         if let Some(write) = protected.iter().flatten().find_map(|writes| writes.only_in(&data.log, other)) {

@@ -124,6 +124,9 @@ impl Kernel {
         let Store { server: Server::Writable(leader), data: Some(data), .. } = store else { return };
         let Some(safe) = leader.safe_offset(data.log.tip().end.offset) else { return };
         let count = leader.waiting.partition_point(|(offset, _)| *offset <= safe);
+        if let Some(ledger) = &mut self.database.ledger {
+            leader.waiting[..count].iter().for_each(|(offset, _)| ledger.record(host, &data.log, *offset));
+        }
         let Some((offset, made)) = leader.waiting.drain(..count).next_back() else { return };
         self.database.acknowledged.record(&data.log, offset);
         self.database.last_write = made;

@@ -1,0 +1,55 @@
+//! Every acknowledged write of a run with recoveries. Such a run has several histories at once, so the check is not that
+//! the primary has each write, but that hastmon destroys its last copy only after an order that named the loss.
+
+use super::log::{Log, Segment};
+use crate::kernel::Kernel;
+use crate::kernel::ids::HostId;
+
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// The writes whose loss no operator has accepted, and whether a forced primary has acknowledged each.
+    writes: Vec<(Segment, bool)>,
+    /// The host that is forced and cannot reach a quorum.
+    pub(crate) forced: Option<HostId>,
+    /// The manual's limit: a history with no more writes than this may have ended before its floor was on disk.
+    unrecorded: usize,
+}
+
+impl Ledger {
+    pub(crate) fn new(unrecorded: usize) -> Self {
+        Self { unrecorded, ..Self::default() }
+    }
+
+    /// Records that the primary on `host` has acknowledged the write at `offset`.
+    pub(super) fn record(&mut self, host: HostId, log: &Log, offset: u64) {
+        let mut write = log.tip();
+        write.end.offset = offset;
+        self.writes.push((write, self.forced == Some(host)));
+    }
+}
+
+impl Kernel {
+    /// An operator forces the copy on `host`, and so accepts the loss of what it lacks now.
+    pub(crate) fn accept_missing_writes(&mut self, host: HostId) {
+        let data = self.database.stores.get(&host).and_then(|store| store.data.as_ref());
+        if let (Some(ledger), Some(data)) = (&mut self.database.ledger, data) {
+            ledger.writes.retain(|(write, _)| data.log.has(*write));
+        }
+    }
+
+    /// Checks a log that hastmon has just destroyed without an order, in favour of `primary`.
+    pub(super) fn check_ledger(&mut self, host: HostId, log: &Log, primary: Option<&Log>) {
+        let Some(ledger) = &self.database.ledger else { return };
+        let is_diverged = |write: Segment| log.has(write) && !primary.is_some_and(|primary| primary.has(write));
+        let diverged: Vec<_> = ledger.writes.iter().copied().filter(|(write, _)| is_diverged(*write)).collect();
+        let copies = || self.database.stores.values().filter_map(|store| store.data.as_ref());
+        let lost: Vec<_> = diverged.iter().filter(|(write, _)| !copies().any(|data| data.log.has(*write))).collect();
+        let Some((last, _)) = lost.last() else { return };
+        if diverged.len() <= ledger.unrecorded && !lost.iter().any(|(_, was_forced)| *was_forced) {
+            self.count("losses within the delay of the floor or within max_lag", 1);
+        } else {
+            let (count, end) = (lost.len(), last.end);
+            self.lose_write(format!("{host:?} destroys the last copy of {count} acknowledged writes up to {end:?}"));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! A scripted scenario for each rule of recovery. With the rule, the scenario ends well. Without it, writes are lost or the
+//! wrong copy serves.
+
+use hastmon_core::config::ReplicationMode;
+use hastmon_core::lease::rules::Rule;
+use hastmon_core::types::Role;
+
+use super::{LONG, Site};
+use crate::cluster::Cluster;
+use crate::kernel::faults::Fault;
+use crate::kernel::ids::HostId;
+use crate::trace::TraceLevel;
+
+const A: HostId = HostId(0);
+const B: HostId = HostId(1);
+const W: HostId = HostId(2);
+/// The number of seeds with which each scenario runs.
+const SEEDS: u64 = 3;
+
+fn site(mode: ReplicationMode, seed: u64) -> Site {
+    Site::new(Cluster { replication: Some(mode), pins_only_copy: true, ..Cluster::three() }, seed, TraceLevel::Normal)
+}
+
+/// Runs the scenario of a rule with the currently enabled rules and returns the violations; `None` for other rules.
+pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
+    use ReplicationMode::Sync;
+    let (mode, scenario): (_, fn(&mut Site)) = match rule {
+        Rule::OwnFloor => (Sync, restored_hosts_start_first),
+        Rule::Provisional => (Sync, forcing_is_taken_back),
+        Rule::LaterWrites => (Sync, primary_serves_beside_a_forced_node),
+        Rule::Superseded => (Sync, only_the_witness_hears_the_forced_node),
+        _ => return None,
+    };
+    let run_seed = |seed| {
+        let mut site = site(mode, seed);
+        scenario(&mut site);
+        site.world.kernel.violations()
+    };
+    Some((0..SEEDS).flat_map(run_seed).collect())
+}
+
+fn expect_primary(site: &mut Site, host: HostId) {
+    site.world.run_for(LONG);
+    if site.world.await_write(LONG).is_none() || site.world.kernel.exclusion.running() != [host] {
+        let (now, exclusion) = (site.world.now(), &mut site.world.kernel.exclusion);
+        exclusion.add_violation(now, format!("{host:?} alone must serve, but it runs on {:?}", exclusion.running()));
+    }
+}
+
+fn restored_hosts_start_first(site: &mut Site) {
+    let images = [A, W].map(|host| (host, site.take_image(host)));
+    site.world.run_for(LONG);
+    site.apply_to(&[A, B, W], Fault::PowerLoss);
+    images.into_iter().for_each(|(host, image)| site.install(host, image));
+    site.apply_to(&[A, W], Fault::Boot);
+    site.world.run_for(LONG);
+    site.world.apply(Fault::Boot(B));
+    expect_primary(site, A);
+}
+
+fn force_beside_the_primary(site: &mut Site) {
+    site.world.isolate(B);
+    site.world.run_for(LONG / 4);
+    site.force_alone(B);
+    site.world.run_for(LONG);
+    site.excuse_overlaps(0);
+}
+
+fn forcing_is_taken_back(site: &mut Site) {
+    force_beside_the_primary(site);
+    site.world.apply(Fault::SetRole(B, Role::Secondary));
+    site.world.run_for(LONG);
+    [A, W].into_iter().for_each(|host| site.connect(B, host));
+    expect_primary(site, A);
+}
+
+fn primary_serves_beside_a_forced_node(site: &mut Site) {
+    force_beside_the_primary(site);
+    [A, W].into_iter().for_each(|host| site.connect(B, host));
+    expect_primary(site, B);
+}
+
+fn only_the_witness_hears_the_forced_node(site: &mut Site) {
+    force_beside_the_primary(site);
+    site.connect(B, W);
+    expect_primary(site, B);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::steps::Image;
+    use super::*;
+
+    #[test]
+    fn every_node_names_both_choices_and_each_of_them_works() {
+        for scenario in [restored_hosts_start_first, forcing_is_taken_back] {
+            for mode in [ReplicationMode::Sync, ReplicationMode::Async] {
+                for (choice, winner) in [(0, B), (1, A)] {
+                    let mut site = site(mode, 0);
+                    scenario(&mut site);
+                    // The dispute outlasts a reboot.
+                    site.world.apply(Fault::PowerLoss(B));
+                    site.world.apply(Fault::Boot(B));
+                    site.world.run_for(LONG);
+                    let commands = [A, B, W].map(|host| {
+                        let text = site.world.explain(host).unwrap();
+                        assert!(text.contains("Since they diverged, the log has grown by"), "{text}");
+                        site.commands_in(&text, &[A, B])
+                    });
+                    assert!(commands.iter().all(|named| named.len() == 2), "{commands:?}");
+                    let wanted = site.world.data(winner).unwrap().log.tip();
+                    site.obey(commands[0][choice].clone());
+                    site.world.until(LONG, "both copies work", |world| world.is_in_sync(&[A, B]));
+                    assert!([A, B].iter().all(|host| site.world.data(*host).unwrap().log.has(wanted)));
+                    assert_eq!(site.world.kernel.violations(), [""; 0]);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn forced_survivor_keeps_its_writes_when_all_hosts_start_together() {
+        let mut site = site(ReplicationMode::Sync, 0);
+        site.apply_to(&[A, W], Fault::PowerLoss);
+        site.world.run_for(LONG);
+        site.force_alone(B);
+        site.world.run_for(LONG);
+        let written = site.world.data(B).unwrap().log.tip();
+        site.world.apply(Fault::PowerLoss(B));
+        site.apply_to(&[A, B, W], Fault::Boot);
+        site.world.run_for(LONG);
+        assert!(site.world.is_in_sync(&[A, B]) && site.world.data(A).unwrap().log.has(written));
+    }
+
+    #[test]
+    fn new_witness_is_not_counted_and_the_named_command_starts_the_service() {
+        let mut site = site(ReplicationMode::Sync, 0);
+        site.apply_to(&[B, W], Fault::PowerLoss);
+        site.world.run_for(LONG);
+        site.install(W, Image::default());
+        site.world.apply(Fault::Boot(W));
+        site.world.run_for(LONG);
+        let text = site.world.explain(A).unwrap();
+        assert!(text.contains("1 of 3 votes in reach") && !text.contains("a takeover begins"), "{text}");
+        site.follow_advice("a serves", |site| site.world.runs_on(A)).unwrap();
+        assert_eq!(site.world.faults["advised commands"], 1);
+    }
+}
