@@ -43,6 +43,8 @@ pub struct ReplicaStatus {
     pub votes_for: Option<String>,
     /// The epoch of the node's lease, while its copy is writable and may be followed.
     pub leads: Option<u64>,
+    /// The epoch in which the node's copy was promoted, and its offset then.
+    pub promoted: Option<(u64, u64)>,
     /// The node has read its vote record, so a missing `set` means that it has none.
     pub has_read_record: bool,
     /// The node holds the lease, so `set` is at least as new as the last committed version.

@@ -307,6 +307,8 @@ fn primary_lacks_acknowledged(facts: &Facts, fork: Option<Position>, evidence: &
         _ => {
             let branches = &evidence.primary.branches;
             match branches.iter().find(|branch| branch.generation > acknowledged.generation) {
+                // The primary no longer knows its history at that time.
+                Some(next) if Some(next) == branches.first() => false,
                 Some(next) => next.begin < acknowledged.offset,
                 None => branches.last().is_some_and(|last| last.generation < acknowledged.generation),
             }

@@ -23,7 +23,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::{Act, Evidence, Rebuild, Refusal, Upstream};
+use hastmon_replica::{Act, Evidence, Position, Rebuild, Refusal, Upstream};
 
 use super::Context;
 use crate::config::{Host, Resource};
@@ -210,6 +210,7 @@ impl Replicas {
         };
         // Two standbys that are being stopped must not rely on each other.
         let has_spare = leader.is_some() || (*goal != Goal::Stop && self.recent_copies(facts).any(is_spare));
+        let has_spare = has_spare && self.acknowledged(facts, set) != Some(Position::END);
         let confirmed = self.confirmed.filter(|(_, until)| facts.now < *until).map(|(act, _)| act);
         let earlier = self.order.as_ref().filter(|order| order.goal == *goal).map(|order| order.evidence.clone());
         let of_primary = match (goal, leader) {

@@ -31,6 +31,7 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_some(status.lag, |list, lag| list.with_u64("copy_lag", lag))
         .with_some(status.leads, |list, epoch| list.with_u64("copy_leads", epoch))
         .with_some(status.votes_for.as_ref(), |list, node| list.with_str("sync_vote", node))
+        .with_some(status.promoted, |list, (epoch, offset)| list.with_u64s("copy_promoted", &[epoch, offset]))
         .with_flag("sync_read", status.has_read_record)
         .with_flag("sync_holder", status.is_holder)
         .with_flag("sync_settled", status.is_settled)
@@ -61,6 +62,7 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
             removed: (0..MAX_NODES).map_while(removed).collect(),
             votes_for: node(list, "sync_vote"),
             leads: list.u64("copy_leads"),
+            promoted: pair(list, "copy_promoted"),
             has_read_record: list.flag("sync_read"),
             is_holder: list.flag("sync_holder"),
             is_settled: list.flag("sync_settled"),
@@ -162,9 +164,13 @@ fn kept(fields: Fields<'_>, field: &str) -> Vec<Kept> {
     (0..MAX_KEPT).map_while(one).collect()
 }
 
+fn pair(list: &List, field: &str) -> Option<(u64, u64)> {
+    let &[first, second] = list.u64s(field)? else { return None };
+    Some((first, second))
+}
+
 fn position(list: &List, field: &str) -> Option<Position> {
-    let &[generation, offset] = list.u64s(field)? else { return None };
-    Some(Position { generation, offset })
+    pair(list, field).map(|(generation, offset)| Position { generation, offset })
 }
 
 fn with_set(list: List, set: &InSyncSet) -> List {
@@ -203,10 +209,7 @@ fn set(list: &List) -> Option<InSyncSet> {
         },
         is_retired: list.flag("sync_retired"),
         forced_epoch: list.u64("sync_forced").unwrap_or(0),
-        overrides: match list.u64s("sync_overrides") {
-            Some(&[epoch, version]) => Some((epoch, version)),
-            _ => None,
-        },
+        overrides: pair(list, "sync_overrides"),
         own_floor: match list.u64s("sync_acknowledged") {
             Some(&[copy, epoch, generation, offset]) => {
                 Some(OwnFloor { copy: CopyId(copy), epoch, until: Position { generation, offset } })

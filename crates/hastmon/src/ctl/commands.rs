@@ -2,7 +2,6 @@
 //! hastmon 0.3.
 
 use std::collections::BTreeSet;
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -46,6 +46,7 @@ mod production;
 #[expect(dead_code, reason = "this test needs no random bytes")]
 mod random;
 mod readiness;
+mod recovery;
 mod released;
 mod tasks;
 

@@ -107,7 +107,7 @@ impl Directory {
         if let Some(plan) = plan {
             facts = Facts {
                 relation: plan.comparison.relation,
-                position: Some(plan.fork),
+                position: Some(plan.end),
                 has_room: plan.has_room,
                 ..facts
             };

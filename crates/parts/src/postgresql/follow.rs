@@ -199,5 +199,6 @@ fn conclude(
         (_, Some(end)) => end.position,
         (_, None) => Mark::intact(&marks.rebuilding).map(|mark| mark.fork).unwrap_or_default(),
     };
-    Ok(Finding::NeedsRebuild(why, Plan::new((instance, primary), method, found, fork, earlier)))
+    let end = local.map_or(fork, |end| end.position);
+    Ok(Finding::NeedsRebuild(why, Plan::new((instance, primary), method, found, (fork, end), earlier)))
 }

@@ -133,6 +133,41 @@ mod tests {
     }
 
     #[test]
+    fn choice_that_is_taken_back_forces_nothing() {
+        let mut site = site(ReplicationMode::Sync, 0);
+        restored_hosts_start_first(&mut site);
+        site.world.apply(Fault::Force(B));
+        site.world.apply(Fault::SetRole(B, Role::Secondary));
+        expect_primary(&mut site, A);
+        assert_eq!(site.world.kernel.violations(), [""; 0]);
+    }
+
+    #[test]
+    fn kept_copy_in_memory_is_not_ended() {
+        let mut site = site(ReplicationMode::Async, 0);
+        restored_hosts_start_first(&mut site);
+        site.world.kernel.database.is_in_memory = true;
+        site.world.apply(Fault::SetRole(B, Role::Init));
+        site.world.run_for(LONG);
+        assert!(site.world.data(B).is_some());
+    }
+
+    #[test]
+    fn stopped_member_is_started_instead_of_forcing_a_stale_copy() {
+        let mut site = site(ReplicationMode::Sync, 0);
+        for fault in [Fault::PowerLoss(B), Fault::SetRole(A, Role::Init), Fault::Boot(B)] {
+            site.world.apply(fault);
+            site.world.run_for(LONG);
+        }
+        for host in [A, B, W] {
+            let text = site.world.explain(host).unwrap();
+            assert!(text.contains("run on a: hastmonctl role secondary") && !text.contains("--force"), "{text}");
+        }
+        site.world.apply(Fault::SetRole(A, Role::Secondary));
+        assert!(site.world.await_write(LONG).is_some());
+    }
+
+    #[test]
     fn new_witness_is_not_counted_and_the_named_command_starts_the_service() {
         let mut site = site(ReplicationMode::Sync, 0);
         site.apply_to(&[B, W], Fault::PowerLoss);

@@ -10,6 +10,7 @@ use crate::readiness::NoTakeover;
 use crate::replication::{CopyDetail, CopyState, ReplicaStatus};
 use crate::report::redundancy::votes_needed;
 use crate::report::replication::valid_set;
+use crate::types::Role;
 
 /// The voters that this node hears, with itself.
 type Heard<'a> = [(&'a str, &'a ReplicaStatus)];
@@ -36,6 +37,10 @@ impl Explainer<'_> {
         if is_compared || heard.iter().any(|(node, status)| self.may_start(node, status, &heard)) {
             return None;
         }
+        // A stopped copy may be the best one.
+        if let Some((node, _)) = heard.iter().find(|(_, status)| status.state() == Some(CopyState::Down)) {
+            return self.remedy_for_stopped_copy(node);
+        }
         let force = format!("run on {}: hastmonctl role --force primary {}", best_copy(&heard)?, self.name());
         Some(match absent.as_slice() {
             [] => format!("No copy can be elected. To start the best one, and lose any writes that it lacks, {force}"),
@@ -44,6 +49,17 @@ impl Explainer<'_> {
                  loss of any writes that exist only there, {force}",
                 nodes.join(" and ")
             ),
+        })
+    }
+
+    fn remedy_for_stopped_copy(&self, node: &str) -> Option<String> {
+        let role =
+            if node == self.me() { self.supervisor.role() } else { self.supervisor.quorum()?.reply_of(node)?.role };
+        (role == Role::Init).then(|| {
+            format!(
+                "The copy on {node} is stopped. To start it, run on {node}: hastmonctl role secondary {}",
+                self.name()
+            )
         })
     }
 

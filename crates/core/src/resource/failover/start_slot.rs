@@ -103,6 +103,9 @@ impl Supervisor {
     /// available.
     pub(crate) fn assign_role(&mut self, cx: &mut Context<'_>, role: Role, reason: RoleReason) {
         self.start_slot.primary = None;
+        if let Some(replicas) = self.replicas.as_mut().filter(|_| role != Role::Primary) {
+            replicas.withdraw_choice();
+        }
         let is_new = role == Role::Primary && self.role != Role::Primary;
         if let Some(why) = self.why_barred().filter(|_| is_new && !self.is_paused()) {
             self.set_role(cx, Role::Secondary, RoleReason::Restricted(why));

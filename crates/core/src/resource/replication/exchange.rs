@@ -35,6 +35,7 @@ impl Replicas {
             removed: removed.collect(),
             votes_for: facts.votes_for.map(Into::into),
             leads: facts.epoch.filter(|_| lead.is_some() && is_writable),
+            promoted: lead.and_then(|lead| lead.began),
             has_read_record: facts.has_read_record,
             // No voter has compared a forced primary's set with its own.
             is_holder: is_holder && (is_settled || !facts.runs_by_force),

@@ -76,6 +76,11 @@ impl Replicas {
         true
     }
 
+    /// Takes the choice of this copy back, because the node gets another role.
+    pub(in crate::resource) fn withdraw_choice(&mut self) {
+        self.forced.choice = None;
+    }
+
     /// The other node whose copy an operator has chosen.
     pub(super) fn chosen_node<'a>(&'a self, facts: &'a Facts<'_>) -> Option<&'a str> {
         self.recent_copies(facts).find(|(_, status)| status.is_chosen).map(|(node, _)| node)

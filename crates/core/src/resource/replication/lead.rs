@@ -34,6 +34,8 @@ pub(super) struct Lead {
     pub(super) followers: Followers,
     /// The copy was already writable at the beginning, because the daemon or the worker was replaced.
     is_resumed: bool,
+    /// The epoch and the copy's offset at the beginning.
+    pub(super) began: Option<(u64, u64)>,
     /// An operator has forced the promotion.
     is_forced: bool,
     /// The coverage that this promotion continues. `None` if it begins with the first version.
@@ -195,6 +197,7 @@ impl Replicas {
             holder,
             followers: Followers::default(),
             is_resumed,
+            began: facts.epoch.zip(report.position.map(|end| end.offset)),
             is_forced: facts.runs_by_force,
             inherited,
             was_writable: false,

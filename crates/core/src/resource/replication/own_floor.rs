@@ -84,7 +84,8 @@ impl Replicas {
         })
     }
 
-    /// Records that another primary lacks acknowledged writes of this copy, in the cases that the gate cannot see.
+    /// Records that another primary lacks acknowledged writes of this copy. The offsets may not show that any more after a
+    /// restart.
     fn protect_whole_copy(&self, facts: &Facts<'_>, floor: OwnFloor) -> Option<OwnFloor> {
         for (_, status) in self.recent_copies(facts) {
             let forced_epoch = status.set.as_ref().map_or(0, |set| set.forced_epoch);
@@ -92,10 +93,15 @@ impl Replicas {
                 return Some(OwnFloor { epoch: forced_epoch, until: Position::END, ..floor });
             }
         }
-        // Without branches, the gap shows only until the primary has written as much again.
-        let primary = self.leader(facts)?.1.report.as_ref()?;
-        let is_behind = primary.ancestry.branches.is_empty() && primary.position?.offset < floor.until.offset;
-        (is_behind && self.report()?.copy == Some(floor.copy)).then_some(OwnFloor { until: Position::END, ..floor })
+        let (own, (_, primary)) = (self.report()?, self.leader(facts)?);
+        self.acknowledged(facts, primary.set.as_ref())?;
+        // Without branches, the gate cannot find the fork. The primary must have had the writes when it was promoted.
+        let offset = match primary.promoted {
+            Some((epoch, offset)) if epoch > floor.epoch => offset,
+            _ => primary.position()?.offset,
+        };
+        let is_behind = primary.report.as_ref()?.ancestry.branches.is_empty() && offset < floor.until.offset;
+        (is_behind || own.refused == Some(Refusal::Acknowledged)).then_some(OwnFloor { until: Position::END, ..floor })
     }
 
     fn has_written_since_forcing(&self, facts: &Facts<'_>, forced: &ReplicaStatus) -> bool {
@@ -111,9 +117,12 @@ impl Replicas {
         if set.is_some_and(|set| set.forced_epoch > floor.epoch) {
             return None;
         }
-        // A store in memory is a new copy after a restart. It may still have its writes, but not their offsets.
-        let is_other_copy = self.report().and_then(|own| own.copy).is_some_and(|copy| copy != floor.copy);
-        (floor.until == Position::END || !is_other_copy).then_some(floor.until)
+        // A store in memory is a new copy after a restart, and may or may not have loaded the writes again.
+        let lacks_them = |own: &Report| match own.copy.zip(own.position) {
+            Some((copy, end)) if copy != floor.copy => end.generation != floor.until.generation || end < floor.until,
+            _ => false,
+        };
+        (floor.until == Position::END || !self.report().is_some_and(lacks_them)).then_some(floor.until)
     }
 
     /// Whether the gate keeps this copy because it has acknowledged writes that the primary lacks.

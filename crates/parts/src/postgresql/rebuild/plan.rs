@@ -17,6 +17,8 @@ pub(in crate::postgresql) struct Plan {
     pub(in crate::postgresql) comparison: Comparison,
     /// Where the copy leaves the primary's history, or else where it ends.
     pub(in crate::postgresql) fork: Position,
+    /// Where the copy's WAL ends at the least.
+    pub(in crate::postgresql) end: Position,
     pub(in crate::postgresql) has_room: bool,
     /// How much is written to the file system of the kept data.
     pub(super) bytes: u64,
@@ -28,7 +30,7 @@ impl Plan {
         (instance, primary): (&Instance, &Upstream),
         method: Method,
         comparison: Comparison,
-        fork: Position,
+        (fork, end): (Position, Position),
         earlier: Option<Self>,
     ) -> Result<Self, String> {
         let (bin, wanted) = (instance.bin(Some(comparison.major))?, comparison.major);
@@ -53,6 +55,6 @@ impl Plan {
             // The old data is only renamed, but the clone needs room beside it.
             None => old.bytes().max(database_bytes(instance, primary).unwrap_or_default()),
         };
-        Ok(Self { method, comparison, fork, has_room: instance.kept().has_room(bytes), bytes })
+        Ok(Self { method, comparison, fork, end, has_room: instance.kept().has_room(bytes), bytes })
     }
 }
