@@ -4,6 +4,9 @@
 mod detach;
 mod private;
 mod restore;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests;
 mod upgrade;
 
 use super::hold::Hold;
@@ -37,12 +40,13 @@ pub struct Prepared {
 }
 
 impl Postgresql {
-    /// Does all of a task that is possible while the database runs. It first removes what an earlier attempt has left.
+    /// Does all of a task that is possible while the database runs. It first removes what any earlier task has left.
     ///
     /// # Errors
     /// If the task cannot work. Nothing has changed then.
     pub fn prepare(&self, task: &Task) -> Result<Prepared, String> {
         self.instance()?.create_directories(matches!(task, Task::Restore(_)))?;
+        self.act(|instance| restore::abandon(instance).and_then(|()| upgrade::abandon(instance)))?;
         let only = |warning| Prepared { warning, is_other_database: false };
         self.act(|instance| match task {
             Task::Restore(command) => restore::prepare(instance, command)
@@ -61,7 +65,7 @@ impl Postgresql {
     pub fn take_back(&self, task: &Task) -> Result<(), String> {
         self.act(|instance| match task {
             Task::Restore(_) => restore::abandon(instance),
-            Task::Upgrade { new, .. } => upgrade::abandon(instance, &upgrade::locate(instance, new)?),
+            Task::Upgrade { .. } => upgrade::abandon(instance),
             Task::Detach => detach::take_back(instance),
         })
     }
@@ -88,6 +92,12 @@ impl Postgresql {
             let _ = crate::files::sync_directory(&instance.side);
             Ok(())
         })
+    }
+
+    /// Whether a [`hold`](Self::hold) is known to be in effect.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.act(|instance| Ok(instance.marks().hold.is_present())) == Ok(true)
     }
 
     /// Whether the server is detached.
@@ -125,9 +135,9 @@ impl Postgresql {
     pub fn prepare_upgraded_standby(&self, new: &Self, is_dry_run: bool) -> Result<(), String> {
         self.act(|old| {
             let new = upgrade::locate(old, new)?;
-            upgrade::abandon(old, &new)?;
+            upgrade::abandon(old)?;
             upgrade::create_directories(old, &new)?;
-            if is_dry_run { upgrade::abandon(old, &new) } else { Ok(()) }
+            if is_dry_run { upgrade::abandon(old) } else { Ok(()) }
         })
     }
 }

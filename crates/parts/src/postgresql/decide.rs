@@ -2,9 +2,11 @@
 
 use hastmon_replica::{Act, Approval, Evidence, Facts, Goal, Refusal, Relation, authorize};
 
+use super::hold::Hold;
 use super::need::{Method, Need};
 use super::processes::Phase;
 use super::rebuild::Mark;
+use super::side::Marks;
 
 /// The server's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +104,35 @@ pub(super) enum Step {
 /// Whether the goal asks for a running standby.
 pub(super) const fn may_act(goal: &Goal) -> bool {
     matches!(goal, Goal::Standby | Goal::Follow { .. })
+}
+
+/// How far the marks of a task let hastmon manage the copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Access<'a> {
+    /// The goal for [`decide`].
+    Pursue(&'a Goal),
+    /// A task runs servers of its own on the data.
+    Held,
+    Detached,
+    /// A mark may exist, so nothing is started or rebuilt. The text has the error.
+    Unknown(String),
+}
+
+/// The first decision of a step. It precedes the examination of the copy, which connects to the server and writes an ID.
+pub(super) fn access<'a>(goal: &'a Goal, marks: &Marks) -> Access<'a> {
+    if Hold::is_exclusive(marks) {
+        Access::Held
+    } else if marks.detached.is_present() {
+        Access::Detached
+    } else if !may_act(goal) {
+        Access::Pursue(goal)
+    } else if marks.hold.is_present() {
+        Access::Pursue(&Goal::Stop)
+    } else if let Err(why) = marks.hold.get().and(marks.detached.get()) {
+        Access::Unknown(why)
+    } else {
+        Access::Pursue(goal)
+    }
 }
 
 /// The next step, and why the gate refuses a rebuild that is needed.

@@ -11,7 +11,7 @@ use super::checkpoint::EarlyCheckpoint;
 use super::cluster::Cluster;
 use super::compare::Comparison;
 use super::damage::Trace;
-use super::decide::{Clearance, Observed, Server, Step, Trouble, decide, may_act, needed_rebuild};
+use super::decide::{Access, Clearance, Observed, Server, Step, Trouble, access, decide, may_act, needed_rebuild};
 use super::directory::{Data, Directory};
 use super::disk::DiskWatch;
 use super::follow::Follower;
@@ -26,7 +26,7 @@ use super::rebuild::{self, Mark, Rebuilder};
 use super::repair::Repair;
 use super::running::{Running, repeat};
 use super::settings::{self, Replication, Source};
-use super::side::{Entry, Marks};
+use super::side::Marks;
 use super::slots::{self, Slots};
 use super::takeover::{self, Takeover};
 use super::{check, control, debian, files, mounts, promotion, unlogged};
@@ -92,23 +92,27 @@ impl Driver {
     pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
         let account = self.instance.account.clone();
         let Cluster { resource, node, .. } = &self.cluster;
-        let hold = if self.instance.path(Entry::Hold).exists() {
-            account.act(|| Ok(Hold::read(&self.instance)))?
-        } else {
-            None
-        };
+        let marks = account.act(|| Ok(self.instance.marks()))?;
+        let hold = Hold::of(&marks);
         let progress = hold.as_ref().map(|hold| hold.describe(resource, node));
-        if hold.as_ref().is_some_and(|hold| !hold.may_stop) {
-            (self.running, self.last) = Default::default();
-            return Ok(Report { state: CopyState::Preparing, detail: progress, is_held: true, ..Report::default() });
-        }
-        if self.instance.path(Entry::Detached).exists() {
-            return Err(format!(
-                "the server is detached; to take it back, run on {node}: hastmonctl postgresql undo {resource}"
-            ));
-        }
-        let goal =
-            if hold.is_some() && matches!(goal, Goal::Standby | Goal::Follow { .. }) { &Goal::Stop } else { goal };
+        let (goal, known) = match access(goal, &marks) {
+            Access::Pursue(goal) => (goal, Ok(())),
+            Access::Held => {
+                (self.running, self.last) = Default::default();
+                return Ok(Report {
+                    state: CopyState::Preparing,
+                    detail: progress,
+                    is_held: true,
+                    ..Report::default()
+                });
+            }
+            Access::Detached => {
+                return Err(format!(
+                    "the server is detached; to take it back, run on {node}: hastmonctl postgresql undo {resource}"
+                ));
+            }
+            Access::Unknown(why) => (goal, Err(why)),
+        };
         if !std::mem::replace(&mut self.has_drop_ins, true) && debian::has_systemd() {
             debian::begin_drop_ins(self.instance.clone(), self.cluster.resource.clone());
         }
@@ -116,7 +120,8 @@ impl Driver {
         self.data = None;
         let found = account.act(|| {
             // A promotion may be announced during the step.
-            let found = (!self.is_being_promoted(goal)).then(|| self.advance(goal, evidence).unwrap_or_else(failed));
+            let found = (!self.is_being_promoted(goal))
+                .then(|| known.and_then(|()| self.advance(goal, evidence)).unwrap_or_else(failed));
             let Some(found) = found.filter(|_| !self.is_being_promoted(goal)) else {
                 return Ok(repeat(&self.last, "being promoted".to_owned()));
             };

@@ -23,9 +23,25 @@ pub(super) fn name(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
-/// The text of a file; empty if it cannot be read.
+/// The text of a file; empty if it cannot be read. Never write the result back, or remove data because of it.
 pub(super) fn text(path: &Path) -> String {
     files::read_text(path).unwrap_or_default()
+}
+
+/// The text of a file; empty only if it is, or does not exist.
+pub(super) fn read_text(path: &Path) -> Result<String, String> {
+    Ok(String::from_utf8_lossy(&read(path)?.unwrap_or_default()).into_owned())
+}
+
+/// The content of an administrator's file with each line edited. Unchanged lines keep their bytes, in any encoding.
+pub(super) fn edited(path: &Path, edit: impl Fn(&str) -> String) -> Result<Vec<u8>, String> {
+    let mut content = Vec::new();
+    for line in read(path)?.unwrap_or_default().split_inclusive(|byte| *byte == b'\n') {
+        let old = String::from_utf8_lossy(line);
+        let new = edit(&old);
+        content.extend(if new == old { line } else { new.as_bytes() });
+    }
+    Ok(content)
 }
 
 /// The content of a file; `None` if it does not exist.

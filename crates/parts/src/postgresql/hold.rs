@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::files;
 use super::instance::Instance;
-use super::side::Entry;
+use super::side::{Entry, Found, Marks};
 
 /// The content of the mark.
 #[derive(Default, Serialize, Deserialize)]
@@ -18,10 +18,15 @@ pub(super) struct Hold {
 }
 
 impl Hold {
-    /// A mark that cannot be read keeps the server untouched.
-    pub(super) fn read(instance: &Instance) -> Option<Self> {
-        let path = instance.path(Entry::Hold);
-        path.exists().then(|| serde_json::from_str(&files::text(&path)).unwrap_or_default())
+    /// A mark whose content cannot be read keeps the server untouched.
+    pub(super) fn of(marks: &Marks) -> Option<Self> {
+        let Found::Present(text) = &marks.hold else { return None };
+        Some(serde_json::from_str(text).unwrap_or_default())
+    }
+
+    /// Whether a task has the data to itself.
+    pub(super) fn is_exclusive(marks: &Marks) -> bool {
+        Self::of(marks).is_some_and(|hold| !hold.may_stop)
     }
 
     pub(super) fn write(instance: &Instance, may_stop: bool, progress: &str) -> Result<(), String> {

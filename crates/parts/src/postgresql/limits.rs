@@ -33,7 +33,7 @@ pub(super) fn record(instance: &Instance, connection: &mut Connection) -> Result
     let live = connection.query(
         "SELECT format('--%s=%s', name, setting) FROM pg_settings WHERE name ~ '^max_' AND source <> 'command line'",
     )?;
-    let own = parse(&(live.concat().join("\n") + "\n" + &files::text(&instance.path(Entry::Limits))));
+    let own = parse(&(live.concat().join("\n") + "\n" + &files::read_text(&instance.path(Entry::Limits))?));
     files::replace(&instance.path(Entry::Limits), arguments(&own).map(|line| line + "\n").collect::<String>()).map(drop)
 }
 

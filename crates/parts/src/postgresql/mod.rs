@@ -140,8 +140,7 @@ impl Postgresql {
     /// Whether this node has neither data nor a user to run a server, or the server is detached or in the hands of a task.
     fn is_absent(&self) -> bool {
         let Ok(instance) = self.instance() else { return files::is_empty(&self.directory) };
-        let is_in_task =
-            || instance.account.act(|| Ok(Hold::read(&instance).is_some_and(|hold| !hold.may_stop))) == Ok(true);
+        let is_in_task = || instance.account.act(|| Ok(Hold::is_exclusive(&instance.marks()))) == Ok(true);
         instance.path(Entry::Detached).exists() || (instance.path(Entry::Hold).exists() && is_in_task())
     }
 }

@@ -3,6 +3,7 @@
 
 mod backup;
 mod contents;
+mod created;
 mod job;
 mod mark;
 #[cfg(test)]
@@ -14,7 +15,6 @@ mod steps;
 mod tests;
 mod tree;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
@@ -24,6 +24,7 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::Signal;
 
 pub(super) use self::contents::{Contents, is_own};
+pub(super) use self::created::Created;
 use self::job::{Job, Order};
 pub(super) use self::mark::Mark;
 pub(super) use self::plan::Plan;
@@ -32,6 +33,7 @@ use self::tree::Cancel;
 pub(super) use self::tree::create_directory;
 use super::archive::shell::quote;
 use super::cluster::{CONNECT_TIMEOUT, conninfo, slot_name};
+use super::hold::Hold;
 use super::instance::Instance;
 use super::need::Method;
 use super::side::Entry;
@@ -170,14 +172,35 @@ impl Rebuilder {
     }
 }
 
+/// Asks the gate whether a restore may replace the data now.
+fn approve_restore(instance: &Instance) -> Result<Approval, String> {
+    let marks = instance.marks();
+    // A task holds the data only after the operator has agreed, and a quorum has recorded the stop.
+    let is_held = Hold::is_exclusive(&marks);
+    let has_begun = Mark::intact(&marks.rebuilding).is_some_and(|mark| mark.is_from_backup());
+    let facts = Facts {
+        is_empty: Contents::read(instance)?.is_empty(),
+        is_ordered: is_held,
+        // A held copy without a server acknowledges nothing and cannot be promoted, like one that has left the set.
+        has_left_set: is_held && processes::of_server(instance)?.is_empty(),
+        has_room: has_begun || instance.kept().has_room(0),
+        ..Facts::default()
+    };
+    match authorize(Act::Clone, &facts, &Evidence::default()) {
+        Ok(approval) if approval.keeps || facts.is_empty => Ok(approval),
+        // The operator was told that the data is set aside.
+        Ok(_) => {
+            Err(format!("there is no room to keep the present data: free some space in {}", instance.side.display()))
+        }
+        Err(_) => Err("the present data may be in use: a server runs on it, or the task no longer holds it".to_owned()),
+    }
+}
+
 /// Sets the data aside and links or copies `restored` into its place, on an operator's order. Blocks. `restored` stays
 /// whole, so that this can be repeated after an interruption.
 pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -> Result<(), String> {
-    let is_empty = Contents::read(instance)?.is_empty();
-    // The caller has stopped the resource, and will replace the in-sync set. It has checked the room.
-    let facts = Facts { is_empty, is_ordered: true, has_left_set: true, has_room: true, ..Facts::default() };
     let order = Order {
-        approval: authorize(Act::Clone, &facts, &Evidence::default()).map_err(|refusal| format!("{refusal:?}"))?,
+        approval: approve_restore(instance)?,
         command: Some(format!(
             "cp -al {0}/. \"$PGDATA\" 2>/dev/null || cp -a --remove-destination {0}/. \"$PGDATA\"",
             quote(&restored.data.to_string_lossy())
@@ -218,11 +241,6 @@ pub(super) fn is_replaced(instance: &Instance, restored: &Instance) -> bool {
 pub(super) fn is_from_backup(instance: &Instance) -> bool {
     let marks = instance.marks();
     marks.rebuilding.is_absent() && Mark::unproven(&marks).is_some_and(|mark| mark.is_from_backup())
-}
-
-/// Removes files that the running command has created itself, and that no client has written to.
-pub(super) fn remove_unused(path: &Path) -> Result<(), String> {
-    tree::remove(path)
 }
 
 fn kill_tools(instance: &Instance) -> Result<(), String> {

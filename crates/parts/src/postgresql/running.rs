@@ -117,7 +117,7 @@ impl Running {
         control: Control,
     ) -> Result<Option<Report>, String> {
         let Some(seen) = self.closed.observe(server.0, control) else { return Ok(None) };
-        let sample = self.standby.sample_from_outside(seen, Source::written(server.0));
+        let sample = self.standby.sample_from_outside(seen, Source::read(server.0)?);
         let mut report = self.steer(server, may_act, follower, &sample)?;
         let why = "it accepts no readers yet; an open transaction with many subtransactions can delay that";
         report.detail.get_or_insert_with(|| why.to_owned());

@@ -51,15 +51,20 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// The source in the server's files.
+    #[cfg(all(test, target_os = "linux"))]
     pub(super) fn written(instance: &Instance) -> Self {
-        let text = files::text(&instance.path(Entry::ReplicationConfig));
+        Self::read(instance).unwrap()
+    }
+
+    /// The source in the server's files.
+    pub(super) fn read(instance: &Instance) -> Result<Self, String> {
+        let text = files::read_text(&instance.path(Entry::ReplicationConfig))?;
         let value = |name: &str| {
             let quoted =
                 text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(" = '")?.strip_suffix('\''));
             quoted.unwrap_or_default().replace("''", "'").replace(r"\\", r"\")
         };
-        Self { conninfo: value("primary_conninfo"), slot: value("primary_slot_name") }
+        Ok(Self { conninfo: value("primary_conninfo"), slot: value("primary_slot_name") })
     }
 }
 

@@ -159,7 +159,7 @@ impl<T> Found<T> {
     }
 }
 
-/// The entries that steer decisions. The replica reads them once in each step.
+/// The entries that steer decisions.
 #[derive(Clone, Debug)]
 pub(super) struct Marks {
     /// [`Entry::ServerInput`], which is absent until hastmon has managed a server in this directory.
@@ -168,6 +168,9 @@ pub(super) struct Marks {
     pub(super) mounted: Found<SystemTime>,
     pub(super) rebuilding: Found<String>,
     pub(super) rebuilt: Found<String>,
+    /// Empty if the mark exists, but its content cannot be read.
+    pub(super) hold: Found<String>,
+    pub(super) detached: Found<SystemTime>,
 }
 
 impl Marks {
@@ -182,6 +185,11 @@ impl Marks {
             // A rebuild ends by renaming the first record to the second, so this order misses neither.
             rebuilding: text(Entry::Rebuilding),
             rebuilt: text(Entry::Rebuilt),
+            // A detach creates its mark before it ends the hold, so this order misses neither.
+            hold: Found::read(side, Entry::Hold, |path| {
+                fs::metadata(path).map(|_| crate::files::read_text(path).unwrap_or_default())
+            }),
+            detached: time(Entry::Detached),
         }
     }
 }

@@ -25,7 +25,7 @@ fn connect(instance: &Instance) -> Result<Connection, String> {
 }
 
 pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
-    let (mut connection, mut lines) = (connect(instance)?, files::text(&instance.path(Entry::ClusterConfig)));
+    let (mut connection, mut lines) = (connect(instance)?, files::read_text(&instance.path(Entry::ClusterConfig))?);
     for name in INHERITED {
         let [live] = connection.row(&format!("SHOW {name}"))?;
         lines.extend((instance.configured(name)? != live).then(|| format!("{name} = '{live}'\n")));
@@ -44,7 +44,7 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     let unit = instance.account.act(|| {
         files::create(&instance.path(Entry::Detached))?;
         let path = instance.data.join("postgresql.auto.conf");
-        let (old, added) = (files::read(&path)?.unwrap_or_default(), added_lines(instance));
+        let (old, added) = (files::read(&path)?.unwrap_or_default(), added_lines(instance)?);
         if !old.ends_with(added.as_bytes()) {
             files::replace_with_backup(&path, [&old[..], added.as_bytes()].concat())?;
         }
@@ -71,17 +71,17 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     })
 }
 
-fn added_lines(instance: &Instance) -> String {
-    format!("\n{}", files::text(&instance.path(Entry::DetachConfig)))
+fn added_lines(instance: &Instance) -> Result<String, String> {
+    Ok(format!("\n{}", files::read_text(&instance.path(Entry::DetachConfig))?))
 }
 
 /// Lets hastmon take the server over again, like one that it has never seen. The added lines would override `pg_setting`.
 pub(super) fn take_back(instance: &Instance) -> Result<(), String> {
-    let (path, added) = (instance.data.join("postgresql.auto.conf"), added_lines(instance));
-    if instance.path(Entry::Detached).exists() {
-        let text = files::text(&path);
-        let kept = text.split_inclusive('\n').filter(|line| !added.split_inclusive('\n').any(|own| own == *line));
-        files::replace_with_backup(&path, kept.collect::<String>())?;
+    let (path, added) = (instance.data.join("postgresql.auto.conf"), added_lines(instance)?);
+    if instance.marks().detached.get()?.is_some() {
+        let is_added = |line: &str| added.split_inclusive('\n').any(|own| own == line);
+        let kept = files::edited(&path, |line| if is_added(line) { String::new() } else { line.to_owned() })?;
+        files::replace_with_backup(&path, kept)?;
         check::end_automatic_start(instance)?;
     }
     files::remove(&instance.path(Entry::Detached))

@@ -10,7 +10,7 @@ use crate::postgresql::control::Control;
 use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::Postmaster;
-use crate::postgresql::rebuild::{self, Contents};
+use crate::postgresql::rebuild::{self, Contents, Created};
 use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
 
@@ -20,7 +20,8 @@ const IS_NEW: &str = "SELECT NOT EXISTS (SELECT FROM pg_database WHERE oid >= 16
 
 /// Returns the warning, and whether the backup is of another database than the present one.
 pub(super) fn prepare(instance: &Instance, command: &str) -> Result<(String, bool), String> {
-    abandon(instance)?;
+    // The first program creates this file again, so its time is that of the present task.
+    files::remove(&instance.path(Entry::RestoreInput))?;
     let (path, old) = (instance.path(Entry::Restored), Contents::read(instance)?);
     rebuild::create_directory(&path)?;
     // Filling the disk would stop the running database.
@@ -65,7 +66,7 @@ fn recover(real: &Instance) -> Result<(String, bool), String> {
     if !copy.data.join("recovery.signal").exists() {
         return Ok((private::begin_timeline(real, &copy)?, is_other));
     }
-    let has_command = files::text(&copy.data.join("postgresql.auto.conf")).contains("restore_command");
+    let has_command = files::read_text(&copy.data.join("postgresql.auto.conf"))?.contains("restore_command");
     let command = real.setting("restore_command").filter(|_| !has_command);
     let reached = private::recover(real, &copy, command.map(|value| format!("--restore_command={value}")).into_iter())?;
     // The server has chosen a timeline that the archive lacks, but the cluster may be about to archive it.
@@ -85,7 +86,7 @@ fn check_locations(real: &Path, restored: &Path) -> Result<(), String> {
     let links = |data: &Path| files::entries(&data.join("pg_tblspc")).filter(|path| path.is_symlink());
     let used: Vec<_> = links(real).filter_map(|link| link.canonicalize().ok()).collect();
     // A backup in tar format has this file, from which the server creates the links.
-    let map = files::text(&restored.join("tablespace_map"));
+    let map = files::read_text(&restored.join("tablespace_map"))?;
     let mapped = || map.lines().filter_map(|line| line.split_once(' '));
     let places = links(restored).chain(mapped().map(|(_, place)| PathBuf::from(place)));
     let is_shared = |place: PathBuf| used.contains(&place) || place.starts_with(restored);
@@ -107,13 +108,23 @@ fn check_locations(real: &Path, restored: &Path) -> Result<(), String> {
 /// No client has written to the backup, so nothing is lost with it.
 pub(super) fn abandon(instance: &Instance) -> Result<(), String> {
     private::end_leftovers(instance, &[&restored(instance)])?;
-    files::list(&instance.path(Entry::Restored))?.iter().try_for_each(|path| rebuild::remove_unused(path))
+    Created::by_restore(instance).remove()
+}
+
+/// Whether the present task has put a backup in place. An undone restore or a clone may have left an earlier one there.
+fn is_installed(instance: &Instance) -> bool {
+    let time = |entry| instance.path(entry).metadata().and_then(|found| found.modified());
+    rebuild::is_from_backup(instance)
+        && matches!((time(Entry::RestoreInput), time(Entry::Rebuilt)), (Ok(began), Ok(rebuilt)) if began <= rebuilt)
 }
 
 /// Can be repeated after an interruption.
 pub(super) fn install(instance: &Instance) -> Result<(), String> {
     let copy = restored(instance);
     private::end_leftovers(instance, &[&copy])?;
+    if copy.major().is_none() && !is_installed(instance) {
+        return Err("the restored backup is gone".to_owned());
+    }
     if copy.major().is_some() && !rebuild::is_replaced(instance, &copy) {
         let found = Control::load(&copy)?.ok_or("the restored backup is gone")?;
         match Control::read(instance) {
@@ -124,8 +135,7 @@ pub(super) fn install(instance: &Instance) -> Result<(), String> {
         rebuild::replace(instance, &copy, found.database)?;
     }
     // From here on, a repeat finds no backup, and takes the data for it.
-    rebuild::remove_unused(&copy.data.join("PG_VERSION"))?;
+    files::remove(&copy.data.join("PG_VERSION"))?;
     let _ = crate::files::sync_directory(&copy.data);
-    abandon(instance)?;
-    if rebuild::is_from_backup(instance) { Ok(()) } else { Err("the restored backup is gone".to_owned()) }
+    abandon(instance)
 }

@@ -13,7 +13,7 @@ use crate::postgresql::debian::MANUAL_START;
 use crate::postgresql::hold::Hold;
 use crate::postgresql::instance::{DEBIAN_CONFIG, Instance, output};
 use crate::postgresql::processes::Postmaster;
-use crate::postgresql::rebuild::{self, Contents};
+use crate::postgresql::rebuild::{self, Contents, Created};
 use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
 use crate::postgresql::{Postgresql, check, files, slots};
@@ -54,6 +54,10 @@ pub(super) fn create_directories(old: &Instance, new: &Instance) -> Result<(), S
     if let Some(used) = needed.into_iter().flatten().find(|path| !files::is_empty(path)) {
         return Err(format!("{} is not empty: move it away, or name another directory", used.display()));
     }
+    // A database that was in this place earlier may have left the marks of its tasks.
+    for mark in [Entry::Hold, Entry::Detached, Entry::UpgradeTarget, Entry::Rebuilt] {
+        files::remove(&new.path(mark))?;
+    }
     // Only these directories, which were empty, are ever removed again.
     let created: Vec<_> = needed.into_iter().flatten().map(|path| path.to_string_lossy()).collect();
     files::replace(&old.path(Entry::UpgradeTarget), created.join("\n"))?;
@@ -74,7 +78,7 @@ pub(super) fn create_directories(old: &Instance, new: &Instance) -> Result<(), S
             .replace(&before, &format!("{major}/{name}"))
             .replace(&before.replace('/', "-"), &format!("{major}-{name}")),
     };
-    files::replace(&own, files::text(&own).split_inclusive('\n').map(convert).collect::<String>())?;
+    files::replace(&own, files::edited(&own, convert)?)?;
     // Without this file, the server logs beside its data.
     let _ = files::create(Path::new(&format!("/var/log/postgresql/postgresql-{major}-{name}.log")));
     Ok(())
@@ -85,9 +89,8 @@ fn copy(instance: &Instance, paths: &[PathBuf], to: &Path) -> Result<(), String>
 }
 
 pub(super) fn prepare(old: &Instance, new: &Instance, link: bool) -> Result<String, String> {
-    abandon(old, new)?;
     let checked = create_directories(old, new).and_then(|()| check_upgrade(old, new, link));
-    let notes = checked.and_then(|()| consequences(old)).inspect_err(|_| _ = abandon(old, new))?;
+    let notes = checked.and_then(|()| consequences(old)).inspect_err(|_| _ = abandon(old))?;
     let [from, to] = [old, new].map(|of| of.major().unwrap_or_default());
     let rest = if link { "The standbys keep the old data" } else { "All nodes keep the old data" };
     let same = if from == to { "\nThat is the SAME version: install a newer one, or add bin=DIRECTORY." } else { "" };
@@ -175,7 +178,7 @@ fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process
         command.arg(bin).arg(of.bin(of.major())?).arg(data).arg(&of.data).arg(options).arg(settings.join(" "));
     }
     command
-        .args(["-U", &files::text(&old.path(Entry::UpgradeUser))])
+        .args(["-U", &files::read_text(&old.path(Entry::UpgradeUser))?])
         .args(link.then_some("--link"))
         .current_dir(&old.side);
     command.envs(old.option("passfile").map(|path| ("PGPASSFILE", path)));
@@ -212,13 +215,12 @@ fn restore_signal(old: &Instance) -> Result<(), String> {
 }
 
 /// Undoes an upgrade whose new directory has had no client. The reports of `pg_upgrade` are printed first.
-pub(super) fn abandon(old: &Instance, new: &Instance) -> Result<(), String> {
-    let created = files::text(&old.path(Entry::UpgradeTarget));
-    let Some(data) = created.lines().next().map(Path::new) else { return Ok(()) };
-    // An earlier attempt may have named another directory.
-    let target = new.moved_to(data, &new.config_file());
+pub(super) fn abandon(old: &Instance) -> Result<(), String> {
+    let Some(created) = Created::by_upgrade(old)? else { return files::remove(&old.path(Entry::UpgradeTarget)) };
+    let data = created.data();
+    let target = old.moved_to(data, &old.config_file());
     // The old directory has a server of pg_upgrade only while the real one is held down.
-    let is_held = Hold::read(old).is_some_and(|hold| !hold.may_stop);
+    let is_held = Hold::is_exclusive(&old.marks());
     private::end_leftovers(old, &if is_held { vec![&target, old] } else { vec![&target] })?;
     restore_signal(old)?;
     // With --link, pg_upgrade renames this file, because the two directories must not both be used.
@@ -228,13 +230,6 @@ pub(super) fn abandon(old: &Instance, new: &Instance) -> Result<(), String> {
     }
     let reports = files::entries(&data.join("pg_upgrade_output.d")).flat_map(|run| files::entries(&run));
     reports.filter(|path| path.is_file()).for_each(|path| eprintln!("{}:\n{}", files::name(&path), files::text(&path)));
-    let tablespaces = files::entries(&data.join("pg_tblspc")).flat_map(|link| files::entries(&link));
-    let prefix = target.major().filter(|major| Some(*major) != old.major()).map(|major| format!("PG_{major}_"));
-    let converted =
-        tablespaces.filter(|path| prefix.as_ref().is_some_and(|prefix| files::name(path).starts_with(prefix)));
-    let inside = created.lines().flat_map(|directory| files::entries(Path::new(directory)));
-    converted.chain(inside).try_for_each(|path| rebuild::remove_unused(&path))?;
-    // Debian's tools take even an empty directory of settings for a server. The directory may be a mount point.
-    created.lines().skip(1).for_each(|directory| _ = fs::remove_dir(directory));
+    created.remove()?;
     files::remove(&old.path(Entry::UpgradeTarget))
 }

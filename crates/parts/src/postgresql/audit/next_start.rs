@@ -16,6 +16,7 @@ use rustix::process::{Pid, Signal};
 use crate::audit::{Inputs, NextStart, START_TIMEOUT, free_port};
 use crate::postgresql::connection::Connection;
 use crate::postgresql::instance::{Instance, output};
+use crate::postgresql::rebuild::Created;
 use crate::postgresql::side::Entry;
 use crate::postgresql::{check, files, launch, processes, rebuild};
 use crate::program::{now, sleep};
@@ -73,7 +74,7 @@ pub(super) fn test(
         }
         let directory = instance.path(Entry::StartTest);
         let result = create_directory(instance, &directory).and_then(|()| start(instance, &directory, &values));
-        rebuild::remove_unused(&directory).and(result)
+        Created::by_start_test(instance).remove().and(result)
     }))
 }
 
@@ -99,7 +100,7 @@ fn why_promotion_fails(instance: &Instance, values: &Values) -> Result<Option<St
 }
 
 fn create_directory(instance: &Instance, directory: &Path) -> Result<(), String> {
-    rebuild::remove_unused(directory)?;
+    Created::by_start_test(instance).remove()?;
     let create = |path: &Path| fs::DirBuilder::new().mode(0o700).create(path).map_err(files::cannot("create", path));
     create(directory)?;
     for path in files::list(&instance.data)? {

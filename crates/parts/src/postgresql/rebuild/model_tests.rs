@@ -4,14 +4,16 @@
 //! the comparison with the primary are modelled. A crash can follow any step, and ends the server and the tools too.
 
 use std::collections::HashSet;
+use std::time::SystemTime;
 
 use hastmon_replica::{CopyId, Coverage, Evidence, Facts, Goal, Member, Origin, Position, Rebuild, Relation, Upstream};
 
 use super::mark::Mark;
 use super::steps::{self, Change, Cleanup, Stage};
-use crate::postgresql::decide::{Clearance, Observed, Server, Step, Trouble, decide, needed_rebuild};
+use crate::postgresql::decide::{Access, Clearance, Observed, Server, Step, Trouble, access, decide, needed_rebuild};
 use crate::postgresql::need::Method;
 use crate::postgresql::processes::Phase;
+use crate::postgresql::side::{Found, Marks};
 
 /// The number of crashes, failed tools and damages in one run.
 const MAX_FAULTS: u8 = 3;
@@ -48,8 +50,37 @@ enum Work {
     Cleanup(Cleanup),
 }
 
+/// The mark of a task of `hastmonctl postgresql`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Task {
+    HoldsDown,
+    HoldsUntouched,
+    DamagedHold,
+    Detached,
+    Unreadable,
+}
+
+const TASKS: [Task; 5] = [Task::HoldsDown, Task::HoldsUntouched, Task::DamagedHold, Task::Detached, Task::Unreadable];
+
+fn marks_of(task: Option<Task>) -> Marks {
+    let held = |may_stop| Found::Present(format!(r#"{{"may_stop":{may_stop},"progress":"","pid":1}}"#));
+    let (hold, detached) = match task {
+        None => (Found::Absent, Found::Absent),
+        Some(Task::HoldsDown) => (held(true), Found::Absent),
+        Some(Task::HoldsUntouched) => (held(false), Found::Absent),
+        Some(Task::DamagedHold) => (Found::Present(String::new()), Found::Absent),
+        Some(Task::Detached) => (Found::Absent, Found::Present(SystemTime::UNIX_EPOCH)),
+        Some(Task::Unreadable) => (Found::Absent, Found::Unreadable(String::new())),
+    };
+    let [managed, promoted, mounted] = [Found::Absent, Found::Absent, Found::Absent];
+    Marks { managed, promoted, mounted, rebuilding: Found::Absent, rebuilt: Found::Absent, hold, detached }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct World {
+    task: Option<Task>,
+    /// The mark that a faulty helper overlooks.
+    overlooked: Option<Task>,
     files: Files,
     /// The data was written outside the cluster, so only an order may replace it.
     is_precious: bool,
@@ -129,7 +160,15 @@ impl World {
         let primary = Upstream { member, epoch: 1, hosts: Vec::new(), port: None, database: None, generation: 2 };
         let coverage = Some(Coverage { since: Position::default(), lossless_since: Some(Position::default()) });
         let (goal, seen) = (Goal::Follow { primary, rebuild: Rebuild::IfNeeded }, self.observe());
-        let (step, refusal) = decide(&goal, &seen, &Evidence { coverage, ..Evidence::default() });
+        let marks = marks_of(self.task.filter(|_| self.task != self.overlooked));
+        let Access::Pursue(goal) = access(&goal, &marks) else {
+            return if self.task == Some(Task::HoldsDown) { Err("a held server is not stopped") } else { Ok(false) };
+        };
+        let (step, refusal) = decide(goal, &seen, &Evidence { coverage, ..Evidence::default() });
+        match (self.task, step) {
+            (None, _) | (Some(Task::HoldsDown), Step::Stop | Step::ReportForeign | Step::ReportDamage) => {}
+            _ => return Err("the helper acts behind the back of a task"),
+        }
         match step {
             Step::TakeOver => self.is_new = false,
             Step::StopForeign | Step::Stop | Step::Reject | Step::Rebuild(_) if self.process != Process::Down => {
@@ -206,6 +245,7 @@ impl World {
 
     /// Runs without further faults. The operator gives the order only when the copy asks for it.
     fn settle(mut self) -> Result<(), &'static str> {
+        self.task = None;
         for _ in 0..MAX_STEPS {
             if self.step(true)? {
                 self.is_ordered =
@@ -220,6 +260,11 @@ impl World {
         let mut stepped = self.clone();
         let is_waiting = stepped.step(true)?;
         let mut all = vec![Self { is_ordered: stepped.is_ordered || is_waiting, ..stepped.clone() }, stepped];
+        if self.task.is_some() {
+            all.push(Self { task: None, ..self.clone() });
+        } else if self.job.is_empty() {
+            all.extend(TASKS.map(|task| Self { task: Some(task), ..self.clone() }));
+        }
         if self.faults == MAX_FAULTS {
             return Ok(all);
         }
@@ -244,8 +289,10 @@ impl World {
 }
 
 /// Returns the number of states, or the first violation.
-fn search(is_mark_durable: bool) -> Result<usize, String> {
+fn search(is_mark_durable: bool, overlooked: Option<Task>) -> Result<usize, String> {
     let copy = |files, process, is_precious| World {
+        task: None,
+        overlooked,
         files,
         is_precious,
         has_id: files != Files::Empty,
@@ -281,11 +328,18 @@ fn search(is_mark_durable: bool) -> Result<usize, String> {
 
 #[test]
 fn no_crash_loses_data_or_leaves_a_copy_without_a_way_back() {
-    let states = search(true).unwrap();
+    let states = search(true, None).unwrap();
     assert!(states > 300, "{states}");
 }
 
 #[test]
 fn model_finds_a_record_that_a_crash_loses() {
-    assert!(search(false).unwrap_err().contains("remains of a rebuild"));
+    assert!(search(false, None).unwrap_err().contains("remains of a rebuild"));
+}
+
+#[test]
+fn model_finds_a_helper_that_overlooks_a_task() {
+    for task in TASKS {
+        assert!(search(true, Some(task)).unwrap_err().contains("behind the back of a task"), "{task:?}");
+    }
 }

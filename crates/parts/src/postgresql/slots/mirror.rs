@@ -90,7 +90,7 @@ fn parse(json: &str) -> Result<Vec<Slot>, String> {
 }
 
 pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upstream) -> Result<Round, String> {
-    let recorded = files::text(&instance.path(Entry::Slots));
+    let recorded = files::read_text(&instance.path(Entry::Slots))?;
     // Another server may answer at that address by now. Only this copy has slots with its ID.
     let sql = format!(
         "{} HAVING NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_replication_slots WHERE slot_name ~ '^{SLOT_PREFIX}.+_{}$')",
