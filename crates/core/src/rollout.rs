@@ -34,6 +34,8 @@ pub use preview::*;
 pub use round::{Failure, Next, Procedure, Replies};
 pub use terms::{GRACE, Order, Phase, Standing, Standings, Terms};
 
+use crate::lease::unseen::require_off;
+
 /// The steps of an `apply`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Plan<'a> {
@@ -82,6 +84,15 @@ pub fn plan<'a>(me: &str, previews: &BTreeMap<&'a str, &'a Preview>, absent: &[&
     let mut order: Vec<&str> = previews.keys().copied().collect();
     order.sort_by_key(|node| (is_last(node), !is_new(node), !previews.get(node).is_some_and(|of| of.is_primary)));
     Ok(Plan { stops, order })
+}
+
+/// Why `apply` may not give the name of a primary to another host. The operator has stated that the hosts in `off` are off.
+pub fn replacement_faults(previews: &BTreeMap<&str, &Preview>, off: &[String]) -> BTreeSet<String> {
+    // A primary that answers at its new address has not been replaced.
+    let moved = previews.iter().filter(|(_, preview)| preview.is_primary).map(|(node, _)| String::from(*node));
+    let harmless: Vec<String> = moved.chain(off.iter().cloned()).collect();
+    let replaced = previews.values().flat_map(|preview| &preview.replaced_primaries);
+    replaced.filter_map(|(resource, nodes)| require_off(resource, nodes, &harmless).err()).collect()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ pub mod record;
 pub mod rules;
 pub mod timing;
 pub(crate) mod two_node;
+pub mod unseen;
 pub mod voter;
 
 use alloc::collections::BTreeSet;

@@ -71,8 +71,11 @@ pub(crate) fn locate(now: Instant, supervisor: &Supervisor, detail: &StatusDetai
         let set = replication::valid_set(supervisor).filter(|set| !set.members.is_empty());
         set.is_some_and(|set| set.members.iter().all(|member| is_heard(&member.node)))
     };
-    match detail.reachable {
-        Some(in_reach) if in_reach < needed && !are_members_heard() => Location::Unknown,
+    // A new cluster waits for its missing nodes, and has no primary yet.
+    let unseen = replication::valid_set(supervisor).and(detail.unseen_primaries.first());
+    match (detail.reachable, unseen) {
+        (Some(in_reach), _) if in_reach < needed && !are_members_heard() => Location::Unknown,
+        (_, Some(node)) => Location::MayRun(node.clone()),
         _ => down.unwrap_or(Location::Nowhere),
     }
 }

@@ -157,20 +157,10 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
     let task = supervisor.restrictions().maintenance().filter(|(_, of)| of.node != me);
     let task =
         task.map(|(task, of)| format!(" This ends the {task} on {}, whose server MAY BE TAKING WRITES.", of.node));
-    // This node may have been off when the votes were pinned, so its own vote does not tell.
-    let only = match set.map(|set| set.members.as_slice()) {
-        Some([only]) if only.node != me && supervisor.settings().pins_only_copy() => Some(only.node.as_str()),
-        _ => None,
-    };
-    let serving = match only {
-        Some(node) if supervisor.shown_status(now, node).is_none() => format!(
-            " {node} is unreachable and MAY STILL BE SERVING, because the only in-sync copy needs no quorum. Switch it off first."
-        ),
-        None if supervisor.settings().pins_only_copy() && !crate::report::serving::is_in_quorum(now, supervisor) => {
-            " An unreachable primary MAY STILL BE SERVING, because the only in-sync copy needs no quorum. Switch it off first.".into()
-        }
-        _ => String::new(),
-    };
+    let reason =
+        if supervisor.settings().pins_only_copy() { ", because the only in-sync copy needs no quorum" } else { "" };
+    let warn = |node| format!(" {node} is unreachable and MAY STILL BE SERVING{reason}. Switch it off first.");
+    let serving: String = supervisor.unseen_primaries(now).into_iter().map(warn).collect();
     format!(
         "{loss} Those writes will be LOST: the other nodes replace their data with that of {me}.{}{serving}",
         task.unwrap_or_default()

@@ -96,6 +96,10 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.probes = probes::collect(supervisor);
     detail.routes = routes::collect(supervisor);
     detail.replication = replication::collect(now, supervisor);
+    detail.unseen_primaries = supervisor.unseen_primaries(now).into_iter().map(String::from).collect();
+    if let Some(hastmon_replica::Refusal::OnlyCopy(act)) = supervisor.copy_report().and_then(|report| report.refused) {
+        detail.pending_loss = Some(act);
+    }
     detail.differences = peers.differences(now, settings);
     let location = locate(now, supervisor, &detail);
     detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);

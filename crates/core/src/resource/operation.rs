@@ -13,6 +13,8 @@ use crate::hooks::Hook;
 use crate::io::caller::NEEDS_SECRET;
 use crate::io::ids::WorkerId;
 use crate::lease::timing::takeover_time;
+use crate::lease::two_node::is_pair;
+use crate::lease::unseen::{Answer, Poll, unseen_primaries};
 use crate::restriction::{Maintenance, Scope};
 use crate::role::RoleMachine;
 use crate::role::part_restart::RestartStage;
@@ -60,6 +62,33 @@ impl NodeState<'_> {
 impl Supervisor {
     fn peer_replies(&self) -> impl Iterator<Item = (&str, &HeartbeatReply)> {
         self.quorum().into_iter().flat_map(|quorum| quorum.replies())
+    }
+
+    /// The nodes that do not answer, and may still be serving the replicated data.
+    pub(crate) fn unseen_primaries(&self, now: Instant) -> Vec<&str> {
+        if self.settings.replication.is_none() {
+            return Vec::new();
+        }
+        let (me, voters) = (self.inbound.me(), self.settings.nodes.len());
+        let mut answers = Vec::from([Answer {
+            node: me,
+            pinned_to: self.inbound.bound(now).filter(|bound| bound.pinned).map(|bound| bound.holder),
+            set: self.inbound.in_sync().newest(),
+            leads: self.runs_here(),
+        }]);
+        for node in self.settings.nodes.iter().filter(|node| *node != me) {
+            let Some(status) = self.shown_status(now, node) else { continue };
+            let pinned_to = match self.quorum().and_then(|quorum| quorum.reply_of(node)) {
+                Some(reply) => reply.bound.as_deref().filter(|_| reply.is_pinned),
+                // A heartbeat does not say whether its sender's vote is pinned.
+                None => status.votes_for.as_deref(),
+            };
+            answers.push(Answer { node, pinned_to, set: status.set.as_ref(), leads: status.leads.is_some() });
+        }
+        // The other of two nodes may have assumed this node's vote, unless it is known to be off.
+        let needed = if is_pair(voters) && self.assumed_peer().is_none() { 1 } else { voters / 2 + 1 };
+        let data_nodes = self.settings.data_nodes().collect();
+        unseen_primaries(&Poll { answers, data_nodes, voters, needed, pins_only_copy: self.settings.pins_only_copy() })
     }
 
     /// Without a scope, a node must have recorded all restrictions.
@@ -311,7 +340,7 @@ impl Supervisor {
         }
         let running = states.iter().find(|of| (of.role, of.state) == (Role::Primary, State::Run));
         match (scope, lifts, running) {
-            (_, false, _) => self.restriction_progress(now, scope, &states),
+            (_, false, _) => self.restriction_progress(now, operation, scope, &states),
             (Scope::Node(node), true, _) => Progress::Done(format!("may run on {node} again")),
             (Scope::Everywhere, true, Some(on)) => Progress::Done(format!("runs on {}", on.name)),
             (Scope::Everywhere, true, None) => Progress::Waiting(format!(
@@ -330,7 +359,13 @@ impl Supervisor {
         })
     }
 
-    fn restriction_progress(&self, now: Instant, scope: &Scope, states: &[NodeState<'_>]) -> Progress {
+    fn restriction_progress(
+        &self,
+        now: Instant,
+        operation: &Operation,
+        scope: &Scope,
+        states: &[NodeState<'_>],
+    ) -> Progress {
         let is_barred = |name: &str| !matches!(scope, Scope::Node(node) if node != name);
         if let Some(NodeState { name, state, .. }) = states.iter().find(|of| is_barred(of.name) && !of.runs_nothing()) {
             return match state {
@@ -338,22 +373,34 @@ impl Supervisor {
                 _ => Progress::Waiting(format!("the change is recorded, but the state on {name} is still {state}")),
             };
         }
-        let may_run =
-            |holder: &&str| is_barred(holder) && !states.iter().any(|of| of.name == *holder && of.has_recorded);
+        let is_unconfirmed =
+            |node: &str| is_barred(node) && !states.iter().any(|of| of.name == node && of.has_recorded);
+        let mut unseen = self.unseen_primaries(now);
+        unseen.retain(|node| is_unconfirmed(node));
+        // Pinned votes do not expire. A task waits by itself, unless the operator has stated that the node is off.
+        let is_task = matches!(operation, Operation::BeginMaintenance(_));
+        let is_wait_useless =
+            |node: &str| unseen.contains(&node) && (is_task || self.pinned_only_copy(now) == Some(node));
+        let may_run = |holder: &&str| is_unconfirmed(holder) && !is_wait_useless(holder);
+        let reason = if self.settings.pins_only_copy() { ", because it has the only in-sync copy" } else { "" };
+        let warning = unseen.first().map(|node| {
+            format!(
+                "recorded, but {node} is unreachable and MAY STILL BE SERVING{reason}. It stops at its next contact; to be \
+                 sure, switch it off"
+            )
+        });
         let holders: Vec<_> = states.iter().filter(|of| of.has_recorded).map(|of| of.bound.filter(may_run)).collect();
         if let Some(holder) = holders.iter().flatten().next()
             && holders.iter().filter(|holder| holder.is_none()).count() < self.recorders_needed()
         {
-            // Waiting is of no use: these votes do not expire.
-            if self.pinned_only_copy(now) == Some(holder) && states.iter().all(|of| of.name != *holder) {
-                return Progress::Done(format!(
-                    "recorded, but {holder} is unreachable and MAY STILL BE SERVING, because it has the only in-sync copy. \
-                     It stops at its next contact; to be sure, switch it off"
-                ));
-            }
-            return Progress::Waiting(format!(
-                "the change is recorded, but it MAY STILL RUN on {holder}, which has votes and has not confirmed"
-            ));
+            return Progress::Waiting(warning.unwrap_or_else(|| {
+                format!(
+                    "the change is recorded, but it MAY STILL RUN on {holder}, which has votes and has not confirmed"
+                )
+            }));
+        }
+        if let Some(warning) = warning {
+            return Progress::Done(warning);
         }
         Progress::Done(match scope {
             Scope::Everywhere => format!("stopped on all nodes until: hastmonctl start {}", self.settings.name),

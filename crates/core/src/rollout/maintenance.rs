@@ -9,11 +9,12 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use hastmon_replica::Act;
 use serde::{Deserialize, Serialize};
 
 use super::round::{Failure, Next, Procedure, Replies};
 use crate::replication::CopyState;
-use crate::restriction::Maintenance;
+use crate::restriction::{Maintenance, Scope};
 use crate::time::{Duration, Instant};
 use crate::wire::detail::StatusDetail;
 use crate::wire::operation::Operation;
@@ -69,8 +70,27 @@ pub enum Ask {
     },
     /// Forces the promotion of this node's copy.
     Force,
-    /// Accepts that unlogged tables are emptied, of which the operator was warned.
-    Confirm,
+    /// Accepts this loss, of which the operator was warned.
+    Confirm(Act),
+}
+
+/// How a task has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The database has the new data.
+    Done,
+    /// It has the old data.
+    Undone,
+    /// The task had been ended on another node, and the cluster has moved on. Only its record and marks were removed.
+    Lapsed,
+}
+
+/// The loss that the warning before a task names, apart from the task's own purpose.
+const fn announced_loss(kind: Maintenance) -> Option<Act> {
+    match kind {
+        Maintenance::Restore | Maintenance::Upgrade => Some(Act::DropUnreplicated),
+        Maintenance::Detach => None,
+    }
 }
 
 /// Where the database runs.
@@ -94,42 +114,67 @@ pub struct Facts {
     pub has_quorum: bool,
     /// Restrictions of a task on this node are in effect.
     pub is_reserved: bool,
-    /// They are not, and another node may run the database with its own data.
-    pub is_overruled: bool,
+    /// They are not, so another node may have run the database since. A later stop or drain does not change that.
+    pub has_ended: bool,
+    /// A command on another node has lifted them.
+    pub has_ended_elsewhere: bool,
+    /// This node's copy works and is in sync, so it is the cluster's data, whatever a task has done to it earlier.
+    pub is_in_sync: bool,
+    /// The data from before an upgrade is configured and not held, so the converted data may lack writes.
+    pub uses_old_data: bool,
+    /// An unreachable node may still be serving, and the operator has not stated that it is off.
+    pub has_unseen_primary: bool,
     /// Where the database runs.
     pub place: Place,
     /// No process uses this node's data.
     pub is_server_down: bool,
     /// Another node has an in-sync copy.
     pub has_other_copy: bool,
-    /// This node's server waits for a confirmation.
-    pub needs_confirmation: bool,
+    /// The loss for whose confirmation this node's server waits.
+    pub pending_loss: Option<Act>,
 }
 
 impl Facts {
-    /// The facts in the local daemon's status.
-    pub fn new(detail: &StatusDetail, is_server_down: bool) -> Self {
+    /// The facts in the local daemon's status, without those about files and processes. The operator has stated that the
+    /// hosts in `off` are off.
+    pub fn new(detail: &StatusDetail, off: &[String]) -> Self {
         let (me, copies) = (&detail.node, || detail.replication.iter().flat_map(|data| &data.copies));
         let own = copies().find(|copy| copy.node == *me);
         let is_recorded =
             !detail.is_forced && own.is_some_and(|own| own.is_in_sync && own.state == Some(CopyState::Writable));
         let is_reserved = detail.restrictions.maintenance().is_some_and(|(_, of)| of.node == *me);
-        let others = || copies().filter(|copy| copy.node != *me && copy.is_in_sync);
+        let others = || copies().filter(|copy| copy.node != *me);
+        let drains = || others().map(|copy| detail.restrictions.get(&Scope::Node(copy.node.clone())));
+        // The promotion lifts the stop. If an operator had drained the other nodes before, the task has nothing else left.
+        let is_promoting = detail.restrictions.get(&Scope::Everywhere).is_some_and(|stop| {
+            let mut drains = drains().map(|drain| drain.filter(|it| !it.is_lifted && it.maintenance.is_none()));
+            stop.is_lifted
+                && stop.node == *me
+                && drains.all(|drain| drain.is_some_and(|it| it.since_unix_s <= stop.since_unix_s))
+        });
         Self {
             // A node with a lease has a quorum, even if it is one of two and the other is off.
             has_quorum: detail.reachable >= Some(detail.needed) || (detail.runs_on.is_some() && !detail.is_forced),
             is_reserved,
-            is_overruled: !is_reserved && others().any(|copy| !detail.restrictions.bars(&copy.node)),
+            has_ended: !is_reserved && !is_promoting,
+            has_ended_elsewhere: !is_reserved && drains().flatten().any(|drain| drain.is_lifted && drain.node != *me),
+            is_in_sync: own.is_some_and(|own| own.is_in_sync && own.state.is_some_and(CopyState::is_promotable)),
+            has_unseen_primary: detail.unseen_primaries.iter().any(|node| !off.contains(node)),
             place: match &detail.runs_on {
                 None => Place::Nowhere,
                 Some(node) if node != me => Place::Elsewhere,
                 Some(_) if is_recorded => Place::Here,
                 Some(_) => Place::HereUnrecorded,
             },
-            is_server_down,
-            has_other_copy: others().next().is_some(),
-            needs_confirmation: own.is_some_and(|own| own.needs_operator),
+            has_other_copy: others().any(|copy| copy.is_in_sync),
+            pending_loss: detail.pending_loss,
+            ..Self::default()
         }
+    }
+
+    /// Whether another node may have writes that the task's data lacks, and whose loss nobody has accepted.
+    fn is_overruled(self) -> bool {
+        self.place == Place::Elsewhere || (self.has_ended && self.has_other_copy)
     }
 }
 
@@ -161,7 +206,7 @@ pub struct Task {
     /// When the present step began, and when it last acted.
     since: Option<Instant>,
     acted_at: Option<Instant>,
-    is_undone: bool,
+    outcome: Outcome,
     /// Why the task is undone, unless the operator has asked for that.
     failure: Option<String>,
 }
@@ -193,14 +238,14 @@ impl Task {
             asked: None,
             since: None,
             acted_at: None,
-            is_undone: false,
+            outcome: Outcome::Done,
             failure: None,
         }
     }
 
-    /// Whether the task has ended with the old data.
-    pub const fn is_undone(&self) -> bool {
-        self.is_undone
+    /// How the task has ended.
+    pub const fn outcome(&self) -> Outcome {
+        self.outcome
     }
 
     fn work(&self) -> Vec<Step> {
@@ -220,7 +265,7 @@ impl Task {
 
     fn undo(&mut self) {
         let asks = [Ask::Store(Some(Stage::Undoing)), Ask::TakeBack, Ask::Configure { is_new: false }, Ask::Hold(None)];
-        (self.steps, self.is_undone) = (asks.map(Step::Do).into(), true);
+        (self.steps, self.outcome) = (asks.map(Step::Do).into(), Outcome::Undone);
         let has_old_data = match self.kind {
             Maintenance::Detach => true,
             Maintenance::Upgrade => matches!(self.stage, Some(Stage::Stopping | Stage::Working)),
@@ -231,6 +276,10 @@ impl Task {
         self.steps.extend([Step::End, Step::Do(Ask::Store(None))]);
     }
 
+    fn lapse(&mut self) {
+        (self.steps, self.outcome) = ([Ask::Hold(None), Ask::Store(None)].map(Step::Do).into(), Outcome::Lapsed);
+    }
+
     /// The restrictions may have been lifted on another node, which has taken writes since.
     fn choose(&mut self, stage: Stage, wants_undo: bool, facts: Facts) -> Result<(), String> {
         let is_only_copy = !facts.has_other_copy && facts.place != Place::Elsewhere;
@@ -239,12 +288,13 @@ impl Task {
             Stage::Working if facts.is_reserved && !wants_undo && self.kind != Maintenance::Upgrade => {
                 self.steps = self.work().into();
             }
+            Stage::Promoting if facts.uses_old_data => self.undo(),
+            Stage::Promoting if facts.has_ended && facts.is_in_sync => self.lapse(),
+            Stage::Ending if facts.has_ended_elsewhere => self.lapse(),
             Stage::Promoting | Stage::Ending if wants_undo && (may_have_writes || stage == Stage::Ending) => {
                 return Err(format!("the {} can no longer be undone", self.kind));
             }
-            Stage::Promoting
-                if may_have_writes || (!facts.is_overruled && facts.place != Place::Elsewhere && !wants_undo) =>
-            {
+            Stage::Promoting if may_have_writes || (!facts.is_overruled() && !wants_undo) => {
                 self.steps = Self::promotion().into();
             }
             Stage::Ending => self.steps = [Step::End, Step::Do(Ask::Store(None))].into(),
@@ -257,7 +307,9 @@ impl Task {
     fn decide(&mut self, now: Instant, facts: Facts) -> Result<Result<Option<Ask>, &'static str>, String> {
         let is_due = self.acted_at.is_none_or(|at| now.since(at) >= REPEAT_INTERVAL);
         let no_quorum = "the daemon does not answer, or reaches no quorum";
+        let unseen = "an unreachable node MAY STILL BE SERVING";
         Ok(match self.steps.front().cloned() {
+            Some(Step::AwaitServerDown) if facts.has_unseen_primary => Err(unseen),
             Some(Step::AwaitServerDown) if !facts.is_server_down || facts.place != Place::Nowhere => {
                 Err("the server does not stop")
             }
@@ -269,13 +321,12 @@ impl Task {
                 Ok(None)
             }
             Some(Step::Promote | Step::RunHere) if facts.place == Place::Here => Ok(None),
-            Some(Step::Promote) if facts.place == Place::Elsewhere || facts.is_overruled => {
+            Some(Step::Promote) if facts.is_overruled() => {
                 return Err("it was ended on another node".into());
             }
-            Some(Step::Promote | Step::RunHere)
-                if facts.needs_confirmation && is_due && self.kind != Maintenance::Detach =>
-            {
-                Ok(Some(Ask::Confirm))
+            Some(Step::Promote) if facts.has_unseen_primary => Err(unseen),
+            Some(Step::Promote | Step::RunHere) if facts.pending_loss.is_some() && is_due => {
+                Ok(facts.pending_loss.map(|loss| self.confirm(loss)).transpose()?)
             }
             Some(Step::Promote) if facts.place == Place::Nowhere && is_due => Ok(Some(Ask::Force)),
             Some(Step::RunHere | Step::End) if !facts.is_reserved && self.acted_at.is_none() => Ok(None),
@@ -284,6 +335,17 @@ impl Task {
             Some(Step::End) if is_due => Ok(Some(Ask::Operate(Operation::EndMaintenance))),
             Some(Step::End) => Err("a quorum has not recorded its end"),
         })
+    }
+
+    /// The operator has agreed only to the loss that the task's warning names.
+    fn confirm(&self, loss: Act) -> Result<Ask, String> {
+        if announced_loss(self.kind) == Some(loss) {
+            return Ok(Ask::Confirm(loss));
+        }
+        Err(format!(
+            "the server cannot start without {loss}, which the {} has not announced. To accept that: hastmonctl replica confirm {}",
+            self.kind, self.resource
+        ))
     }
 
     fn finish_step(&mut self) {
@@ -295,7 +357,8 @@ impl Task {
     fn fail(&mut self, why: &str) -> Option<Next<Ask>> {
         let (name, kind) = (&self.resource, self.kind);
         let is_choosing = matches!(self.steps.front(), Some(Step::Choose(..)));
-        if !self.is_undone && !is_choosing && matches!(self.stage, Some(Stage::Stopping | Stage::Working)) {
+        if self.outcome == Outcome::Done && !is_choosing && matches!(self.stage, Some(Stage::Stopping | Stage::Working))
+        {
             (self.failure, self.since, self.acted_at) = (Some(why.into()), None, None);
             self.undo();
             return None;

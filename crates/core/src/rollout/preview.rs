@@ -97,6 +97,9 @@ pub struct Preview {
     pub losses: Vec<(String, String)>,
     /// The node on which each of the removed resources runs, as far as this node knows.
     pub removed_from: BTreeMap<String, String>,
+    /// For each resource, the nodes that get another address while they [may still be serving](crate::lease::unseen).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replaced_primaries: BTreeMap<String, Vec<String>>,
     /// The nodes that this node's resources have now.
     pub nodes: BTreeSet<String>,
     /// Why no order of reloads would be safe for the cluster, although this node would accept its own.

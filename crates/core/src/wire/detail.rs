@@ -8,6 +8,8 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use hastmon_replica::Act;
+
 use super::audit::{verdicts, with_verdicts};
 use super::nv::{Fields, List};
 use super::probes::{probe, with_probe};
@@ -222,6 +224,10 @@ pub struct StatusDetail {
     pub is_vote_recovered: bool,
     /// Whether the resource may be running although no primary reports it.
     pub is_location_uncertain: bool,
+    /// The nodes that do not answer, and [may still be serving](crate::lease::unseen) the replicated data.
+    pub unseen_primaries: Vec<String>,
+    /// The loss of data on this node that waits for `replica confirm`.
+    pub pending_loss: Option<Act>,
     /// All problems: a pause first, then the severe ones, then the rest.
     pub problems: Vec<StatusProblem>,
     /// The nodes of the resource, in the order of the configuration.
@@ -269,6 +275,10 @@ impl NodeDetail {
     }
 }
 
+/// The losses that `replica confirm` can accept, with their names in a reply.
+const LOSSES: [(Act, &str); 3] =
+    [(Act::DropUnreplicated, "unreplicated"), (Act::DropDamaged, "damaged"), (Act::EndServer, "unsaved")];
+
 impl StatusDetail {
     /// Returns the node on which the resource was left during a pause: the resource last ran there, hastmon is off
     /// there, and this node's vote has not been released.
@@ -282,10 +292,21 @@ impl StatusDetail {
         self.voters > 2 && self.reachable.is_some_and(|votes| votes < self.needed)
     }
 
+    /// Appends the facts that a task checks before it changes data.
+    fn append_risks(&self, list: List, i: usize) -> List {
+        let loss = LOSSES.iter().find(|(act, _)| self.pending_loss == Some(*act));
+        let list = list.with_some(loss, |list, (_, word)| list.with_str(&format!("pending_loss{i}"), word));
+        self.unseen_primaries
+            .iter()
+            .enumerate()
+            .fold(list, |list, (j, node)| list.with_str(&format!("unseen{i}.{j}"), node))
+    }
+
     /// Appends the fields of resource number `i`.
     pub fn append_to(&self, list: List, i: usize) -> List {
         let name = |field: &str| format!("{field}{i}");
-        let mut list = list
+        let mut list = self
+            .append_risks(list, i)
             .with_str(&name("node"), &self.node)
             .with_str(&name("protection"), self.protection.as_str())
             .with_u64(&name("epoch"), self.epoch)
@@ -454,6 +475,8 @@ impl StatusDetail {
             is_pinned_to_only_copy: fields.flag(&name("is_bound_only_copy")),
             is_vote_recovered: fields.flag(&name("is_bound_old")),
             is_location_uncertain: fields.flag(&name("is_unsure")),
+            unseen_primaries: (0..MAX_ITEMS).map_while(|j| item("unseen", j)).collect(),
+            pending_loss: LOSSES.iter().find(|row| fields.str(&name("pending_loss")) == Some(row.1)).map(|row| row.0),
             hardware_watchdog: span("reset_us").map(Ok).or_else(|| text("no_reset").map(Err)),
             may_fail: count("may_fail"),
             recent_exits: count("ended"),
@@ -477,18 +500,19 @@ impl StatusDetail {
                     })
                 })
                 .collect(),
-            lost_paths: (0..MAX_ITEMS)
-                .map_while(|j| {
-                    Some(LostPath {
-                        address: item("lost_way", j)?,
-                        node: item("lost_way_to", j)?,
-                        lost_for: Duration::from_micros(fields.u64(&format!("lost_way_us{i}.{j}"))?),
-                        why: item("lost_way_why", j)?,
-                    })
-                })
-                .collect(),
+            lost_paths: (0..MAX_ITEMS).map_while(|j| decode_lost_path(fields, i, j)).collect(),
         })
     }
+}
+
+fn decode_lost_path(fields: Fields<'_>, i: usize, j: usize) -> Option<LostPath> {
+    let item = |field: &str| fields.str(&format!("{field}{i}.{j}")).map(ToOwned::to_owned);
+    Some(LostPath {
+        address: item("lost_way")?,
+        node: item("lost_way_to")?,
+        lost_for: Duration::from_micros(fields.u64(&format!("lost_way_us{i}.{j}"))?),
+        why: item("lost_way_why")?,
+    })
 }
 
 /// `node_problems` and `not_listening` of resource number `i`.
@@ -613,6 +637,8 @@ mod tests {
                 is_vote_pinned: pause.3,
                 is_pinned_to_only_copy: pause.2 && pause.3,
                 is_location_uncertain: pause.3,
+                unseen_primaries: texts.2.iter().flatten().cloned().collect(),
+                pending_loss: pause.2.then_some(Act::DropUnreplicated),
                 epoch: lease.0,
                 is_forced: lease.1,
                 lease_left: lease.2,

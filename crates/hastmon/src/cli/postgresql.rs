@@ -27,6 +27,9 @@ pub struct PostgresqlArgs {
     /// Do not ask
     #[arg(long)]
     pub yes: bool,
+    /// State that this unreachable primary is off
+    #[arg(long, value_name = "NAME")]
+    pub host_is_off: Vec<String>,
     /// upgrade: use hard links instead of copying the data
     #[arg(long)]
     pub link: bool,

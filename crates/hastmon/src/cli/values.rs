@@ -143,6 +143,9 @@ pub struct DeployArgs {
     /// Allow renaming Debian's unused database
     #[arg(long, requires = "deploy")]
     pub set_aside: bool,
+    /// State that this unreachable primary is off
+    #[arg(long, value_name = "NAME", requires = "deploy")]
+    pub host_is_off: Vec<String>,
     /// Wait this long for a ready standby (2m)
     #[arg(long, value_name = "TIME", value_parser = pause_duration, requires = "deploy")]
     pub wait: Option<Duration>,
@@ -225,6 +228,9 @@ pub struct ApplyArgs {
     /// Apply even if this node has missed a change
     #[arg(long)]
     pub overwrite: bool,
+    /// State that this unreachable primary is off
+    #[arg(long, value_name = "NAME")]
+    pub host_is_off: Vec<String>,
     /// Create apply.key if missing, and print its line
     #[arg(long, conflicts_with_all = ["dry_run", "rollback", "overwrite"])]
     pub make_key: bool,

@@ -64,6 +64,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     let Validation { mut reports, absent, mut faults } = found;
     faults.extend(guards::lost_update(nodes.me, nodes.identity, options.overwrite, &mut reports));
     let previews = reports.iter().map(|(node, report)| (*node, &report.preview)).collect();
+    faults.extend(hastmon_core::rollout::replacement_faults(&previews, &options.host_is_off));
     let plan = match if faults.is_empty() { plan(nodes.me, &previews, &absent) } else { Err(faults) } {
         Ok(plan) => plan,
         Err(faults) => return Ok(refuse(&faults)),

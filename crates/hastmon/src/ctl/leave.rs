@@ -64,7 +64,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
         print(
             "hastmon has ended. Its resources keep running until their lease expires, and are then stopped unless \
              they are paused or hastmon is started again.\nIf a resource has `fence`, another node may then fence \
-             this host.\n",
+             this host.\nWith `only_copy_needs_quorum off`, the lease of the only in-sync copy never expires.\n",
         )?;
     }
     Ok(sysexits::OK)

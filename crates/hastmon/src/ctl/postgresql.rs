@@ -8,8 +8,9 @@ mod standbys;
 
 use std::path::Path;
 
+use hastmon_core::lease::unseen::require_off;
 use hastmon_core::restriction::Maintenance;
-use hastmon_core::rollout::maintenance::{Facts, Place, Stage, Task};
+use hastmon_core::rollout::maintenance::{Facts, Outcome, Place, Stage, Task};
 use hastmon_core::rollout::verdict::{self, Before, Verdict};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
@@ -41,6 +42,7 @@ pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, 
         return Err(Refused("--all-nodes and --before-start are options of upgrade".into()));
     }
     let db = Database::open(control_in_use(args)?, ConfigSource::new(&args.common)?, &wanted.resource)?;
+    check_statements(&db, wanted)?;
     match (unfinished(&db, wanted)?, task) {
         (Some(record), None) => resume(&db, &record, wanted).map(|_| sysexits::OK),
         (None, None) => end_for_other_node(&db, wanted),
@@ -52,14 +54,39 @@ pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, 
             )))
         }
         (Some(record), Some(task)) => match resume(&db, &record, wanted)? {
-            false if !wanted.all_nodes => Ok(sysexits::OK),
-            true if Facts::new(&db.detail()?, false).place == Place::Elsewhere => {
+            Outcome::Lapsed => Err(Refused(format!("no new {task} was begun. If you want one, repeat the command"))),
+            Outcome::Done if !wanted.all_nodes => {
+                done(&format!("This has finished the interrupted {task}, and begun no new one.\n"))
+            }
+            Outcome::Undone if Facts::new(&db.detail()?, &[]).place == Place::Elsewhere => {
                 Err(Refused(format!("{} now runs on another node: repeat the command there", wanted.resource)))
             }
             _ => begin(args, &db, task, wanted),
         },
         (None, Some(task)) => begin(args, &db, task, wanted),
     }
+}
+
+fn unchanged(why: impl std::fmt::Display) -> ControlError {
+    Refused(format!("{why}. Nothing was changed."))
+}
+
+/// Refuses a `--host-is-off` that is known to be wrong. The operator may have switched off another host by mistake.
+fn check_statements(db: &Database, wanted: &PostgresqlArgs) -> Result<(), ControlError> {
+    for node in &wanted.host_is_off {
+        let detail = db.detail()?;
+        let why = match detail.nodes.iter().find(|known| known.node == *node) {
+            None => format!("it is not a node of {}", wanted.resource),
+            Some(known) if known.role.is_some() && !detail.unseen_primaries.contains(node) => "it answers".into(),
+            Some(_) => continue,
+        };
+        return Err(unchanged(format!("--host-is-off names {}, but {why}", printable::text(node))));
+    }
+    Ok(())
+}
+
+fn check_primaries(detail: &StatusDetail, wanted: &PostgresqlArgs) -> Result<(), String> {
+    require_off(&wanted.resource, &detail.unseen_primaries, &wanted.host_is_off)
 }
 
 /// The task that this node has begun. If its record is gone, as after a detach, only an undo is possible.
@@ -82,18 +109,38 @@ fn unfinished(db: &Database, wanted: &PostgresqlArgs) -> Result<Option<Record>, 
     Ok(task.map(|task| Record { task, stage: Stage::Undoing, words: Vec::new(), files, is_other_database: false }))
 }
 
-/// Ends a task that was interrupted. Returns whether it was undone.
-fn resume(db: &Database, record: &Record, wanted: &PostgresqlArgs) -> Result<bool, ControlError> {
-    let (name, wants_undo) = (&wanted.resource, wanted.task == PostgresqlTask::Undo);
-    if db.run(Task::resume(record.task, name, db.patience(), record.stage, wants_undo), record, wanted)? {
-        await_service(db, None)?;
-        let is_surprise = wanted.task == PostgresqlTask::Continue;
-        let more =
-            if is_surprise { " It could not be continued from that step, but you can begin it again." } else { "" };
-        print(&format!("The {} was undone, and {name} runs again.{more}\n", record.task))?;
-        return Ok(true);
+/// Ends a task that was interrupted.
+fn resume(db: &Database, record: &Record, wanted: &PostgresqlArgs) -> Result<Outcome, ControlError> {
+    let (name, task, wants_undo) = (&wanted.resource, record.task, wanted.task == PostgresqlTask::Undo);
+    // The task itself waits for a daemon that has just started.
+    if let Ok(detail) = db.detail()
+        && Facts::new(&detail, &[]).has_quorum
+        && matches!(record.stage, Stage::Working | Stage::Promoting)
+        && !wants_undo
+    {
+        check_primaries(&detail, wanted).map_err(unchanged)?;
     }
-    report(db, record, &Before::default(), wanted.all_nodes).map(|()| false)
+    let outcome = db.run(Task::resume(task, name, db.patience(), record.stage, wants_undo), record, wanted)?;
+    match outcome {
+        Outcome::Done => report(db, record, &Before::default(), wanted.all_nodes)?,
+        Outcome::Undone => {
+            let is_surprise = wanted.task == PostgresqlTask::Continue;
+            let more =
+                if is_surprise { " It could not be continued from that step, but you can begin it again." } else { "" };
+            print(&format!("{}{more}\n", await_undone(db, task)?))?;
+        }
+        Outcome::Lapsed => print(&format!(
+            "An earlier {task} had been ended on another node. Its record is now removed, and {name} keeps its present data.\n"
+        ))?,
+    }
+    Ok(outcome)
+}
+
+/// Waits for the database after an undo, and describes its state.
+fn await_undone(db: &Database, task: Maintenance) -> Result<String, ControlError> {
+    await_service(db, None)?;
+    let state = if db.detail()?.restrictions.stop().is_some() { "stays stopped" } else { "runs again" };
+    Ok(format!("The {task} was undone, and {} {state}.", db.settings.name))
 }
 
 /// `undo` for a task whose node is lost.
@@ -111,21 +158,23 @@ fn end_for_other_node(db: &Database, wanted: &PostgresqlArgs) -> Result<u8, Cont
         let way_out = if is_undo { "" } else { &way_out };
         return Err(Refused(format!("the {task} was begun on {node}: run the command there{way_out}")));
     }
+    check_primaries(&detail, wanted).map_err(unchanged)?;
     let warning = format!(
         "{node} does not answer. This lets another node run {name} with the data from before the {task}. Writes that {node} \
          has taken since are LOST, and if its server still runs, TWO servers take writes.\n"
     );
-    if !wanted.yes && !confirm(&warning, &format!("{node} is off"), &format!("run {name} without {node}"))? {
+    if wanted.yes {
+        eprint!("{warning}");
+    } else if !confirm(&warning, &format!("{node} is off"), &format!("run {name} without {node}"))? {
         return Ok(sysexits::USAGE);
     }
     db.operate(Operation::EndMaintenance)?;
-    await_service(db, None)?;
-    done(&format!("The {task} was undone, and {name} runs again.\n"))
+    done(&(await_undone(db, task)? + "\n"))
 }
 
 /// Checks everything that the daemon would refuse after the slow preparation.
-fn check_cluster(detail: &StatusDetail, task: Maintenance, name: &str) -> Result<(), String> {
-    let facts = Facts::new(detail, false);
+fn check_cluster(detail: &StatusDetail, task: Maintenance, wanted: &PostgresqlArgs) -> Result<(), String> {
+    let (name, facts) = (&wanted.resource, Facts::new(detail, &[]));
     let own = detail.nodes.iter().find(|known| known.node == detail.node);
     if let Some(other) = detail.restrictions.describe_maintenance(name) {
         Err(other)
@@ -135,6 +184,8 @@ fn check_cluster(detail: &StatusDetail, task: Maintenance, name: &str) -> Result
         Err(format!("this node has the role init; first run: hastmonctl role secondary {name}"))
     } else if !facts.has_quorum {
         Err("this node reaches no quorum: bring back or replace the missing nodes first".into())
+    } else if let Err(why) = check_primaries(detail, wanted) {
+        Err(why)
     } else if task == Maintenance::Restore && facts.place == Place::Elsewhere {
         Err(format!("run this on the primary of {name}, or first: hastmonctl stop {name}"))
     } else if task != Maintenance::Restore && facts.place != Place::Here {
@@ -146,7 +197,13 @@ fn check_cluster(detail: &StatusDetail, task: Maintenance, name: &str) -> Result
 
 fn begin(args: &CtlArgs, db: &Database, task: Maintenance, wanted: &PostgresqlArgs) -> Result<u8, ControlError> {
     let (detail, files, name) = (db.detail()?, db.files()?, &wanted.resource);
-    let directory = db.server_in(&files)?.1;
+    let (server, directory) = db.server_in(&files)?;
+    // The cluster no longer knows of a detach that was undone on another node.
+    if server.is_detached() && detail.restrictions.maintenance().is_none() {
+        return Err(unchanged(format!(
+            "the server here is still detached; first run: hastmonctl postgresql undo {name}"
+        )));
+    }
     let is_upgraded =
         task == Maintenance::Upgrade && wanted.words.first().is_some_and(|new| Path::new(new) == Path::new(&directory));
     if is_upgraded && wanted.all_nodes && !wanted.dry_run {
@@ -160,15 +217,15 @@ fn begin(args: &CtlArgs, db: &Database, task: Maintenance, wanted: &PostgresqlAr
         }
         return done(&format!("This node uses {directory} already. Nothing was changed.\n"));
     } else if task == Maintenance::Upgrade && !wanted.all_nodes && detail.runs_on.as_ref() != Some(&detail.node) {
+        check_primaries(&detail, wanted).map_err(unchanged)?;
         return standbys::upgrade_this(db, wanted);
     }
-    let refused = |why| Refused(format!("{why}. Nothing was changed."));
-    check_cluster(&detail, task, name).map_err(refused)?;
+    check_cluster(&detail, task, wanted).map_err(unchanged)?;
     let standbys = wanted.all_nodes.then(|| Standbys::check(db, wanted)).transpose()?;
     let (words, files) = (wanted.words.clone(), files.text().to_owned());
     let mut record = Record { task, stage: Stage::Stopping, words, files, is_other_database: false };
     let (server, work) = db.task_of(&record, wanted)?;
-    let prepared = server.prepare(&work).map_err(refused)?;
+    let prepared = server.prepare(&work).map_err(unchanged)?;
     record.is_other_database = prepared.is_other_database;
     let warning = printable::text(&prepared.warning) + "\n";
     if wanted.yes || wanted.dry_run {
@@ -178,7 +235,12 @@ fn begin(args: &CtlArgs, db: &Database, task: Maintenance, wanted: &PostgresqlAr
         server.take_back(&work).map_err(Refused)?;
         return if wanted.dry_run { done("This was a dry run: nothing was changed.\n") } else { Ok(sysexits::USAGE) };
     }
-    if db.run(Task::begin(task, name, db.patience()), &record, wanted)? {
+    // The preparation and the question may have taken hours.
+    if let Err(why) = check_primaries(&db.detail()?, wanted) {
+        server.take_back(&work).map_err(Refused)?;
+        return Err(unchanged(why));
+    }
+    if db.run(Task::begin(task, name, db.patience()), &record, wanted)? != Outcome::Done {
         return Err(Refused(format!("the {task} was undone")));
     }
     let outcome = report(db, &record, &Before::of(&detail), wanted.all_nodes);

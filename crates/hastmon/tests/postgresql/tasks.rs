@@ -1,11 +1,12 @@
 //! `hastmonctl postgresql`: restores, upgrades and detaches under writing clients.
 
 use std::ffi::OsStr;
+use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::clients::TABLE;
-use crate::database::{Database, bin};
+use crate::database::{Database, address, bin};
 use crate::support::command::Output;
 use crate::support::time::{now_ns, pause, wait_some, wait_some_within};
 use crate::{TWO_COPIES, assert_safe};
@@ -170,6 +171,76 @@ fn major_upgrade_and_detaching_lose_no_row() {
     assert_safe(&db, 0);
     assert_eq!(db.pid("a", "disk/new/postmaster.pid"), server);
     assert_eq!(sql(&db, "a", "SELECT count(*) FROM pg_replication_slots"), ["0"]);
+}
+
+/// The command that restores the backup `old`, and leaves the file `fetched` beside it.
+fn fetch_old(db: &Database) -> String {
+    format!("cd {} && touch fetched && cp -a old/. $PGDATA", db.path("", "backups").display())
+}
+
+#[test]
+fn primary_that_may_still_serve_is_replaced_only_once_it_is_stated_to_be_off() {
+    let created = Database::create(&TWO_COPIES, "remote_apply on", "only_copy_needs_quorum off");
+    let Some(db) = created.map(boot_with_socket) else { return };
+    back_up(&db, "old");
+    // Only the witness has a pin, because b is off while a becomes the only copy.
+    db.power_off("b");
+    await_status(&db, "a", "votes are kept");
+    db.hosts.isolate("a");
+    db.shell("b", "install -d -o postgres run/pg");
+    db.power_on("b");
+    await_status(&db, "b", "b: standby, NOT in sync");
+    await_status(&db, "w", "a: not heard");
+
+    let (fetch, config) = (fetch_old(&db), db.path("", "hastmon.conf"));
+    let assert_refused =
+        |output: Output, why: &str| assert!(output.code != 0 && output.stderr.contains(why), "{output:?}");
+    for words in [&["restore", "db", &fetch][..], &["upgrade", "db", "/nonexistent"], &["detach", "db"]] {
+        assert_refused(task(&db, "b", words), "add: --host-is-off a");
+    }
+    assert_refused(task(&db, "b", &["--host-is-off=w", "restore", "db", &fetch]), "it answers");
+    assert_refused(task(&db, "b", &["--host-is-off=x", "restore", "db", &fetch]), "not a node");
+    assert!(!db.path("backups", "fetched").exists());
+
+    let text = fs::read_to_string(&config).unwrap();
+    let line = format!("node a {}", address("a"));
+    fs::write(&config, text.replace(&line, &format!("{line}:9"))).unwrap();
+    assert_refused(db.ctl("b", &["apply", "--yes"]), "add: --host-is-off a");
+    let allowed = db.ctl("b", &["apply", "--dry-run", "--host-is-off=a"]);
+    assert!(allowed.stdout.contains("This was a dry run"), "{allowed:?}");
+    let others = text.split_inclusive('\n').filter(|line| !line.starts_with("node a") && !line.starts_with("on a"));
+    fs::write(&config, others.collect::<String>()).unwrap();
+    assert_refused(db.ctl("b", &["apply", "--yes"]), "role --force primary db");
+    fs::write(&config, text).unwrap();
+    assert_eq!(sql(&db, "a", "SELECT pg_is_in_recovery()"), ["f"]);
+
+    db.power_off("a");
+    assert_eq!(task(&db, "b", &["--host-is-off=a", "restore", "db", &fetch]).code, 0);
+    db.await_write(|server| server == "b");
+}
+
+#[test]
+fn leftovers_of_ended_tasks_are_not_used_by_a_later_one() {
+    let Some(db) = Database::create(&TWO_COPIES, "", "").map(prepare_for_upgrade) else { return };
+    back_up(&db, "old");
+    assert_ne!(upgrade(&db, "a", "--before-start=false").code, 0);
+    assert_eq!(db.settle(), "a");
+    sql(&db, "a", "CREATE TABLE newer AS SELECT 'saved'");
+    // A host that is lost during a promotion keeps this record, while the task is undone on another node.
+    let leave_record = |kind: &str, words: &[String]| {
+        let files = fs::read_to_string(db.path("", "hastmon.conf")).unwrap();
+        let record = serde_json::json!({ "task": kind, "stage": "promoting", "words": words, "files": files, "is_other_database": false });
+        fs::write(db.path("a", "state/task-db.json"), record.to_string()).unwrap();
+    };
+    leave_record("restore", &[fetch_old(&db)]);
+    let repeated = task(&db, "a", &["restore", "db", &fetch_old(&db)]);
+    assert!(repeated.code != 0 && repeated.stderr.contains("no new restore was begun"));
+    leave_record("upgrade", &[db.path("a", "disk/new").display().to_string(), format!("bin={}", newest())]);
+    assert_eq!(upgrade(&db, "a", "").code, 0);
+    assert!(task(&db, "a", &["undo", "db"]).stdout.contains("No task"));
+    assert!(sql(&db, "a", "SHOW data_directory")[0].ends_with("/new"));
+    assert_eq!(sql(&db, "a", "TABLE newer"), ["saved"]);
+    assert_safe(&db, 0);
 }
 
 /// pg_upgrade refuses tablespaces unless the version changes.

@@ -10,6 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::losses::losses;
 use crate::config::{Config, Key, Part, Program, Resource};
+use crate::lease::unseen::cannot_remove;
 use crate::node::Daemon;
 use crate::reload_plan::{Definition, Definitions, plan_reload};
 use crate::resource::Supervisor;
@@ -123,9 +124,31 @@ fn holder(now: Instant, of: &Supervisor) -> Option<&str> {
     is_here.then(|| of.inbound().me()).or_else(|| of.inbound().runs_on_now(now, of.settings())).or_else(bound)
 }
 
+/// A cluster that has never run may correct its list of hosts without any statement.
+fn unseen_primaries(now: Instant, of: &Supervisor) -> Vec<&str> {
+    if of.inbound().in_sync().newest().is_some() { of.unseen_primaries(now) } else { Vec::new() }
+}
+
+/// Adds the nodes that are removed, or given to another host, while they may run the resource.
+fn add_lost_primaries(preview: &mut Preview, now: Instant, old: &Supervisor, new: &Resource) {
+    let (name, unseen) = (&new.name, unseen_primaries(now, old));
+    let is_removed = |node: &str| new.nodes.iter().all(|new| new != node);
+    if let Some(node) = holder(now, old).filter(|node| is_removed(node) && !unseen.contains(node)) {
+        preview.hazards.push(format!("node {node} would be removed, but runs {name}. Next: hastmonctl drain {node}"));
+    }
+    for node in unseen {
+        let mut addresses = old.settings().peer_names.iter().filter(|(_, peer)| peer == node);
+        if is_removed(node) {
+            preview.hazards.push(cannot_remove(name, node));
+        } else if addresses.any(|address| !new.peer_names.contains(address)) {
+            preview.replaced_primaries.entry(name.clone()).or_default().push(node.into());
+        }
+    }
+}
+
 fn add_removed(preview: &mut Preview, now: Instant, old: &Supervisor) {
     let name = &old.settings().name;
-    let Some(node) = holder(now, old) else { return };
+    let Some(node) = holder(now, old).or_else(|| unseen_primaries(now, old).pop()) else { return };
     preview.removed_from.insert(name.clone(), node.to_string());
     if old.is_paused() {
         preview
@@ -139,9 +162,7 @@ fn add_changed(preview: &mut Preview, now: Instant, old: &Supervisor, new: &Reso
     let has_same_key = Key::is_same(settings.key.as_ref(), new.key.as_ref());
     preview.changes_secret |= !has_same_key;
     preview.changes_addresses |= settings.addresses().any(|address| new.addresses().all(|new| new != address));
-    if let Some(node) = holder(now, old).filter(|node| new.nodes.iter().all(|new| new != node)) {
-        preview.hazards.push(format!("node {node} would be removed, but runs {name}. Next: hastmonctl drain {node}"));
-    }
+    add_lost_primaries(preview, now, old, new);
     preview.losses.extend(losses(old.inbound().me(), settings, new).into_iter().map(|loss| (name.clone(), loss)));
     let kinds = old.program().replicated_part().zip(new.exec.replicated_part());
     if old.role() == Role::Primary && kinds.is_some_and(|(old, new)| discriminant(old) != discriminant(new)) {

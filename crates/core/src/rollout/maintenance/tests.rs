@@ -1,6 +1,8 @@
 //! Loses the command, the daemon, the host or a reply after each request of a task.
 
 use super::*;
+use crate::replication::{CopyDetail, ReplicationDetail};
+use crate::restriction::Restriction;
 
 const KINDS: [Maintenance; 3] = [Maintenance::Restore, Maintenance::Upgrade, Maintenance::Detach];
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -87,11 +89,13 @@ impl World {
                 return Ok(Some(Facts {
                     has_quorum: true,
                     is_reserved,
-                    is_overruled: !is_reserved && self.is_other_in_sync,
+                    has_ended: !is_reserved,
+                    is_in_sync: self.place == Place::Here,
+                    uses_old_data: self.kind == Maintenance::Upgrade && !self.uses_new_files && self.hold.is_none(),
                     place: self.place,
                     is_server_down: self.hold.is_some() && self.place != Place::Here,
                     has_other_copy: self.is_other_in_sync,
-                    needs_confirmation: false,
+                    ..Facts::default()
                 }));
             }
             Ask::Store(stage) => self.stage = *stage,
@@ -124,7 +128,7 @@ impl World {
                 assert_eq!(self.uses_new_files, self.kind == Maintenance::Upgrade);
                 (self.is_stopped, self.place) = (false, Place::HereUnrecorded);
             }
-            Ask::Confirm => panic!("nothing waits for a confirmation"),
+            Ask::Confirm(_) => panic!("nothing waits for a confirmation"),
         }
         Ok(None)
     }
@@ -134,7 +138,7 @@ impl World {
         let mut replies = Vec::new();
         for number in 0..10_000 {
             let (wait, asks) = match task.step(self.now, replies, &mut String::new()) {
-                Next::End(outcome) => return Some(outcome.map(|()| task.is_undone())),
+                Next::End(outcome) => return Some(outcome.map(|()| task.outcome() == Outcome::Undone)),
                 Next::Round(wait, asks) => (wait, asks),
             };
             self.now = self.now + wait;
@@ -222,4 +226,95 @@ fn interrupted_restore_is_continued_and_an_interrupted_upgrade_is_undone() {
         assert_eq!((world.stage, world.hold), (Some(Stage::Working), Some(Hold::Untouched)));
         assert_eq!(world.run(Task::resume(kind, "db", PATIENCE, Stage::Working, false), None), Some(Ok(is_undone)));
     }
+}
+
+/// The requests of a task while the facts stay the same, and its end.
+fn run_with(mut task: Task, facts: Facts) -> (Vec<Ask>, Result<Outcome, String>) {
+    let (mut now, mut all, mut replies) = (Instant::default(), Vec::new(), Vec::new());
+    for _ in 0..10_000 {
+        match task.step(now, replies, &mut String::new()) {
+            Next::End(end) => return (all, end.map(|()| task.outcome()).map_err(|why| why.to_string())),
+            Next::Round(wait, asks) => {
+                (now, replies) = (now + wait, [Ok(Some(Facts { has_quorum: true, ..facts }))].into());
+                all.extend(asks.into_iter().filter(|ask| *ask != Ask::Look));
+            }
+        }
+    }
+    panic!("the command does not end");
+}
+
+fn at(kind: Maintenance, stage: Stage) -> Task {
+    Task::resume(kind, "db", PATIENCE, stage, false)
+}
+
+#[test]
+fn no_data_is_changed_or_promoted_beside_an_unseen_primary() {
+    let facts = Facts { is_reserved: true, is_server_down: true, has_unseen_primary: true, ..Facts::default() };
+    let begun = KINDS.map(|kind| Task::begin(kind, "db", PATIENCE));
+    for task in begun.into_iter().chain([at(Maintenance::Restore, Stage::Promoting)]) {
+        let (asks, end) = run_with(task, facts);
+        assert!(!asks.contains(&Ask::CarryOut) && !asks.contains(&Ask::Force), "{asks:?}");
+        assert!(end.unwrap_err().contains("MAY STILL BE SERVING"));
+    }
+}
+
+#[test]
+fn task_refuses_a_loss_that_it_has_not_announced() {
+    for (kind, stage, loss, is_announced) in [
+        (Maintenance::Restore, Stage::Promoting, Act::DropUnreplicated, true),
+        (Maintenance::Restore, Stage::Promoting, Act::DropDamaged, false),
+        (Maintenance::Upgrade, Stage::Working, Act::EndServer, false),
+        (Maintenance::Detach, Stage::Undoing, Act::DropUnreplicated, false),
+    ] {
+        let (asks, end) =
+            run_with(at(kind, stage), Facts { is_reserved: true, pending_loss: Some(loss), ..Facts::default() });
+        assert_eq!(asks.contains(&Ask::Confirm(loss)), is_announced, "{kind} {loss}");
+        assert_eq!(end.unwrap_err().contains("hastmonctl replica confirm db"), !is_announced);
+    }
+}
+
+/// The status on a, whose task was undone on b.
+fn undone_on_b() -> StatusDetail {
+    let copy = |node: &str| CopyDetail { node: node.into(), is_in_sync: node == "b", ..CopyDetail::default() };
+    let replication = Some(ReplicationDetail { copies: ["a", "b"].map(copy).into(), ..ReplicationDetail::default() });
+    let mut detail = StatusDetail { node: "a".into(), replication, ..StatusDetail::default() };
+    for scope in [Scope::Everywhere, Scope::Node("b".into())] {
+        let lifted = detail.restrictions.next(&scope, true, "root", "b", 1);
+        detail.restrictions.insert(scope, lifted);
+    }
+    detail
+}
+
+#[test]
+fn later_stop_drain_or_task_does_not_revive_an_undone_task() {
+    let later =
+        [(Scope::Everywhere, None), (Scope::Node("b".into()), None), (Scope::Everywhere, Some(Maintenance::Restore))];
+    for (scope, maintenance) in later {
+        let mut detail = undone_on_b();
+        let value = Restriction { maintenance, ..detail.restrictions.next(&scope, false, "root", "b", 2) };
+        detail.restrictions.insert(scope, value);
+        for kind in [Maintenance::Restore, Maintenance::Upgrade] {
+            let (asks, end) = run_with(at(kind, Stage::Promoting), Facts::new(&detail, &[]));
+            assert_eq!(end, Ok(Outcome::Undone));
+            assert!(!asks.iter().any(|ask| matches!(ask, Ask::Force | Ask::Operate(_))), "{asks:?}");
+        }
+    }
+}
+
+#[test]
+fn record_of_an_ended_task_changes_nothing_on_a_node_that_has_rejoined() {
+    for place in [Place::Here, Place::Elsewhere] {
+        let facts = Facts { place, is_in_sync: true, ..Facts::new(&undone_on_b(), &[]) };
+        for stage in [Stage::Promoting, Stage::Ending] {
+            let only_marks = [Ask::Hold(None), Ask::Store(None)].into();
+            assert_eq!(run_with(at(Maintenance::Upgrade, stage), facts), (only_marks, Ok(Outcome::Lapsed)));
+        }
+    }
+}
+
+#[test]
+fn converted_data_is_not_used_once_the_old_data_may_have_run() {
+    let facts = Facts { is_reserved: true, place: Place::Here, uses_old_data: true, ..Facts::default() };
+    let (asks, end) = run_with(at(Maintenance::Upgrade, Stage::Promoting), facts);
+    assert!(end == Ok(Outcome::Undone) && !asks.contains(&Ask::Configure { is_new: true }), "{asks:?}");
 }

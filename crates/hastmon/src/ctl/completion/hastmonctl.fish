@@ -63,6 +63,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
 complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm init'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -a 'restore upgrade detach continue undo'
+complete -c hastmonctl -n '__fish_seen_subcommand_from apply setup postgresql' -l host-is-off -x -d 'State that this unreachable primary is off'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l link -d 'Use hard links'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l dry-run -d 'Only check'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l all-nodes -d 'Also upgrade the standbys'

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::config::Resource;
 use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::restriction::Maintenance;
-use hastmon_core::rollout::maintenance::{self, Ask, Facts, Hold};
+use hastmon_core::rollout::maintenance::{self, Ask, Facts, Hold, Outcome, Stage};
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
@@ -116,17 +116,18 @@ impl Database {
         Ok((self.server_in(&files)?.0, task))
     }
 
-    /// Runs a task to its end. Returns whether it was undone.
+    /// Runs a task to its end.
     pub(super) fn run(
         &self,
         mut steps: maintenance::Task,
         record: &Record,
         wanted: &PostgresqlArgs,
-    ) -> Result<bool, ControlError> {
+    ) -> Result<Outcome, ControlError> {
         let (server, task) = self.task_of(record, wanted)?;
-        let send = |ask: &Ask| self.carry_out(ask, record, (&server, &task)).map_err(procedure::failure);
+        let send =
+            |ask: &Ask| self.carry_out(ask, record, (&server, &task), &wanted.host_is_off).map_err(procedure::failure);
         procedure::run(&mut steps, |round| round.iter().map(send).collect()).map_err(|why| Refused(why.to_string()))?;
-        Ok(steps.is_undone())
+        Ok(steps.outcome())
     }
 
     fn carry_out(
@@ -134,9 +135,17 @@ impl Database {
         ask: &Ask,
         record: &Record,
         (server, task): (&Postgresql, &Task),
+        off: &[String],
     ) -> Result<Option<Facts>, ControlError> {
         match ask {
-            Ask::Look => return Ok(Some(Facts::new(&self.detail()?, server.is_down()))),
+            Ask::Look => {
+                let uses_old_data = record.task == Maintenance::Upgrade
+                    && record.stage == Stage::Promoting
+                    && !server.is_held()
+                    && self.names_old_directory(&self.files()?, record)?;
+                let facts = Facts::new(&self.detail()?, off);
+                return Ok(Some(Facts { is_server_down: server.is_down(), uses_old_data, ..facts }));
+            }
             Ask::Store(stage) => self.journal.write(stage.map(|stage| Record { stage, ..record.clone() }).as_ref()),
             Ask::Hold(Some(Hold::Down)) => server.hold(true, "stopping the server").map_err(Refused),
             Ask::Hold(Some(Hold::Untouched)) => server.hold(false, describe_work(record.task)).map_err(Refused),
@@ -149,19 +158,27 @@ impl Database {
             }
             Ask::Configure { .. } => Ok(()),
             Ask::Force => self.force(),
-            Ask::Confirm => self.command_copy(None, ReplicaCommand::Confirm),
+            Ask::Confirm(loss) if self.detail()?.pending_loss == Some(*loss) => {
+                self.command_copy(None, ReplicaCommand::Confirm)
+            }
+            Ask::Confirm(_) => Ok(()),
         }
         .map(|()| None)
+    }
+
+    fn names_old_directory(&self, files: &Snapshot, record: &Record) -> Result<bool, ControlError> {
+        Ok(self.server_in(files)?.1 == self.server_in(&Snapshot::from_text(&record.files))?.1)
     }
 
     /// Keeps the changes that an `apply` has made since the task began, or fails.
     fn configure(&self, record: &Record, is_new: bool) -> Result<(), ControlError> {
         let (before, now) = (Snapshot::from_text(&record.files), self.files()?);
-        let names_old = self.server_in(&now)?.1 == self.server_in(&before)?.1;
-        match (is_new, names_old) {
+        match (is_new, self.names_old_directory(&now, record)?) {
             (true, true) => self.install(&self.upgraded(&now, &record.words)?.0),
             // The file may have been written without the reload that follows.
             (true, false) | (false, true) => self.install(&now),
+            // The task has not changed the file yet, so the line is that of a later upgrade.
+            (false, false) if matches!(record.stage, Stage::Stopping | Stage::Working) => Ok(()),
             (false, false) if now == self.upgraded(&before, &record.words)?.0 => self.install(&before),
             (false, false) => {
                 Err(Refused("the configuration has changed since: put the old `postgresql` line back".into()))

@@ -20,7 +20,7 @@ use self::plan::{Host, Plan};
 use self::protocol::{Facts, Files, Outcome, Step, Stored};
 use self::ssh::{Login, Package};
 use super::key;
-use crate::cli::{CommonArgs, SetupArgs};
+use crate::cli::{CommonArgs, DeployArgs, SetupArgs};
 use crate::cluster::apply_key::ApplyKey;
 use crate::config_file::snapshot::Snapshot;
 use crate::config_file::{ConfigSource, secret_file};
@@ -78,6 +78,7 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
             login.ask::<Facts>(Step::Examine(shared.files.clone()))
         })?;
         let hosts: Vec<Host> = members.into_iter().zip(facts).map(|(member, facts)| Host { member, facts }).collect();
+        plan::check_primaries(&hosts, &wanted.deploy.host_is_off)?;
         shared.tokens = read_tokens(&hosts, &shared.files)?;
         Ok((plan::plan(&hosts)?, hosts, logins, shared))
     });
@@ -91,8 +92,7 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
     if let Some(code) = ask_consent(&plan, &hosts, &wanted)? {
         return Ok(code);
     }
-    let wait = wanted.deploy.wait.unwrap_or(DEFAULT_WAIT);
-    let outcome = match carry_out(&plan, &hosts, &mut logins, &shared, wait) {
+    let outcome = match carry_out(&plan, &hosts, &mut logins, &shared, &wanted.deploy) {
         Ok(outcome) => outcome,
         Err(why) => {
             log_sink::report(&format!("{why}\nCorrect this, and run the same command again."));
@@ -230,7 +230,7 @@ fn carry_out(
     hosts: &[Host],
     logins: &mut [Login<'_>],
     Shared { files, key, tokens }: &Shared,
-    wait: Duration,
+    options: &DeployArgs,
 ) -> Result<Outcome, String> {
     let mut on = |name: &str, what: &str, work: &dyn Fn(&Host, &mut Login<'_>) -> Result<(), String>| {
         // A closed standard output must not leave the cluster half started.
@@ -264,9 +264,11 @@ fn carry_out(
         })?;
     }
     if let Some(name) = &plan.apply_on {
-        on(name, "applying", &|_, login| login.ask(Step::Apply(files.clone())))?;
+        on(name, "applying", &|_, login| {
+            login.ask(Step::Apply { files: files.clone(), off: options.host_is_off.clone() })
+        })?;
     }
     let _ = print("Waiting until a failover would work.\n");
     let first = logins.first().ok_or("there is no host")?;
-    first.ask(Step::Await(wait)).map_err(|why| format!("{}: {why}", first.node))
+    first.ask(Step::Await(options.wait.unwrap_or(DEFAULT_WAIT))).map_err(|why| format!("{}: {why}", first.node))
 }

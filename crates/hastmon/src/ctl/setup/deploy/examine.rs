@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use hastmon_core::config::{Address, Config, DrbdLine, Host, Part, Program, Resource, Route};
 use hastmon_core::types::Role;
+use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_parts::Part as _;
 use hastmon_parts::postgresql::Postgresql;
 
 use super::protocol::{Daemon, Database, Facts};
 use super::ssh::INSTALLED;
-use crate::cluster::view::{ClusterView, ResourceView};
 use crate::config_file::snapshot::Snapshot;
 use crate::config_file::{ConfigSource, LoadError};
 use crate::ctl::upgrade::service::SYSTEMD;
@@ -97,11 +97,7 @@ fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Fa
                 .is_some_and(|(_, digest)| digest != Config { node: host_name(), ..old.clone() }.digest()),
             up: view.nodes.iter().filter(|node| node.up).map(|node| node.name.clone()).collect(),
             paused: view.resources.iter().filter(|it| it.paused.is_some()).map(|it| it.name.clone()).collect(),
-            only_copies: view
-                .resources
-                .iter()
-                .filter_map(|it| Some((it.name.clone(), lost_only_copy(&view, it)?)))
-                .collect(),
+            unseen_primaries: unseen_primaries(control)?,
         });
     } else if Path::new(&config.statedir).exists() {
         facts.voters = old.as_ref().and_then(|old| Some(old.resources.first()?.nodes.clone()));
@@ -109,12 +105,17 @@ fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Fa
     Ok(config.control.clone())
 }
 
-/// The unreachable node that has the only in-sync copy of a resource.
-fn lost_only_copy(view: &ClusterView, resource: &ResourceView) -> Option<String> {
-    let in_sync: Vec<&String> = resource.replicas.iter().filter(|it| it.in_sync).map(|it| &it.node).collect();
-    let [only] = in_sync[..] else { return None };
-    let is_up = view.nodes.iter().any(|node| node.name == *only && node.up);
-    (resource.runs_on.is_none() && !is_up).then(|| only.clone())
+/// The resources that an unreachable node may still be serving, each with that node.
+fn unseen_primaries(control: &Path) -> Result<Vec<(String, String)>, String> {
+    let mut all = Vec::new();
+    for entry in client::status(control, &[ALL_RESOURCES.to_owned()])? {
+        let Some(detail) = entry.outcome.ok().and_then(|status| status.detail) else { continue };
+        // After an interrupted first deployment, no copy has been in sync yet.
+        if detail.replication.iter().flat_map(|data| &data.copies).any(|copy| copy.is_in_sync) {
+            all.extend(detail.unseen_primaries.into_iter().map(|node| (entry.resource.clone(), node)));
+        }
+    }
+    Ok(all)
 }
 
 /// A missing token file is no error, because the plan copies it.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hastmon_core::lease::unseen::{cannot_remove, require_off};
+
 use super::members::Member;
 use super::protocol::{Database, Facts, VERSION};
 
@@ -59,6 +61,25 @@ pub(super) fn plan(hosts: &[Host]) -> Result<Plan, Vec<String>> {
         plan.apply_on = data_nodes.min_by_key(|host| !host.is_outdated()).map(|host| host.name().to_string());
     }
     if faults.is_empty() { Ok(plan) } else { Err(faults) }
+}
+
+/// The resources that a node may still be serving according to any daemon, each with that node.
+fn unseen_primaries(hosts: &[Host]) -> BTreeSet<&(String, String)> {
+    hosts.iter().flat_map(|host| &host.facts.daemon).flat_map(|daemon| &daemon.unseen_primaries).collect()
+}
+
+/// Refuses to replace or remove a host that may still be serving. The operator has stated that those in `off` are off.
+pub(super) fn check_primaries(hosts: &[Host], off: &[String]) -> Result<(), Vec<String>> {
+    let mut faults = Vec::new();
+    for (resource, node) in unseen_primaries(hosts) {
+        match hosts.iter().find(|host| host.name() == node) {
+            None => faults.push(cannot_remove(resource, node)),
+            // The host has voted before, and its address stays, so it is the missing one itself.
+            Some(host) if host.facts.voters.is_some() && !hosts.iter().any(Host::is_outdated) => {}
+            Some(_) => faults.extend(require_off(resource, std::slice::from_ref(node), off).err()),
+        }
+    }
+    if faults.is_empty() { Ok(()) } else { Err(faults) }
 }
 
 fn faults_of(host: &Host, hosts: &[Host], is_serving: bool) -> Vec<String> {
@@ -195,12 +216,9 @@ impl Plan {
             lines.push(format!("{name}: apply the configuration to all nodes\n{diff}").trim_end().to_string());
         }
         lines.extend(self.removed.iter().map(|name| format!("REMOVE {name}: stop hastmon there afterwards")));
-        let only_copies: BTreeSet<_> =
-            hosts.iter().flat_map(|host| &host.facts.daemon).flat_map(|it| &it.only_copies).collect();
-        for (resource, name) in only_copies {
+        for (resource, name) in unseen_primaries(hosts) {
             lines.push(format!(
-                "WARNING: the unreachable {name} has the only in-sync copy of {resource}, and MAY STILL BE SERVING it. If you \
-                 replace that host, switch it off first"
+                "WARNING: the unreachable {name} MAY STILL BE SERVING {resource}. If you replace that host, it must stay off"
             ));
         }
         lines.into_iter().map(|line| format!("  {}\n", line.replace('\n', "\n      "))).collect()

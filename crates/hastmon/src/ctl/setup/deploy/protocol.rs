@@ -30,8 +30,8 @@ pub(super) enum Step {
     Prepare { files: Files, key: Option<Zeroizing<String>>, disable: Vec<String>, set_aside: Vec<String> },
     /// Stops these units, and starts the daemon.
     Start { files: Files, stop: Vec<String> },
-    /// Writes the files, and runs `hastmonctl apply`.
-    Apply(Files),
+    /// Writes the files, and runs `hastmonctl apply` with the statement that these hosts are off.
+    Apply { files: Files, off: Vec<String> },
     /// Returns an [`Outcome`] once a failover would work, or after this time.
     Await(Duration),
     /// Runs hastmonctl with these arguments.
@@ -89,8 +89,8 @@ pub(super) struct Daemon {
     /// The nodes that it is in contact with.
     pub(super) up: Vec<String>,
     pub(super) paused: Vec<String>,
-    /// The resources whose only in-sync copy is on an unreachable node, each with that node.
-    pub(super) only_copies: Vec<(String, String)>,
+    /// The resources that an unreachable node may still be serving, each with that node.
+    pub(super) unseen_primaries: Vec<(String, String)>,
 }
 
 /// The data directory of a `postgresql` part. The other fields are those of [`hastmon_parts::postgresql::Contents`].

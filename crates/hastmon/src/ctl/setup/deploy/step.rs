@@ -56,7 +56,7 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
             json!(Target::new(&node, &files)?.prepare(key.as_deref(), &disable, &set_aside)?)
         }
         Step::Start { files, stop } => json!(Target::new(&node, &files)?.start(&stop)?),
-        Step::Apply(files) => json!(Target::new(&node, &files)?.apply()?),
+        Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
         Step::Run(arguments) => json!(run(&node, &arguments)?),
         Step::Await(limit) => json!(await_failover(&source(&node, None)?, limit)?),
     })
@@ -144,10 +144,11 @@ impl Target {
         systemctl(&["enable", "--now", &unit]).map_err(|why| format!("{why}\nFor the reason: journalctl -u {unit}"))
     }
 
-    fn apply(&self) -> Result<(), String> {
+    fn apply(&self, off: &[String]) -> Result<(), String> {
         self.back_up()?;
         let previous = self.write(&self.files)?;
-        let status = Command::new(INSTALLED).args(["apply", "--yes"]).stdout(io::stderr()).status();
+        let statements = off.iter().map(|node| format!("--host-is-off={node}"));
+        let status = Command::new(INSTALLED).args(["apply", "--yes"]).args(statements).stdout(io::stderr()).status();
         match status.map_err(|error| format!("cannot run {INSTALLED}: {error}"))?.code() {
             Some(0) => Ok(()),
             // A refused file must not take effect at the next restart.

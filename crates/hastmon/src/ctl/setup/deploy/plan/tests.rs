@@ -130,3 +130,23 @@ fn host_is_replaced_only_if_the_old_one_is_off_and_nothing_is_paused() {
     assert!(changed(|daemon| daemon.paused.push("web".into())).contains("hastmonctl resume web"));
     assert!(changed(|daemon| daemon.version = "0.9".into()).starts_with("a: hastmon 0.9 runs there"));
 }
+
+#[test]
+fn primary_that_one_voter_misses_is_replaced_only_once_it_is_stated_to_be_off() {
+    let with_pin = |names| {
+        let mut hosts = cluster(names, "a b w", "b w");
+        hosts.last_mut().unwrap().facts.daemon.as_mut().unwrap().unseen_primaries.push(("db".into(), "a".into()));
+        hosts
+    };
+    let mut hosts = with_pin("a b w");
+    for off in [&[][..], &["b".into()]] {
+        assert!(check_primaries(&hosts, off).unwrap_err()[0].ends_with("--host-is-off a"));
+    }
+    assert_eq!(check_primaries(&hosts, &["a".into()]), Ok(()));
+    assert!(check_primaries(&with_pin("b w"), &["a".into()]).unwrap_err()[0].ends_with("--force primary db"));
+    // The old host itself only needs its daemon started, but its image at another address is a replacement.
+    hosts[0].facts.voters = hosts[1].facts.voters.clone();
+    assert_eq!(check_primaries(&hosts, &[]), Ok(()));
+    hosts[1].facts.diff = Some("+node".into());
+    assert!(check_primaries(&hosts, &[]).is_err());
+}
