@@ -502,7 +502,7 @@ impl LegacyDaemonHarness {
             self.processes.execute(self.now, &action);
             match action {
                 Action::Reply { conn, message, keep } => self.reply(conn, &message, keep),
-                Action::LoadVoteRecord(_) | Action::SaveDnsCache(_) => {}
+                Action::LoadVoteRecord(_) | Action::SaveDnsCache(_) | Action::SaveHosts(_) => {}
                 Action::Welcome { .. }
                 | Action::Send { .. }
                 | Action::RecordVote { .. }

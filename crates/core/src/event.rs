@@ -541,6 +541,18 @@ pub enum Event {
         /// Why the change is not allowed yet.
         why: String,
     },
+    /// This host was replaced or removed. Logged when it learns that, and at each start.
+    #[error("{why}. Stop and disable hastmon here; hastmonctl explain shows how to take the host back")]
+    HostDismissed {
+        /// What has happened, according to which nodes.
+        why: String,
+    },
+    /// This host is a member of the cluster again.
+    #[error("this host was taken back by {by}, and votes again")]
+    HostReadmitted {
+        /// The node or the command.
+        by: String,
+    },
     /// The hardware watchdog is armed and being fed. It resets the host if the host freezes.
     #[error("the hardware watchdog is armed: it resets this host if the host hangs for {after:?}")]
     HardwareWatchdogArmed {

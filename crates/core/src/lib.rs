@@ -14,6 +14,7 @@ pub mod event;
 pub mod fence;
 pub mod health;
 pub mod hooks;
+pub mod hosts;
 pub mod io;
 pub mod lease;
 mod legacy;

@@ -28,6 +28,7 @@ use crate::wire::reply::ReloadReply;
 mod admission;
 mod commands;
 mod fence_agents;
+mod former_hosts;
 mod legacy;
 mod peer_messages;
 mod reload;
@@ -43,6 +44,7 @@ use crate::transport::inbound::InboundLinks;
 use commands::operation::{PendingOperation, QueuedOperation};
 use commands::pause::PendingPause;
 pub use commands::role_and_status::MAX_REQUESTED_RESOURCES;
+use former_hosts::HostsWrite;
 use reload::Reloads;
 use resources::Resources;
 use shutdown::STOPPING;
@@ -60,6 +62,7 @@ pub struct Daemon {
     saved_dns_cache: String,
     /// The host names whose failed lookup has been logged.
     unresolved_names: BTreeSet<String>,
+    hosts_write: HostsWrite,
     rate_limit: RateLimit,
     reloads: Reloads,
     /// During shutdown: when the next resource is stopped even if the concurrency limit is reached.
@@ -114,7 +117,7 @@ impl Daemon {
         seed: u64,
         recovered: RecoveredState,
     ) -> (Self, Vec<Action>) {
-        let common = NodeShared::new(seed, recovered.names.clone());
+        let common = NodeShared::new(seed, recovered.names.clone(), recovered.hosts.clone());
 
         let mut daemon = Self {
             config: Config { resources: Vec::new(), ..config.clone() },
@@ -123,6 +126,7 @@ impl Daemon {
             pids: BTreeMap::new(),
             saved_dns_cache: recovered.names.to_text(),
             unresolved_names: BTreeSet::new(),
+            hosts_write: HostsWrite::Idle,
             rate_limit: RateLimit::default(),
             reloads: Reloads::default(),
 
@@ -217,9 +221,7 @@ impl Daemon {
             }
             Input::LateWorker(late) => self.with_named(step, &late.resource.clone(), |of, cx| of.adopt_late(cx, *late)),
             Input::WorkerReport(id, report) => self.with_worker(step, id, |of, cx| of.on_worker_report(cx, report)),
-            Input::Legacy(id, legacy_input) => self.with_worker(step, id, |supervisor, cx| {
-                supervisor.update_role(cx, |machine| machine.on_legacy(legacy_input))
-            }),
+            Input::Legacy(id, got) => self.with_worker(step, id, |of, cx| of.update_role(cx, |it| it.on_legacy(got))),
             Input::WorkerDrained(id) => self.with_worker(step, id, |of, cx| of.on_worker_drained(cx, id)),
             Input::FenceAgentChecked { node, fault } => self.on_fence_agent_checked(step, node, fault),
             Input::FencePrechecked { resource, node, cut_off } => {
@@ -229,7 +231,7 @@ impl Daemon {
                 self.on_fence_exited(step, &resource, node, exit, output)
             }
             Input::WorkerStarted(id, pid) => self.on_worker_started(step, id, pid),
-            Input::LinkUp(id, welcome) => self.common.links.on_up(id, &welcome, step.out),
+            Input::LinkUp(id, welcome) => self.on_link_up(step, id, &welcome),
             Input::LinkReply(id, message) => self.on_link_reply(step, id, &message),
             Input::LinkLost(id, loss) => self.common.links.on_lost(step.now, id, loss),
             Input::PathReport(by, report) => self.on_path_report(step, by, report),
@@ -237,6 +239,7 @@ impl Daemon {
             Input::WorkerExited(id, exit) => self.on_worker_exited(step, id, exit),
             Input::Resolved(name, found) => self.on_resolved(step, name, found),
             Input::DnsCacheSaved(result) => self.on_dns_cache_saved(&result),
+            Input::HostsSaved(result) => self.on_hosts_saved(step.now, &result),
             Input::UnknownClient(address) => self.on_unknown_client(step, address),
             Input::Refused(address, why) => step.log_refusal(&address, why),
             Input::Hangup => self.on_hangup(step),
@@ -366,7 +369,10 @@ impl Daemon {
                 self.with_worker(step, id, |supervisor, cx| supervisor.on_session(cx, session, event));
             }
             let mut cx = Context { now, common: &mut self.common, out: step.out };
-            self.resources.due(now).for_each(|supervisor| supervisor.on_timer(&mut cx));
+            for supervisor in self.resources.due(now) {
+                supervisor.check_hosts(&mut cx);
+                supervisor.on_timer(&mut cx);
+            }
             while let Some((due, all)) = self.common.steady_timers.take_due(now) {
                 all.into_iter().for_each(|id| {
                     self.with_steady(step, id, |supervisor, cx| supervisor.steady_heartbeat(cx, id, due))
@@ -389,6 +395,7 @@ impl Daemon {
             }
         }
         self.common.links.flush(now, step.out);
+        self.save_hosts(step);
         self.answer_pending_pauses(step);
         self.answer_pending_operations(step);
         self.connections.pack(self.common.stopping, step.out);
@@ -446,6 +453,7 @@ impl Daemon {
             self.pending_operations.iter().map(|pending| pending.poll_at).min(),
             self.queued_operations.front().map(|first| first.try_at),
             self.shutdown_deadline(),
+            self.hosts_write.deadline(),
         ]
         .into_iter()
         .flatten();

@@ -132,6 +132,8 @@ pub enum ErrorCode {
     Authentication = 5,
     /// The resource is paused. This code is an extension to protocol 0.
     Paused = 6,
+    /// This host was replaced or removed. This code is an extension to protocol 0.
+    Dismissed = 7,
 }
 
 impl ErrorCode {

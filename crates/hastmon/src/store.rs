@@ -1,5 +1,5 @@
-//! The state directory: one small vote record per resource, plus the pause records and the cached host names. This
-//! module stores and reads records, and makes no voting decisions.
+//! The state directory: one small vote record per resource, plus the pause records, the record of hosts and the
+//! cached host names. This module stores and reads records, and makes no voting decisions.
 //!
 //! A record is written under another name, synced and renamed into place, and then the directory is synced. After a
 //! crash at any point, the file is either the complete old or the complete new one. Anything else is an error, which
@@ -16,6 +16,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use hastmon_core::hosts::{self, HostRecords};
 use hastmon_core::lease::record::{MAX_TEXT_LEN, RecordError, VoteRecord};
 use hastmon_core::pause::{self, PauseRecord};
 use hastmon_core::transport::dns_cache::{self, DnsCache};
@@ -40,6 +41,8 @@ const PREFIX: &str = "vote.";
 const PAUSE_PREFIX: &str = "pause.";
 /// The file with the cached addresses of the configured host names.
 const NAMES: &str = "names";
+/// The file with the present and former hosts.
+const HOSTS: &str = "hosts";
 /// The temporary file used to test for free space.
 const PROBE_FILE: &str = "room~";
 /// The file of the timed test write.
@@ -295,6 +298,31 @@ impl Store {
         found.unwrap_or_default()
     }
 
+    /// Records the present and former hosts, as [`write`](Self::write) does.
+    ///
+    /// # Errors
+    /// Fails if any step fails.
+    pub(crate) fn write_hosts(&self, text: &str) -> Result<(), StoreError> {
+        self.replace(&self.directory.join(HOSTS), text, hosts::MAX_TEXT_LEN)
+    }
+
+    /// The present and former hosts. A damaged record is logged and begun again.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read. A replaced host could otherwise serve again.
+    pub(crate) fn read_hosts(&self) -> Result<HostRecords, StoreError> {
+        let path = self.directory.join(HOSTS);
+        let Some(text) = read_file(&path, hosts::MAX_TEXT_LEN)? else { return Ok(HostRecords::default()) };
+        let found = str::from_utf8(&text).ok().and_then(HostRecords::from_text);
+        if found.is_none() {
+            log::error!(
+                "{} is damaged, so replaced and removed hosts are no longer known: keep them off",
+                path.display()
+            );
+        }
+        Ok(found.unwrap_or_default())
+    }
+
     fn path(&self, resource: &str) -> PathBuf {
         self.directory.join(PREFIX.to_string() + &file_name(resource))
     }
@@ -307,7 +335,7 @@ fn read_file(path: &Path, limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
         Err(Errno::NOENT) => return Ok(None),
         Err(error) => return Err(failed("open", path, error.into())),
     };
-    let mut text = Vec::with_capacity(limit);
+    let mut text = Vec::new();
     let limit = u64::try_from(limit + 1).unwrap_or(u64::MAX);
     file.take(limit).read_to_end(&mut text).map_err(|source| failed("read", path, source))?;
     Ok(Some(text))

@@ -57,7 +57,10 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
                     (None, None) => Vec::new(),
                 };
                 let peer_names = infer_peer_names(file, section, cluster);
-                let resource = Resource { shared: shared(file, section), own_addresses, peer_names, ..resource };
+                let own_host = cluster.map(|cluster| (cluster.address(), resource.own_name(node.as_str())));
+                let hosts = peer_names.iter().map(|(address, name)| (address, name.as_str())).chain(own_host);
+                let shared = shared(file, section).with_hosts(&resource.nodes, hosts);
+                let resource = Resource { shared, own_addresses, peer_names, ..resource };
                 check_timing(&resource, &layers, problems);
                 resources.push(resource);
             }

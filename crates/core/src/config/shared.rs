@@ -5,6 +5,7 @@
 //! and daemon-wide settings. Keys and their hashes are never included; each connection already proves that they match.
 
 use alloc::borrow::ToOwned as _;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
@@ -13,16 +14,16 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::Resource;
 use super::dump;
 use super::format::format_duration;
 use super::mask::short_options;
 use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
 use super::program::{Part, Program};
+use super::{Address, Resource};
 use crate::time::Duration;
 
 /// The maximum number of compared settings of one resource. Further ones from a peer are ignored.
-pub const MAX_SHARED: usize = 32;
+pub const MAX_SHARED: usize = 33;
 /// Longer values, such as lists of friends, are sent as a digest. Nobody would compare them by eye anyway.
 const MAX_VALUE_LEN: usize = 80;
 
@@ -30,6 +31,9 @@ const MAX_VALUE_LEN: usize = 80;
 pub(crate) const DIGEST: &str = "digest ";
 /// The name under which all parts of a resource are compared as one value.
 pub(crate) const PARTS: &str = "parts";
+/// The name of the digest of all nodes with their addresses. It is not reported as a difference, because nodes may reach
+/// each other at different addresses.
+const HOSTS: &str = "hosts";
 
 /// Ends the name of a setting that 1.0.0-beta.1 computes or shows differently for the same file. The plain name keeps
 /// that release's value, so that a mixed cluster reports no false difference. Nodes that both send the revised name
@@ -107,6 +111,21 @@ impl SharedSettings {
         Self::new(pairs)
     }
 
+    /// Adds the digest of the hosts. It comes last, because earlier releases read one setting less.
+    pub(super) fn with_hosts<'a>(self, nodes: &[String], known: impl Iterator<Item = (&'a Address, &'a str)>) -> Self {
+        let mut lines: BTreeSet<String> = nodes.iter().cloned().collect();
+        for (address, node) in known {
+            lines.extend(address.paths().map(|path| format!("{node} {}", path.endpoint_key())));
+        }
+        let hosts = digest(&Vec::from_iter(lines).join("\n"));
+        Self(format!("{}{HOSTS}{END}{hosts}{END}", self.0).into())
+    }
+
+    /// Whether both configurations have the same nodes at the same addresses.
+    pub(crate) fn has_hosts_of(&self, other: &Self) -> bool {
+        self.iter().any(|pair| pair.0 == HOSTS && other.iter().any(|theirs| theirs == pair))
+    }
+
     /// The settings received from a peer. Names and values that are too long or contain control characters are dropped.
     pub fn from_peer(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let is_valid = |text: &str| text.len() <= MAX_VALUE_LEN && !text.contains(char::is_control);
@@ -125,7 +144,7 @@ impl SharedSettings {
     pub fn differences<'a>(&'a self, there: &'a Self) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
         self.iter().filter_map(move |(name, here)| {
             let (_, theirs) = there.iter().find(|(known, _)| *known == name)?;
-            let differs = here != theirs && !(self.revises(name) && there.revises(name));
+            let differs = here != theirs && name != HOSTS && !(self.revises(name) && there.revises(name));
             differs.then(|| (name.trim_end_matches(REVISED), here, theirs))
         })
     }

@@ -65,6 +65,7 @@ impl Event {
                 | Self::ProxyFailed { .. }
                 | Self::FenceAgentRecovered { .. }
                 | Self::Forced
+                | Self::HostDismissed { .. }
                 | Self::Rebooting
         )
     }
@@ -103,7 +104,7 @@ impl Event {
             }
             Self::ProbeFailed { .. } | Self::CheckRestart { .. } | Self::MoveDelayed { .. } => Level::Warning,
             Self::FenceAgentRecovered { .. } | Self::ProbePassed { .. } | Self::RouteRecovered { .. } => Level::Info,
-            Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
+            Self::HostDismissed { .. } | Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
             Self::DiscardApproved { ground, .. } if ground.is_lossless() => Level::Info,
             Self::CopyRestart { .. } | Self::OnlyCopy { .. } | Self::DiscardApproved { .. } => Level::Warning,
             Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
@@ -134,7 +135,7 @@ impl Event {
                 Level::Info
             }
             Self::StopOrdered { .. } | Self::StartOrdered { .. } => Level::Info,
-            Self::Drained { .. } | Self::Undrained { .. } => Level::Info,
+            Self::Drained { .. } | Self::Undrained { .. } | Self::HostReadmitted { .. } => Level::Info,
             Self::Resumed { .. } | Self::PauseEnded | Self::LeftRunning { .. } => Level::Info,
             Self::Connected { .. } | Self::WayBack { .. } | Self::NameKnown { .. } => Level::Info,
             Self::LeaseWon { .. } | Self::WorkerBack | Self::AcceptedByKey { .. } => Level::Info,

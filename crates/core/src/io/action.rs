@@ -78,6 +78,9 @@ pub enum Action {
     /// Writes the DNS cache for the next daemon. The result arrives as
     /// [`Input::DnsCacheSaved`](crate::node::Input::DnsCacheSaved).
     SaveDnsCache(String),
+    /// Durably writes the record of hosts for the next daemon. The result arrives as
+    /// [`Input::HostsSaved`](crate::node::Input::HostsSaved).
+    SaveHosts(String),
     /// Runs the fence script of a resource for a node, limited by `fence_timeout`, unless this host is itself cut off.
     /// The result of that network check arrives as [`Input::FencePrechecked`](crate::node::Input::FencePrechecked), and
     /// the script's exit as [`Input::FenceExited`](crate::node::Input::FenceExited).

@@ -144,6 +144,8 @@ pub enum Input {
     },
     /// The result of writing the DNS cache.
     DnsCacheSaved(Result<(), String>),
+    /// The result of writing the record of hosts.
+    HostsSaved(Result<(), String>),
     /// A worker of the previous daemon has answered only after this daemon's start. It must be dismissed unless
     /// [`Action::AdoptWorker`](crate::node::Action::AdoptWorker) follows in the same step.
     LateWorker(Box<WaitingWorker>),

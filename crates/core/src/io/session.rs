@@ -44,6 +44,16 @@ pub enum SessionEvent {
     HandshakeTimeout(String),
 }
 
+/// The result of the attempts to open a session with a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Contact {
+    /// No attempt has ended since the role began or the last session closed.
+    Pending,
+    Accepted,
+    Refused,
+    Silent,
+}
+
 /// What `hastmonctl status` shows about a remote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoteReport {

@@ -97,6 +97,8 @@ pub enum Rule {
     LaterWrites,
     /// A primary whose copy is not a member of a newer set gives up.
     Superseded,
+    /// A host that gets the notice that it was replaced or removed no longer votes or serves.
+    Dismissed,
     /// [`GateRule::OwnFloor`]
     OwnFloor = GateRule::OwnFloor as u8,
     /// [`GateRule::Spare`]

@@ -22,7 +22,7 @@ impl Daemon {
     /// Whether a client at this address may connect at all. Other clients get no reply unless they prove that they have
     /// a key.
     pub fn is_known_address(&self, address: IpAddr) -> bool {
-        self.addresses().any(|known| self.matches_address(known, address))
+        self.addresses().any(|known| self.matches_address(known, address)) || self.is_former_address(address)
     }
 
     /// Whether any resource has a key. If none has, nothing needs to be read from an unknown address.
@@ -42,11 +42,14 @@ impl Daemon {
         }
     }
 
-    /// Returns the peer that a first message names and the key that it must prove, if that peer is a node of the named
-    /// resource.
+    /// Returns the peer that a first message names and the key that it must prove, if that peer is or was a node of the
+    /// named resource.
     fn claimed_peer<'a>(&'a self, first: &'a List) -> Option<(&'a str, &'a Key)> {
         let (node, (_, supervisor)) = (first.str("node")?, self.find(first.str("resource")?)?);
-        supervisor.inbound().may_connect(supervisor.settings(), node).ok()?;
+        let is_former = self.common.hosts.confirmed(&supervisor.settings().name).any(|former| former.host.node == node);
+        if !is_former {
+            supervisor.inbound().may_connect(supervisor.settings(), node).ok()?;
+        }
         Some((node, supervisor.settings().key.as_ref()?))
     }
 
@@ -152,6 +155,15 @@ impl Daemon {
         has_key: bool,
     ) -> Result<(usize, Address), String> {
         let Hello { node, resource, .. } = hello;
+        if let Some(notice) = self.notice_for(hello, client, first, has_key) {
+            return Err(notice.describe(node));
+        }
+        if let Some(dismissal) = self.dismissal(resource).filter(|dismissal| !dismissal.by.contains(node)) {
+            let (me, fate, by) = (self.own_name(), dismissal.fate, dismissal.nodes());
+            return Err(alloc::format!(
+                "that host is a former {me}, which was {fate} according to {by}: see hastmonctl cluster on {by}"
+            ));
+        }
         if let Some(known) = self.known_by_address(resource, client) {
             return Ok(known);
         }

@@ -88,15 +88,18 @@ impl Daemon {
                 self.on_switchover(step, conn, &resource, to);
             }
             Request::Explain { resource } if matches!(client, Client::ControlSocket(_)) => {
-                let explained = match self.find(&resource) {
-                    Some((_, supervisor)) => {
+                let explained = match (self.resource(&resource), self.dismissal(&resource)) {
+                    (Some(supervisor), Some(dismissal)) if !supervisor.may_still_run() => {
+                        Ok(crate::report::explain::explain_dismissal(supervisor, dismissal).into_sentences())
+                    }
+                    (Some(supervisor), _) => {
                         let now = (step.now, auth.unix_now_s);
                         let found = crate::report::explain::explain(now, supervisor, self.queue_reason(supervisor));
                         let lost = self.lost_paths(step.now, supervisor.settings());
                         let found = found.with_lost_paths(auth.unix_now_s, &resource, &lost);
                         Ok(found.with_hardware_watchdog(self.hardware_watchdog.as_ref()).into_sentences())
                     }
-                    None => Err(alloc::format!("there is no resource {resource} on this node")),
+                    (None, _) => Err(alloc::format!("there is no resource {resource} on this node")),
                 };
                 step.reply(conn, ExplainReply(explained).encode());
             }

@@ -34,6 +34,9 @@ impl Daemon {
         };
         let Client::Network { peer, .. } = client else { return step.close(conn) };
         self.note_call(step.now, &hello);
+        if self.send_notice(step, conn, peer.ip(), &hello, message) {
+            return;
+        }
         let (resource, slot) = (hello.resource.clone(), bundle::first_session(message).map(|number| (conn, number)));
         let node = hello.node.clone();
         let session = if slot.is_some() { self.connections.new_id() } else { conn };
@@ -168,8 +171,15 @@ impl Daemon {
             return step.close(conn);
         };
         let Some(node) = supervisor.node_of(conn) else { return step.close(conn) };
+        // A dismissed host admits only the nodes that have dropped it.
+        let taken_back_by = self.dismissal(&supervisor.settings().name).map(|_| node.to_string());
         match PeerMessage::decode(message, node) {
-            Ok(decoded) => self.with_resource(step, at, |supervisor, cx| supervisor.on_peer_message(cx, conn, decoded)),
+            Ok(decoded) => self.with_resource(step, at, |supervisor, cx| {
+                if let Some(node) = &taken_back_by {
+                    supervisor.on_taken_back(cx, node);
+                }
+                supervisor.on_peer_message(cx, conn, decoded);
+            }),
             Err(error) => {
                 step.log_refusal(&node, alloc::format!("message for {}: {error}", supervisor.settings().name));
                 step.close(conn);

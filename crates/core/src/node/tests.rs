@@ -19,6 +19,7 @@ use core::net::IpAddr;
 
 mod admission;
 mod adoption;
+mod former_hosts;
 mod fuzz;
 mod links;
 mod many_resources;

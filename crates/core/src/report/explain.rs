@@ -13,6 +13,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::event::RoleReason;
+use crate::hosts::Dismissal;
 use crate::pause::TimeOfDay;
 use crate::report::redundancy::{self, NodeProblem, ProblemKind};
 use crate::resource::Supervisor;
@@ -174,6 +175,29 @@ pub(crate) fn explain(
         standbys,
         is_down: explainer.detail.runs_on.is_none(),
     }
+}
+
+/// Explains a resource on a host that was replaced or removed.
+pub(crate) fn explain_dismissal(supervisor: &Supervisor, dismissal: &Dismissal) -> Explanation {
+    let (settings, nodes) = (supervisor.settings(), dismissal.nodes());
+    let name = &settings.name;
+    let role = if settings.role_on_start == Role::Witness { "watchdog" } else { "--force primary" };
+    let why = Vec::from([
+        capitalize(&dismissal.to_string()) + ".",
+        format!(
+            "Its configuration is outdated, and must not be given to other nodes. On {nodes}, hastmonctl cluster shows where {name} runs."
+        ),
+    ]);
+    let change = Vec::from([
+        "If this host is no longer needed, stop and disable hastmon here. Its data has been left in place.".to_string(),
+        format!(
+            "To take it back, list it in the configuration on {nodes}, and give that file to all hosts. It then rejoins by itself."
+        ),
+        format!(
+            "Only if all current hosts are off for good, and their later writes may be lost: hastmonctl role {role} {name}"
+        ),
+    ]);
+    Explanation { why, change, ..Explanation::default() }
 }
 
 /// Explains why this node refuses a switchover. If it does not hold the lease, the message names the holder as far as

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use crate::config::Resource;
 use crate::event::Event;
 use crate::fence::shared::SharedFence;
+use crate::hosts::HostRecords;
 use crate::io::action::Action;
 use crate::io::ids::{ConnId, WorkerId};
 use crate::scheduler::steady_timers::SteadyTimers;
@@ -40,6 +41,7 @@ pub(crate) struct NodeShared {
     pub(crate) peer_queue_moved_at: Option<Instant>,
     /// The resolved addresses of the host names in the configuration.
     pub(crate) dns: DnsCache,
+    pub(crate) hosts: HostRecords,
     pub(crate) shared_fence: SharedFence,
     /// Resources of a fenced pair whose primary is this node and cannot run them.
     pub(crate) failing_primaries: BTreeSet<String>,
@@ -52,8 +54,8 @@ pub(crate) struct NodeShared {
 }
 
 impl NodeShared {
-    pub(crate) fn new(seed: u64, dns: DnsCache) -> Self {
-        Self { seed, dns, ..Self::default() }
+    pub(crate) fn new(seed: u64, dns: DnsCache, hosts: HostRecords) -> Self {
+        Self { seed, dns, hosts, ..Self::default() }
     }
 
     /// Whether this node has so many resources that their scripts could overload it.

@@ -15,6 +15,7 @@ use crate::role::{self, LegacyAction, RoleMachine, RoleSetup, SessionEvent, Sess
 use crate::time::Instant;
 use crate::transport::outbound::LinkTiming;
 use crate::types::{Role, State};
+use crate::wire::notice::READS_NOTICE;
 use crate::wire::peer::{Hello, PROTOCOLS, PeerMessage};
 use crate::wire::{VERSION, tag};
 use crate::worker::WorkerSetup;
@@ -31,6 +32,9 @@ impl Supervisor {
         machine.base.lacks_pin_record = !self.pause_state.has_pin_record;
         machine.base.has_passed_test =
             core::mem::take(&mut self.carryover.has_passed_test) && self.role == Role::Primary;
+        if !self.carryover.has_had_worker {
+            machine.await_first_contact();
+        }
         cx.out.push(match worker_setup {
             Some(worker_setup) => Action::StartWorker {
                 id,
@@ -203,8 +207,8 @@ impl Supervisor {
             instance_id: Some(cx.common.seed),
         };
         let (key, own_addresses) = (settings.key.clone(), settings.own_addresses.clone());
-        let hello =
-            if key.is_some() { tag::with_own_addresses(hello.encode(), &own_addresses) } else { hello.encode() };
+        let hello = hello.encode().with_flag(READS_NOTICE, true);
+        let hello = if key.is_some() { tag::with_own_addresses(hello, &own_addresses) } else { hello };
         let params = LinkParams {
             excluded_nodes: settings.nodes_not_at(&address),
             address,

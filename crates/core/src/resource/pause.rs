@@ -174,6 +174,16 @@ impl Supervisor {
         }
     }
 
+    /// Forgets a pause, which would keep the resource running on a dismissed host. No new version is made, so a pause of
+    /// the cluster applies again if the host is taken back.
+    pub(super) fn drop_pause(&mut self, cx: &mut Context<'_>) {
+        if self.is_paused() {
+            self.forget_pause(cx);
+            self.pause_state = PauseState::default();
+            self.adopt_pause(cx, Pause { restrictions: self.restrictions().clone(), ..Pause::default() }, true);
+        }
+    }
+
     /// Handles the result of writing the pause record.
     pub(crate) fn on_pause_recorded(&mut self, cx: &mut Context<'_>, id: u64, result: Result<(), String>) {
         let Some((_, record)) = self.pause_state.recorded.as_ref().filter(|(newest, _)| *newest == id) else { return };

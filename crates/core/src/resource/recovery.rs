@@ -1,5 +1,6 @@
 //! The state that a starting daemon recovers from its predecessor.
 
+mod hosts;
 pub mod saved_roles;
 
 use alloc::collections::BTreeMap;
@@ -7,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::hooks::started_by::StartedBy;
+use crate::hosts::HostRecords;
 use crate::pause::PauseRecord;
 use crate::resource::recovery::saved_roles::{SavedRole, SavedRoles};
 use crate::transport::dns_cache::DnsCache;
@@ -34,6 +36,8 @@ pub struct RecoveredState {
     pub roles: SavedRoles,
     /// The host name addresses cached by the previous daemon.
     pub names: DnsCache,
+    /// The present and former hosts, as the previous daemon knew them.
+    pub hosts: HostRecords,
 }
 
 /// The recovered state of one resource.

@@ -52,6 +52,9 @@ impl Supervisor {
                 self.keep_old_program(cx, started_by.or(leftover.take()));
             }
         }
+        if self.log_dismissal(cx) {
+            role = (Role::Init, RoleReason::Start);
+        }
         if let Some(waiting) = waiting {
             return self.adopt(cx, waiting);
         }

@@ -121,6 +121,16 @@ impl RoleMachine {
         }
     }
 
+    /// Makes the first election wait for the answer of each peer, which may be a notice that this host was replaced.
+    pub(crate) fn await_first_contact(&mut self) {
+        self.with_quorum(|quorum, _, _| quorum.awaits_first_contact = true);
+    }
+
+    /// Requests no votes before `until`, while a notice that this host was replaced is being checked.
+    pub(crate) fn defer_election(&mut self, until: Instant) {
+        self.with_quorum(|quorum, _, _| quorum.deferred_until = until);
+    }
+
     /// Orders a resource that is found running to be stopped even if it is paused, because it is a leftover that no
     /// lease covers.
     pub fn require_stop(&mut self) {

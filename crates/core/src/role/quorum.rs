@@ -124,6 +124,10 @@ pub struct Quorum {
     own_vote_fails: bool,
     /// The lease is renewed with its old terms, because no majority could vote for the reloaded ones.
     are_terms_postponed: bool,
+    /// This is the daemon's first role, so no peer has accepted this host yet.
+    pub(super) awaits_first_contact: bool,
+    /// No election begins before this time.
+    pub(super) deferred_until: Instant,
 }
 
 /// A released lease, remembered so that the release can be forwarded. A voter that was not connected to the holder
@@ -206,6 +210,8 @@ impl Quorum {
             restart_pin_until: None,
             own_vote_fails: false,
             are_terms_postponed: false,
+            awaits_first_contact: false,
+            deferred_until: now,
         };
         quorum.peer_voter_sets.announce(quorum.configured().0);
         setup.assumed_vote.iter().for_each(|other| quorum.assume_vote(other.clone()));

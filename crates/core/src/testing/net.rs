@@ -7,6 +7,7 @@ mod hosts;
 use alloc::collections::BTreeMap;
 
 use super::*;
+use crate::hosts::HostRecords;
 use crate::lease::Voters;
 use crate::lease::record::VoteRecord;
 use crate::node::{Action, Input};
@@ -20,7 +21,11 @@ use hosts::Host;
 pub(crate) const A: usize = 0;
 pub(crate) const B: usize = 1;
 pub(crate) const C: usize = 2;
-const NODES: [&str; 3] = ["a", "b", "c"];
+/// Spare hosts, which replace `a` and `c` unless they are given other names.
+pub(crate) const X: usize = 3;
+pub(crate) const Y: usize = 4;
+const HOSTS: [usize; 5] = [A, B, C, X, Y];
+const NODES: [&str; 5] = ["a", "b", "c", "a", "c"];
 
 /// Maximum number of steps in one wait; more indicates an endless loop.
 const MAX_STEPS: usize = 200_000;
@@ -41,14 +46,18 @@ pub(crate) fn file(resources: &[&str]) -> String {
     format!("heartbeat_interval 1 timeout 2 start_timeout 60 status_timeout 5 hook_timeout 20 exec /r\n{sections}")
 }
 
-fn config_at(at: usize, file: &str) -> Config {
-    let outcome = load(file, &NodeName::new(NODES[at]).unwrap());
+fn config_at(at: usize, node: &Node, file: &str) -> Config {
+    let outcome = load(file, &NodeName::new(node.name.unwrap_or(NODES[at])).unwrap());
     outcome.config.unwrap_or_else(|| panic!("{:?}", outcome.diagnostics))
 }
 
 #[derive(Default)]
 pub(crate) struct Node {
     daemon: Option<Daemon>,
+    pub(crate) name: Option<&'static str>,
+    hosts: HostRecords,
+    /// The further network delay of this node's replies.
+    pub(crate) reply_delay: Duration,
     /// Incremented whenever the node's daemon exits.
     generation: u64,
     records: BTreeMap<String, VoteRecord>,
@@ -56,7 +65,7 @@ pub(crate) struct Node {
     /// How long the disk takes for one vote record or pause record.
     pub(crate) write_time: Duration,
     disk_free_at: Instant,
-    /// If set, the node does not support bundles.
+    /// If set, the node does not support bundles or notices.
     pub(crate) is_old: bool,
     /// If set, connection attempts from and to the node time out.
     pub(crate) is_cut_off: bool,
@@ -70,7 +79,7 @@ type Later = Box<dyn FnOnce(&mut Net)>;
 #[derive(Default)]
 pub(crate) struct Net {
     pub(crate) now: Instant,
-    pub(crate) nodes: [Node; 3],
+    pub(crate) nodes: [Node; 5],
     pub(crate) wires: Vec<Wire>,
     /// The network delay of each reply.
     pub(crate) delay: Duration,
@@ -108,7 +117,7 @@ impl Net {
     }
 
     fn start_with(&mut self, at: usize, file: &str, peers: PeerProtocol) {
-        let (config, waiting) = (config_at(at, file), self.nodes[at].host.waiting());
+        let (config, waiting) = (config_at(at, &self.nodes[at], file), self.nodes[at].host.waiting());
         let gone = waiting.iter().filter(|(name, _)| config.resources.iter().all(|resource| resource.name != **name));
         let leftovers = gone
             .map(|(name, waits)| {
@@ -116,7 +125,13 @@ impl Net {
             })
             .collect();
         let pauses = self.nodes[at].pauses.values().cloned().collect();
-        let found = RecoveredState { pauses, waiting, leftovers, ..RecoveredState::default() };
+        let found = RecoveredState {
+            pauses,
+            hosts: self.nodes[at].hosts.clone(),
+            waiting,
+            leftovers,
+            ..RecoveredState::default()
+        };
         let (daemon, actions) = Daemon::with_recovered(self.now, config, peers, self.count, found);
         self.nodes[at].daemon = Some(daemon);
         self.carry_out(at, actions);
@@ -140,7 +155,7 @@ impl Net {
     }
 
     pub(crate) fn reload(&mut self, at: usize, file: &str) {
-        self.give(at, Input::Reload(Box::new(config_at(at, file))));
+        self.give(at, Input::Reload(Box::new(config_at(at, &self.nodes[at], file))));
     }
 
     pub(crate) fn control(&mut self, at: usize, request: &Request) {
@@ -204,7 +219,7 @@ impl Net {
     }
 
     fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {
-        let Node { daemon, records, .. } = &mut self.nodes[at];
+        let Node { daemon, records, hosts, .. } = &mut self.nodes[at];
         Some(match action {
             Action::LoadVoteRecord(resource) => {
                 let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
@@ -228,6 +243,10 @@ impl Net {
             Action::RecordPause { id, record } => {
                 Input::PauseRecorded { resource: record.resource.clone(), id: *id, result: Ok(()) }
             }
+            Action::SaveHosts(text) => {
+                *hosts = HostRecords::from_text(text).unwrap();
+                Input::HostsSaved(Ok(()))
+            }
             Action::DrainWorker(id) => Input::WorkerDrained(*id),
             _ => return None,
         })
@@ -242,7 +261,7 @@ impl Net {
     pub(crate) fn until(&mut self, span: Duration, condition: impl Fn(&Self) -> bool) -> Duration {
         let since = self.now;
         self.run(span, &condition);
-        assert!(condition(self), "not within {span:?}: {:?}", [A, B, C].map(|at| self.events(at)));
+        assert!(condition(self), "not within {span:?}: {:?}", HOSTS.map(|at| self.events(at)));
         self.now.since(since)
     }
 
@@ -262,7 +281,7 @@ impl Net {
         } else if let Some(at) = self.nodes.iter().position(|node| due.is_some() && of_daemon(node) == due) {
             self.give(at, Input::Timer);
         } else {
-            [A, B, C].into_iter().for_each(|at| self.wake_workers(at));
+            HOSTS.into_iter().for_each(|at| self.wake_workers(at));
         }
         due.is_some()
     }
@@ -293,8 +312,12 @@ impl Net {
         self.nodes[at].host.running.contains(resource)
     }
 
+    pub(crate) fn daemon(&self, at: usize) -> &Daemon {
+        self.nodes[at].daemon.as_ref().unwrap()
+    }
+
     pub(crate) fn resource(&self, at: usize, resource: &str) -> &Supervisor {
-        self.nodes[at].daemon.as_ref().unwrap().resource(resource).unwrap()
+        self.daemon(at).resource(resource).unwrap()
     }
 
     /// Returns the detailed status of a resource.
@@ -305,7 +328,7 @@ impl Net {
     /// Asserts that no resource was started or stopped on any node.
     #[track_caller]
     pub(crate) fn assert_undisturbed(&self) {
-        for at in [A, B, C] {
+        for at in HOSTS {
             assert_eq!(self.calls(at, Hook::Start) + self.calls(at, Hook::Stop), 0, "{:?}", self.events(at));
         }
     }

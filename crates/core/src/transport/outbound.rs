@@ -11,7 +11,7 @@ mod link;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::ToString as _;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 pub(crate) use link::{LinkTiming, SessionOwner};
@@ -170,6 +170,30 @@ impl OutboundLinks {
                 self.assign(session, template.new_like(), LinkChoice::Any)
             }
         }
+    }
+
+    /// Closes a link whose first message was answered with a notice, and returns the worker whose session that concerns.
+    /// Each other session makes its own handshake.
+    pub(crate) fn on_notice(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        message: String,
+        out: &mut Vec<Action>,
+    ) -> Option<WorkerId> {
+        out.push(Action::CloseLink(id));
+        let Some(&OutboundLink { state: OutboundState::Opening(first), .. }) = self.all.get(&id) else {
+            self.on_lost(now, id, LinkError::Refused(message));
+            return None;
+        };
+        let mut link = self.all.remove(&id)?;
+        let refused = link.sessions.remove(&first);
+        for session in core::mem::take(&mut link.sessions).into_values() {
+            self.assign(session, OutboundLink { has_rejections: true, ..link.new_like() }, LinkChoice::Fresh);
+        }
+        let refused = refused?;
+        self.end_session(&refused, SessionEvent::Refused { message, priority: None });
+        Some(refused.owner.0)
     }
 
     /// Returns the silent link for which `id` is being opened as a second link.

@@ -16,6 +16,7 @@ pub mod bundle;
 pub mod detail;
 pub mod frame;
 mod message;
+pub(crate) mod notice;
 pub mod nv;
 pub mod operation;
 pub mod peer;

@@ -64,9 +64,14 @@ pub fn with_own_addresses(hello: List, addresses: &[Address]) -> List {
     hello.with_str(OWN_ADDRESSES, &places.join(","))
 }
 
+/// The endpoint keys of the sender according to its own configuration, separated by commas.
+pub(crate) fn own_addresses(hello: &List) -> &str {
+    hello.str(OWN_ADDRESSES).unwrap_or_default()
+}
+
 /// Whether the sender's own configuration lists the sender at this address.
 pub(crate) fn lists_own_address(hello: &List, address: &Address) -> bool {
-    let places = hello.str(OWN_ADDRESSES).unwrap_or_default();
+    let places = own_addresses(hello);
     address.paths().map(Address::endpoint_key).any(|place| places.split(',').any(|listed| listed == place))
 }
 

@@ -51,13 +51,23 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let absence = absence(&nodes, cut_link::find(&nodes, &reports).filter(|_| may_be_network), &all);
     let of_nodes = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all, &absence));
     let of_resources = all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &absence));
-    let findings = causes::sorted(of_nodes.chain(of_resources));
+    let findings = match &own.facts.dismissal {
+        Some(why) => vec![dismissal(why, &own.facts)],
+        None => causes::sorted(of_nodes.chain(of_resources)),
+    };
     let causes = causes::group(&findings, &absence);
     let problems: Vec<Problem> = findings.into_iter().map(|finding| finding.problem).collect();
     let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
     let (node, summary) = (own.facts.name.clone(), String::new());
     let view = ClusterView { schema: SCHEMA, node, unix_ms, level, summary, problems, causes, nodes, resources };
-    ClusterView { summary: headline::summary(&view), ..view }
+    ClusterView { summary: own.facts.dismissal.clone().unwrap_or_else(|| headline::summary(&view)), ..view }
+}
+
+/// The only problem of a replaced or removed host. Any other would be judged by its outdated configuration.
+fn dismissal(why: &str, own: &NodeFacts) -> Finding {
+    let command = own.resources.keys().next().map(|name| format!("hastmonctl explain {}", shell_quote(name)));
+    let problem = Problem { level: Severity::Critical, resources: Vec::new(), text: why.to_string(), command };
+    Finding { problem, kind: TroubleKind::Other, brief: Some(why.to_string()) }
 }
 
 fn absence<'a>(nodes: &'a [NodeView], cut_link: Option<[&'a str; 2]>, all: &[Reports<'_>]) -> Absence<'a> {

@@ -35,6 +35,9 @@ pub(crate) struct NodeFacts {
     pub(super) lineage: Option<Lineage>,
     pub(super) addresses: Vec<String>,
     pub(super) http: Option<String>,
+    /// Set if the host was replaced or removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) dismissal: Option<String>,
     /// How long ago each other node was last heard.
     pub(super) heard: BTreeMap<String, Duration>,
     pub(super) resources: BTreeMap<String, ResourceFacts>,
@@ -72,6 +75,7 @@ impl NodeReport {
         let facts = NodeFacts {
             name: daemon.own_name().to_string(),
             lineage,
+            dismissal: daemon.host_dismissal().map(ToString::to_string),
             files_digest: daemon.config().files_digest,
             version: env!("CARGO_PKG_VERSION").to_string(),
             addresses: addresses.map(ToString::to_string).collect(),

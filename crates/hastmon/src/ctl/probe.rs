@@ -82,7 +82,8 @@ fn long_drain(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
 /// is only a warning, because an init node receives nothing from the primary.
 fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !runs(status))?;
-    if status.detail.as_ref().is_some_and(|detail| detail.restrictions.stop().is_some()) {
+    let has_cause = status.detail.iter().flat_map(|detail| &detail.problems).any(|problem| problem.is_severe);
+    if has_cause || status.detail.as_ref().is_some_and(|detail| detail.restrictions.stop().is_some()) {
         return None;
     }
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);

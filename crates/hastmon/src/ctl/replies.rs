@@ -50,6 +50,9 @@ pub(crate) fn show_role_reply(reply: &RoleReply) -> u8 {
         if *error == ErrorCode::Paused.to_wire() {
             log::error!(target: resource, "The resource is paused (hastmonctl status shows by whom): run hastmonctl resume {resource} first.");
         }
+        if *error == ErrorCode::Dismissed.to_wire() {
+            log::error!(target: resource, "This host was replaced or removed: hastmonctl explain {resource} shows how to take it back.");
+        }
         log::warn!(target: resource, "Received error {error} from hastmon.");
     }
     exit_code_of(entries)

@@ -72,6 +72,10 @@ impl Shell {
     }
 
     fn relay(&self, daemon: &Daemon, Relay { to, by, timeout, message }: Relay, reply: oneshot::Sender<List>) {
+        // A command that is meant for a former host, such as `stop`, must not change the cluster.
+        if let Some(dismissal) = daemon.host_dismissal() {
+            return drop(reply.send(CallError::Refused(dismissal.to_string()).encode()));
+        }
         // A request about one resource needs the key of that resource.
         let peers = match message.str("resource0").and_then(|name| daemon.resource(name)) {
             Some(resource) => Peer::all(daemon.config(), [resource.settings()]),

@@ -532,6 +532,7 @@ impl Shell {
                     let text = record.to_text(clock::unix_time_s());
                     self.votes.write(id, record.resource, WriteContent::Pause(text));
                 }
+                Action::SaveHosts(text) => self.votes.write(0, String::new(), WriteContent::Hosts(text)),
                 Action::SaveDnsCache(text) => self.votes.write(0, String::new(), WriteContent::Names(text)),
                 Action::Event(resource, event) => self.emit(daemon, resource.as_deref(), event),
                 Action::Exit => return true,

@@ -148,8 +148,9 @@ fn why_unknown_to_peer(from: &IpAddr, called: &[Address], has_key: bool) -> Stri
     };
     if has_key {
         return format!(
-            "Usually its configuration does not list this node yet, or has another secret: copy the configuration \
-             there and run there: hastmonctl reload. Or it is restarting, or its version identifies nodes only by \
+            "Usually its configuration does not list this node, or has another secret. If this host was removed, stop \
+             hastmon here. Otherwise give both the current configuration, and run: hastmonctl reload. \
+             Or it is restarting, or its version identifies nodes only by \
              address ({known})"
         );
     }

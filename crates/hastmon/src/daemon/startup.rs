@@ -129,8 +129,8 @@ fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Recovere
     if let Err(error) = store.retire_sets(config.resources.iter().map(|resource| resource.name.as_str())) {
         ::log::error!("{error}");
     }
-    let names = store.read_names();
-    Ok((store, RecoveredState { pauses, names, ..RecoveredState::default() }))
+    let (names, hosts) = (store.read_names(), store.read_hosts()?);
+    Ok((store, RecoveredState { pauses, names, hosts, ..RecoveredState::default() }))
 }
 
 /// Acquires the pidfile, waiting up to `timeout`. A previous daemon that was killed or has left may still be exiting.

@@ -153,6 +153,7 @@ fn input((WriteJob { id, resource, content }, result): Written) -> Input {
     match content {
         WriteContent::Vote(_) => Input::VoteRecorded { resource, id, result },
         WriteContent::Pause(_) => Input::PauseRecorded { resource, id, result },
+        WriteContent::Hosts(_) => Input::HostsSaved(result),
         WriteContent::Names(_) => Input::DnsCacheSaved(result),
     }
 }

@@ -44,6 +44,8 @@ pub(crate) enum WriteContent {
     Pause(String),
     /// The text of the cached host names, which belong to no resource.
     Names(String),
+    /// The text of the record of hosts, which covers all resources.
+    Hosts(String),
 }
 
 /// A finished write, with a result as from [`Store::write`].
@@ -82,6 +84,7 @@ fn work(store: &Store, waiting: &Receiver<WriteJob>, results: &mpsc::Sender<Writ
         let result = match &job.content {
             WriteContent::Vote(record) => store.write(&job.resource, record),
             WriteContent::Pause(text) => store.write_pause(&job.resource, text),
+            WriteContent::Hosts(text) => store.write_hosts(text),
             WriteContent::Names(text) => store.write_names(text),
         };
         // Nothing receives the result during shutdown, but queued records are still written.

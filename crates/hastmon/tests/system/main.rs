@@ -28,6 +28,8 @@ mod examples;
 mod existing;
 mod failover;
 #[cfg(test)]
+mod former_hosts;
+#[cfg(test)]
 mod hardware_watchdog;
 #[cfg(test)]
 mod harness;

@@ -9,10 +9,11 @@ use crate::event::RoleReason;
 use crate::io::caller::Credentials;
 use crate::io::session::RemoteReport;
 use crate::node::{Client, ConnId, Daemon, DaemonStep, STOPPING};
+use crate::reason::message::Message;
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};
-use crate::wire::detail::LostPath;
+use crate::wire::detail::{LostPath, StatusProblem};
 use crate::wire::nv::List;
 use crate::wire::reply::{
     Entry, RemoteStatus, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply, WorkerStatus,
@@ -83,10 +84,18 @@ impl Daemon {
         if settings.is_vote_only && matches!(role, Role::Primary | Role::Secondary) {
             return Err(ErrorCode::Invalid);
         }
+        // Only the role primary can be forced. A witness runs nothing.
+        let takes_back = force || role == Role::Witness;
+        if self.dismissal(&settings.name).is_some() && !takes_back && role != Role::Init {
+            return Err(ErrorCode::Dismissed);
+        }
         let before = supervisor.role();
         let command = alloc::format!("role {role}{}", if force { " --force" } else { "" });
         step.log_command(Some(&settings.name), &command, &auth.client);
         let reason = RoleReason::Operator(who.to_string());
+        if takes_back {
+            self.with_resource(step, at, |supervisor, cx| supervisor.end_dismissal(cx, who));
+        }
         if force && role == Role::Primary {
             self.with_resource(step, at, Supervisor::override_restrictions);
             self.with_resource(step, at, |supervisor, cx| supervisor.force(cx, reason));
@@ -195,6 +204,11 @@ impl Daemon {
         if supervisor.role() != Role::Init {
             crate::report::status::add_lost_paths(&mut detail, self.lost_paths(now, settings));
             crate::report::status::add_hardware_watchdog(&mut detail, self.hardware_watchdog.as_ref());
+        }
+        if let Some(dismissal) = self.dismissal(&settings.name) {
+            detail.problems.insert(0, StatusProblem::new(true, Message::public(dismissal.to_string())));
+            // The cluster no longer reports to this host.
+            detail.is_location_uncertain = true;
         }
         ResourceStatus {
             exec: settings.exec.to_string(),

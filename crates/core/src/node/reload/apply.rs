@@ -98,6 +98,7 @@ impl Daemon {
         let mut changes = ConfigChanges::default();
         self.digest = config.digest();
         let wanted = core::mem::take(&mut config.resources);
+        self.record_hosts(&wanted);
         self.common.routes = wanted.iter().map(|resource| resource.routes.len()).sum();
         (self.common.resources, self.common.has_hardware_watchdog) = (wanted.len(), config.hardware_watchdog.is_some());
         // Keep the state directory, because it holds this node's vote records. A new directory takes effect at the next

@@ -1,17 +1,20 @@
 //! Membership: whether the peers have the same voter set, and whether a change of that set is safe.
 
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::Inbound;
 use crate::config::Resource;
 use crate::event::Event;
+use crate::io::action::Action;
 use crate::lease::Voters;
 use crate::lease::membership_change::{MembershipChange, ONE_BY_ONE_HINT};
 use crate::lease::two_node::{is_pair, outgrows_pair};
 use crate::lease::voter::Voter;
 use crate::resource::context::Context;
 use crate::role::Quorum;
+use crate::time::Instant;
 use crate::wire::peer::Hello;
 
 /// Why one of two nodes cannot become the only node.
@@ -29,6 +32,27 @@ fn active_sets(quorum: &Quorum) -> Vec<(&str, u64)> {
 }
 
 impl Inbound {
+    /// This node, and the peers in contact whose configuration has the same nodes at the same addresses.
+    pub(crate) fn nodes_with_same_hosts(&self, now: Instant, settings: &Resource) -> BTreeSet<String> {
+        let heard = self.connected().filter(|peer| peer.is_proven && peer.is_current(now, settings));
+        let same =
+            heard.filter(|peer| peer.shared.as_ref().is_some_and(|theirs| theirs.has_hosts_of(&settings.shared)));
+        same.map(|peer| peer.node.clone()).chain([self.me.clone()]).collect()
+    }
+
+    /// Whether the daemon that sends `hello` has a session here already.
+    pub(crate) fn has_session_with(&self, hello: &Hello) -> bool {
+        self.connected().any(|peer| peer.is_proven && peer.node == hello.node && peer.instance == hello.instance_id)
+    }
+
+    /// Closes the sessions of `node`.
+    pub(crate) fn disconnect(&mut self, cx: &mut Context<'_>, settings: &Resource, node: &str) {
+        while let Some((&conn, _)) = self.sessions.iter().find(|(_, peer)| peer.node == node) {
+            self.on_gone(cx, settings, conn, None);
+            cx.out.push(Action::Close(conn));
+        }
+    }
+
     /// Logs a peer whose configuration has other voters, once per differing set.
     pub(super) fn log_voter_mismatch(
         &mut self,

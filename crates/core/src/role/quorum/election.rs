@@ -7,6 +7,7 @@ use super::peer::QuorumPeer;
 use super::{Candidacy, Quorum, STAGGER_DIVISOR};
 use crate::event::Event;
 use crate::hooks::Hook;
+use crate::io::session::Contact;
 use crate::lease::claim::VoteOutcome;
 use crate::lease::{Refusal, VoteReply, VoteRequest};
 use crate::readiness::NoTakeover;
@@ -95,6 +96,17 @@ impl Quorum {
         1 + others + usize::from(self.lease.claim.assumed_peer().is_some()) >= self.lease.claim.voters().quorum()
     }
 
+    /// Until when an election waits for the notice that this host was replaced or removed. Former hosts at one site reach
+    /// each other sooner than the cluster. A resource that may be running needs its new lease at once.
+    fn admission_wait_end(&self, base: &RoleShared) -> Instant {
+        if self.may_run {
+            return self.began;
+        }
+        let is_pending = |node: &String| self.contact_with(&base.resource, node) == Contact::Pending;
+        let waits = self.awaits_first_contact && base.resource.nodes.iter().any(is_pending);
+        if waits { self.deferred_until.max(self.began + base.heartbeat()) } else { self.deferred_until }
+    }
+
     /// Requests votes when the time has come, and abandons a round that has timed out.
     pub(super) fn check_campaign(&mut self, now: Instant, base: &mut RoleShared) {
         let Some(candidacy) = &self.candidacy else { return };
@@ -110,7 +122,7 @@ impl Quorum {
         let asks_at = request_at.max(now);
         let is_freed = candidacy.freed_at.is_some_and(|freed| asks_at.since(freed) < base.heartbeat());
         let free = if is_freed { Some(now) } else { self.votes_free_at(now, base) };
-        let earliest = request_at.max(self.head_start_end(base).unwrap_or_default());
+        let earliest = request_at.max(self.head_start_end(base).unwrap_or_default()).max(self.admission_wait_end(base));
         let due = free.map(|free| free.max(earliest)).filter(|_| self.has_staying_quorum());
         if due.is_some_and(|due| now >= due) {
             return self.request_votes(now, base, false);

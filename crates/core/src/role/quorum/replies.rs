@@ -6,7 +6,7 @@ use super::Quorum;
 use super::peer::QuorumPeer;
 use crate::config::{Address, Resource};
 use crate::fence::{MissReports, PeerObservation};
-use crate::io::session::SessionId;
+use crate::io::session::{Contact, SessionId};
 use crate::pause::Pause;
 use crate::readiness::{NoTakeover, Readiness};
 use crate::reason::{NoContact, Reason};
@@ -75,6 +75,18 @@ impl Quorum {
     /// The unreachable peers for which a reason is known, each with that reason.
     pub(crate) fn unreachable(&self, settings: &Resource) -> impl Iterator<Item = (String, &Reason<NoContact>)> {
         self.peers.iter().filter_map(|peer| peer.why_missing(settings))
+    }
+
+    /// The result of the attempts to open a session with `node`.
+    pub(crate) fn contact_with(&self, settings: &Resource, node: &str) -> Contact {
+        let is_it = |peer: &&QuorumPeer| peer.node.as_deref().or_else(|| settings.node_at(&peer.address)) == Some(node);
+        let Some(peer) = self.peers.iter().find(is_it) else { return Contact::Silent };
+        match peer.unreachable.why() {
+            _ if peer.is_up() => Contact::Accepted,
+            None => Contact::Pending,
+            Some(why) if why.kind == NoContact::Refused => Contact::Refused,
+            Some(_) => Contact::Silent,
+        }
     }
 
     /// Whether a node's daemon refuses the session, usually because its configuration does not have the resource.

@@ -34,14 +34,14 @@ impl Net {
 
     /// Resets all connections of a node, and notifies both ends.
     pub(crate) fn reset(&mut self, at: usize) {
-        for (_, conn) in [A, B, C].map(|other| [self.links(at, other), self.links(other, at)].concat()).concat() {
+        for (_, conn) in HOSTS.map(|other| [self.links(at, other), self.links(other, at)].concat()).concat() {
             self.post_to_receiver(conn, Input::PeerClosed { conn, why: None });
             self.hang_up(conn, LinkError::Failed("reset".into()));
         }
     }
 
     pub(super) fn on_wires(&mut self, at: usize, action: &Action) -> Option<()> {
-        let conn_of = |id| Some([A, B, C].iter().flat_map(|to| self.links(at, *to)).find(|(link, _)| *link == id)?.1);
+        let conn_of = |id| Some(HOSTS.iter().flat_map(|to| self.links(at, *to)).find(|(link, _)| *link == id)?.1);
         match action {
             Action::OpenLink(link, params) => self.connect(at, *link, params),
             Action::SendOnLink(link, message) => {
@@ -82,7 +82,8 @@ impl Net {
         let conn = ConnId(self.wires.len().try_into().unwrap());
         self.wires.push(Wire { from, to, link, key: params.key.clone(), is_open: true, is_silent: false });
         let is_plain = self.nodes[from].is_old || self.nodes[to].is_old;
-        let known = params.hello.pairs().filter(|(name, _)| !is_plain || *name != "first_session");
+        let known =
+            params.hello.pairs().filter(|(name, _)| !is_plain || !["first_session", "reads_notice"].contains(name));
         let message = known.fold(List::new(), |list, (name, value)| list.with(name, value.clone()));
         self.post_to_receiver(
             conn,
@@ -101,8 +102,8 @@ impl Net {
     }
 
     fn post_to_initiator(&mut self, conn: ConnId, input: impl FnOnce(LinkId) -> Input) -> Option<()> {
-        let &mut Wire { from, link, .. } = self.wire(conn).filter(|wire| !wire.is_silent)?;
-        self.post(from, self.delay, input(link));
+        let &mut Wire { from, to, link, .. } = self.wire(conn).filter(|wire| !wire.is_silent)?;
+        self.post(from, self.delay + self.nodes[to].reply_delay, input(link));
         Some(())
     }
 

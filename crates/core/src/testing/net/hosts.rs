@@ -275,7 +275,7 @@ impl Net {
         let running = &mut self.nodes[at].host.running;
         let mut script = Script { runs: running.remove(name), ..Script::GOOD };
         let exit = script.exit_of(hook);
-        assert!(hook != Hook::Start || ![A, B, C].iter().any(|at| self.runs(*at, name)), "{name} runs twice");
+        assert!(hook != Hook::Start || !HOSTS.iter().any(|at| self.runs(*at, name)), "{name} runs twice");
         self.nodes[at].host.running.extend(script.runs.then(|| name.to_string()));
         exit
     }
