@@ -69,6 +69,10 @@ pub struct ReplicaStatus {
     pub wants_rebuild: bool,
     /// The gate keeps the copy from its goal until an operator decides.
     pub needs_operator: bool,
+    /// The node's daemon is shutting down.
+    pub is_departing: bool,
+    /// The departing nodes whose votes this lease holder no longer needs. `None` from a release that dismisses nobody.
+    pub dismissed: Option<Vec<String>>,
 }
 
 impl ReplicaStatus {

@@ -232,8 +232,13 @@ impl Supervisor {
     }
 
     /// Whether the resource is leaving and its last worker has exited.
-    pub(crate) const fn is_gone(&self) -> bool {
+    const fn has_ended(&self) -> bool {
         self.leaving && matches!(self.worker, WorkerProcess::None)
+    }
+
+    /// Whether the resource has ended here, and its vote is not needed either.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.has_ended() && !self.votes_for_successor()
     }
 
     /// Whether the resource is no longer supervised although it may still be running.

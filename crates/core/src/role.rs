@@ -356,6 +356,7 @@ impl RoleMachine {
             || self.base.shutdown.is_none()
             || self.base.worker.is_stopping()
             || self.keeps_lease()
+            || self.hands_over_writes()
     }
 
     /// Why the machine has ended. `None` until the worker has been ordered to exit.

@@ -43,13 +43,18 @@ impl Daemon {
         self.common.stopping = true;
         self.refuse_reloads(step);
         let mut cx = Context { now: step.now, common: &mut self.common, out: step.out };
-        // This includes removed resources whose `stop` has failed, so that they are not retried forever.
-        let others = self.resources.touch_all().filter(|other| other.role() != Role::Primary || other.is_leaving());
-        others.for_each(|supervisor| supervisor.leave(&mut cx, SHUTDOWN_REASON, true));
+        for supervisor in self.resources.touch_all() {
+            supervisor.begin_departure(step.now);
+            // This includes removed resources whose `stop` has failed, so that they are not retried forever.
+            if supervisor.is_leaving() || (supervisor.role() != Role::Primary && supervisor.may_leave()) {
+                supervisor.leave(&mut cx, SHUTDOWN_REASON, true);
+            }
+        }
         self.stop_next_primaries(step);
     }
 
     /// During shutdown, stops the primaries a few at a time, so that those still waiting keep their leases.
+    /// Replicated resources follow in any role, once their departure allows it.
     pub(super) fn stop_next_primaries(&mut self, step: &mut DaemonStep<'_>) {
         if !self.common.stopping {
             return;
@@ -60,7 +65,7 @@ impl Daemon {
         let free_slots = MAX_CONCURRENT_STOPS.saturating_sub(in_progress).max(usize::from(is_time));
         let next: Vec<usize> = (0..)
             .zip(self.resources.iter())
-            .filter(|(_, next)| !next.is_leaving())
+            .filter(|(_, next)| next.may_leave())
             .map(|(at, _)| at)
             .take(free_slots)
             .collect();
@@ -73,7 +78,7 @@ impl Daemon {
     }
 
     pub(super) fn shutdown_deadline(&self) -> Option<Instant> {
-        let waits = self.common.stopping && self.resources.iter().any(|supervisor| !supervisor.is_leaving());
+        let waits = self.common.stopping && self.resources.iter().any(Supervisor::may_leave);
         waits.then_some(self.next_stop_at).or(self.leave_requested_at.map(|since| since + LAST_RENEWAL_TIMEOUT))
     }
 

@@ -110,6 +110,10 @@ impl Supervisor {
             self.inbound.set_own_floor(floor);
         }
         self.step_replicas(cx.now, |replicas, facts| replicas.update_goal(cx, facts));
+        if self.step_replicas(cx.now, |replicas, facts| replicas.check_departure(cx, facts))? {
+            self.update_role(cx, RoleMachine::poll_peers);
+        }
+        self.inbound.set_leaving(self.leaving && !self.votes_for_successor());
         if self.step_replicas(cx.now, Replicas::take_announcement)? {
             self.update_active_role(cx, RoleMachine::poll_peers);
         }
@@ -121,6 +125,23 @@ impl Supervisor {
             self.retry_free_lease(cx);
         }
         Some(())
+    }
+
+    /// Begins the steps that replication needs when the daemon shuts down.
+    pub(crate) fn begin_departure(&mut self, now: Instant) {
+        if !self.leaving {
+            self.step_replicas(now, Replicas::begin_departure);
+        }
+    }
+
+    /// Whether a shutdown may end the present role now.
+    pub(crate) fn may_leave(&self) -> bool {
+        !self.leaving && !self.replicas.as_deref().is_some_and(Replicas::delays_shutdown)
+    }
+
+    /// Whether this departing primary stays as a voter until the next one can do without it.
+    pub(super) fn votes_for_successor(&self) -> bool {
+        self.replicas.as_deref().is_some_and(Replicas::votes_for_successor)
     }
 
     /// Adopts a version of this holder. If it ends the pins of the only copy, the worker gets its shorter permit before
@@ -270,6 +291,13 @@ impl Supervisor {
         if self.settings.replication.is_none() {
             return CopyFacts::default();
         }
-        self.replicas.as_deref().unwrap_or(&Replicas::default()).copy_facts(&self.replication_facts(now))
+        let facts = self.replication_facts(now);
+        let Some(replicas) = &self.replicas else { return Replicas::default().copy_facts(&facts) };
+        let mut copy =
+            CopyFacts { hands_over_writes: replicas.hands_over_writes(&facts), ..replicas.copy_facts(&facts) };
+        if replicas.is_departing() && self.role == Role::Secondary {
+            copy.bar = Some("its hastmon is shutting down".into());
+        }
+        copy
     }
 }

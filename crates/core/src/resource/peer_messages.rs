@@ -27,9 +27,10 @@ impl Supervisor {
         self.inbound.may_connect(&self.settings, node)
     }
 
-    /// A resource that is leaving takes no new sessions, unless the peers must learn that it could not be stopped.
+    /// A resource that is leaving takes no new sessions, unless the peers need its vote or must learn that it could not
+    /// be stopped.
     fn refuses_sessions(&self) -> bool {
-        self.leaving && !(self.owes_stop() && self.may_still_run())
+        self.leaving && !self.votes_for_successor() && !(self.owes_stop() && self.may_still_run())
     }
 
     /// The status that this node reports to its peers.
@@ -38,7 +39,7 @@ impl Supervisor {
         // A primary that waits for this node must not start until it is known whether the resource runs here.
         let unknown = if self.role == Role::Secondary { State::Stopping } else { State::Unknown };
         LocalStatus {
-            role: self.role,
+            role: if self.has_ended() { Role::Init } else { self.role },
             state: known.unwrap_or(unknown),
             waits_for_slot: self.waits_for_slot(),
             is_forced: self.runs_by_force(),

@@ -2,13 +2,14 @@
 //!
 //! `exchange.rs` handles the status that nodes send each other. `promotion.rs` decides whether this copy may be promoted.
 //! On the primary, `lead.rs` commits changes of the in-sync set, and `membership.rs` chooses them. `commands.rs` handles
-//! operators' requests, and `forcing.rs` their forced promotions. `own_floor.rs` records which writes were acknowledged.
-//! The safety rules themselves are in [`crate::lease::in_sync`].
+//! operators' requests, `forcing.rs` their forced promotions, and `departure.rs` a shutdown. `own_floor.rs` records which
+//! writes were acknowledged. The safety rules themselves are in [`crate::lease::in_sync`].
 //!
 //! [`Replicas`] reads the rest of the resource only through [`Facts`]. `drive_replication.rs` acts on its results.
 
 mod commands;
 mod comparison;
+mod departure;
 mod exchange;
 mod facts;
 mod final_position;
@@ -35,6 +36,7 @@ use crate::replication::{CopyId, CopyOrder, CopyState, Goal, Member, ReplicaStat
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use commands::PendingCommand;
+use departure::Departure;
 pub(super) use facts::Facts;
 use lead::Lead;
 pub(super) use lead::LeadStep;
@@ -79,6 +81,8 @@ pub(super) struct Replicas {
     /// The refused act that an operator has confirmed, and when that ends.
     confirmed: Option<(Act, Instant)>,
     command: Option<PendingCommand>,
+    /// Set once the daemon is shutting down.
+    departure: Option<Departure>,
     check_at: Option<Instant>,
 }
 
@@ -117,8 +121,8 @@ impl Replicas {
         self.order.as_ref().map(|order| &order.goal)
     }
 
-    pub(super) const fn deadline(&self) -> Option<Instant> {
-        self.check_at
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.check_at.into_iter().chain(self.departure.map(|departure| departure.poll_at)).min()
     }
 }
 
@@ -260,6 +264,9 @@ impl Replicas {
         if self.command.as_ref().is_some_and(PendingCommand::is_restart) {
             return Goal::Stop;
         }
+        if self.is_departing() {
+            return self.departure_goal(facts);
+        }
         if let Some(goal) = self.follow_goal(facts) {
             return goal;
         }
@@ -273,9 +280,24 @@ impl Replicas {
             {
                 goal.clone()
             }
+            Some(goal @ Goal::Follow { primary, rebuild: Rebuild::Forbidden })
+                if self.may_get_last_writes(facts, &primary.member) =>
+            {
+                goal.clone()
+            }
             _ if facts.now.since(self.began) < facts.settings.heartbeat_interval => Goal::Observe,
             _ => Goal::Standby,
         }
+    }
+
+    /// Whether a primary that takes no more writes may still send some: it has not released the lease, and the link is
+    /// up. A built-in synchronous part has every acknowledged write already.
+    fn may_get_last_writes(&self, facts: &Facts<'_>, primary: &Member) -> bool {
+        let is_same_copy = |status: &ReplicaStatus| status.copy().is_none_or(|copy| copy == primary.copy);
+        (!facts.settings.is_synchronous() || facts.is_set_managed_by_script())
+            && facts.votes_for == Some(&primary.node)
+            && self.recent_status(facts, &primary.node).is_some_and(is_same_copy)
+            && self.report().is_some_and(|own| own.state == CopyState::Streaming)
     }
 
     fn follow_goal(&self, facts: &Facts<'_>) -> Option<Goal> {

@@ -158,11 +158,20 @@ impl RoleMachine {
         self.await_connects_until.is_some()
     }
 
+    /// Whether the release waits for a standby to receive the last writes. The supervisor limits that wait.
+    pub(super) fn hands_over_writes(&self) -> bool {
+        self.base.host.copy.hands_over_writes
+            && matches!(self.role_state, RoleState::Primary(_))
+            && self.base.state != State::Failed
+            && self.base.shutdown.as_ref().is_some_and(|shutdown| shutdown.hooks_deadline.is_none())
+    }
+
     /// Performs the remaining steps of the shutdown once the resource has stopped.
     pub(super) fn continue_shutdown(&mut self, now: Instant) {
         if !self.base.worker.has_begun()
             || self.awaits_pins(now)
             || self.retry_stop(now)
+            || self.hands_over_writes()
             || self.awaits_connections(now)
         {
             return;

@@ -219,3 +219,23 @@ fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
     assert!(text.split("\n\n").nth(1).unwrap().contains("postgresql.conf"), "{text}");
     assert!(text.contains("b is not ready: its copy has failed"), "{text}");
 }
+
+#[test]
+fn either_data_host_can_reboot_while_the_witness_is_down() {
+    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+    db.power_off("w");
+    let shut_down = |node, other| {
+        let shows = |text| db.ctl(other, &["status"]).stdout.contains(text);
+        wait_for("the standby is in sync", || shows("streaming, in sync") && !shows("votes are kept"));
+        let daemon = db.pid(node, "run/pid");
+        process::signal(daemon, Signal::TERM);
+        wait_for("the daemon exits", || !process::alive(daemon));
+        db.power_off(node);
+        wait_for("the other node needs no quorum", || shows("votes are kept"));
+        db.await_write(|server| server == other);
+    };
+    shut_down("b", "a");
+    db.power_on("b");
+    shut_down("a", "b");
+    assert!(db.lost(0).is_empty());
+}

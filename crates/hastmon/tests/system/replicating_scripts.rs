@@ -126,3 +126,57 @@ fn test_exec_accepts_the_example_and_finds_mistakes() {
         assert!(output.code == code && (output.stdout.clone() + &output.stderr).contains(expected), "{output:?}");
     }
 }
+
+/// A copy is a state and an offset. `demote` makes a last write, which only the test delivers.
+const SLOW_COPY: &str = r#"n=$HASTMON_NODE; state=$(cat $n.state)
+put() { echo $2 >$1.$$ && mv $1.$$ $1; }
+case $1 in
+status) [ $state = writable ]; exit ;;
+position) echo state=$state; echo copy=$n; echo offset=$(cat $n.offset) ;;
+follow) if [ "$3" ]; then put $n.offset $(cat $3.offset); put $n.state streaming; else put $n.state standby; fi ;;
+promote) put $n.state writable ;;
+kill) put $n.state standby ;;
+demote)
+    [ $state = writable ] || exit 0
+    put $n.offset $(($(cat $n.offset) + 1)); put $n.state standby
+    until [ -e demoted ]; do sleep 0.1; done ;;
+esac
+exit 0"#;
+
+#[test]
+fn standby_follows_until_the_last_writes_have_arrived() {
+    let Some(cluster) = &Replicated::new(&["a", "b", "w"]) else { return };
+    let (lab, dir) = (&cluster.lab, cluster.lab.dir());
+    let is = |node: &str, state: &str| fs::read_to_string(dir.join(format!("{node}.state"))).unwrap().trim() == state;
+    let put = |name: &str, value: &str| {
+        fs::write(dir.join("new"), value).unwrap();
+        fs::rename(dir.join("new"), dir.join(name)).unwrap();
+    };
+    for (name, value) in [("a.state", "down"), ("b.state", "down"), ("a.offset", "2"), ("b.offset", "1")] {
+        put(name, value);
+    }
+    write_script(&dir.join("script"), &format!("cd {}\n{SLOW_COPY}", dir.display()));
+    cluster.configure(&format!(
+        "exec {}/script\nreplication async\nlease 6\nkill_timeout 3\nstop_timeout 30",
+        dir.display()
+    ));
+    lab.start_all();
+    let deliver_late = |from: &str, to: &str, offset: &str| {
+        wait_for("the standby learns of the demotion", || cluster.copy(to, from)["state"] == "standby");
+        assert_stays(Duration::from_secs(2), "the link stays up", || is(to, "streaming"));
+        put(&format!("{to}.offset"), offset);
+        put("demoted", "");
+        wait_for("the standby is promoted", || is(to, "writable"));
+    };
+    assert_eq!(cluster.wait_in_sync(), "a");
+    let mut command = lab.hosts().command("a", hastmonctl().to_str().unwrap());
+    command.args(["switchover", "-n", "a", cluster.name(), "-c"]).arg(lab.config());
+    let switchover = std::thread::spawn(move || run(&mut command));
+    deliver_late("a", "b", "3");
+    assert_eq!(switchover.join().unwrap().code, 0);
+    // In this shutdown, the write arrives after `demote` has returned.
+    assert_eq!(cluster.wait_in_sync(), "b");
+    lab.signal("b", rustix::process::Signal::TERM);
+    deliver_late("b", "a", "4");
+    assert_eq!(lab.wait_exit("b"), 0);
+}

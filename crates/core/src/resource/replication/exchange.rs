@@ -25,6 +25,7 @@ impl Replicas {
             self.removed.iter().map(|(node, (at, age))| (node.clone(), age.saturating_add(facts.now.since(*at))));
         ReplicaStatus {
             report: self.report().map(|report| Report {
+                detail: self.detail_with_loss(report),
                 leader: None,
                 approved: None,
                 refused: None,
@@ -49,6 +50,8 @@ impl Replicas {
             is_alone: facts.peer_known_off.is_some(),
             needs_operator: self.report().and_then(|report| report.refused).is_some_and(|why| why.needs_operator()),
             wants_rebuild: self.rebuild.is_some(),
+            is_departing: self.announces_departure(facts.now),
+            dismissed: Some(self.dismissed(facts)),
         }
     }
 

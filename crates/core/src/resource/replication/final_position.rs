@@ -1,12 +1,18 @@
-//! Asynchronous replication: a new holder waits for the last writes of the previous primary.
+//! Asynchronous replication: a new holder waits for the last writes of the previous primary, and reports those that
+//! have not arrived.
 
 use alloc::format;
+use alloc::string::{String, ToString};
+use core::fmt;
+
+use hastmon_replica::human_bytes;
 
 use super::promotion::{FINAL_POSITION_WAIT, Obstacle, is_admitted};
 use super::{Facts, Replicas};
-use crate::event::RoleReason;
+use crate::event::{Event, RoleReason};
 use crate::lease::in_sync::InSyncSet;
-use crate::replication::{CopyState, DiskFault};
+use crate::replication::{CopyState, DiskFault, Report};
+use crate::resource::Context;
 use crate::time::Duration;
 use crate::types::Role;
 
@@ -15,7 +21,60 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(5);
 /// Asynchronous replication: a holder waits this long for a node that has more data but is not ready to take over.
 const MORE_DATA_WAIT: Duration = Duration::from_secs(30);
 
+/// Writes that another member is known to have, and that the promoted copy lacks.
+#[derive(Debug)]
+pub(super) struct Loss {
+    node: String,
+    bytes: u64,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (node, amount) = (&self.node, human_bytes(self.bytes));
+        write!(
+            f,
+            "at least {amount} of writes on {node} were lost in the takeover; to recover them, copy the data on {node} before it rejoins"
+        )
+    }
+}
+
 impl Replicas {
+    /// Measures the loss until the copy is promoted, and logs it then. The warning lasts while the other node is away.
+    /// `own` answers the present goal.
+    pub(super) fn check_loss(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>, own: &Report) -> Option<()> {
+        let lead = self.lead.as_ref()?;
+        if lead.was_writable {
+            let node = &lead.loss.as_ref()?.node;
+            let is_back = self.recent_status(facts, node).is_some_and(|status| !status.is_departing);
+            if is_back || !facts.settings.nodes.contains(node) {
+                self.lead.as_mut()?.loss = None;
+            }
+        } else if own.state == CopyState::Writable {
+            let detail = Some(lead.loss.as_ref()?.to_string());
+            cx.event(facts.settings, Event::CopyChanged { state: own.state, detail });
+        } else if !facts.is_starting_or_stopping {
+            self.lead.as_mut()?.loss = self.known_loss(facts, own);
+        }
+        Some(())
+    }
+
+    fn known_loss(&self, facts: &Facts<'_>, own: &Report) -> Option<Loss> {
+        let (set, own) = (facts.in_sync.newest().filter(|set| !set.is_synchronous)?, own.position?);
+        let offsets = set.members.iter().filter_map(|member| Some((self.reported_offset(facts, member)?, member)));
+        let (offset, member) = offsets.max()?;
+        (offset > own.offset).then(|| Loss { node: member.node.clone(), bytes: offset - own.offset })
+    }
+
+    /// The detail of this node's copy for `status`, where that of a writable copy is a warning.
+    pub(super) fn detail_with_loss(&self, own: &Report) -> Option<String> {
+        let loss = self.lead.as_ref().filter(|lead| lead.was_writable).and_then(|lead| lead.loss.as_ref());
+        match (loss, &own.detail) {
+            (Some(loss), Some(detail)) => Some(format!("{detail}; {loss}")),
+            (Some(loss), None) => Some(loss.to_string()),
+            (None, detail) => detail.clone(),
+        }
+    }
+
     /// Asynchronous replication: a holder is not promoted while a reachable member has more data. A switchover therefore
     /// loses nothing: if the target cannot get the rest, the resource returns to the old primary.
     pub(super) fn check_final_position(&self, facts: &Facts<'_>, set: &InSyncSet) -> Result<(), Obstacle> {
@@ -31,6 +90,10 @@ impl Replicas {
             let Some(report) = status.report.as_ref().filter(|report| is_admitted(set, node, report)) else { continue };
             // A server on a hung disk sends nothing more, and its last report may still say that it is writable.
             if report.disk == Some(DiskFault::Hung) {
+                continue;
+            }
+            // A departing primary has waited for this node before its release, and will not take the resource back.
+            if status.is_departing && waited >= FINAL_POSITION_WAIT {
                 continue;
             }
             let has_more = report.position > own && report.state != CopyState::Failed;

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use hastmon_replica::{Coverage, Position};
 
+use super::final_position::Loss;
 use super::membership::Followers;
 use super::promotion::is_admitted;
 use super::{Facts, Replicas};
@@ -40,7 +41,9 @@ pub(super) struct Lead {
     is_forced: bool,
     /// The coverage that this promotion continues. `None` if it begins with the first version.
     inherited: Option<Coverage>,
-    was_writable: bool,
+    pub(super) was_writable: bool,
+    /// The writes that this promotion is known to lose.
+    pub(super) loss: Option<Loss>,
     /// The resource was running at the last check.
     pub(super) was_running: bool,
     /// When to warn that this is the only in-sync copy, and whether that has happened before.
@@ -133,6 +136,7 @@ impl Replicas {
             self.report().filter(|report| report.disk != Some(DiskFault::Hung))?;
         }
         let report = self.current_report()?.clone();
+        self.check_loss(cx, facts, &report);
         let has_gone_back = self.has_gone_back(facts, &report);
         let lead = self.lead.as_mut()?;
         if !lead.is_intact(&report) || has_gone_back {
@@ -201,6 +205,7 @@ impl Replicas {
             is_forced: facts.runs_by_force,
             inherited,
             was_writable: false,
+            loss: None,
             was_running: false,
             only_copy: None,
         });

@@ -168,6 +168,7 @@ impl Replicas {
         // the last heartbeat reply.
         let floor = if set.is_synchronous { 0 } else { set.floor };
         let outsiders = facts.settings.data_nodes().filter(|node| set.member_on(node).is_none());
+        let outsiders = outsiders.filter(|node| !self.is_excluded_by_departure(facts, set, node));
         outsiders.filter_map(|node| self.streaming_copy(facts, node, floor)).collect()
     }
 
@@ -179,7 +180,7 @@ impl Replicas {
             .filter(|_| follows && !status.wants_rebuild && !facts.settings.is_replica_only(node))
     }
 
-    /// Whether a member is gone, or has to be rebuilt.
+    /// Whether a member is gone, is departing, or has to be rebuilt.
     fn must_leave(&self, facts: &Facts<'_>, set: &InSyncSet, member: &Member) -> bool {
         let has_changed = self.recent_status(facts, &member.node).is_some_and(|status| {
             let is_restored = set.is_synchronous
@@ -191,6 +192,7 @@ impl Replicas {
                 || matches!(status.state(), Some(CopyState::Diverged | CopyState::Empty))
         });
         has_changed
+            || (self.is_excluded_by_departure(facts, set, &member.node) && !facts.is_set_managed_by_script())
             || facts.settings.is_replica_only(&member.node)
             || facts.settings.data_nodes().all(|node| node != member.node)
     }

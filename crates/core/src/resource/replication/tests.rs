@@ -1,5 +1,7 @@
 //! Tests of replication with whole daemons and an ideal store. The simulator has the random faults.
 
+mod departure;
+
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -23,10 +25,14 @@ const DATABASE: &str = "postgresql /data";
 struct Store {
     goal: Option<(u64, Goal)>,
     copy: Option<CopyId>,
+    /// The last goal other than `Observe` was `Follow`.
+    is_attached: bool,
     database: u8,
     offset: u64,
     /// Replication does not reach this store.
     is_cut_off: bool,
+    /// The link stays up whatever the primary does, and only the test moves the offset.
+    is_slow: bool,
     is_down: bool,
     /// The server is starting, and reports no position.
     is_starting: bool,
@@ -74,10 +80,7 @@ impl Cluster {
 
     fn streams(&self, at: usize) -> bool {
         let store = &self.stores[at];
-        matches!(store.goal, Some((_, Goal::Follow { .. })))
-            && !store.is_cut_off
-            && !store.is_down
-            && self.primary().is_some()
+        store.is_attached && !store.is_cut_off && !store.is_down && (self.primary().is_some() || store.is_slow)
     }
 
     /// Lets time pass while a client writes. Returns whether the last write was acknowledged.
@@ -96,11 +99,14 @@ impl Cluster {
         let Store { offset, goal, .. } = self.stores[primary].clone();
         for at in [A, B, C].into_iter().filter(|at| self.streams(*at)).collect::<Vec<_>>() {
             let store = &mut self.stores[at];
-            let Some((_, Goal::Follow { rebuild, .. })) = store.goal else { continue };
+            let rebuild =
+                if let Some((_, Goal::Follow { rebuild, .. })) = store.goal { rebuild } else { Rebuild::Forbidden };
             if store.copy.is_none_or(|copy| rebuild == Rebuild::Replace(copy)) {
                 store.copy = Some(CopyId(offset * 10 + at as u64));
             }
-            store.offset = offset;
+            if !store.is_slow {
+                store.offset = offset;
+            }
         }
         let Goal::Lead { wait_for, .. } = goal?.1 else { return None };
         let has_it = |copy| self.stores.iter().any(|store| store.copy == Some(copy) && store.offset == offset);
@@ -112,6 +118,9 @@ impl Cluster {
         for action in &log[core::mem::replace(&mut self.read[at], log.len())..] {
             if let Action::SetCopyGoal(order) = action {
                 self.stores[at].goal = Some((order.id, order.goal.clone()));
+                if order.goal != Goal::Observe {
+                    self.stores[at].is_attached = matches!(order.goal, Goal::Follow { .. });
+                }
                 self.stores[at].wants_checkpoint = order.evidence.wants_checkpoint;
             }
         }
