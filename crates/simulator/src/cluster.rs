@@ -212,11 +212,15 @@ impl Cluster {
 
     /// The configuration of each node, in node order.
     pub(crate) fn configs(&self) -> Vec<Config> {
-        let all = self.text(|_| true);
-        let first = self.text(|at| !self.spare.contains(&at));
-        let of_node =
-            |(at, node): (usize, &Node)| self.config(if self.spare.contains(&at) { &all } else { &first }, node.name);
-        self.nodes.iter().enumerate().map(of_node).collect()
+        let of_node = |at: usize| {
+            if !self.spare.contains(&at) {
+                return self.config_with(at, |other| !self.spare.contains(&other));
+            }
+            // A spare host may have the name of the host that it will replace.
+            let last_named = |other: usize| self.nodes.iter().rposition(|node| node.name == self.nodes[other].name);
+            self.config_with(at, |other| last_named(other) == Some(other))
+        };
+        (0..self.nodes.len()).map(of_node).collect()
     }
 
     /// The configuration of one node. `is_voter` selects the voters by index.

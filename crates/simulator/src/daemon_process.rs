@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use hastmon_core::event::Event;
 use hastmon_core::hooks::{Exit, Hook, HookRun};
+use hastmon_core::hosts::HostRecords;
 use hastmon_core::lease::record::RecordLoadError;
 use hastmon_core::node::{Action, Client, ConnId, Daemon, Input, PeerProtocol, RemoteOperator, StatusResult, WorkerId};
 use hastmon_core::resource::recovery::RecoveredState;
@@ -21,6 +22,7 @@ use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::request::{Request, Via};
+use hastmon_core::wire::tag::{ReplayCache, TagCheck};
 use hastmon_core::wire::v0_session::LegacyReply;
 
 use self::legacy::LegacyConnections;
@@ -201,6 +203,7 @@ impl DaemonProcess {
                 let resource = of.name();
                 Some(Input::VoteRecorded { resource, id, result })
             }
+            ProcessEvent::HostsSaved => Some(Input::HostsSaved(Ok(()))),
             ProcessEvent::PauseRecorded((of, id), result) => {
                 let resource = of.name();
                 Some(Input::PauseRecorded { resource, id, result })
@@ -245,7 +248,7 @@ impl DaemonProcess {
 
     fn accept(&mut self, kernel: &mut Kernel, end: EndpointId) -> Option<Input> {
         let peer = kernel.endpoint(end)?.remote.ip();
-        if !self.core.is_known_address(peer) {
+        if !self.core.is_known_address(peer) && !kernel.uses_tags {
             kernel.close(end);
             return Some(Input::UnknownClient(peer));
         }
@@ -268,6 +271,11 @@ impl DaemonProcess {
             Some((version, message)) => {
                 let known = kernel.endpoint(end)?;
                 let client = Client::Network { peer: known.remote, local: known.local };
+                let has_key =
+                    || matches!(self.core.check_tag(&message, &mut ReplayCache::default()), TagCheck::Authenticated(_));
+                if kernel.uses_tags && !self.core.is_known_address(known.remote.ip()) && !has_key() {
+                    return self.reject(kernel, conn, end, "it is unknown");
+                }
                 self.clients.insert(conn, Conn::Open(end));
                 if version == Version::V1 {
                     kernel.record_session(end, bundle::first_session(&message).unwrap_or_default(), &message);
@@ -335,6 +343,10 @@ impl DaemonProcess {
             Action::RecordPause { id, record } => {
                 kernel.log(self.host, "daemon", || format!("writes {id}: {record:?}"));
                 kernel.write_pause(self.host, self.pid, (ResourceId::of(&record.resource), id), record);
+            }
+            Action::SaveHosts(text) => {
+                kernel.host_mut(self.host).disk.hosts = HostRecords::from_text(&text).unwrap();
+                kernel.deliver_now(self.pid, ProcessEvent::HostsSaved);
             }
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),

@@ -122,6 +122,8 @@ pub(crate) enum ProcessEvent {
     Recorded((ResourceId, u64), Result<(), String>),
     /// The result of writing a pause record.
     PauseRecorded((ResourceId, u64), Result<(), String>),
+    /// The record of hosts was written.
+    HostsSaved,
     /// The configuration has been read again.
     Loaded(Box<Config>),
 }
@@ -169,6 +171,8 @@ pub(crate) struct Kernel {
     other_exclusions: Vec<ExclusionChecker>,
     /// Whether the nodes use protocol 1 with the lease. Otherwise they use protocol 0.
     pub(crate) lease: bool,
+    /// Whether first messages prove the key, so that a node at an unknown address gets an answer.
+    pub(crate) uses_tags: bool,
     /// The channel of each worker.
     pub(crate) channels: BTreeMap<Pid, Channel>,
     /// Processes that were spawned but are not running yet.
@@ -203,6 +207,7 @@ impl Kernel {
             database: Database::default(),
             exclusion: ExclusionChecker::default(),
             lease: false,
+            uses_tags: false,
             channels: BTreeMap::new(),
             spawning: BTreeMap::new(),
             to_kill: Vec::new(),

@@ -546,6 +546,9 @@ impl Summary {
         let (longest, seed) = self.longest_overlap;
         match self.overlaps {
             0 => println!("never on two hosts at once"),
+            runs if Extra::Recoveries.is_in(seed) && self.first_failure.is_none() => {
+                println!("on two hosts at once only while a node was forced beside the primary, in {runs} runs");
+            }
             runs => println!("ON TWO HOSTS AT ONCE in {runs} runs, for at most {longest:.3?} (seed {seed})"),
         }
     }

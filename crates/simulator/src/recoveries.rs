@@ -45,7 +45,7 @@ fn random_cluster(rng: &mut Rng) -> Cluster {
     let [w, v] = ["w", "v"].map(|name| Node::new(name, Role::Witness));
     let shapes: [&[Node]; 6] = [&[b, w], &[b, w], &[b, w], &[b, c], &[b, w, c, v], &[b]];
     let mut cluster = Cluster::new(&[[first].as_slice(), rng.pick(&shapes)].concat());
-    cluster.heartbeat *= rng.pick(&[1, 3, 3]);
+    cluster.heartbeat *= rng.pick(&[1, 3, 3, 3]);
     cluster.timeout = cluster.heartbeat * 2;
     (cluster.replication, cluster.pins_only_copy) =
         (Some(rng.pick(&[Sync, Sync, Sync, Strict, Async])), rng.percent(60));
@@ -66,14 +66,18 @@ pub(crate) fn run_one(seed: u64, detail: TraceLevel) -> (World, Vec<String>) {
 impl Site {
     /// Starts a cluster, and runs until all its copies are in sync.
     fn new(cluster: Cluster, seed: u64, detail: TraceLevel) -> Self {
-        let cluster = Cluster { kill_timeout: Some(cluster.heartbeat), ..cluster.with_lease() };
+        let mut cluster = Cluster { kill_timeout: Some(cluster.heartbeat), ..cluster.with_lease() };
+        let voters: Vec<HostId> = (0..cluster.nodes.len()).map(HostId).collect();
+        // Each host has a spare of the same name.
+        cluster.nodes.extend_from_within(..);
+        cluster.spare = (voters.len()..cluster.nodes.len()).collect();
         let mut world = cluster.build(seed, detail);
+        world.kernel.uses_tags = true;
         // A store writes at most twice in a period.
         let delay = FLOOR_DELAY + cluster.heartbeat * FLOOR_BEATS;
         let writes = (2.0 * delay.div_duration_f64(cluster.store_period())) as u64 + FLOOR_LAG;
         let lag = if cluster.replication == Some(ReplicationMode::Async) { MAX_LAG } else { 0 };
         world.kernel.database.ledger = Some(Ledger::new((writes + lag) as usize));
-        let voters: Vec<HostId> = (0..cluster.nodes.len()).map(HostId).collect();
         world.until(LONG, "all copies are in sync", |world| world.is_in_sync(&voters));
         world.run_for(delay);
         Self { world, cluster, rng: Rng::new(seed ^ 0x0be2_a703), voters }

@@ -164,5 +164,5 @@ fn new_quorum(world: &mut World) {
 #[test]
 fn every_scenario_is_safe_with_all_rules_enabled() {
     let broken: Vec<_> = Rule::ALL.iter().copied().filter_map(run_scenario).collect();
-    assert_eq!(broken, vec![Vec::<String>::new(); 32]);
+    assert_eq!(broken, vec![Vec::<String>::new(); 35]);
 }

@@ -99,6 +99,10 @@ pub enum Rule {
     Superseded,
     /// A host that gets the notice that it was replaced or removed no longer votes or serves.
     Dismissed,
+    /// A node that shuts down votes until the primary can do without it.
+    DepartingVote,
+    /// An asynchronous primary that shuts down waits until a standby has its last writes.
+    LastWrites,
     /// [`GateRule::OwnFloor`]
     OwnFloor = GateRule::OwnFloor as u8,
     /// [`GateRule::Spare`]

@@ -34,8 +34,9 @@ pub(crate) struct Poll<'a> {
 pub(crate) fn unseen_primaries<'a>(poll: &Poll<'a>) -> Vec<&'a str> {
     let answers = || poll.answers.iter();
     let with_record = || answers().filter(|answer| answer.set.is_some());
-    // Only a member is promoted, and only a primary adds members.
-    let newest = answers().filter_map(|answer| answer.set).max_by_key(|set| set.id());
+    // Only a member is promoted, and only a primary adds members. A forced node's set proves nothing about the others.
+    let newest =
+        answers().filter_map(|answer| answer.set).filter(|set| !set.is_provisional()).max_by_key(|set| set.id());
     let are_members_heard =
         newest.is_some_and(|set| set.members.iter().all(|member| with_record().any(|of| of.node == member.node)));
     let unknown_votes = poll.voters.saturating_sub(with_record().count());
@@ -82,6 +83,13 @@ mod tests {
 
     fn poll<'a>(answers: &[Answer<'a>]) -> Poll<'a> {
         Poll { answers: answers.into(), data_nodes: ["a", "b"].into(), voters: 3, needed: 2, pins_only_copy: true }
+    }
+
+    #[test]
+    fn forcing_that_has_ended_does_not_hide_the_primary() {
+        let forced = InSyncSet { overrides: Some((0, 1)), ..set(2, &["b"]) };
+        let answer = Answer { node: "b", pinned_to: None, set: Some(&forced), leads: false };
+        assert_eq!(unseen_primaries(&poll(&[answer])), ["a"]);
     }
 
     fn free<'a>(node: &'a str, set: &'a InSyncSet) -> Answer<'a> {

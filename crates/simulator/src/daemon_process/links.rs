@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hastmon_core::node::{Input, LinkError, LinkId, LinkParams};
 use hastmon_core::wire::nv::List;
+use hastmon_core::wire::tag;
 use hastmon_core::wire::v0_session::LegacyReply;
 
 use crate::kernel::ids::{HostId, Pid};
@@ -24,7 +25,11 @@ struct SimLink {
 impl SimLinks {
     pub(super) fn open(&mut self, kernel: &mut Kernel, (host, pid): (HostId, Pid), id: LinkId, params: LinkParams) {
         let end = kernel.connect(pid, host, &params.address);
-        self.0.insert(id, SimLink { end, hello: Some(params.hello), is_up: false });
+        let hello = match &params.key {
+            Some(key) if kernel.uses_tags => tag::add(params.hello.with_u8s(tag::NOISE, &[0]), key),
+            _ => params.hello,
+        };
+        self.0.insert(id, SimLink { end, hello: Some(hello), is_up: false });
         kernel.deliver_after(params.timeout, pid, ProcessEvent::ConnectTimeout(end));
     }
 

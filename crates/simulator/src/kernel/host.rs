@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Config, DEFAULT_MAX_HOOKS};
 use hastmon_core::hooks::started_by::StartedBy;
+use hastmon_core::hosts::HostRecords;
 use hastmon_core::lease::FOREVER;
 use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::pause::PauseRecord;
@@ -105,6 +106,8 @@ pub(crate) struct Files {
 pub(crate) struct Disk {
     /// The files of each resource.
     pub(crate) files: Vec<Files>,
+    /// The record of hosts. Its writes are immediate, and never fail.
+    pub(crate) hosts: HostRecords,
     /// All reads and writes fail.
     pub(crate) fails: bool,
     /// Reads work, but writes fail.

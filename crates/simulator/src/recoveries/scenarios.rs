@@ -7,7 +7,7 @@ use hastmon_core::types::Role;
 
 use super::{LONG, Site};
 use crate::cluster::Cluster;
-use crate::kernel::faults::Fault;
+use crate::kernel::faults::{Fault, StoreFault};
 use crate::kernel::ids::HostId;
 use crate::trace::TraceLevel;
 
@@ -23,12 +23,15 @@ fn site(mode: ReplicationMode, seed: u64) -> Site {
 
 /// Runs the scenario of a rule with the currently enabled rules and returns the violations; `None` for other rules.
 pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
-    use ReplicationMode::Sync;
+    use ReplicationMode::{Async, Sync};
     let (mode, scenario): (_, fn(&mut Site)) = match rule {
         Rule::OwnFloor => (Sync, restored_hosts_start_first),
         Rule::Provisional => (Sync, forcing_is_taken_back),
         Rule::LaterWrites => (Sync, primary_serves_beside_a_forced_node),
         Rule::Superseded => (Sync, only_the_witness_hears_the_forced_node),
+        Rule::Dismissed => (Sync, |site| report(site.replace_hosts(&[A, W]), site)),
+        Rule::DepartingVote => (Sync, standby_shuts_down_without_a_witness),
+        Rule::LastWrites => (Async, primary_shuts_down_with_a_lagging_standby),
         _ => return None,
     };
     let run_seed = |seed| {
@@ -39,11 +42,20 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
     Some((0..SEEDS).flat_map(run_seed).collect())
 }
 
+fn report(result: Result<(), String>, site: &mut Site) {
+    if let Err(what) = result {
+        let now = site.world.now();
+        site.world.kernel.exclusion.add_violation(now, what);
+    }
+}
+
 fn expect_primary(site: &mut Site, host: HostId) {
     site.world.run_for(LONG);
     if site.world.await_write(LONG).is_none() || site.world.kernel.exclusion.running() != [host] {
-        let (now, exclusion) = (site.world.now(), &mut site.world.kernel.exclusion);
-        exclusion.add_violation(now, format!("{host:?} alone must serve, but it runs on {:?}", exclusion.running()));
+        report(
+            Err(format!("{host:?} alone must serve, but it runs on {:?}", site.world.kernel.exclusion.running())),
+            site,
+        );
     }
 }
 
@@ -83,6 +95,22 @@ fn primary_serves_beside_a_forced_node(site: &mut Site) {
 fn only_the_witness_hears_the_forced_node(site: &mut Site) {
     force_beside_the_primary(site);
     site.connect(B, W);
+    expect_primary(site, B);
+}
+
+fn standby_shuts_down_without_a_witness(site: &mut Site) {
+    site.world.apply(Fault::PowerLoss(W));
+    site.world.run_for(LONG / 4);
+    report(site.shut_down(B), site);
+    expect_primary(site, A);
+}
+
+fn primary_shuts_down_with_a_lagging_standby(site: &mut Site) {
+    let beat = site.cluster.heartbeat;
+    site.world.apply(Fault::Store(B, StoreFault::Block(true)));
+    site.world.run_for(beat * 2);
+    site.world.at(site.world.now() + beat * 3, Fault::Store(B, StoreFault::Block(false)));
+    report(site.shut_down(A), site);
     expect_primary(site, B);
 }
 

@@ -1,6 +1,7 @@
 //! The operator's sequences. Each begins with a healthy cluster, and may leave hosts switched off.
 
 use hastmon_core::config::ReplicationMode;
+use hastmon_core::hosts::HostRecords;
 use hastmon_core::types::Role;
 
 use super::{LONG, Site};
@@ -11,18 +12,26 @@ use crate::kernel::store::Data;
 
 type Sequence = fn(&mut Site) -> Result<(), String>;
 
-pub(super) const ALL: &[Sequence] = &[Site::force_cut_off_standby, Site::restore_images, Site::lose_hosts];
+pub(super) const ALL: &[Sequence] = &[
+    Site::force_cut_off_standby,
+    Site::restore_images,
+    Site::lose_hosts,
+    Site::replace_some_hosts,
+    Site::shut_some_host_down,
+];
 
 /// The disks of a host at one moment. The default is a new installation.
 #[derive(Default)]
 pub(super) struct Image {
     files: Files,
+    hosts: HostRecords,
     data: Option<Data>,
 }
 
 impl Site {
     pub(super) fn take_image(&self, host: HostId) -> Image {
-        Image { files: self.world.kernel.host(host).disk.files[0].clone(), data: self.world.data(host).cloned() }
+        let disk = &self.world.kernel.host(host).disk;
+        Image { files: disk.files[0].clone(), hosts: disk.hosts.clone(), data: self.world.data(host).cloned() }
     }
 
     /// Replaces the disks of a host that is off.
@@ -32,6 +41,7 @@ impl Site {
         let kernel = &mut self.world.kernel;
         kernel.log(host, "####", || format!("gets other disks: {:?}", image.files.record));
         kernel.host_mut(host).disk.files[0] = image.files;
+        kernel.host_mut(host).disk.hosts = image.hosts;
         kernel.exclusion.epochs_may_decrease = true;
         kernel.database.may_lose_writes |= !is_new;
         if kernel.has_store(host) {
@@ -163,8 +173,7 @@ impl Site {
                 self.world.apply(Fault::Boot(host));
             }
         }
-        let data_hosts = self.data_hosts().into_iter().filter(|host| self.is_up(*host)).count();
-        if self.cluster.replication != Some(ReplicationMode::Strict) || data_hosts > 1 {
+        if self.has_enough_data_hosts() {
             self.follow_advice("the remaining hosts serve", |_| true)?;
             self.wait();
         }
@@ -172,6 +181,74 @@ impl Site {
             self.apply_to(&self.voters.clone(), Fault::PowerLoss);
         }
         Ok(())
+    }
+
+    fn replace_some_hosts(&mut self) -> Result<(), String> {
+        let hosts = self.some_hosts();
+        self.replace_hosts(&hosts)
+    }
+
+    /// Hosts fail, and others take their names at new addresses. Later the old ones get power again.
+    pub(super) fn replace_hosts(&mut self, old: &[HostId]) -> Result<(), String> {
+        self.apply_to(old, Fault::PowerLoss);
+        if self.has_enough_data_hosts() {
+            self.follow_advice("the remaining hosts serve", |_| true)?;
+        }
+        for &host in old {
+            let new = HostId((host.0 + self.voters.len()) % self.cluster.nodes.len());
+            self.world.count("replaced hosts");
+            self.install(new, Image::default());
+            self.voters.iter_mut().filter(|voter| **voter == host).for_each(|voter| *voter = new);
+        }
+        for &host in &self.voters {
+            self.world.kernel.host_mut(host).config =
+                self.cluster.config_with(host.0, |at| self.voters.contains(&HostId(at)));
+            self.world.apply(Fault::Hangup(host));
+        }
+        self.make_whole()?;
+        let since = self.world.now();
+        for &host in old {
+            self.world.apply(Fault::Boot(host));
+            self.wait();
+        }
+        self.world.run_for(LONG);
+        let is_dismissed =
+            |host: &HostId| self.world.daemon(*host).is_some_and(|it| it.core.host_dismissal().is_some());
+        if !old.iter().all(is_dismissed) || !self.world.has_run_for(self.world.now() - since) {
+            return Err("a replaced host is not dismissed, or has disturbed the service".into());
+        }
+        self.apply_to(old, Fault::PowerLoss);
+        old.iter().for_each(|host| self.world.kernel.apply_store_fault(*host, StoreFault::LoseData));
+        Ok(())
+    }
+
+    /// An orderly shutdown loses no write. With pins, it needs no witness either.
+    fn shut_some_host_down(&mut self) -> Result<(), String> {
+        let witness = self.voters.iter().copied().find(|host| !self.world.kernel.has_store(*host));
+        if let Some(witness) = witness.filter(|_| self.cluster.pins_only_copy && self.rng.percent(60)) {
+            self.world.apply(Fault::PowerLoss(witness));
+            self.world.run_for(self.cluster.heartbeat * 3);
+        }
+        let host = self.rng.pick(&self.data_hosts());
+        self.shut_down(host)?;
+        self.world.run_for(self.cluster.heartbeat * 10);
+        if self.has_enough_data_hosts() && self.world.await_write(LONG).is_none() {
+            return Err(format!("the shutdown of {host:?} has ended the service"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn shut_down(&mut self, host: HostId) -> Result<(), String> {
+        self.world.kernel.database.may_lose_writes = false;
+        self.world.apply(Fault::StopDaemon(host));
+        self.world.try_until(LONG, |world| world.daemon(host).is_none()).ok_or("a shutdown does not end")?;
+        self.world.apply(Fault::PowerLoss(host));
+        Ok(())
+    }
+
+    fn has_enough_data_hosts(&self) -> bool {
+        let data_hosts = self.data_hosts().into_iter().filter(|host| self.is_up(*host)).count();
+        self.cluster.replication != Some(ReplicationMode::Strict) || data_hosts > 1
     }
 
     fn copies_in_reach(&self) -> usize {

@@ -20,8 +20,9 @@ impl World {
         }
         self.recover_state(host);
         let Some(found) = self.kernel.host_mut(host).recovered.take() else { return };
+        let hosts = self.kernel.host(host).disk.hosts.clone();
         let (pid, found) =
-            (Pid(self.kernel.new_id()), RecoveredState { pauses: self.kernel.pauses_found(host), ..found });
+            (Pid(self.kernel.new_id()), RecoveredState { pauses: self.kernel.pauses_found(host), hosts, ..found });
         self.retire_sets(host);
         self.recover_trial(host);
         let daemon = DaemonProcess::start(&mut self.kernel, pid, host, found);

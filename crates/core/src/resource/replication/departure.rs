@@ -14,6 +14,7 @@ use super::{Facts, Replicas};
 use crate::eligibility::Members;
 use crate::event::Event;
 use crate::lease::in_sync::InSyncSet;
+use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::two_node::is_pair;
 use crate::replication::{CopyState, Goal, Member, Position, ReplicaStatus};
 use crate::resource::Context;
@@ -136,6 +137,7 @@ impl Replicas {
             Stage::LastWrites => {
                 (!self.awaits_last_writes(facts) || waited >= LAST_WRITES_TIME).then_some(Stage::Voting)
             }
+            Stage::Voting if is_disabled(Rule::DepartingVote) => Some(Stage::Done),
             Stage::Voting => (!self.is_vote_needed(facts, departure) || waited >= VOTING_TIME).then_some(Stage::Done),
             Stage::Done => None,
         }
@@ -152,7 +154,7 @@ impl Replicas {
             self.standbys(facts).any(|(node, status)| status.position() >= target && facts.is_eligible_node(node));
         let is_under_way =
             self.standbys(facts).any(|(_, status)| status.position() < target && status.state().is_some_and(receives));
-        is_under_way && !has_arrived
+        is_under_way && !has_arrived && !is_disabled(Rule::LastWrites)
     }
 
     fn awaits_last_writes(&self, facts: &Facts<'_>) -> bool {
