@@ -4,7 +4,7 @@
 use hastmon_core::config::{ClientProxy, Config, FenceAgent, Part};
 use hastmon_core::event::Event;
 use hastmon_core::reload_plan::Definitions;
-use hastmon_core::rollout;
+use hastmon_core::{client_hold, rollout, route};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -70,6 +70,10 @@ fn released_json_is_read_and_written() {
         "lineage" => rewrite::<rollout::Lineage>(old),
         "reload_plan" => rewrite::<Definitions>(old),
         "client_proxy" => rewrite::<ClientProxy>(old),
+        "hold_record" => rewrite::<client_hold::Record>(old),
+        "hold_notice" => rewrite::<client_hold::Notice>(old),
+        "route_call" => rewrite::<route::Call>(old),
+        "route_result" => rewrite::<Result<route::Answer, route::Fault>>(old),
         "call_error" => rewrite::<CallError>(old),
         "history_query" => rewrite::<HistoryQuery>(old),
         "history_excerpt" => rewrite::<Excerpt>(old),

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The commits of the pinned releases, oldest first. Each directory has only the lines that its release has added.
-const RELEASES: [&str; 3] = ["53ab386", "9fd4a59", "03cf0667"];
+const RELEASES: [&str; 4] = ["53ab386", "9fd4a59", "03cf0667", "009cb54a"];
 
 /// The lines of a golden file in all releases since the first that has it, without comments.
 pub(crate) fn lines(file: &str) -> Vec<String> {

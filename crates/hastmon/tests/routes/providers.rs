@@ -165,6 +165,9 @@ fn knot_moves_the_name_and_refuses_a_late_update() {
     // The name points at b all the time, so only the new epoch refuses this write.
     site.assert_late_write_is_refused(line);
     assert_eq!(site.run(site.command("dig").args(["+short", "@127.0.0.1", "db.example.com"])).stdout, "10.78.0.2\n");
+    // Nodes of other releases read and write this record too.
+    let marker = site.run(site.command("dig").args(["+short", "@127.0.0.1", "_hastmon.db.example.com", "TXT"]));
+    assert_eq!(marker.stdout, "\"epoch=4\"\n");
     assert_eq!(site.fault(&line.replace("/key", "/wrong")), FaultKind::Denied);
     assert_eq!(site.fault(&line.replace("/key", "/token")), FaultKind::Denied);
     assert_eq!(site.fault(&format!("{line} port=1")), FaultKind::Unavailable);

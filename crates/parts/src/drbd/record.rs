@@ -161,4 +161,18 @@ mod tests {
         let all = [Writes::Shared, Writes::Promoting, Writes::Alone, Writes::Outside];
         assert_eq!(serde_json::to_string(&all).unwrap(), r#"["shared","promoting","alone","outside"]"#);
     }
+
+    #[test]
+    fn counter_and_doubts_of_009cb54a_keep_their_meaning() {
+        for (word, doubt) in
+            [("unclean", Doubt::Unclean), ("unverified", Doubt::Unverified), ("restored", Doubt::Restored)]
+        {
+            let text = format!(
+                r#"{{"copy":7,"is_sound":true,"generation":10,"shared":8,"writes":"shared","counter":3,"doubt":"{word}"}}"#
+            );
+            let record: Record = serde_json::from_str(&text).unwrap();
+            assert_eq!((record.counter, record.doubt), (3, Some(doubt)));
+            assert_eq!(serde_json::to_string(&record).unwrap(), text);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Pins the files of a node that ran 03cf0667. Nodes are upgraded and downgraded while their servers keep running.
+//! Pins the files of 03cf0667 and 009cb54a. Nodes are upgraded and downgraded while their servers keep running.
 
 use std::fs;
 
@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use super::cluster::conninfo;
 use super::directory::Directory;
+use super::hold::Hold;
 use super::instance::Instance;
 use super::need::Method;
 use super::origin::LastRole;
@@ -18,7 +19,8 @@ use super::{control, files, limits};
 const NAMES: &str = "cluster.conf detach.conf detached kept limits links mounted pg_hba.rejected pgpass postgresql.conf \
     private.pid private_hba.conf promoted promoting rebuild.done rebuild.lock rebuild.log rebuild.log.1 rebuilding \
     rebuilt replication.conf restore restore.command restore.input restore.sh restore.suspended saved server.input \
-    server.log server.log.1 slots slots.conf slots.problem unarchived unarchived.lock unarchived.partial upgrade.user";
+    server.log server.log.1 slots slots.conf slots.problem unarchived unarchived.lock unarchived.partial upgrade.user \
+    hold setting.test start.test upgrade.target";
 const REBUILD: &str =
     "rewind 7724892681913864333 b208638ee852060d b\nsaving unacknowledged 2 8388856 10043490 1798591735\n";
 const MAIN: &str = "\
@@ -85,6 +87,15 @@ fn released_marks_are_read_and_unreadable_is_not_absent() {
     assert_eq!(states(), [(false, false); 5]);
     assert!(matches!(instance.marks().rebuilding, Found::Unreadable(why) if why.contains("data.hastmon/rebuilding")));
     assert!(matches!(Directory::read(&instance, "a", false, false).1, Ok(Directory::Damaged(_))));
+}
+
+#[test]
+fn mark_of_a_task_keeps_its_fields() {
+    let old = serde_json::json!({ "may_stop": true, "progress": "restoring", "pid": 4711 });
+    let new = serde_json::json!(serde_json::from_value::<Hold>(old.clone()).unwrap());
+    for (key, value) in old.as_object().unwrap() {
+        assert_eq!(new[key], *value, "{key}");
+    }
 }
 
 #[test]

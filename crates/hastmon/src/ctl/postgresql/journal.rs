@@ -61,3 +61,22 @@ impl Journal {
         written.map_err(|source| ControlError::Write { path: self.path.clone(), source })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_records_are_read_and_written() {
+        crate::format_tests::assert_rewritten("task.txt", |name, old| {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join(name);
+            std::fs::write(&path, old.to_string()).unwrap();
+            let journal = Journal::open(directory.path(), "db").unwrap();
+            let record = journal.read().map_err(|error| error.to_string())?.ok_or("the file was not found")?;
+            journal.write(Some(&record)).unwrap();
+            assert!(directory.path().join("task-db.lock").exists());
+            Ok(serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap())
+        });
+    }
+}
