@@ -2,23 +2,12 @@
 
 use crate::database::Database;
 use crate::support::process;
-use crate::support::released::{LATEST, Orders, WITH_DATABASES, program_of};
+use crate::support::released::{Orders, program_of, test_releases};
 use crate::support::time::wait_for;
 use crate::{TWO_COPIES, assert_safe};
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins() {
-    upgrade(LATEST);
-}
-
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn cluster_of_the_first_release_with_databases_is_upgraded_too() {
-    upgrade(WITH_DATABASES);
-}
-
-fn upgrade(release: &str) {
+test_releases!(upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, latest);
+fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins(release: &str) {
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(db) = Database::create(&TWO_COPIES, "", "lease 8\nkill_timeout 2") else { return };
     for program in ["hastmon", "hastmonctl"] {

@@ -9,10 +9,34 @@ use serde_json::{Value, json};
 use super::command::Output;
 use super::time::wait_for;
 
-/// The first release with replicated databases, `stop` and `drain`.
-pub(crate) const WITH_DATABASES: &str = "9fd4a59";
-/// The latest release.
-pub(crate) const LATEST: &str = "03cf0667";
+/// The latest release. `tests/released` names it too. When it changes, add the old one to each `test_releases!`.
+pub(crate) const LATEST: &str = "009cb54a";
+
+/// Makes one test for each release from a function that takes the release's commit. A release is `latest`, or
+/// `release_COMMIT` for an earlier one. `.config/nextest.toml` builds the releases and selects the tests by these
+/// names, in modules that are named `released` or `last_release`.
+#[allow(unused_macros, reason = "not every program with this module tests releases")]
+macro_rules! test_releases {
+    ($scenario:ident: $($release:ident),+) => {
+        mod $scenario {$(
+            #[test]
+            #[ignore = "needs the programs of a release, which tests/run builds"]
+            fn $release() {
+                crate::support::released::run_with(stringify!($release), super::$scenario);
+            }
+        )+}
+    };
+}
+#[allow(unused_imports, reason = "as for the macro")]
+pub(crate) use test_releases;
+
+/// Runs a scenario with a release that is named as for `test_releases!`.
+pub(crate) fn run_with(name: &str, scenario: fn(&str)) {
+    if std::env::var_os("HASTMON_TEST_RELEASED").is_none() {
+        return println!("NOT TESTED: no release was built; this needs tests/run and the whole git history");
+    }
+    scenario(if name == "latest" { LATEST } else { name.strip_prefix("release_").unwrap() });
+}
 
 /// The path of a program of the release with this commit.
 pub(crate) fn program_of(release: &str, program: &str) -> PathBuf {

@@ -4,23 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::support::redis::{self, call};
-use crate::support::released::{LATEST, Orders, WITH_DATABASES, program_of};
+use crate::support::released::{Orders, program_of, test_releases};
 use crate::support::replicated::{Replicated, Writer, assert_stored};
 use crate::support::time::wait_for;
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins() {
-    upgrade_redis(LATEST);
-}
-
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn redis_cluster_of_the_first_release_with_databases_is_upgraded_too() {
-    upgrade_redis(WITH_DATABASES);
-}
-
-fn upgrade_redis(release: &str) {
+test_releases!(upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, latest);
+fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins(release: &str) {
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(cluster) = &redis::cluster(&["a", "b", "w"], "", "lease 8\nkill_timeout 2") else { return };
     let (lab, old) = (&cluster.lab, program_of(release, "hastmon"));
@@ -60,9 +49,8 @@ fn upgrade_redis(release: &str) {
     cluster.data_nodes().for_each(|node| assert_stored(&writes, &numbers(node)));
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over() {
+test_releases!(client_holds_are_shared_with_the_release_and_its_record_is_taken_over: release_03cf0667, latest);
+fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over(release: &str) {
     let Some(cluster) = Replicated::new(&["a", "b", "w"]) else { return };
     let (lab, name) = (&cluster.lab, cluster.name());
     let [script, calls, saved] = ["proxy", "proxy.calls", "proxy.saved"].map(|name| lab.dir().join(name));
@@ -76,7 +64,7 @@ fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over() {
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(&saved).unwrap();
     cluster.configure(&format!("lease 8\naddress 192.0.2.10/24 eth0\nclient_hold {} wait=3s", script.display()));
-    ["w", "a"].into_iter().for_each(|node| lab.start_program(node, &program_of(LATEST, "hastmon")));
+    ["w", "a"].into_iter().for_each(|node| lab.start_program(node, &program_of(release, "hastmon")));
     wait_for("a runs the resource", || lab.res("a").field("lease").contains("2 of 3 votes"));
     lab.start("b");
 

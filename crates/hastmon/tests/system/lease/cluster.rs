@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::support::lab::{self, Lab};
 use crate::support::plan::Plan;
 use crate::support::redis;
-use crate::support::released::program_of;
+use crate::support::released::{program_of, test_releases};
 use crate::support::replicated::{Writer, assert_stored};
 use crate::support::terminal::Terminal;
 use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
@@ -295,11 +295,10 @@ fn without_a_secret_other_nodes_are_shown_but_not_changed() {
 mod last_release {
     use super::*;
 
-    #[test]
-    #[ignore = "needs the programs of the releases, which tests/run builds"]
-    fn old_node_is_not_sent_commands_and_cannot_start_a_stopped_resource() {
+    test_releases!(old_node_is_not_sent_commands_and_cannot_start_a_stopped_resource: release_53ab386);
+    fn old_node_is_not_sent_commands_and_cannot_start_a_stopped_resource(release: &str) {
         let lab = plan().set("key", SECRET).loopback();
-        let program = program_of("53ab386", "hastmon");
+        let program = program_of(release, "hastmon");
         let start_old = || lab.start_under("a", &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
         start_old();
         lab.start("w");

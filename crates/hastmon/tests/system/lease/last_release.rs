@@ -1,5 +1,5 @@
-//! Upgrades from the releases whose workers can be adopted, and clusters that mix them with the current build. The
-//! first and the latest of these releases are tested.
+//! Upgrades from the releases whose workers can be adopted, and clusters that mix them with the current build.
+//! The first of these releases is 53ab386.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,11 +10,9 @@ use super::{plan, wait_field};
 use crate::support::hosts;
 use crate::support::lab::Lab;
 use crate::support::process;
-use crate::support::released::{LATEST, program_of};
+use crate::support::released::{program_of, test_releases};
 use crate::support::time::{assert_stays, wait_for, wait_some};
 
-/// The first release whose workers can be adopted.
-const FIRST: &str = "53ab386";
 /// Longer than the lease of the plan: a service that still runs after this time has had its lease renewed.
 const BEYOND_LEASE: std::time::Duration = std::time::Duration::from_secs(7);
 
@@ -65,26 +63,14 @@ fn script_service(lab: &Lab, node: &str) -> Option<i32> {
     lab.services(node).first().map(|(_, pid)| *pid)
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn the_worker_of_a_script_is_adopted() {
+test_releases!(the_worker_of_a_script_is_adopted: release_53ab386, latest);
+fn the_worker_of_a_script_is_adopted(release: &str) {
     let lab = plan(&["a", "b", "w"]).loopback();
-    upgrade(&lab, FIRST, &[], |node| script_service(&lab, node), |node| leave(&lab, node));
+    upgrade(&lab, release, &[], |node| script_service(&lab, node), |node| leave(&lab, node));
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn the_worker_of_a_killed_daemon_is_adopted() {
-    upgrade_after_a_kill(FIRST);
-}
-
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn the_latest_worker_of_a_killed_daemon_is_adopted() {
-    upgrade_after_a_kill(LATEST);
-}
-
-fn upgrade_after_a_kill(release: &str) {
+test_releases!(the_worker_of_a_killed_daemon_is_adopted: release_53ab386, release_03cf0667, latest);
+fn the_worker_of_a_killed_daemon_is_adopted(release: &str) {
     let lab = plan(&["a", "b", "w"]).loopback();
     upgrade(
         &lab,
@@ -95,19 +81,8 @@ fn upgrade_after_a_kill(release: &str) {
     );
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn the_worker_of_parts_is_adopted() {
-    upgrade_parts(FIRST);
-}
-
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn the_latest_worker_of_parts_is_adopted() {
-    upgrade_parts(LATEST);
-}
-
-fn upgrade_parts(release: &str) {
+test_releases!(the_worker_of_parts_is_adopted: release_53ab386, release_03cf0667, latest);
+fn the_worker_of_parts_is_adopted(release: &str) {
     if hosts::are_skipped() {
         return;
     }
@@ -164,44 +139,34 @@ fn fail_over_both_ways(release: &str, old: &[&str]) {
     }
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn a_mixed_cluster_with_an_old_witness_fails_over_both_ways() {
-    fail_over_both_ways(FIRST, &["a", "w"]);
+test_releases!(a_mixed_cluster_with_an_old_witness_fails_over_both_ways: release_53ab386, release_03cf0667, latest);
+fn a_mixed_cluster_with_an_old_witness_fails_over_both_ways(release: &str) {
+    fail_over_both_ways(release, &["a", "w"]);
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn a_mixed_cluster_with_a_new_witness_fails_over_both_ways() {
-    fail_over_both_ways(FIRST, &["a"]);
+test_releases!(a_mixed_cluster_with_a_new_witness_fails_over_both_ways: release_53ab386, latest);
+fn a_mixed_cluster_with_a_new_witness_fails_over_both_ways(release: &str) {
+    fail_over_both_ways(release, &["a"]);
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn a_mixed_cluster_with_the_latest_release_fails_over_both_ways() {
-    fail_over_both_ways(LATEST, &["a", "w"]);
-}
-
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn apply_changes_nothing_while_a_node_has_the_release() {
+test_releases!(apply_changes_nothing_while_a_node_has_the_release: release_53ab386);
+fn apply_changes_nothing_while_a_node_has_the_release(release: &str) {
     let lab = plan(&["a", "b"]).set("secret", "\"of the laboratory alone\"").loopback();
-    lab.nodes().for_each(|node| start(&lab, node, (node == "b").then_some(FIRST), &[]));
+    lab.nodes().for_each(|node| start(&lab, node, (node == "b").then_some(release), &[]));
     lab.write_config(&(lab.standard_config() + "max_hooks 7\n"));
     let output = lab.ctl("a", &["apply", "--yes"]);
     assert!(output.code == 78 && output.stderr.contains("b runs an earlier release"), "{output:?}");
     assert!(lab.ctl("a", &["reload", "--dry-run"]).stdout.contains("+max_hooks 7"));
 }
 
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn the_worker_of_the_release_gets_a_new_address_by_a_restart() {
+test_releases!(the_worker_of_the_release_gets_a_new_address_by_a_restart: release_53ab386);
+fn the_worker_of_the_release_gets_a_new_address_by_a_restart(release: &str) {
     let Some(lab) = plan(&["a"]).hosts() else { return };
     let head = format!("lease 30s\nnode a {}\ncontrol {}\n", lab.ip("a"), lab.control_socket("a").display());
     let config =
         |host| format!("{head}resource res {{\naddress 10.77.0.{host}/24\nexec {}\n}}\n", lab.script("a").display());
     lab.write_config(&config(100));
-    let program = program_of(FIRST, "hastmon");
+    let program = program_of(release, "hastmon");
     let [config_file, pidfile, state] = [lab.config(), lab.pidfile("a"), lab.state_dir("a")];
     let mut command = lab.hosts().command("a", program.to_str().unwrap());
     command.args(["-F", "-n", "a", "-c"]).arg(config_file).arg("-P").arg(pidfile).arg("-s").arg(state);

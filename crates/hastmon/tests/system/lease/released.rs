@@ -1,25 +1,19 @@
-//! Upgrades from the release 4d2dd63, and clusters that mix it with the current build. `tests/run` builds the programs
-//! of the releases first, and names their directory in `HASTMON_TEST_RELEASED`.
+//! Upgrades that adopt no worker, and mixed clusters. These work with every release since the first, 4d2dd63.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use super::{plan, wait_field};
 use crate::support::command::run;
 use crate::support::lab::Lab;
-use crate::support::released::program_of;
+use crate::support::released::{program_of, test_releases};
 use crate::support::time::{assert_stays, wait_for};
 
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(12);
 
-fn released(program: &str) -> PathBuf {
-    program_of("4d2dd63", program)
-}
-
-/// Starts a node's daemon from the last release or from the current build.
-fn start(lab: &Lab, node: &str, is_old: bool) {
-    if is_old {
-        lab.start_program(node, &released("hastmon"));
+/// Starts a node's daemon from a release, or else from the current build.
+fn start(lab: &Lab, node: &str, release: Option<&str>) {
+    if let Some(release) = release {
+        lab.start_program(node, &program_of(release, "hastmon"));
     } else {
         lab.start(node);
     }
@@ -31,17 +25,17 @@ fn wait_runs_on(lab: &Lab, node: &str) {
     wait_field(lab, node, "lease", "3 of 3 votes");
 }
 
-/// Tests a power loss of the primary, its return and a switchover, with the last release on the nodes in `old`.
-fn check_mixed_cluster(old: &[&str]) {
+/// Tests a power loss of the primary, its return and a switchover, with the release on the nodes in `old`.
+fn check_mixed_cluster(release: &str, old: &[&str]) {
     let lab = plan(&["a", "b", "w"]).loopback();
-    let is_old = |node: &str| old.contains(&node);
-    lab.nodes().for_each(|node| start(&lab, node, is_old(node)));
+    let release_of = |node: &str| old.contains(&node).then_some(release);
+    lab.nodes().for_each(|node| start(&lab, node, release_of(node)));
     lab.standard_roles();
     wait_runs_on(&lab, "a");
     lab.wait_status("w", "watchdog", "run");
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    start(&lab, "a", is_old("a"));
+    start(&lab, "a", release_of("a"));
     lab.role("a", "secondary");
     wait_runs_on(&lab, "b");
     lab.wait_status("a", "secondary", "stopped");
@@ -54,10 +48,9 @@ fn check_mixed_cluster(old: &[&str]) {
 
 macro_rules! in_every_place {
     ($($name:ident: $old:expr,)*) => {$(
-        #[test]
-        #[ignore = "needs the programs of the releases, which tests/run builds"]
-        fn $name() {
-            check_mixed_cluster(&$old);
+        test_releases!($name: release_4d2dd63, latest);
+        fn $name(release: &str) {
+            check_mixed_cluster(release, &$old);
         }
     )*};
 }
@@ -75,16 +68,15 @@ fn starts_and_stops(lab: &Lab) -> usize {
     lab.nodes().map(|node| lab.count(node, "start res") + lab.count(node, "stop res")).sum()
 }
 
+test_releases!(paused_upgrade_keeps_the_resource_running: release_4d2dd63, latest);
 /// The documented procedure: pause with the installed version, replace each daemon, then resume.
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn upgrade_from_the_last_release_keeps_the_resource_running() {
+fn paused_upgrade_keeps_the_resource_running(release: &str) {
     let lab = plan(&["a", "b", "w"]).loopback();
-    lab.nodes().for_each(|node| start(&lab, node, true));
+    lab.nodes().for_each(|node| start(&lab, node, Some(release)));
     lab.standard_roles();
     wait_runs_on(&lab, "a");
     let (service, before) = (lab.services("a"), starts_and_stops(&lab));
-    let mut pause = Command::new(released("hastmonctl"));
+    let mut pause = Command::new(program_of(release, "hastmonctl"));
     let output = run(pause.args(["pause", "-c"]).arg(lab.config()).args(["-n", "a", "all"]));
     assert!(output.code == 0 && output.stdout.contains("may be stopped"), "{output:?}");
     for node in ["w", "b", "a"] {
@@ -92,7 +84,7 @@ fn upgrade_from_the_last_release_keeps_the_resource_running() {
         if node == "a" {
             assert_stays(LONG_ENOUGH, "it runs on", || lab.services("a") == service);
         }
-        start(&lab, node, false);
+        start(&lab, node, None);
         wait_field(&lab, node, "paused", "by 3 of 3 votes");
     }
     assert_eq!(lab.ctl("b", &["resume", "all"]).code, 0);
@@ -105,16 +97,16 @@ fn upgrade_from_the_last_release_keeps_the_resource_running() {
     lab.wait_status("b", "primary", "run");
 }
 
-#[test]
 #[cfg(target_os = "linux")]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn upgrade_explains_how_to_replace_a_manually_started_old_daemon() {
+test_releases!(upgrade_explains_how_to_replace_a_manually_started_old_daemon: release_4d2dd63);
+#[cfg(target_os = "linux")]
+fn upgrade_explains_how_to_replace_a_manually_started_old_daemon(release: &str) {
     let lab = plan(&["a", "b", "w"]).loopback();
     let (program, new) = (lab.dir().join("hastmon"), lab.dir().join("new"));
-    std::fs::copy(released("hastmon"), &program).unwrap();
+    std::fs::copy(program_of(release, "hastmon"), &program).unwrap();
     lab.start_under("a", &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
-    start(&lab, "b", true);
-    start(&lab, "w", true);
+    start(&lab, "b", Some(release));
+    start(&lab, "w", Some(release));
     lab.standard_roles();
     wait_runs_on(&lab, "a");
     std::fs::copy(crate::support::lab::hastmon(), &new).unwrap();
@@ -125,17 +117,16 @@ fn upgrade_explains_how_to_replace_a_manually_started_old_daemon() {
     assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
 }
 
+test_releases!(replacing_daemons_one_by_one_hands_the_resource_over_once: release_4d2dd63, latest);
 /// Without a pause, the upgrade causes the same interruption as one switchover.
-#[test]
-#[ignore = "needs the programs of the releases, which tests/run builds"]
-fn replacing_daemons_one_by_one_hands_the_resource_over_once() {
+fn replacing_daemons_one_by_one_hands_the_resource_over_once(release: &str) {
     let lab = plan(&["a", "b", "w"]).loopback();
-    lab.nodes().for_each(|node| start(&lab, node, true));
+    lab.nodes().for_each(|node| start(&lab, node, Some(release)));
     lab.standard_roles();
     wait_runs_on(&lab, "a");
     for (node, role) in [("w", "watchdog"), ("b", "secondary"), ("a", "secondary")] {
         assert_eq!(lab.stop(node), 0);
-        start(&lab, node, false);
+        start(&lab, node, None);
         lab.role(node, role);
         wait_runs_on(&lab, if node == "a" { "b" } else { "a" });
         if node == "b" {

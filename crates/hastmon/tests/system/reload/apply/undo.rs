@@ -99,13 +99,12 @@ fn redis_without_persistence_rolls_with_one_switchover_and_keeps_its_keys() {
 
 mod released {
     use super::*;
-    use crate::support::released::{LATEST, WITH_DATABASES, program_of};
+    use crate::support::released::{program_of, test_releases};
 
-    #[test]
-    #[ignore = "needs the programs of the releases, which tests/run builds"]
-    fn node_of_the_release_is_undone_by_another_and_takes_a_good_change() {
+    test_releases!(node_of_the_release_is_undone_by_another_and_takes_a_good_change: release_9fd4a59);
+    fn node_of_the_release_is_undone_by_another_and_takes_a_good_change(release: &str) {
         let lab = prepare();
-        let program = program_of(WITH_DATABASES, "hastmon");
+        let program = program_of(release, "hastmon");
         start(&lab, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
         let before = text(&lab, "b");
         end(&lab, begin(&lab, "apply --yes", 3));
@@ -115,11 +114,10 @@ mod released {
         assert!(!lab.state_dir("w").join("config.trial").exists());
     }
 
-    #[test]
-    #[ignore = "needs the programs of the releases, which tests/run builds"]
-    fn latest_release_shares_the_apply_key_and_the_trial() {
+    test_releases!(release_shares_the_apply_key_and_the_trial: release_03cf0667, latest);
+    fn release_shares_the_apply_key_and_the_trial(release: &str) {
         let lab = prepare();
-        let program = program_of(LATEST, "hastmon");
+        let program = program_of(release, "hastmon");
         start(&lab, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
         let key = expect(&lab, "b", "apply --make-key", 0, "apply_key ");
         edit(&lab, "b", "attempts 5\n", &format!("attempts 5\n{key}"));
@@ -131,7 +129,7 @@ mod released {
         // The command of the release proves the key to the current daemons.
         edit(&lab, "b", "attempts 5", "attempts 6");
         let output =
-            run(Command::new(program_of(LATEST, "hastmonctl")).args(command(&lab, "b", "apply --yes").get_args()));
+            run(Command::new(program_of(release, "hastmonctl")).args(command(&lab, "b", "apply --yes").get_args()));
         assert_eq!(output.code, 0, "{output:?}");
         NODES.into_iter().for_each(|node| assert!(text(&lab, node).contains("attempts 6")));
     }
