@@ -31,6 +31,10 @@ pub(crate) struct Ack {
 }
 
 impl Ack {
+    pub(crate) fn is_from(&self, node: &str) -> bool {
+        self.origin.is_some_and(|origin| node.starts_with(origin.host))
+    }
+
     pub(crate) fn timeline(&self) -> Option<u32> {
         self.origin.map(|origin| origin.timeline)
     }
@@ -58,6 +62,11 @@ impl Acks {
 
     pub(crate) fn last(&self) -> Option<Ack> {
         self.0.lock().unwrap().last().copied()
+    }
+
+    /// Removes the requests whose loss an operator has accepted.
+    pub(crate) fn give_up(&self, is_accepted: impl Fn(&Ack) -> bool) {
+        self.0.lock().unwrap().retain(|ack| !is_accepted(ack));
     }
 
     /// Removes and returns the requests that were acknowledged before `until`, and whose numbers are not `stored`.

@@ -103,6 +103,23 @@ impl Cluster {
         has_torn_log
     }
 
+    pub(crate) fn power_on(&self, member: &Machine) {
+        self.site.log(&format!("{} boots", member.name));
+        boot(member, &self.settings);
+        member.start_service();
+    }
+
+    /// Boots a host with its programs and configuration, but without data and state.
+    pub(crate) fn reinstall(&self, member: &Machine) {
+        self.site.log(&format!("{} is reinstalled", member.name));
+        boot(member, &self.settings);
+        member.shell("cd /var/lib; rm -rf hastmon postgresql redis web");
+        if member.name != WITNESS {
+            configure_servers(member);
+        }
+        member.start_service();
+    }
+
     pub(crate) fn daemon(&self, host: &str) -> Option<i32> {
         self.site.machine(host).process_in("/run/hastmon.pid")
     }
@@ -129,7 +146,8 @@ impl Cluster {
         self.finish(&self.begin(host, words), self.settings.limits.command)
     }
 
-    fn ask(&self, host: &str, words: &str) -> String {
+    /// The output of a command that only shows something.
+    pub(crate) fn ask(&self, host: &str, words: &str) -> String {
         self.site.machine(host).run(&hastmonctl(words), ASK_TIMEOUT).1
     }
 

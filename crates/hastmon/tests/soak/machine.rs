@@ -20,7 +20,7 @@ use crate::groups::Groups;
 use crate::support::command::{exit_code, run};
 use crate::support::hosts::Hosts;
 use crate::support::process;
-use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some};
+use crate::support::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
 use crate::waiting::{Repeater, now, within};
 
 /// The directory of hastmon's programs. Each host has a copy, so that memory pressure can take their code away.
@@ -35,6 +35,8 @@ const MOUNT_OPTIONS: &str = "loop,nobarrier,discard,noinit_itable,X-mount.mkdir"
 pub(crate) const START_DELAY: Duration = Duration::from_millis(800);
 /// A thawed host may run a service for this long, although another has taken over. See docs/limits.md.
 const THAW_GRACE: Duration = Duration::from_secs(10);
+/// At a shutdown, the processes get this long to end.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 const BOOTED: &str = "/run/booted-for-soak";
 
 /// The end of the boot script. The service starts when the input is closed.
@@ -43,6 +45,7 @@ while :; do
     $0 </dev/null; code=$?
     echo "init: the service ended with $code"
     case $code in 1|64|66|69|71|73|75|78) sleep 2 ;; *) sleep 0.1 ;; esac
+    while [ -e /run/no-restarts ]; do sleep 1; done
 done"#;
 
 /// The directory of PostgreSQL's programs.
@@ -182,6 +185,40 @@ impl Machine {
                 devices.filter_map(|device| fs::read_to_string(device.path().join("loop/backing_file")).ok());
             !files.any(|file| file.contains(cluster) && file.contains(&images))
         });
+    }
+
+    /// Keeps init from starting the service again, until the next boot.
+    pub(crate) fn disable_restarts(&self) {
+        self.save("/run/no-restarts", "");
+    }
+
+    /// Takes the steps of a shutdown that follow the stop of the service.
+    pub(crate) fn shut_down(&self) {
+        self.processes().into_iter().for_each(|pid| process::signal(pid, Signal::TERM));
+        pause(SHUTDOWN_GRACE);
+        self.sync();
+        self.power_off();
+    }
+
+    fn sync(&self) {
+        for (_, _, at) in DISKS {
+            rustix::fs::syncfs(File::open(self.path(at)).unwrap()).unwrap();
+        }
+    }
+
+    /// Copies the disk with the data and the state directory. A running host stands still meanwhile.
+    pub(crate) fn save_image(&self) {
+        if self.is_on() {
+            self.freeze();
+            self.sync();
+        }
+        shell(&format!("cp '{0}-data' '{0}-saved'", self.images));
+        self.mend();
+    }
+
+    /// Puts the saved image back, while the host is off.
+    pub(crate) fn restore_image(&self) {
+        fs::rename(format!("{}-saved", self.images), format!("{}-data", self.images)).unwrap();
     }
 
     /// Ends all processes. Never panics, because it also runs while a test is failing.

@@ -3,6 +3,7 @@
 //! One cluster runs PostgreSQL behind PgBouncer, Redis and nginx, while clients write. A mock provider has a route to
 //! nginx. Each round begins one of the
 //! `commands`, and strikes with one or two `faults`, during the command or just after it. Then the faults are mended.
+//! Unless commands or faults are named, one round in ten plays one of the `recoveries` instead.
 //! The round is bad if it ends in one of these ways:
 //!
 //! | Kind | Meaning |
@@ -24,6 +25,7 @@
 //! | `HASTMON_TEST_SEED`, `HASTMON_SOAK_FIRST` | the seed (1), and the number of the first round (1) |
 //! | `HASTMON_SOAK_ROUNDS`, `HASTMON_SOAK_SECONDS` | no round begins after this many, or after this time (240 s without either) |
 //! | `HASTMON_SOAK_COMMANDS`, `HASTMON_SOAK_FAULTS` | the names to choose from, separated by commas (all) |
+//! | `HASTMON_SOAK_RECOVERIES` | `all`, or names separated by commas: the rounds play only these sequences, in turn |
 //! | `HASTMON_SOAK_TWO_FAULTS` | the percentage of rounds with two faults (25) |
 //! | `HASTMON_SOAK_POWER_LOSS` | the percentage of OKs that a power loss follows (20) |
 //! | `HASTMON_SOAK_LIMIT` | the seconds within which the cluster must be OK again (60) |
@@ -58,6 +60,7 @@ mod protocols;
 #[path = "../endurance/random.rs"]
 #[expect(dead_code, reason = "this test needs only some kinds of random values")]
 mod random;
+mod recoveries;
 mod report;
 mod round;
 mod sabotage;

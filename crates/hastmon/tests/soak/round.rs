@@ -1,4 +1,4 @@
-//! The first half of a round: begins a command, and strikes with one or two faults.
+//! The first half of a round: begins a command, and strikes with one or two faults, or plays a recovery sequence.
 
 use std::time::Duration;
 
@@ -10,15 +10,18 @@ use crate::faults::{FAULTS, Fault, Harm, KILL_DAEMON, Target};
 use crate::judge::{Case, judge};
 use crate::operator::follow_advice;
 use crate::random::Random;
+use crate::recoveries::{RECOVERIES, Recovery};
 use crate::report::{Report, seconds};
 use crate::settings::{Choice, Settings};
-use crate::site::RESOURCES;
+use crate::site::{RESOURCES, WITNESS};
 use crate::support::process;
 use crate::support::time::{pause, wait_some};
 use crate::waiting::now;
 
 /// The longest time between two faults. It is shorter than a lease, so the cluster is still reacting to the first.
 const MAX_GAP_MS: usize = 2000;
+/// The share of recovery sequences in a random mix. Each takes as long as several other rounds.
+const RECOVERY_PERCENT: usize = 10;
 
 /// The choices that depend only on the settings and the round's number.
 pub(crate) struct Round {
@@ -27,6 +30,8 @@ pub(crate) struct Round {
     /// Each fault, with the pause before it.
     faults: Vec<(&'static Fault, Duration)>,
     power_loss: Option<&'static str>,
+    /// If present, this is played instead of the command and the faults.
+    recovery: Option<&'static Recovery>,
     random: Random,
 }
 
@@ -45,7 +50,8 @@ impl Round {
         }
         let power_loss =
             Some(random.pick(&["db", "db", "cache"])).filter(|_| random.below(100) < settings.power_loss_percent);
-        Self { name: format!("{}/{number}", settings.seed), command, faults, power_loss, random }
+        let recovery = draw_recovery(settings, number, &mut random);
+        Self { name: format!("{}/{number}", settings.seed), command, faults, power_loss, recovery, random }
     }
 
     pub(crate) fn play(&self, cluster: &Cluster) -> Report {
@@ -53,6 +59,13 @@ impl Round {
         let places = RESOURCES.map(|resource| format!("{resource} on {}", scene.primary(resource))).join(", ");
         cluster.site.log(&format!("===== round {} ({places})", self.name));
         let mut case = Case { power_loss: self.power_loss, ..Case::new(cluster.settings.limits) };
+        if let Some(recovery) = self.recovery {
+            case.order.stops_service = true;
+            let played = (recovery.play)(&mut scene, &mut case);
+            let mut report = judge(&mut scene, case, format!("{} {} ({places})", self.name, recovery.name));
+            report.findings.splice(..0, played.err());
+            return report;
+        }
         let resource = scene.random.pick(&["db", "db", "cache", "web"]);
         case.order = Order { resource, host: scene.member(), ..Order::default() };
         (self.command.prepare)(&mut case.order, &mut scene);
@@ -108,6 +121,17 @@ impl Round {
         }
         format!("{text}, mended at {}", seconds(now() - began))
     }
+}
+
+fn draw_recovery(settings: &Settings, number: u32, random: &mut Random) -> Option<&'static Recovery> {
+    let names = if settings.recoveries == "all" { "" } else { &settings.recoveries };
+    let has_witness = settings.members.contains(&WITNESS);
+    let choice = Choice::new(RECOVERIES, names, |it| (it.name, usize::from(has_witness || !it.needs_witness)));
+    if !settings.recoveries.is_empty() {
+        return Some(choice.in_turn(number));
+    }
+    let is_mix = settings.commands.is_empty() && settings.faults.is_empty();
+    (is_mix && random.below(100) < RECOVERY_PERCENT).then(|| choice.pick(random))
 }
 
 fn aim<'a, 'b: 'a>(scene: &mut Scene<'b>, case: &'a Case, fault: &Fault, primary: &'static str) -> Target<'a> {

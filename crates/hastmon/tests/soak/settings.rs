@@ -40,6 +40,8 @@ pub(crate) struct Settings {
     /// The names to choose from, separated by commas; empty for all.
     pub(crate) commands: String,
     pub(crate) faults: String,
+    /// The recovery sequences that all rounds play in turn, or `all`; empty for a random mix with other rounds.
+    pub(crate) recoveries: String,
     pub(crate) two_faults_percent: usize,
     pub(crate) power_loss_percent: usize,
     pub(crate) limits: Limits,
@@ -57,6 +59,7 @@ impl Settings {
             line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),
             commands: variable("HASTMON_SOAK_COMMANDS").unwrap_or_default(),
             faults: variable("HASTMON_SOAK_FAULTS").unwrap_or_default(),
+            recoveries: variable("HASTMON_SOAK_RECOVERIES").unwrap_or_default(),
             two_faults_percent: variable("HASTMON_SOAK_TWO_FAULTS").unwrap_or(25),
             power_loss_percent: variable("HASTMON_SOAK_POWER_LOSS").unwrap_or(20),
             limits: Limits {
@@ -78,12 +81,18 @@ pub(crate) fn variable<T: FromStr>(name: &str) -> Option<T> {
 pub(crate) struct Choice<T: 'static>(Vec<&'static T>);
 
 impl<T> Choice<T> {
-    pub(crate) fn new(table: &'static [T], names: &str, entry: fn(&T) -> (&str, usize)) -> Self {
+    pub(crate) fn new(table: &'static [T], names: &str, entry: impl Fn(&T) -> (&str, usize)) -> Self {
         let known: Vec<&str> = table.iter().map(|it| entry(it).0).collect();
         let wanted: Vec<&str> = names.split_terminator(',').collect();
         assert!(wanted.iter().all(|name| known.contains(name)), "{names}: the names are {}", known.join(","));
         let allowed = table.iter().filter(|it| wanted.is_empty() || wanted.contains(&entry(it).0));
         Self(allowed.flat_map(|it| std::iter::repeat_n(it, entry(it).1)).collect())
+    }
+
+    /// The entry for a round, if the rounds take the entries in turn.
+    pub(crate) fn in_turn(&self, number: u32) -> &'static T {
+        assert!(!self.0.is_empty(), "none of the names suits this cluster");
+        self.0[usize::try_from(number.saturating_sub(1)).unwrap() % self.0.len()]
     }
 
     pub(crate) fn pick(&self, random: &mut Random) -> &'static T {

@@ -63,10 +63,19 @@ impl Watch {
         self.seen.lock().unwrap().sightings.iter().any(|sighting| sighting.check == check && !sighting.is_excused)
     }
 
+    /// Removes the sightings of a resource's address so far, because an operator has forced a second primary.
+    pub(crate) fn excuse_address(&self, resource: &str) {
+        self.seen.lock().unwrap().sightings.retain(|sighting| !sighting.what.starts_with(&address_of(resource)));
+    }
+
     /// Everything since the previous call.
     pub(crate) fn take(&self) -> Seen {
         std::mem::take(&mut self.seen.lock().unwrap())
     }
+}
+
+fn address_of(resource: &str) -> String {
+    format!("the address of {resource}")
 }
 
 fn addresses_on_two(site: &Site) -> Vec<Sighting> {
@@ -74,7 +83,7 @@ fn addresses_on_two(site: &Site) -> Vec<Sighting> {
     let on_two = |resource| {
         let holders = routes.iter().filter(|(_, routes)| has_address(routes, resource));
         let holders: Vec<_> = holders.map(|(node, _)| *node).collect();
-        let what = format!("the address of {resource}");
+        let what = address_of(resource);
         confirm(Check::TwoAddresses, &what, &holders, |node| has_address(&node.routes(), resource))
     };
     RESOURCES.into_iter().filter_map(on_two).collect()

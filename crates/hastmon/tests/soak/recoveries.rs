@@ -1,0 +1,280 @@
+//! Sequences in which an operator recovers from a failure. One takes the place of a round's command and faults. To add
+//! one, add an entry to `RECOVERIES`.
+//!
+//! The judge expects every acknowledged write on the final primary. A sequence excuses writes only after an order that
+//! has given them up.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::cluster::{ASK_INTERVAL, Cluster};
+use crate::commands::Scene;
+use crate::judge::Case;
+use crate::machine::Machine;
+use crate::report::{Check, Finding};
+use crate::site::{WITNESS, has_address};
+use crate::support::process;
+use crate::support::time::{pause, wait_some};
+use crate::waiting::{now, within};
+
+/// Longer than a lease, so all nodes have noticed a change by then.
+const BEYOND_LEASE: Duration = Duration::from_secs(5);
+/// The vote records show how far writes were acknowledged, and are updated every 10 s.
+const BEYOND_FLOOR_INTERVAL: Duration = Duration::from_secs(14);
+/// Restored hosts get this long to start db before the survivor boots. They may also wait for the survivor.
+const HEAD_START: Duration = Duration::from_secs(30);
+
+pub(crate) struct Recovery {
+    pub(crate) name: &'static str,
+    pub(crate) needs_witness: bool,
+    pub(crate) play: fn(&mut Scene, &mut Case) -> Result<(), Finding>,
+}
+
+pub(crate) const RECOVERIES: &[Recovery] = &[
+    Recovery { name: "ended-forcing", needs_witness: false, play: end_a_forcing },
+    Recovery {
+        name: "restored-rebuild",
+        needs_witness: false,
+        play: |scene, case| restore_hosts(scene, case, Remedy::Rebuild),
+    },
+    Recovery {
+        name: "restored-force",
+        needs_witness: false,
+        play: |scene, case| restore_hosts(scene, case, Remedy::Force),
+    },
+    Recovery { name: "new-witness", needs_witness: true, play: reinstall_the_witness },
+    Recovery { name: "standby-shutdown", needs_witness: true, play: shut_the_standby_down },
+    Recovery { name: "replaced-host", needs_witness: false, play: return_a_replaced_host },
+];
+
+/// An order that accepts a loss.
+#[derive(Clone, Copy)]
+enum Remedy {
+    /// Gives up the writes that only this node has.
+    Rebuild,
+    /// Gives up the writes that this node lacks.
+    Force,
+}
+
+impl Remedy {
+    fn words(self, resource: &str) -> String {
+        match self {
+            Self::Rebuild => format!("replica rebuild {resource}"),
+            Self::Force => format!("role --force primary {resource}"),
+        }
+    }
+
+    fn is_advised(self, text: &str, node: &str, resource: &str) -> bool {
+        text.contains(&format!("run on {node}: hastmonctl {}", self.words(resource)))
+    }
+
+    fn order(self, cluster: &Cluster, node: &str, resource: &str) -> Result<(), Finding> {
+        succeed(cluster, node, &self.words(resource).replacen(' ', " --yes ", 1))
+    }
+}
+
+/// A standby is cut off and forced. The operator takes that back, while the primary goes on with its quorum.
+fn end_a_forcing(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, began) = (scene.cluster, now());
+    let standby = cluster.site.machine(scene.standby("db"));
+    standby.silence();
+    case.risks.push(began..now());
+    pause(BEYOND_LEASE);
+    await_rows(cluster, "db serves without the standby")?;
+
+    Remedy::Force.order(cluster, standby.name, "db")?;
+    pause(scene.random.ms(0, 3000));
+    succeed(cluster, standby.name, "role secondary db")?;
+    require(cluster, "the forcing ends", || !has_address(&standby.routes(), "db"))?;
+    pause(BEYOND_LEASE);
+    // The first order has accepted two primaries, and the second has given up the rows of the standby's local client.
+    cluster.watch.excuse_address("db");
+    cluster.clients.rows.give_up(|row| row.acked > began && row.is_from(standby.name));
+    await_rows(cluster, "db serves after the forcing")?;
+
+    if scene.random.below(2) == 0 {
+        standby.power_off();
+    }
+    cluster.mend();
+    rebuild_if_advised(cluster, standby.name)
+}
+
+/// All hosts fail. All but one are restored from images, and start first. `remedy` is the operator's choice for the
+/// survivor's copies.
+fn restore_hosts(scene: &mut Scene, case: &mut Case, remedy: Remedy) -> Result<(), Finding> {
+    let (cluster, survivor, began) = (scene.cluster, scene.standby("db"), now());
+    let restored: Vec<_> = cluster.site.members().filter(|member| member.name != survivor).collect();
+    restored.iter().for_each(|member| member.save_image());
+    case.risks.push(began..now());
+    pause(BEYOND_FLOOR_INTERVAL);
+    await_ok(cluster, survivor)?;
+    lose(cluster, case, &cluster.site.members().collect::<Vec<_>>());
+
+    let failed = now();
+    for member in restored {
+        member.restore_image();
+        cluster.power_on(member);
+    }
+    within(HEAD_START, || is_served(cluster, failed));
+    pause(scene.random.ms(1000, 4000));
+    cluster.mend();
+
+    let mut undecided = vec!["db", "cache"];
+    let offers_both = |text: &str, resource: &str| {
+        [Remedy::Rebuild, Remedy::Force].iter().all(|remedy| remedy.is_advised(text, survivor, resource))
+    };
+    while let Some(resource) = await_advice(cluster, survivor, &mut undecided, offers_both)? {
+        remedy.order(cluster, survivor, resource)?;
+        let period = match remedy {
+            Remedy::Rebuild => began..failed,
+            Remedy::Force => {
+                let has_moved = || cluster.site.holder(resource).is_some_and(|node| node.name == survivor);
+                require(cluster, "the survivor serves", has_moved)?;
+                failed..now()
+            }
+        };
+        if resource == "db" {
+            let rows = &cluster.clients.rows;
+            rows.give_up(|row| period.contains(&row.acked) && (row.acked < failed || !row.is_from(survivor)));
+        } else {
+            case.risks.push(period);
+        }
+    }
+    Ok(())
+}
+
+/// The standby and the witness are lost together. A new witness, or else the advice, must bring db back.
+fn reinstall_the_witness(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, primary) = (scene.cluster, scene.primary("db"));
+    let [standby, witness] = [scene.standby("db"), WITNESS].map(|name| cluster.site.machine(name));
+    lose(cluster, case, &[standby, witness]);
+    require(cluster, "db stops without a quorum", || cluster.site.holder("db").is_none())?;
+    cluster.reinstall(witness);
+    // Until the witness is heard, the advice is that for a lost quorum.
+    require(cluster, "the new witness answers", || {
+        let view = cluster.view(primary);
+        view["nodes"].as_array().into_iter().flatten().any(|node| node["name"] == WITNESS && node["up"] == true)
+    })?;
+    pause(BEYOND_LEASE * 2);
+
+    let (since, command) = (now(), format!("hastmonctl {}", Remedy::Force.words("db")));
+    require(cluster, "db starts, or explain names a command", || {
+        is_served(cluster, since) || unwrapped(cluster, primary, "explain db").contains(&command)
+    })?;
+    if !is_served(cluster, since) {
+        // This copy has all rows, so the order gives up none.
+        Remedy::Force.order(cluster, primary, "db")?;
+    }
+    await_rows(cluster, "db serves without the standby")
+}
+
+/// The witness is off, and the standby is shut down in order. Its last votes must leave the primary as the only copy.
+fn shut_the_standby_down(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let cluster = scene.cluster;
+    let standby = cluster.site.machine(scene.standby("db"));
+    lose(cluster, case, &[cluster.site.machine(WITNESS)]);
+    pause(BEYOND_LEASE);
+
+    cluster.site.log(&format!("{} shuts down", standby.name));
+    let daemon = wait_some("the daemon runs", || cluster.daemon(standby.name));
+    standby.disable_restarts();
+    process::signal(daemon, Signal::TERM);
+    let stopped = require(cluster, "the daemon ends", || !process::alive(daemon));
+    standby.shut_down();
+    stopped?;
+    pause(BEYOND_LEASE * 2);
+    await_rows(cluster, "db serves after the standby's shutdown")
+}
+
+/// The primary fails, and a new host takes its name and address. Later the old host is switched on instead of the new.
+fn return_a_replaced_host(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let cluster = scene.cluster;
+    let host = cluster.site.machine(scene.primary("db"));
+    lose(cluster, case, &[host]);
+    host.save_image();
+    let since = now();
+    require(cluster, "all resources fail over", || cluster.clients.unserved(since).is_empty())?;
+    cluster.reinstall(host);
+    await_ok(cluster, host.name)?;
+    if scene.random.below(2) == 0 {
+        succeed(cluster, host.name, &format!("switchover db {}", host.name))?;
+        await_ok(cluster, host.name)?;
+    }
+    lose(cluster, case, &[host]);
+    host.restore_image();
+    cluster.mend();
+    rebuild_if_advised(cluster, host.name)
+}
+
+/// Cuts the power of these hosts at once.
+fn lose(cluster: &Cluster, case: &mut Case, hosts: &[&Machine]) {
+    let began = now();
+    hosts.iter().for_each(|host| host.freeze());
+    for host in hosts {
+        cluster.site.log(&format!("{} loses its power", host.name));
+        host.power_off();
+    }
+    case.risks.push(began..now());
+}
+
+/// Leads back to OK if the node has no write that the judge expects.
+fn rebuild_if_advised(cluster: &Cluster, node: &str) -> Result<(), Finding> {
+    let mut undecided = vec!["db", "cache"];
+    let offers = |text: &str, resource: &str| Remedy::Rebuild.is_advised(text, node, resource);
+    while let Some(resource) = await_advice(cluster, node, &mut undecided, offers)? {
+        Remedy::Rebuild.order(cluster, node, resource)?;
+    }
+    Ok(())
+}
+
+/// Waits until `cluster` has advice for one of the `undecided` resources, and takes that one out. `None` after an OK.
+fn await_advice(
+    cluster: &Cluster,
+    host: &str,
+    undecided: &mut Vec<&'static str>,
+    offers: impl Fn(&str, &str) -> bool,
+) -> Result<Option<&'static str>, Finding> {
+    let mut found = None;
+    require(cluster, "cluster says OK, or names the commands", || {
+        let text = unwrapped(cluster, host, "cluster");
+        found = undecided.iter().position(|resource| offers(&text, resource));
+        found.is_some() || text.starts_with("OK")
+    })?;
+    Ok(found.map(|at| undecided.remove(at)))
+}
+
+/// The output of a command as one line.
+fn unwrapped(cluster: &Cluster, host: &str, words: &str) -> String {
+    cluster.ask(host, words).split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn is_served(cluster: &Cluster, since: Duration) -> bool {
+    !cluster.clients.unserved(since).contains(&"db")
+}
+
+fn await_rows(cluster: &Cluster, what: &str) -> Result<(), Finding> {
+    let since = now();
+    require(cluster, what, || is_served(cluster, since))
+}
+
+fn await_ok(cluster: &Cluster, host: &str) -> Result<(), Finding> {
+    require(cluster, "cluster says OK", || cluster.view(host)["level"] == "ok")
+}
+
+fn require(cluster: &Cluster, what: &str, mut condition: impl FnMut() -> bool) -> Result<(), Finding> {
+    cluster.site.log(&format!("waiting until {what}"));
+    let is_met = within(cluster.settings.limits.recovery, || {
+        pause(ASK_INTERVAL);
+        condition()
+    });
+    if is_met { Ok(()) } else { Err((Check::NoRecovery, format!("expected that {what}: {}", cluster.summary()))) }
+}
+
+fn succeed(cluster: &Cluster, host: &str, words: &str) -> Result<(), Finding> {
+    match cluster.order(host, words) {
+        Some(0) => Ok(()),
+        Some(code) => Err((Check::NoRecovery, format!("`{words}` exits with {code} on {host}: {}", cluster.summary()))),
+        None => Err((Check::CommandHangs, format!("`{words}` does not end on {host}"))),
+    }
+}
