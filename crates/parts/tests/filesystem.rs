@@ -19,7 +19,7 @@ use hastmon_parts::{Part, PartState};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
-use self::apart::{is_isolated, not_checked, run};
+use self::apart::{is_isolated, run};
 
 /// The time limit of a stop that should succeed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,7 +38,7 @@ impl Lab {
         lab.make_disk("disk");
         let works = run("mount", &["-o", "loop", &lab.text("disk"), &lab.text("www")]);
         if !works {
-            not_checked(test, "an image file cannot be mounted here (no loop devices, or no ext4)");
+            hastmon_testing::skip("an image file cannot be mounted here (no loop devices, or no ext4)");
             return None;
         }
         assert!(run("umount", &[&lab.text("www")]));
@@ -435,7 +435,7 @@ fn a_file_system_that_does_not_answer_does_not_block_the_status() {
         return;
     }
     if File::options().read(true).write(true).open("/dev/fuse").is_err() {
-        not_checked(test, "/dev/fuse cannot be opened");
+        hastmon_testing::skip("/dev/fuse cannot be opened");
         return;
     }
     let lab = tempfile::tempdir().unwrap();
@@ -483,12 +483,12 @@ fn subvolumes_of_one_btrfs_come_and_go_one_by_one() {
     let Some(lab) = Lab::new(test) else { return };
     File::create(lab.path("pool")).unwrap().set_len(256 << 20).unwrap();
     if !Command::new("mkfs.btrfs").args(["-q", &lab.text("pool")]).status().is_ok_and(|status| status.success()) {
-        return not_checked(test, "mkfs.btrfs is missing: apt-get install -y btrfs-progs");
+        return hastmon_testing::skip("mkfs.btrfs is missing: apt-get install -y btrfs-progs");
     }
     let disk = LoopDevice::new(&lab.text("pool"));
     let www = lab.text("www");
     if !run("mount", &[&disk.0, &www]) {
-        return not_checked(test, "this kernel has no btrfs");
+        return hastmon_testing::skip("this kernel has no btrfs");
     }
     fs::create_dir(lab.path("mail")).unwrap();
     assert!(["a", "b"].iter().all(|name| run("btrfs", &["subvolume", "create", &format!("{www}/{name}")])));

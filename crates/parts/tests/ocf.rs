@@ -17,7 +17,7 @@ use hastmon_parts::ocf::Ocf;
 use hastmon_parts::{Part, PartState};
 use rustix::time::{ClockId, clock_gettime};
 
-use self::apart::{not_checked, run};
+use self::apart::run;
 
 /// The time limit of a stop that should succeed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ const AGENTS: &str = "/usr/lib/ocf/resource.d";
 /// Runs the test again in its own mount and network namespaces. Returns `true` only inside them.
 fn is_isolated(test: &str) -> bool {
     if !Path::new(AGENTS).join("heartbeat/IPaddr2").exists() {
-        not_checked(test, "the agents are missing: apt-get install -y resource-agents");
+        hastmon_testing::skip("the agents are missing: apt-get install -y resource-agents");
         return false;
     }
     apart::is_isolated(test, &["--mount", "--net"]) && run("ip", &["link", "set", "lo", "up"])
@@ -76,7 +76,7 @@ fn an_address_comes_and_goes_with_ipaddr2() {
         return;
     }
     if !run("ip", &["link", "add", "service", "type", "veth", "peer", "name", "client"]) {
-        not_checked(test, "no interface can be made here");
+        hastmon_testing::skip("no interface can be made here");
         return;
     }
     assert!(run("ip", &["link", "set", "client", "up"]) && run("ip", &["link", "set", "service", "up"]));
@@ -97,7 +97,7 @@ fn a_file_system_comes_and_goes_with_filesystem() {
         return;
     }
     if !["/sbin/modprobe", "/usr/sbin/modprobe"].iter().any(|program| Path::new(program).exists()) {
-        not_checked(test, "the agent needs modprobe: apt-get install -y kmod");
+        hastmon_testing::skip("the agent needs modprobe: apt-get install -y kmod");
         return;
     }
     let lab = tempfile::tempdir().unwrap();
@@ -115,7 +115,7 @@ fn a_web_server_comes_and_goes_with_nginx() {
         return;
     }
     if !Path::new("/usr/sbin/nginx").exists() {
-        not_checked(test, "nginx is missing: apt-get install -y nginx-light");
+        hastmon_testing::skip("nginx is missing: apt-get install -y nginx-light");
         return;
     }
     let lab = tempfile::tempdir().unwrap();
@@ -146,7 +146,7 @@ fn a_database_comes_and_goes_with_pgsql() {
     });
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let Some(bin) = versions.map(|version| version.path().join("bin")).find(|bin| bin.join("initdb").exists()) else {
-        return not_checked(test, "PostgreSQL is missing: apt-get install -y postgresql");
+        return hastmon_testing::skip("PostgreSQL is missing: apt-get install -y postgresql");
     };
     let lab = tempfile::tempdir().unwrap();
     let place = |name: &str| lab.path().join(name).to_str().unwrap().to_owned();

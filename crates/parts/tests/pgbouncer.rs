@@ -15,7 +15,7 @@ use std::time::Duration;
 use hastmon_parts::pgbouncer::{Console, Login};
 use tempfile::TempDir;
 
-use self::apart::{is_isolated, not_checked, run};
+use self::apart::{is_isolated, run};
 
 const PROGRAM: &str = "/usr/sbin/pgbouncer";
 const WAIT: Duration = Duration::from_secs(60);
@@ -65,7 +65,7 @@ impl Drop for Pooler {
 
 fn has_network(test: &str) -> bool {
     if !fs::exists(PROGRAM).unwrap() {
-        not_checked(test, "PgBouncer is not installed");
+        hastmon_testing::skip("PgBouncer is not installed");
         return false;
     }
     is_isolated(test, &["--net"]) && {

@@ -389,7 +389,6 @@ fn act(
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
 
     use super::*;
 
@@ -407,8 +406,7 @@ mod tests {
     fn agents_of_one_resource_use_separate_files() {
         let dummy = "/usr/lib/ocf/resource.d/heartbeat/Dummy";
         if !Path::new(dummy).exists() || !rustix::process::geteuid().is_root() {
-            writeln!(io::stderr(), "NOT CHECKED: agents side by side: this needs root and the package resource-agents")
-                .unwrap();
+            hastmon_testing::skip("agents side by side: this needs root and the package resource-agents");
             return;
         }
         let resource = format!("test-agents-{}", std::process::id());

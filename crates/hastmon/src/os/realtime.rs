@@ -248,7 +248,7 @@ mod tests {
     fn realtime_is_applied_and_not_inherited_by_children() {
         let (output, text) = child(&[], &std::env::current_exe().unwrap(), "begins_and_starts_a_process");
         if text.contains("not permitted here") {
-            println!("not tested: {text}");
+            hastmon_testing::skip(&text);
             return;
         }
         assert!(output.status.success() && text.contains("1 passed"), "{text}");
@@ -306,7 +306,7 @@ mod tests {
     #[test]
     fn missing_permissions_are_reported_with_their_remedy() {
         if !geteuid().is_root() || StdCommand::new("setpriv").arg("--version").output().is_err() {
-            println!("not tested: it takes root, and setpriv, to take the permission away");
+            hastmon_testing::skip("it takes root, and setpriv, to take the permission away");
             return;
         }
         // Copy the program to where an unprivileged user may run it.

@@ -241,7 +241,7 @@ fn writes_until_it_is_killed() {
 #[test]
 fn full_or_read_only_disk_fails_with_advice_and_keeps_the_old_record() {
     if !rustix::process::geteuid().is_root() {
-        println!("not tested: only root can mount a small disk");
+        hastmon_testing::skip("only root can mount a small disk");
         return;
     }
     let (_directory, path) = directory();
@@ -252,7 +252,7 @@ fn full_or_read_only_disk_fails_with_advice_and_keeps_the_old_record() {
     let output = child(&[&wrapper[..], &[mount]].concat(), "fills_its_disk", &path).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     if text.contains("unshare failed") || text.contains("no mount") {
-        println!("not tested: this system does not let root mount a small disk: {text}");
+        hastmon_testing::skip(&format!("this system does not let root mount a small disk: {text}"));
         return;
     }
     assert!(output.status.success() && text.contains("1 passed"), "{text}");

@@ -276,9 +276,9 @@ impl Machine {
             }
         };
         if !is_possible {
-            println!(
-                "NOT TESTED: a starved host ({shortage:?}): no control group of version 1 or 2 has the controller"
-            );
+            hastmon_testing::skip(&format!(
+                "a starved host ({shortage:?}): no control group of version 1 or 2 has the controller"
+            ));
         }
         is_possible
     }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Write;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -287,13 +286,7 @@ fn check_usable() {
 pub(crate) fn are_skipped() -> bool {
     let skip = std::env::var_os(SKIP_VAR).is_some_and(|value| value == "1");
     if skip {
-        report_skipped();
+        hastmon_testing::skip(&format!("{SKIP_VAR}=1"));
     }
     skip
-}
-
-/// Prints that a test was skipped. Writes directly to stderr, because the test runner would capture normal output.
-fn report_skipped() {
-    let name = std::thread::current().name().unwrap_or("a test").to_owned();
-    let _ = writeln!(std::io::stderr(), "SKIPPED {name}: {SKIP_VAR}=1");
 }

@@ -33,7 +33,7 @@ pub(crate) use test_releases;
 /// Runs a scenario with a release that is named as for `test_releases!`.
 pub(crate) fn run_with(name: &str, scenario: fn(&str)) {
     if std::env::var_os("HASTMON_TEST_RELEASED").is_none() {
-        return println!("NOT TESTED: no release was built; this needs tests/run and the whole git history");
+        return hastmon_testing::skip("no release was built; this needs tests/run and the whole git history");
     }
     scenario(if name == "latest" { LATEST } else { name.strip_prefix("release_").unwrap() });
 }

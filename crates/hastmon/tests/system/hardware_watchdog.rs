@@ -2,7 +2,6 @@
 //! device.
 
 use std::fs;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -106,8 +105,7 @@ fn reload_arms_and_disarms_the_device() {
 /// mount.
 fn with_sysfs(prepare: &str) -> Option<Vec<String>> {
     if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success()) {
-        writeln!(std::io::stderr(), "NOT CHECKED: the settings of a hardware watchdog: this needs `unshare --mount`")
-            .unwrap();
+        hastmon_testing::skip("the settings of a hardware watchdog: this needs `unshare --mount`");
         return None;
     }
     let script = format!("set -e; mount -t tmpfs none /sys/class; mkdir /sys/class/watchdog; {prepare}; exec \"$@\"");

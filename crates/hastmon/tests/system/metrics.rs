@@ -210,7 +210,7 @@ fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
 /// Runs promtool and returns its exit code and output; `None` if it is not installed and not required.
 fn promtool(arguments: &[&str], input: Option<&str>) -> Option<(i32, String)> {
     if Command::new("promtool").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
-        println!("not tested: promtool is not there (Debian: prometheus)");
+        hastmon_testing::skip("promtool is not there (Debian: prometheus)");
         return None;
     }
     let mut command = Command::new("sh");

@@ -39,7 +39,7 @@ fn daemon_and_worker_are_realtime_but_hooks_are_not() {
     if log.contains("no realtime scheduling") {
         // The warning is logged once, by the daemon only.
         assert_eq!(log.matches("no realtime scheduling").count(), 1, "{log}");
-        eprintln!("not tested: realtime scheduling is not permitted here");
+        hastmon_testing::skip("realtime scheduling is not permitted here");
     } else {
         wait_for("the worker is realtime", || policy(worker) == Some(ROUND_ROBIN));
         assert_eq!(policy(lab.pid("a")), Some(ROUND_ROBIN));

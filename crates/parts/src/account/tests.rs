@@ -1,6 +1,5 @@
 //! Tests of root's work in the directory of another user.
 
-use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 
 use rustix::fs::OFlags;
@@ -13,8 +12,7 @@ pub(crate) struct Lab(tempfile::TempDir, Account);
 impl Lab {
     pub(crate) fn new() -> Option<Self> {
         if !geteuid().is_root() || !cfg!(target_os = "linux") {
-            let test = std::thread::current();
-            writeln!(io::stderr(), "NOT CHECKED: {}: this needs root on Linux", test.name().unwrap()).unwrap();
+            hastmon_testing::skip("this needs root on Linux");
             return None;
         }
         let lab = Self(tempfile::tempdir().unwrap(), Account::named("nobody").unwrap());

@@ -383,10 +383,9 @@ mod tests {
 
     #[test]
     fn user_cannot_read_files_of_root_or_choose_another_user() {
-        use std::io::Write as _;
         use std::os::unix::fs::{PermissionsExt as _, chown};
         if !rustix::process::geteuid().is_root() {
-            return writeln!(std::io::stderr(), "NOT CHECKED: files of other users: this needs root").unwrap();
+            return hastmon_testing::skip("files of other users: this needs root");
         }
         let dir = tempfile::tempdir().unwrap();
         let [main, included] = ["main", "included"].map(|name| dir.path().join(name));

@@ -2,7 +2,7 @@
 //! root and `ip`.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -40,10 +40,7 @@ impl Lan {
         let output = Command::new("ip").args(["netns", "add", &lan.name("bridge")]).output();
         let error = output.map_or_else(|e| e.to_string(), |o| String::from_utf8_lossy(&o.stderr).trim().to_owned());
         if !error.is_empty() {
-            let test = std::thread::current().name().unwrap_or_default().to_owned();
-            // Write to stderr directly, because the test runner captures `eprintln!`.
-            writeln!(std::io::stderr(), "\nNOT CHECKED {test}: network namespaces need root and iproute2: {error}")
-                .unwrap();
+            hastmon_testing::skip(&format!("network namespaces need root and iproute2: {error}"));
             return None;
         }
         lan.ip("bridge", "link add br0 type bridge");

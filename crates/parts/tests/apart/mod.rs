@@ -1,5 +1,4 @@
-//! Runs a test in its own namespaces, where it may mount and configure anything, and reports tests that this machine
-//! cannot run.
+//! Runs a test in its own namespaces, where it may mount and configure anything.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -19,14 +18,14 @@ pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
         command
     };
     if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-        not_checked(test, &format!("this needs root and `unshare {}`", namespaces.join(" ")));
+        hastmon_testing::skip(&format!("this needs root and `unshare {}`", namespaces.join(" ")));
         return false;
     }
     let mut again = unshare();
     again.arg(std::env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]).env(INSIDE, "1");
     let output = again.output().unwrap();
     let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
-    for line in text.lines().filter(|line| line.contains("NOT CHECKED")) {
+    for line in text.lines().filter(|line| line.contains("NOT TESTED")) {
         writeln!(std::io::stderr(), "{line}").unwrap();
     }
     // The prefix sets the inner result lines apart.
@@ -34,11 +33,6 @@ pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
     assert!(output.status.success(), "{test} has failed in its namespaces");
     assert!(text.contains("1 passed"), "{test} was not found by its name");
     false
-}
-
-/// Reports a skipped test directly on stderr, because captured output is shown only on failure.
-pub(crate) fn not_checked(test: &str, why: &str) {
-    writeln!(std::io::stderr(), "NOT CHECKED: {test}: {why}").unwrap();
 }
 
 /// Runs a program to completion and returns whether it succeeded.

@@ -167,12 +167,12 @@ fn a_btrfs_subvolume_that_is_mounted_elsewhere_is_not_stopped() {
     let Some(lab) = Lab::new(test) else { return };
     File::create(lab.path("pool")).unwrap().set_len(256 << 20).unwrap();
     if !Command::new("mkfs.btrfs").args(["-q", &lab.text("pool")]).status().is_ok_and(|status| status.success()) {
-        return not_checked(test, "mkfs.btrfs is missing: apt-get install -y btrfs-progs");
+        return hastmon_testing::skip("mkfs.btrfs is missing: apt-get install -y btrfs-progs");
     }
     let disk = LoopDevice::new(&lab.text("pool"));
     let part = Filesystem::new(disk.0.clone(), lab.path("www"), None, None);
     if let Err(why) = part.start() {
-        return not_checked(test, &why);
+        return hastmon_testing::skip(&why);
     }
     fs::create_dir(lab.path("elsewhere")).unwrap();
     assert!(run("mount", &["--bind", &lab.text("www"), &lab.text("elsewhere")]));
@@ -189,7 +189,7 @@ fn a_file_system_that_was_shut_down_does_not_run_and_is_mounted_again() {
     File::create(lab.path("xfs")).unwrap().set_len(320 << 20).unwrap();
     let has_xfs = Command::new("mkfs.xfs").args(["-q", &lab.text("xfs")]).status().is_ok_and(|status| status.success());
     if !has_xfs {
-        not_checked(test, "mkfs.xfs is missing: apt-get install -y xfsprogs");
+        hastmon_testing::skip("mkfs.xfs is missing: apt-get install -y xfsprogs");
     }
     // XFS_IOC_GOINGDOWN and EXT4_IOC_SHUTDOWN have the same number.
     let shut_down = "import fcntl, os, struct, sys; fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";

@@ -86,7 +86,7 @@ fn changed_role_is_restored_on_a_running_primary() {
 #[test]
 fn key_of_root_in_a_directory_of_root_prevents_neither_a_clone_nor_a_rejoin() {
     if !nix::unistd::geteuid().is_root() {
-        return eprintln!("NOT TESTED: files of root in the data directory: this needs root");
+        return hastmon_testing::skip("files of root in the data directory: this needs root");
     }
     let (mut a, mut b) = (Node::with_database("a"), Node::empty("b"));
     a.shell(

@@ -1,6 +1,5 @@
 //! Processes, and in private namespaces links, ping and units. Units are tested against a stand-in for `systemctl`.
 
-use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -19,7 +18,7 @@ fn in_namespaces(test: &str) -> bool {
         return true;
     }
     if !Command::new("unshare").args(["--net", "--mount", "true"]).status().is_ok_and(|status| status.success()) {
-        writeln!(std::io::stderr(), "NOT CHECKED: {test}: this needs root and `unshare --net --mount`").unwrap();
+        hastmon_testing::skip("this needs root and `unshare --net --mount`");
         return false;
     }
     let mut again = Command::new("unshare");

@@ -29,7 +29,7 @@ impl Browser {
     /// Returns `None` if the tests that need a browser are skipped.
     pub(super) fn new() -> Option<Browser> {
         if std::env::var_os(SKIP_VAR).is_some() {
-            eprintln!("NOT TESTED: the status page, because {SKIP_VAR} is set");
+            hastmon_testing::skip(&format!("the status page, because {SKIP_VAR} is set"));
             return None;
         }
         let profile = tempfile::tempdir().unwrap();

@@ -4,6 +4,7 @@
 //! Run as root to print the results: `HASTMON_BUSY_SECONDS=600 cargo test -p hastmon --test system lease::busy --
 //! --ignored --nocapture --test-threads 1`. Set HASTMON_TEST_PROGRAMS=DIR to test a release build.
 
+use std::ops::Range;
 use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -22,6 +23,8 @@ const SECONDS_VAR: &str = "HASTMON_BUSY_SECONDS";
 const DEFAULT_SECONDS: u64 = 60;
 /// A lease of three heartbeats that is renewed at each one cannot outlast a longer freeze of the machine.
 const LONGEST_FREEZE_MS: u64 = 200;
+/// A failover that a freeze has caused is over this long after it, also under load.
+const FREEZE_EFFECT_NS: u64 = 5_000_000_000;
 
 /// A stress-ng process that loads every core and the disk that holds the vote records.
 struct Stress(Child);
@@ -43,8 +46,9 @@ impl Drop for Stress {
 }
 
 /// Starts a thread on each processor that outranks all processes and only sleeps. Each returns its worst delay in ms,
-/// which is time that the kernel or the hypervisor has taken from every program.
-fn watch_for_freezes(until_ns: u64) -> Vec<JoinHandle<u64>> {
+/// which is time that the kernel or the hypervisor has taken from every program, and the periods in which a freeze
+/// explains a failover.
+fn watch_for_freezes(until_ns: u64) -> Vec<JoinHandle<(u64, Vec<Range<u64>>)>> {
     let allowed = sched_getaffinity(None).unwrap();
     let watch = move |processor| {
         let mut only = CpuSet::new();
@@ -52,13 +56,17 @@ fn watch_for_freezes(until_ns: u64) -> Vec<JoinHandle<u64>> {
         sched_setaffinity(None, &only).unwrap();
         let thread = gettid().as_raw_nonzero().to_string();
         assert_eq!(run(Command::new("chrt").args(["--fifo", "--pid", "90", &thread])).code, 0);
-        let (mut last, mut worst) = (now_ns(), 0);
+        let (mut last, mut worst, mut periods) = (now_ns(), 0, Vec::new());
         while last < until_ns {
             pause(Duration::from_millis(2));
             let before = std::mem::replace(&mut last, now_ns());
-            worst = worst.max((last - before) / 1_000_000);
+            let delay_ms = (last - before) / 1_000_000;
+            worst = worst.max(delay_ms);
+            if delay_ms >= LONGEST_FREEZE_MS {
+                periods.push(before..last + FREEZE_EFFECT_NS);
+            }
         }
-        worst
+        (worst, periods)
     };
     let processors = (0..CpuSet::MAX_CPU).filter(|processor| allowed.is_set(*processor));
     processors.map(|processor| std::thread::spawn(move || watch(processor))).collect()
@@ -70,7 +78,7 @@ fn lateness_ms(lab: &Lab, node: &str) -> u64 {
     line.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
-/// Runs a cluster under load and returns how often the resource was stopped or started.
+/// Runs a cluster under load and returns how often the resource was stopped or started, other than by a freeze.
 fn false_failovers(realtime: &str) -> usize {
     let span = std::env::var(SECONDS_VAR).map_or(DEFAULT_SECONDS, |text| text.parse().expect("a number of seconds"));
     let plan = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "100ms").set("timeout", "300ms");
@@ -91,7 +99,8 @@ fn false_failovers(realtime: &str) -> usize {
         }
     }
     drop(stress);
-    let freeze_ms = watchers.into_iter().map(|watcher| watcher.join().unwrap()).max().unwrap();
+    let (delays, periods): (Vec<_>, Vec<_>) = watchers.into_iter().map(|watcher| watcher.join().unwrap()).unzip();
+    let (freeze_ms, periods) = (delays.into_iter().max().unwrap(), periods.concat());
     let events = lab.events().split_off(quiet);
     let count = |node: &str, what: &str| events.iter().filter(|event| event.node == node && event.what == what).count();
     let load = std::fs::read_to_string("/proc/loadavg").unwrap();
@@ -115,11 +124,14 @@ fn false_failovers(realtime: &str) -> usize {
             println!("---- {node} ----\n{}", lab.log_text(node));
         }
     }
-    if stops + ups > 0 && freeze_ms >= LONGEST_FREEZE_MS {
-        println!("NOT TESTED: realtime scheduling, because the machine itself stood still for {freeze_ms} ms");
-        return 0;
+    let changes = events.iter().filter(|event| matches!(event.what.as_str(), "stop" | "up"));
+    let unexplained = changes.filter(|event| !periods.iter().any(|period| period.contains(&event.at_ns))).count();
+    if unexplained < stops + ups {
+        hastmon_testing::skip(&format!(
+            "realtime scheduling, because the machine itself stood still for {freeze_ms} ms"
+        ));
     }
-    stops + ups
+    unexplained
 }
 
 #[test]
