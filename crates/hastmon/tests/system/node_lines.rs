@@ -5,17 +5,21 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::support::command::{Output, run};
 use crate::support::lab::{Lab, hastmon, hastmonctl};
 use crate::support::plan::Plan;
-use crate::support::time::{wait_for, wait_some};
+use crate::support::time::{assert_stays, wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
+/// For a machine that runs many tests at once.
+const LONG_LEASE: &str = "lease 5s\nstop_timeout 5s\n";
+const BEYOND_DEFAULT_LEASE: Duration = Duration::from_secs(4);
 
 /// A short configuration, plus the separate sockets and scripts that nodes on one machine need.
 fn node_lines_config(lab: &Lab, nodes: &[&str]) -> String {
-    let mut text = "secret \"of the laboratory alone\"\nlease 5s\nstop_timeout 5s\n".to_owned();
+    let mut text = "secret \"of the laboratory alone\"\n".to_owned() + LONG_LEASE;
     for node in nodes {
         let keyword = if *node == "w" { "witness" } else { "node" };
         text += &format!("{keyword} {node} {}\n", lab.ip(node));
@@ -59,6 +63,25 @@ fn service_starts_by_itself_and_again_after_total_power_loss() {
         wait_for("all are connected", || !lab.ctl("a", &["check"]).stdout.contains("Not connected"));
         assert_eq!(runs_on(&lab), found, "nobody is interrupted for a preference");
     }
+}
+
+#[test]
+fn killed_daemon_is_restarted_within_the_default_lease() {
+    let lab = cluster();
+    lab.write_config(&node_lines_config(&lab, &NODES).replace(LONG_LEASE, ""));
+    lab.start_all();
+    let node = &runs_on(&lab);
+    let wait_for_votes = || wait_for("all nodes vote", || lab.res(node).field("lease").contains("3 of 3 votes"));
+    lab.wait_status(node, "primary", "run");
+    wait_for_votes();
+    let (worker, service) = (lab.res(node).worker.unwrap(), lab.services(node));
+    for _ in 0..3 {
+        lab.kill(node);
+        lab.start(node);
+        wait_for_votes();
+    }
+    assert_stays(BEYOND_DEFAULT_LEASE, "the same service runs", || lab.services(node) == service);
+    assert_eq!((lab.res(node).worker, lab.count(node, "stop res")), (Some(worker), 0));
 }
 
 #[test]
