@@ -6,7 +6,7 @@
 //! - `instance`: the running server, and the files through which hastmon's processes share it
 //! - `hooks`: promotes and demotes
 //! - `replica`: observes the server, and takes the steps that `decide` chooses
-//! - `history`: finds out where the server's data comes from; `lineage` is the result
+//! - `history`: finds out where the server's data comes from; `lineage` is the result, and `mark` ties it to files
 //! - `storage`: the server's data files; `snapshot` reads the header of one
 //! - `keep`: saves the data, and sets it aside
 //! - `repair`: repairs append-only files that the server rejects; `logs` reads their format
@@ -21,6 +21,7 @@ mod instance;
 mod keep;
 mod lineage;
 mod logs;
+mod mark;
 #[cfg(test)]
 mod model_tests;
 mod repair;

@@ -59,9 +59,14 @@ pub struct Ancestry {
     /// it begins to write alone. Zero marks an unused place.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generations: Vec<u64>,
-    /// The copy was writable when it went down, so it may have writes that a copy of the same generation lacks.
+    /// The copy was writable when it went down, so it may have writes that a copy of the same generation lacks. A store
+    /// with a log sets this only if that log is intact.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub was_interrupted: bool,
+    /// For a store whose files contain no position: the number of the primary's latest durable record of its files, as
+    /// far as this copy knows. A primary with a lower number than its replica has been restored from an image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<u64>,
 }
 
 /// How one copy relates to another. A position is the last one that both have, in the other copy's generations.

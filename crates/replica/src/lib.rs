@@ -246,6 +246,10 @@ pub struct Report {
     /// For a copy on a block device: the size of its data in bytes, or the room that it has while it is empty.
     #[serde(default, skip_serializing_if = "is_default")]
     pub size: Option<u64>,
+    /// For a store in memory, which is a new copy after each restart: the writable copies on this node whose files this
+    /// one continues, oldest first. It is not sent to other nodes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub predecessors: Vec<CopyId>,
 }
 
 impl Report {
@@ -263,6 +267,21 @@ impl Report {
     /// Whether this copy is known to have all the data of another.
     pub fn contains(&self, other: &Self) -> bool {
         other.relation_to(self).is_contained()
+    }
+
+    /// Whether the records of two copies of one generation show this one to be the newer, whatever their offsets say. After
+    /// a crash, the offset of a log without positions is only the last one that was recorded.
+    pub fn outranks(&self, other: &Self) -> bool {
+        let (Some(own_end), Some(other_end)) = (self.position, other.position) else { return false };
+        let (own, theirs) = (&self.ancestry, &other.ancestry);
+        if own_end.generation != other_end.generation || [own.origin, theirs.origin] != [Origin::Cluster; 2] {
+            return false;
+        }
+        if own.was_interrupted && !theirs.was_interrupted && own.serial >= theirs.serial {
+            return true;
+        }
+        // A primary that restarts under the same lease counts its offsets from zero again.
+        self.relation_to(other) == Relation::Unknown && theirs.serial.is_some() && own.serial > theirs.serial
     }
 
     /// Whether anything has ever been written to the copy.

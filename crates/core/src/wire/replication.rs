@@ -135,6 +135,7 @@ fn with_ancestry(list: List, ancestry: &Ancestry) -> List {
         .with_some(ancestry.checksum, |list, sum| list.with_u64("copy_checksum", sum))
         .with_some(ancestry.generations.first(), |list, _| list.with_u64s("copy_generations", &ancestry.generations))
         .with_flag("copy_interrupted", ancestry.was_interrupted)
+        .with_some(ancestry.serial, |list, serial| list.with_u64("copy_serial", serial))
 }
 
 fn ancestry(list: &List) -> Ancestry {
@@ -147,6 +148,7 @@ fn ancestry(list: &List) -> Ancestry {
         checksum: list.u64("copy_checksum"),
         generations: list.u64s("copy_generations").unwrap_or_default().iter().copied().take(MAX_BRANCHES).collect(),
         was_interrupted: list.flag("copy_interrupted"),
+        serial: list.u64("copy_serial"),
     }
 }
 

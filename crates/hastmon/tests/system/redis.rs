@@ -609,3 +609,65 @@ fn server_that_refuses_commands_without_a_link_is_set_aside_and_a_hung_one_is_re
     assert_eq!(cluster.wait_in_sync(), second);
     assert_ne!(server(cluster, first), hung);
 }
+
+const DURABLE: &str = "appendonly yes\nappendfsync always";
+
+#[test]
+fn outage_during_a_rewrite_loses_neither_writes_nor_deletions() {
+    let Some(cluster) = &redis::cluster(PAIR, DURABLE, LEASE) else { return };
+    cluster.lab.start_all();
+    let primary = cluster.wait_in_sync();
+    let replica = cluster.other(primary);
+    for (last, keys) in [("SET z 1", ":3"), ("FLUSHALL", ":0")] {
+        let rewrite = "SET x 1\r\nCONFIG SET rdb-key-save-delay 100000000\r\nBGREWRITEAOF";
+        assert!(call(cluster, primary, rewrite).contains("rewriting"));
+        call(cluster, primary, &format!("PUBLISH news {}\r\nSET y 1", "x".repeat(9000)));
+        wait_for("the replica has the keys", || call(cluster, replica, "EXISTS x y").contains(":2"));
+        cluster.lab.power_off(replica);
+        assert!(call(cluster, primary, &format!("{last}\r\nDBSIZE")).contains(keys));
+        cluster.lab.power_off(primary);
+        cluster.lab.hosts().heal();
+        [replica, primary].iter().for_each(|node| cluster.lab.start(node));
+        assert_eq!(cluster.wait_in_sync(), primary);
+        assert!(call(cluster, replica, "DBSIZE").contains(keys));
+    }
+}
+
+#[test]
+fn only_member_restarts_from_its_own_log() {
+    let Some(cluster) = &redis::cluster(PAIR, DURABLE, LEASE) else { return };
+    let (primary, writer) = start(cluster);
+    let (replica, lab) = (cluster.other(primary), &cluster.lab);
+    let wait_writable = || wait_for("it is writable", || call(cluster, primary, "INCR starts").contains("\n:"));
+    lab.power_off(replica);
+    // An absent replica is a member until it lacks more than max_lag.
+    call(cluster, primary, "EVAL \"for n = 1, 20 do redis.call('set', 'filler', string.rep('x', 1e6)) end\" 0");
+    wait_for("the replica has left the set", || cluster.copy(primary, replica)["in_sync"] == false);
+    process::signal(server(cluster, primary), Signal::KILL);
+    wait_writable();
+    writer.wait_writes(primary);
+    lab.power_off(primary);
+    lab.hosts().heal();
+    lab.start(primary);
+    wait_writable();
+    let writes = writer.acknowledged();
+    lab.start(replica);
+    assert_eq!(cluster.wait_in_sync(), primary);
+    assert_stored(&writes, &numbers(cluster, replica));
+}
+
+#[test]
+fn replica_that_rejects_a_command_is_not_in_sync_until_it_is_rebuilt() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    cluster.lab.start_all();
+    let primary = cluster.wait_in_sync();
+    let replica = cluster.other(primary);
+    call(cluster, replica, "CONFIG SET replica-read-only no\r\nSET numbers text");
+    call(cluster, primary, "SADD numbers 77");
+    wait_detail(cluster, replica, "has rejected commands");
+    wait_for("it has left the set", || cluster.copy(primary, replica)["in_sync"] == false);
+    assert_ne!(cluster.lab.ctl(primary, &["switchover", cluster.name()]).code, 0);
+    cluster.ctl(replica, &["replica", "rebuild", "--yes"]);
+    assert_eq!(cluster.wait_in_sync(), primary);
+    assert!(numbers(cluster, replica).contains("77"));
+}

@@ -41,6 +41,7 @@ pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memo
         });
         settings.insert(name.to_owned(), value);
     }
+    settings.insert("modules".to_owned(), Some(info.modules().join(" ")));
     settings.insert("ACL users".to_owned(), client.ask_if_allowed(&["ACL", "LIST"])?.as_deref().map(users));
 
     // A replica ignores its limit until it is promoted.
@@ -52,7 +53,7 @@ pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memo
     let space = lack_of_memory.or_else(|| lack_of_space("its data", snapshot.parent()?, size.max(MIN_SPARE_BYTES)));
     // Each series has its own defaults, and its own way to list users.
     let series = |field| info.text(field).rsplit_once('.').unwrap_or_default().0;
-    let scheme = format!("1 {} {}", series("redis_version"), series("valkey_version"));
+    let scheme = format!("2 {} {}", series("redis_version"), series("valkey_version"));
     let mut findings = Vec::new();
     let is_pending = clients::test((instance, setup), (client, &info), &mut memory.rota, &mut findings)?;
     findings.extend(next_start::test(instance, setup, &mut memory.next_start));

@@ -263,6 +263,23 @@ impl Info {
         self.number("aof_enabled") == 1
     }
 
+    pub(super) fn is_rewriting(&self) -> bool {
+        self.number("aof_rewrite_in_progress") == 1 || self.number("aof_rewrite_scheduled") == 1
+    }
+
+    /// How many commands from the primary, from a replica or from the log have failed since the statistics were reset.
+    pub(super) fn rejections(&self) -> u64 {
+        self.number("unexpected_error_replies")
+    }
+
+    /// The names of the loaded modules, sorted.
+    pub(super) fn modules(&self) -> Vec<&str> {
+        let mut names: Vec<&str> =
+            self.0.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next()).collect();
+        names.sort_unstable();
+        names
+    }
+
     pub(super) fn has_backlog(&self) -> bool {
         self.number("repl_backlog_active") == 1
     }

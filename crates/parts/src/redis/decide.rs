@@ -84,6 +84,8 @@ pub(super) struct Answer<'a> {
     /// The bytes received so far, during a full synchronization.
     pub(super) copied: Option<u64>,
     pub(super) has_backlog: bool,
+    /// The data lacks commands that the server counts as received.
+    pub(super) has_gaps: bool,
     pub(super) keys: u64,
     /// The time since the link to the primary last worked, or was given a new address.
     pub(super) unlinked_for: Duration,
@@ -220,6 +222,10 @@ fn follow(
         return facts.unchanged();
     }
     let index = host_index(answer.upstream, primary);
+    if act == Act::Follow && answer.has_gaps {
+        // The link stays, so that a forced promotion loses only the rejected commands.
+        return with_gaps(facts).taking(detach(answer).filter(|_| index.is_none()));
+    }
     let approval = match authorize(act, &judge((goal, primary), facts, answer, evidence), evidence) {
         Ok(approval) => approval,
         Err(refusal) => {
@@ -264,6 +270,19 @@ fn follow(
     };
     let step = Step::Attach { approval, host, port, is_retry: index.is_some() };
     if may_continue || index.is_some() { decision.taking(Some(step)) } else { decision.announcing(approval, step) }
+}
+
+/// Only a new copy closes the gaps. It needs an operator, because the server would reject the next command too, or would
+/// drop its keys and then fail to load the primary's.
+fn with_gaps(facts: &Facts<'_>) -> Decision {
+    let Facts { resource, node, .. } = *facts;
+    let detail = format!(
+        "the server has rejected commands from the primary, and lacks their changes; its log names them. Give it the \
+         primary's modules, version and settings, then run on {node}: hastmonctl replica rebuild {resource}"
+    );
+    let mut decision = facts.report(CopyState::Diverged, detail);
+    decision.report.refused = Some(Refusal::OwnWrites(facts.last.position));
+    decision
 }
 
 /// The facts on which the gate decides whether the primary's data may replace the server's.

@@ -17,18 +17,31 @@ pub(super) struct Lineage {
     pub(super) branches: Vec<Branch>,
     pub(super) offset: u64,
     pub(super) origin: Origin,
+    /// See [`Ancestry::serial`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) serial: Option<u64>,
 }
 
 impl Lineage {
     /// Data that hastmon has never seen. With an `offset`, `id` is a replication ID, which has only one writer.
     pub(super) fn outside(id: u64, offset: Option<u64>) -> Self {
         let origin = if offset.is_some() { Origin::OutsideStandby } else { Origin::OutsidePrimary };
-        Self { branches: vec![ROOT, Branch { id: Some(id), ..ROOT }], offset: offset.unwrap_or(1), origin }
+        Self {
+            branches: vec![ROOT, Branch { id: Some(id), ..ROOT }],
+            offset: offset.unwrap_or(1),
+            origin,
+            serial: None,
+        }
     }
 
     /// Data of the cluster whose earlier branches are unknown.
     pub(super) fn rootless(id: u64, Position { generation, offset }: Position) -> Self {
-        Self { branches: vec![Branch { generation, begin: 0, id: Some(id) }], offset, origin: Origin::Cluster }
+        Self {
+            branches: vec![Branch { generation, begin: 0, id: Some(id) }],
+            offset,
+            origin: Origin::Cluster,
+            serial: None,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -46,7 +59,7 @@ impl Lineage {
     pub(super) fn ancestry(&self) -> Ancestry {
         let wrote_nothing = self.origin == Origin::OutsidePrimary && self.offset == self.tip().begin;
         let origin = if wrote_nothing { Origin::OutsideStandby } else { self.origin };
-        Ancestry { branches: self.branches.clone(), origin, ..Ancestry::default() }
+        Ancestry { branches: self.branches.clone(), origin, serial: self.serial, ..Ancestry::default() }
     }
 
     /// Continues on a new branch, which begins at the server's offset `at`.
@@ -62,10 +75,10 @@ impl Lineage {
         self
     }
 
-    /// Adds about so many bytes of writes that nobody has observed, and that no other copy is known to have.
-    pub(super) fn extended(self, id: u64, bytes: u64) -> Self {
+    /// Adds writes that nobody has observed, and that no other copy is known to have.
+    pub(super) fn extended(self, id: u64) -> Self {
         let at = self.offset;
-        Self { offset: at.saturating_add(bytes.max(1)), ..self.fork(id, at) }
+        Self { offset: at.saturating_add(1), ..self.fork(id, at) }
     }
 
     /// Removes about so many bytes from the end. Some data is left.
@@ -80,6 +93,11 @@ impl Lineage {
     pub(super) fn up_to(&self, id: u64, offset: u64) -> Option<Self> {
         let (index, branch) = self.branches.iter().enumerate().find(|(_, branch)| branch.id == Some(id))?;
         let origin = if branch.generation == 0 { Origin::OutsideStandby } else { self.origin };
-        Some(Self { branches: self.branches.get(..=index)?.to_vec(), offset: offset.max(branch.begin), origin })
+        Some(Self {
+            branches: self.branches.get(..=index)?.to_vec(),
+            offset: offset.max(branch.begin),
+            origin,
+            serial: None,
+        })
     }
 }

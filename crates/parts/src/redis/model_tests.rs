@@ -1,8 +1,10 @@
-//! Searches all orders of restarts, failed saves, a busy server, damaged files, goals and helper steps for one that loses
-//! data, or that leaves the copy without a way back.
+//! Searches all orders of restarts, failed saves, a busy server, damaged files, rejected commands, goals and helper steps
+//! for one that loses data, or that leaves the copy without a way back.
 //!
 //! The helper's decisions and the gate are the real ones. The server is modelled: it has no persistence of its own, and
 //! replaces its memory and its files at any moment while it is attached to a primary.
+
+mod outages;
 
 use std::collections::HashSet;
 
@@ -26,6 +28,7 @@ enum Flaw {
     TrialAlwaysStarts,
     LossyRepairCountsAsHarmless,
     ExaminationNeverEnds,
+    GapsAreOverlooked,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,6 +40,8 @@ enum Data {
     Unique,
     /// It comes from outside the cluster.
     Foreign,
+    /// The server has rejected some of the primary's commands. Attaching it does not bring them back.
+    WithGaps,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -119,7 +124,7 @@ impl World {
         };
         let described = match self.memory().unwrap_or(self.files) {
             Data::Empty => Report { ancestry: Default::default(), ..report(0, Origin::Unknown) },
-            Data::Shared => report(50, Origin::Cluster),
+            Data::Shared | Data::WithGaps => report(50, Origin::Cluster),
             Data::Unique => report(150, Origin::Cluster),
             Data::Foreign => report(150, Origin::OutsidePrimary),
         };
@@ -149,7 +154,9 @@ impl World {
                 (Server::Silent(Silence { lasted: HUNG_AFTER, is_own_child: is_parent, ..Silence::default() }), last)
             }
             Some(process) => {
+                let has_gaps = process.data == Some(Data::WithGaps) && flaw != Some(Flaw::GapsAreOverlooked);
                 let answer = Answer {
+                    has_gaps,
                     upstream: process.is_attached.then_some(("a", 6379)),
                     is_linked: process.is_linked,
                     keys: u64::from(process.data != Some(Data::Empty)),
@@ -158,7 +165,7 @@ impl World {
                     has_room: save != Save::Failed,
                     ..Answer::default()
                 };
-                let state = if process.is_linked { CopyState::Streaming } else { CopyState::Standby };
+                let state = if process.is_linked && !has_gaps { CopyState::Streaming } else { CopyState::Standby };
                 (Server::Answering(answer), Report { state, ..described })
             }
         };
@@ -277,7 +284,8 @@ impl World {
                 self.helper.save = if has_failed { Save::Failed } else { Save::Done };
             }
         } else if process.is_attached && !process.is_linked && !matches!(self.wish, Wish::Standby | Wish::Stop) {
-            (process.data, process.is_linked, self.files) = (Some(Data::Shared), true, Data::Shared);
+            let data = if process.data == Some(Data::WithGaps) { Data::WithGaps } else { Data::Shared };
+            (process.data, process.is_linked, self.files) = (Some(data), true, data);
             (self.helper.save, self.helper.is_set_aside) = (Save::Due, false);
         }
         Self { process: Some(process), ..self }
@@ -310,6 +318,9 @@ impl World {
         next.extend([Wish::Standby, Wish::Stop, Wish::FollowAsMember, Wish::Follow].map(|wish| Self { wish, ..self }));
         if self.faults < MAX_FAULTS {
             let world = Self { faults: self.faults + 1, ..self };
+            if let Some(process) = self.process.filter(|process| process.is_linked) {
+                next.push(Self { process: Some(Process { data: Some(Data::WithGaps), ..process }), ..world });
+            }
             let damages = [None, Some(Damage::Harmless), Some(Damage::Lossy), Some(Damage::Unknown)];
             next.extend(damages.map(|damage| world.crash(damage)));
             next.extend([Self { helper: Helper::default(), ..world }, Self { saves_fail: true, ..world }]);
@@ -332,6 +343,9 @@ impl World {
             let report = world.decide(flaw).report;
             let names = |command| report.detail.as_ref().is_some_and(|detail| detail.contains(command));
             match (report.state, world.wish) {
+                (CopyState::Streaming, _) if world.memory() == Some(Data::WithGaps) => {
+                    return Err("a copy with gaps is in sync");
+                }
                 (CopyState::Streaming, _) | (CopyState::Standby, Wish::Standby) => return Ok(commands),
                 (_, Wish::Follow) if names("replica rebuild") => {
                     (world.wish, commands) = (Wish::Replace(report.copy.ok_or("no copy is named")?), commands + 1);
@@ -352,7 +366,8 @@ impl World {
     fn check_ways_back(self, flaw: Option<Flaw>) -> Result<(), &'static str> {
         let healthy = Self { saves_fail: false, ..self.with_busy(false) };
         let is_own = ![self.memory(), Some(self.files)].contains(&Some(Data::Foreign));
-        let is_clear = is_own && self.helper.save != Save::Failed && self.breaks < 2;
+        let has_gaps = [self.memory(), Some(self.files)].contains(&Some(Data::WithGaps));
+        let is_clear = is_own && !has_gaps && self.helper.save != Save::Failed && self.breaks < 2;
         let is_repairable = matches!(self.damage, None | Some(Damage::Harmless)) && self.breaks < 2;
         let commands = [
             (self.recover(Wish::Follow, flaw)?, 1),
@@ -390,6 +405,7 @@ fn each_flaw_breaks_its_rule() {
         (Flaw::BusyServerCountsAsSaved, "data is lost"),
         (Flaw::TrialAlwaysStarts, "a command is needless"),
         (Flaw::LossyRepairCountsAsHarmless, "commands are cut off without a confirmation"),
+        (Flaw::GapsAreOverlooked, "a copy with gaps is in sync"),
         (Flaw::ExaminationNeverEnds, "the copy stays stuck"),
     ] {
         assert_eq!(search(Some(flaw)).map_err(|(broken, _)| broken), Err(rule), "{flaw:?}");

@@ -223,7 +223,7 @@ impl RedisReplica {
             keeper.forget_save();
         }
         // A full disk must not prevent a failover. The error is reported below.
-        let _ = self.history.save_generations();
+        let _ = self.history.save_before_writes();
         client.deadline = now() + TIMEOUT;
         let acted = disk_fault(&mut client, &info).and_then(|disk| {
             self.last.disk = disk;
@@ -276,7 +276,7 @@ impl RedisReplica {
             Goal::Lead { epoch, .. } if info.is_writable() => (CopyState::Writable, Duty::Primary(*epoch)),
             _ if info.is_writable() => (CopyState::Writable, other),
             Goal::Follow { primary, .. } if info.is_receiving() && host_index(info.upstream(), primary).is_some() => {
-                (CopyState::Streaming, Duty::Replica(primary.generation, &self.evidence.primary.branches))
+                (CopyState::Streaming, Duty::Replica(primary.generation, &self.evidence.primary))
             }
             Goal::Observe if info.is_receiving() => (CopyState::Streaming, other),
             _ => (CopyState::Standby, other),
@@ -285,14 +285,15 @@ impl RedisReplica {
             self.history.identify(info, storage.fingerprint(info.has_log())?, storage.place_of_logs(info));
         }
         self.history.observe(info, duty);
+        let state = if self.history.has_gaps() && !info.is_writable() { CopyState::Diverged } else { state };
         (self.startup, self.has_log) = (Startup::default(), Some(info.has_log()));
         self.was_alone = info.is_writable() && info.replica_offsets().next().is_none();
         let advice = "the server cannot save, and by default refuses writes; see its log, and check its disk";
-        let (lineage, copy) = (self.history.lineage(), Some(self.history.copy(info)));
-        let is_outside = lineage.origin != Origin::Cluster && state == CopyState::Standby && info.keys() > 0;
+        let is_outside =
+            self.history.lineage().origin != Origin::Cluster && state == CopyState::Standby && info.keys() > 0;
         let outside = is_outside.then(|| format!("{} keys from outside the cluster", info.keys()));
         let detail = info.cannot_save().then(|| advice.to_owned()).or(outside);
-        Ok(Report { state, detail, copy, position: Some(lineage.position()), ancestry: lineage.ancestry(), ..report })
+        Ok(Report { state, detail, port: report.port, ..self.history.report(info) })
     }
 
     fn upkeep(&mut self, info: &Info, storage: &Storage) {
@@ -303,18 +304,20 @@ impl RedisReplica {
         self.next_upkeep = now() + UPKEEP_INTERVAL;
         self.instance.server.maintain_log();
         let Ok(files) = storage.fingerprint(info.has_log()) else { return };
-        let are_current = if info.has_log() {
-            // After a full synchronization, the log has the old data until it is rewritten.
-            info.number("aof_rewrite_in_progress") == 0 && info.number("aof_rewrite_scheduled") == 0
-        } else {
-            // An operator may have put a backup in place.
-            let delay = info.number("rdb_last_save_time").checked_sub(files.modified);
-            info.text("rdb_saves") != "0" && delay.is_some_and(|delay| delay <= MAX_SAVE_DELAY)
-        };
-        if are_current && info.has_log() {
-            self.history.note_logs(files);
-        } else if are_current {
-            self.history.note_files(files);
+        if info.has_log() {
+            // With `appendfsync always`, a second answer proves that the log is on disk as far as it was read. Files that
+            // were read while a rewrite began or ended may be a mixture.
+            let Ok((client, later)) = self.query() else { return };
+            self.client = Some(client);
+            if ["aof_rewrite_in_progress", "aof_rewrites"].iter().all(|name| info.text(name) == later.text(name)) {
+                self.history.note_logs(files, info.is_writable());
+            }
+            return;
+        }
+        // An operator may have put a backup in place.
+        let delay = info.number("rdb_last_save_time").checked_sub(files.modified);
+        if info.text("rdb_saves") != "0" && delay.is_some_and(|delay| delay <= MAX_SAVE_DELAY) {
+            self.history.note_snapshot(files);
         }
     }
 
@@ -339,6 +342,7 @@ impl RedisReplica {
             is_linked: info.is_linked(),
             copied: info.is_copying().then(|| info.number("master_sync_read_bytes")),
             has_backlog: info.has_backlog(),
+            has_gaps: self.history.has_gaps(),
             keys: info.keys(),
             unlinked_for: now() - self.linked_at,
             retries: self.retries,

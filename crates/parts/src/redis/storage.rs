@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::client::Info;
+use super::logs::listed_logs;
 use super::settings::Settings;
 use super::snapshot::{HEADER_BYTES, Header};
 use crate::account::Account;
@@ -43,6 +44,48 @@ pub(super) struct Fingerprint {
     pub(super) bytes: u64,
     /// The time of the last change, in seconds since 1970.
     pub(super) modified: u64,
+    /// `None` for a snapshot, for the single log of Redis 6, and in the records of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) end: Option<LogEnd>,
+}
+
+/// The place at which the server appends. A rewrite begins the file with the next number, so this never goes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LogEnd {
+    pub(super) file: u64,
+    pub(super) bytes: u64,
+}
+
+/// How the data files differ from an earlier [`Fingerprint`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Unchanged,
+    Appended,
+    /// The files are newer, and the same server may have written them.
+    Rewritten,
+    /// So many bytes are missing at the end.
+    Shortened(u64),
+    /// The files are older, or were created by a server that had found none.
+    Replaced,
+}
+
+impl Fingerprint {
+    pub(super) fn change_since(&self, before: &Self, is_log: bool) -> Change {
+        let is_same_log = is_log && self.series == before.series;
+        let is_unused = self.end == Some(LogEnd { file: 1, bytes: 0 });
+        match (self.end, before.end) {
+            _ if self.bytes == 0 => Change::Replaced,
+            _ if self.content == before.content => Change::Unchanged,
+            _ if is_same_log && self.bytes < before.bytes => Change::Shortened(before.bytes - self.bytes),
+            _ if is_same_log => Change::Appended,
+            _ if self.modified < before.modified => Change::Replaced,
+            (Some(end), Some(old)) if is_unused || end.file < old.file => Change::Replaced,
+            (Some(end), Some(old)) if end.file == old.file && end.bytes < old.bytes => {
+                Change::Shortened(old.bytes - end.bytes)
+            }
+            _ => Change::Rewritten,
+        }
+    }
 }
 
 /// The attributes of a file that change when it is written, replaced or given to another user.
@@ -159,7 +202,17 @@ impl Storage {
 
     /// The fingerprint of the append-only files, or else of the snapshot.
     pub(super) fn fingerprint(&self, of_logs: bool) -> Result<Fingerprint, String> {
-        self.act(|| Ok(fingerprint(&if of_logs { self.logs() } else { vec![self.snapshot.clone()] })))
+        if !of_logs {
+            return self.act(|| Ok(fingerprint(std::slice::from_ref(&self.snapshot))));
+        }
+        self.act(|| Ok(Fingerprint { end: self.log_end(), ..fingerprint(&self.logs()) }))
+    }
+
+    /// The end of the last file in the manifest, which has a name like `appendonly.aof.2.incr.aof`.
+    fn log_end(&self) -> Option<LogEnd> {
+        let name = listed_logs(&files::read_text(&self.manifest()).ok()?)?.pop()?;
+        let file = name.rsplit('.').nth(2)?.parse().ok()?;
+        Some(LogEnd { file, bytes: Stamp::of(&self.log_directory.join(name))?.bytes })
     }
 
     /// The [`Header::place`] of the append-only files that the server has loaded. It is known if a snapshot with as many

@@ -34,6 +34,8 @@ pub(super) fn check_contains(
     let is_one_log = theirs.generation == ours.generation && shorter.ancestry.origin != Origin::OutsidePrimary;
     let has_more = match other.relation_to(own) {
         _ if !own.has_history() || !other.has_history() || is_disabled(Rule::Ancestry) => theirs > ours,
+        _ if accepts_loss && own.outranks(other) => false,
+        _ if accepts_loss && other.outranks(own) => true,
         Relation::Same | Relation::Behind => false,
         Relation::Ahead(_) => true,
         _ if is_accounted_for => theirs > ours,
@@ -82,6 +84,17 @@ mod tests {
     fn later_asynchronous_promotion_wins_only_under_its_set() {
         let (old, new) = (copy(&[0], 70, Origin::Cluster), copy(&[0, 50], 60, Origin::Cluster));
         assert_eq!([false, true].map(|accepts| winners(&old, &new, accepts)), [[false, false], [false, true]]);
+    }
+
+    #[test]
+    fn intact_log_of_the_primary_wins_its_generation_unless_its_host_was_restored() {
+        let (mut primary, mut replica) = (copy(&[0], 50, Origin::Cluster), copy(&[0], 900, Origin::Cluster));
+        (primary.ancestry.was_interrupted, primary.ancestry.serial) = (true, Some(7));
+        for (heard, expected) in [(None, [true, false]), (Some(7), [true, false]), (Some(8), [false, true])] {
+            replica.ancestry.serial = heard;
+            assert_eq!(winners(&primary, &replica, true), expected, "{heard:?}");
+        }
+        assert_eq!(winners(&primary, &copy(&[0, 40], 45, Origin::Cluster), true), [false, true]);
     }
 
     #[test]

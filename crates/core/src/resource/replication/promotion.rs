@@ -104,18 +104,34 @@ impl Replicas {
         }
     }
 
-    /// A store in memory is a new copy after a restart. If a planned one has kept the lease and the data, the primary need
-    /// not wait for the nodes that are off.
+    /// A store in memory is a new copy after a restart. If the primary has kept its data, it need not wait for the nodes
+    /// that are off.
     fn has_survived_restart(&self, facts: &Facts<'_>, set: &InSyncSet, own: &Report) -> bool {
         let before = self.before_restart.as_deref().filter(|_| self.is_restarting && facts.holds_lease);
-        before.is_some_and(|before| {
+        let is_planned = before.is_some_and(|before| {
             before.state == CopyState::Writable
-                && own.ancestry.origin == Origin::Cluster
                 && own.contains(before)
                 && is_admitted(set, facts.me, &Report { copy: before.copy, ..own.clone() })
-                && self.has_no_asynchronous_member(facts, set)
-                && self.recent_copies(facts).all(|(_, status)| status.position() <= own.position)
-        })
+        });
+        let is_newer = |other: &Report| other.outranks(own) || (other.position > own.position && !own.outranks(other));
+        (is_planned || self.continues_member(facts, set, own))
+            && own.ancestry.origin == Origin::Cluster
+            && self.has_no_asynchronous_member(facts, set)
+            && !self.recent_copies(facts).filter_map(|(_, status)| status.report.as_ref()).any(is_newer)
+    }
+
+    /// Whether this copy has loaded the files of the only member.
+    fn continues_member(&self, facts: &Facts<'_>, set: &InSyncSet, own: &Report) -> bool {
+        let (Some(member), Some((last, earlier))) = (set.member_on(facts.me), own.predecessors.split_last()) else {
+            return false;
+        };
+        // The last server may have died before it entered the set. The floor does not apply to its offsets.
+        let has_files =
+            earlier.contains(&member.copy) || is_admitted(set, facts.me, &Report { copy: Some(*last), ..own.clone() });
+        has_files
+            && !set.has_member_besides(facts.me)
+            && self.rebuild.is_none()
+            && self.check_absent_peer(facts).is_ok()
     }
 
     /// The set does not account for writes that a member took while it ran without hastmon. That member goes first.

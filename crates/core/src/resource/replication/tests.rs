@@ -339,6 +339,26 @@ fn restarted_store_in_memory_needs_no_standby_if_it_has_kept_its_data() {
 }
 
 #[test]
+fn only_member_in_memory_restarts_only_from_its_own_recent_files() {
+    for (predecessors, lost, restarts) in
+        [(&[1][..], 0, true), (&[1, 5], 200, true), (&[1], 200, false), (&[5], 0, false)]
+    {
+        let mut cluster = Cluster::running("witness", "redis /redis.conf");
+        cluster.power_off(B);
+        cluster.stores[A].offset += 300 << 20;
+        cluster.run(8000);
+        assert_eq!(cluster.members(), ["a"]);
+        cluster.crash_server(A);
+        cluster.run(1000);
+        let store = &mut cluster.stores[A];
+        (store.is_down, store.copy, store.more.ancestry.origin) = (false, Some(CopyId(2)), Origin::Cluster);
+        store.more.predecessors = predecessors.iter().copied().map(CopyId).collect();
+        store.offset -= lost << 20;
+        assert_eq!(cluster.run(10_000), restarts, "{predecessors:?} {lost}");
+    }
+}
+
+#[test]
 fn node_may_be_switched_off_only_if_votes_and_writes_continue() {
     for (mode, is_witness_off, why) in
         [("sync", false, ""), ("sync", true, "no vote from c"), ("strict", false, "writes would wait")]

@@ -6,7 +6,7 @@ use tempfile::{TempDir, tempdir};
 use super::*;
 
 const PRIMARY: &str = "role:master\nrepl_backlog_active:1";
-const REPLICA: &str = "master_port:1\nrepl_backlog_active:1";
+const REPLICA: &str = "master_port:1\nrepl_backlog_active:1\naof_enabled:1";
 const LOG: &str = "aof_enabled:1";
 
 /// A node whose replica helper is replaced after each observation.
@@ -47,14 +47,14 @@ impl Node {
     fn replica() -> (Self, Lineage) {
         let mut node = Self::new();
         node.start(1, 0, "db0:keys=0", files(0));
-        node.see(2, 500, REPLICA, Duty::Replica(3, &[]));
-        let lineage = node.with(|history| history.note_files(files(1000)));
+        node.see(2, 500, REPLICA, Duty::Replica(3, &Ancestry::default()));
+        let lineage = node.with(|history| history.note_logs(files(1000), false));
         (node, lineage)
     }
 }
 
 const fn files(bytes: u64) -> Fingerprint {
-    Fingerprint { content: 77 + bytes, series: 1, bytes, modified: 10 }
+    Fingerprint { content: 77 + bytes, series: 1, bytes, modified: 10, end: None }
 }
 
 fn promoted(from: u64, at: u64, more: &str) -> String {
@@ -107,7 +107,7 @@ fn snapshots_from_before_the_first_replica_are_behind() {
         let alone = node.see(2, 0, &promoted(1, 0, "role:master"), Duty::Primary(1));
         assert_eq!(relation(&first, &alone), Relation::Behind);
         let files = files(1 + u64::from(has_saved));
-        node.with(|history| history.note_files(files));
+        node.with(|history| history.note_snapshot(files));
         let primary = node.see(3, 700, PRIMARY, Duty::Primary(1));
         let restarted = node.start(4, 0, "", files);
         assert_eq!(restarted, if has_saved { alone } else { first });
@@ -147,7 +147,7 @@ fn failed_full_synchronization_leaves_a_new_copy_without_a_position() {
 }
 
 #[test]
-fn append_only_file_is_placed_by_its_length() {
+fn append_only_file_is_compared_with_its_mark() {
     for (bytes, expected) in
         [(1000, Relation::Same), (900, Relation::Behind), (1, Relation::Behind), (1100, Relation::Ahead(at(3, 500)))]
     {
@@ -198,7 +198,7 @@ fn files_of_03cf0667_keep_their_meaning() {
     fs::write(node.0.path().join("redis-files"), &mark).unwrap();
     let history = History::open(node.0.path());
     assert_eq!((history.lineage().position(), history.lineage().origin), (at(3, 500), Origin::Cluster));
-    for (old, new) in [(record, serde_json::json!(history.record)), (mark, serde_json::json!(history.mark))] {
+    for (old, new) in [(record, serde_json::json!(history.record)), (mark, serde_json::json!(history.marks.latest()))] {
         for (key, value) in serde_json::from_str::<serde_json::Map<_, _>>(&old).unwrap() {
             assert_eq!(new[&key], value, "{key}");
         }
@@ -224,20 +224,51 @@ fn unloadable_files_are_never_redundant_and_are_foreign_if_replaced_after_a_stop
 fn log_keeps_its_position_if_a_power_loss_empties_the_mark() {
     let (mut node, _) = Node::replica();
     node.with(|history| {
-        history.observe(&node.info(2, 5000, REPLICA), Duty::Replica(3, &[]));
-        history.note_files(files(5500));
+        history.observe(&node.info(2, 5000, REPLICA), Duty::Replica(3, &Ancestry::default()));
+        history.note_logs(files(5500), false);
     });
     fs::write(node.0.path().join("redis-files"), "").unwrap();
-    assert_eq!(node.start(7, 0, LOG, files(5600)).position(), at(3, 5100));
+    assert_eq!(node.start(7, 0, LOG, files(5600)).position(), at(3, 5001));
 }
 
 #[test]
 fn writes_between_the_query_and_the_mark_count_for_the_log() {
     let (mut node, _) = Node::replica();
     node.with(|history| {
-        history.note_logs(files(5500));
-        history.observe(&node.info(2, 5000, REPLICA), Duty::Replica(3, &[]));
-        history.note_logs(files(5500));
+        history.note_logs(files(5500), false);
+        history.observe(&node.info(2, 5000, REPLICA), Duty::Replica(3, &Ancestry::default()));
+        history.note_logs(files(5500), false);
     });
     assert_eq!(node.start(7, 0, LOG, files(5500)).position(), at(3, 5000));
+}
+
+#[test]
+fn rejected_command_ends_the_lineage_until_all_data_is_copied_again() {
+    let (mut node, _) = Node::replica();
+    let report = |node: &Node| History::open(node.0.path()).report(&node.info(2, 0, ""));
+    let has_gaps = |node: &Node| History::open(node.0.path()).has_gaps();
+    let member = report(&node).copy;
+    for count in [1, 0] {
+        let more = format!("{REPLICA}\nunexpected_error_replies:{count}");
+        assert_eq!(node.see(2, 900, &more, Duty::Replica(3, &Ancestry::default())).position(), at(3, 501));
+        assert!(has_gaps(&node) && report(&node).copy != member);
+    }
+    assert_eq!((node.start(2, 900, "", files(5)).position(), has_gaps(&node)), (at(3, 501), true));
+    // This server has rejected a command in its own log.
+    node.start(7, 0, "unexpected_error_replies:1", files(6));
+    node.see(2, 950, &format!("{REPLICA}\nunexpected_error_replies:1"), Duty::Replica(3, &Ancestry::default()));
+    assert_eq!((report(&node).position, has_gaps(&node)), (Some(at(3, 950)), false));
+}
+
+#[test]
+fn log_of_a_replica_that_is_promoted_during_a_rewrite_counts_only_if_it_has_changed() {
+    const REWRITING: &str = "aof_enabled:1\naof_rewrite_in_progress:1";
+    for (bytes, generation) in [(1000, 3), (1100, 4)] {
+        let (mut node, _) = Node::replica();
+        node.see(2, 600, &format!("{REPLICA}\n{REWRITING}"), Duty::Replica(3, &Ancestry::default()));
+        node.see(3, 700, &promoted(2, 600, &format!("{PRIMARY}\n{REWRITING}")), Duty::Primary(4));
+        node.with(|history| [1000, bytes].into_iter().for_each(|bytes| history.note_logs(files(bytes), true)));
+        assert_eq!(node.start(7, 0, LOG, files(bytes)).position().generation, generation);
+        assert_eq!(History::open(node.0.path()).record.is_complete, generation == 4);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Goal, Report};
+use hastmon_replica::{CopyState, Goal, Ground, Report};
 
 use super::{RedisReplica, TIMEOUT};
 use crate::program::now;
@@ -105,6 +105,9 @@ impl RedisReplica {
             Some(Step::Examine) => self.startup.repair.examine(&keeper.storage),
             Some(Step::Repair(approval)) => self.end_attempt().and_then(|()| {
                 self.startup.next_launch = Duration::ZERO;
+                if approval.ground != Ground::Empty {
+                    self.history.note_loss();
+                }
                 self.startup.repair.repair(approval, keeper)
             }),
             Some(Step::Discard(approval)) => self.discard(approval, keeper),
