@@ -72,7 +72,7 @@ impl Site {
                 && self.lab.log_text(host).contains(&text)
                 && self.ctl(host, "status").stdout.contains(&text)
         });
-        for command in ["status --probe", "cluster", "explain res"] {
+        for command in ["status --probe", "cluster", "explain res", "check"] {
             let shown = self.ctl(host, command).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(shown.contains(&text) && !shown.contains("reload") && !shown.contains("apply"), "{shown}");
         }

@@ -205,11 +205,14 @@ impl Daemon {
             crate::report::status::add_lost_paths(&mut detail, self.lost_paths(now, settings));
             crate::report::status::add_hardware_watchdog(&mut detail, self.hardware_watchdog.as_ref());
         }
+        let mut lines = Vec::new();
         if let Some(dismissal) = self.dismissal(&settings.name) {
+            lines.push(("dismissed".to_string(), dismissal.to_string()));
             detail.problems.insert(0, StatusProblem::new(true, Message::public(dismissal.to_string())));
             // The cluster no longer reports to this host.
-            detail.is_location_uncertain = true;
+            (detail.is_location_uncertain, detail.replication) = (true, None);
         }
+        lines.extend(crate::report::status::lines(supervisor.role(), &detail));
         ResourceStatus {
             exec: settings.exec.to_string(),
             attempts_max: settings.attempts,
@@ -224,7 +227,7 @@ impl Daemon {
                 .role_machine()
                 .map(|machine| WorkerStatus { state: machine.state(), attempts: machine.attempts() }),
             stuck_for: supervisor.stuck_for(now),
-            lines: crate::report::status::lines(supervisor.role(), &detail),
+            lines,
             detail: Some(detail),
         }
     }

@@ -23,6 +23,10 @@ pub(super) fn progress(listed: &[String], detail: &StatusDetail) -> String {
         let names = current.into_iter().collect::<Vec<_>>().join(" ");
         return format!("none yet: hastmon still runs here with {names}. Next: {next}");
     }
+    // A node that contacts no peer because of a severe problem, such as a replaced host, must not recommend its file.
+    if let Some(problem) = detail.problems.iter().find(|problem| problem.is_severe && detail.reachable.is_none()) {
+        return format!("unknown: {}", problem.text);
+    }
     let others = detail.differences.iter().filter(|other| other.setting == NODES).map(|other| other.node.as_str());
     // A removed node does not need the file.
     let (others, gone): (Vec<&str>, Vec<&str>) = others.partition(|node| wanted.contains(node));
