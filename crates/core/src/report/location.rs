@@ -20,6 +20,8 @@ pub(crate) enum Location {
     LeftPaused(String),
     /// The named node was the last holder of the lease and is silent.
     MayRun(String),
+    /// The named node is silent, and may have won pinned votes that no reachable node has a record of.
+    Unseen(String),
     /// Too few nodes are reachable to know the holder of the lease.
     Unknown,
     /// No other node holds the lease, and the resource is not running here.
@@ -29,7 +31,7 @@ pub(crate) enum Location {
 impl Location {
     /// Whether the resource may be running on a node that this node cannot see.
     pub(crate) const fn is_uncertain(&self) -> bool {
-        matches!(self, Self::LeftPaused(_) | Self::MayRun(_) | Self::Unknown)
+        matches!(self, Self::LeftPaused(_) | Self::MayRun(_) | Self::Unseen(_) | Self::Unknown)
     }
 }
 
@@ -75,7 +77,7 @@ pub(crate) fn locate(now: Instant, supervisor: &Supervisor, detail: &StatusDetai
     let unseen = replication::valid_set(supervisor).and(detail.unseen_primaries.first());
     match (detail.reachable, unseen) {
         (Some(in_reach), _) if in_reach < needed && !are_members_heard() => Location::Unknown,
-        (_, Some(node)) => Location::MayRun(node.clone()),
+        (_, Some(node)) => Location::Unseen(node.clone()),
         _ => down.unwrap_or(Location::Nowhere),
     }
 }

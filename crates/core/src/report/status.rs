@@ -389,7 +389,8 @@ fn collect_problems(
     problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
-    let is_silent = matches!(location, Location::MayRun(_) | Location::Unknown) || lacks_quorum(supervisor, detail);
+    let is_silent = matches!(location, Location::MayRun(_) | Location::Unseen(_) | Location::Unknown)
+        || lacks_quorum(supervisor, detail);
     let is_effect = !matches!(location, Location::LeftPaused(_)) && supervisor.settings().auto_takeover;
     let outages = location_problems(now, supervisor, detail, location);
     problems.extend(outages.into_iter().map(|outage| outage.effect(is_effect).of_absence(is_silent)));
@@ -463,6 +464,7 @@ fn location_problems(
         Location::MayRun(node) if supervisor.pinned_only_copy(now) == Some(node) => {
             add(true, public!("may still be serving on {node}, which is unreachable and has the only in-sync copy"))
         }
+        Location::Unseen(node) => add(true, public!("may run on {node}, which is silent and may need no quorum")),
         Location::MayRun(node) => add(true, public!("may run on {node}, which last held the lease and is now silent")),
         Location::Unknown => add(true, "may be running elsewhere".into()),
         Location::Nowhere if is_primary => {}

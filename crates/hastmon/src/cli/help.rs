@@ -305,7 +305,9 @@ To move a resource, run hastmonctl switchover on its primary.
 voted for it, so that no two nodes run it. --force skips this wait, for when a
 majority is permanently lost. Use it only if you know that the other nodes are
 off: a node that still runs the resource keeps running it, and data written by
-both may be lost. The command asks for confirmation unless you pass --yes.";
+both may be lost. The command asks for confirmation unless you pass --yes.
+On a copy with acknowledged writes that the running primary lacks, --force stops
+that primary and starts this copy.";
 
 pub(super) const STATUS_HELP: &str = "\
 Exit code 1 if there is no resource of a given name.";

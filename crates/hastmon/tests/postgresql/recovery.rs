@@ -79,7 +79,8 @@ fn restored_hosts_do_not_rewind_the_survivor() {
     });
     TWO_COPIES.into_iter().for_each(|node| db.power_off(node));
     for node in ["a", "w"] {
-        db.shell(node, "rm -rf state disk/*; cp -a image/. .");
+        // The control file keeps its inode, as in the image of a disk. Otherwise the copy would get a new ID.
+        db.shell(node, "find state disk ! -type d ! -name pg_control -delete; find disk -mindepth 1 -empty -delete; cp -a image/. .");
         db.power_on(node);
     }
     mark(&db, "a", "restored");

@@ -134,6 +134,6 @@ fn settings_are_written_as_released() {
         let text = text.replace("{slots}", &slots.to_string()).replace("{kept}", &slots.min(128).to_string());
         assert_eq!(files::text(&instance.side.join(name)), text.replace("{data}", instance.data.to_str().unwrap()));
     }
-    assert_eq!(Source::written(&instance), source);
+    assert_eq!(Source::read(&instance), Ok(source));
     assert!(limits::arguments(&vec![("max_connections", 100)]).eq(["--max_connections=100"]));
 }

@@ -51,11 +51,6 @@ pub(super) struct Source {
 }
 
 impl Source {
-    #[cfg(all(test, target_os = "linux"))]
-    pub(super) fn written(instance: &Instance) -> Self {
-        Self::read(instance).unwrap()
-    }
-
     /// The source in the server's files.
     pub(super) fn read(instance: &Instance) -> Result<Self, String> {
         let text = files::read_text(&instance.path(Entry::ReplicationConfig))?;

@@ -59,7 +59,7 @@ impl Explainer<'_> {
     /// Returns the silent node to which this node's vote is pinned, if any.
     pub(super) fn absent_holder(&self) -> Option<String> {
         match locate(self.now, self.supervisor, &self.detail) {
-            Location::LeftPaused(holder) | Location::MayRun(holder) => {
+            Location::LeftPaused(holder) | Location::MayRun(holder) | Location::Unseen(holder) => {
                 let is_bound = self.detail.bound.as_ref().is_some_and(|(bound, _)| *bound == holder);
                 Some(holder).filter(|_| is_bound && self.detail.is_vote_pinned)
             }

@@ -41,6 +41,11 @@ impl Explainer<'_> {
             Location::Nowhere => {
                 return format!("Nobody runs {name}, as far as {me} knows: no primary is connected to it.");
             }
+            Location::Unseen(node) => {
+                return format!(
+                    "No reachable node runs {name}. {node} is silent, and the votes in reach do not rule out that it serves without a quorum."
+                );
+            }
             Location::MayRun(holder) => holder,
         };
         match self.detail.bound.as_ref().filter(|(bound, _)| *bound == holder) {
