@@ -71,8 +71,8 @@ pub struct ReplicaStatus {
     pub needs_operator: bool,
     /// The node's daemon is shutting down.
     pub is_departing: bool,
-    /// The departing nodes whose votes this lease holder no longer needs. `None` from a release that dismisses nobody.
-    pub dismissed: Option<Vec<String>>,
+    /// The departing nodes whose votes this lease holder no longer needs. `None` from a release that clears nobody.
+    pub cleared: Option<Vec<String>>,
 }
 
 impl ReplicaStatus {

@@ -45,9 +45,9 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_flag("copy_refused", status.needs_operator)
         .with_flag("copy_rebuild", status.wants_rebuild)
         .with_flag("sync_departing", status.is_departing)
-        .with_flag("sync_dismisses", status.dismissed.is_some());
-    let dismissed = status.dismissed.iter().flatten().enumerate();
-    let list = dismissed.fold(list, |list, (at, node)| list.with_str(&nth("sync_dismissed", at), node));
+        .with_flag("sync_clears", status.cleared.is_some());
+    let cleared = status.cleared.iter().flatten().enumerate();
+    let list = cleared.fold(list, |list, (at, node)| list.with_str(&nth("sync_cleared", at), node));
     status.removed.iter().enumerate().fold(list, |list, (at, (node, age))| {
         list.with_str(&nth("sync_removed", at), node).with_u64(&nth("sync_removed_ms", at), millis(*age))
     })
@@ -58,7 +58,7 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
         let age = Duration::from_millis(list.u64(&nth("sync_removed_ms", at))?);
         Some((node(list, &nth("sync_removed", at))?, age))
     };
-    let dismissed = (0..MAX_NODES).map_while(|at| node(list, &nth("sync_dismissed", at)));
+    let cleared = (0..MAX_NODES).map_while(|at| node(list, &nth("sync_cleared", at)));
     list.flag("replicated").then(|| {
         Box::new(ReplicaStatus {
             report: report(list),
@@ -81,7 +81,7 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
             needs_operator: list.flag("copy_refused"),
             wants_rebuild: list.flag("copy_rebuild"),
             is_departing: list.flag("sync_departing"),
-            dismissed: list.flag("sync_dismisses").then(|| dismissed.collect()),
+            cleared: list.flag("sync_clears").then(|| cleared.collect()),
         })
     })
 }

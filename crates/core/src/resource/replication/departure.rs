@@ -1,7 +1,7 @@
 //! The orderly shutdown of a node, as a planned move.
 //!
 //! A departing asynchronous primary lets a standby catch up, stops, and keeps the lease until the standby has the last
-//! writes. Any departing node votes until the lease holder has *dismissed* it: the in-sync set and the pins no longer
+//! writes. Any departing node votes until the lease holder has *cleared* it: the in-sync set and the pins no longer
 //! need that node. Every wait has a limit, and no safety rule depends on one.
 
 use alloc::format;
@@ -29,7 +29,7 @@ const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(500);
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 /// The limit of the wait after the stop, during which the resource runs nowhere.
 const LAST_WRITES_TIME: Duration = Duration::from_secs(20);
-/// The limit of the wait for the dismissal. It covers an election, a promotion and a commit on slow disks.
+/// The limit of the wait to be cleared. It covers an election, a promotion and a commit on slow disks.
 const VOTING_TIME: Duration = Duration::from_secs(20);
 /// A departing node requests the peers' status this many times per heartbeat.
 const POLLS_PER_HEARTBEAT: u32 = 8;
@@ -178,13 +178,13 @@ impl Replicas {
     fn has_successor_to_pin(&self, facts: &Facts<'_>) -> bool {
         facts.settings.pins_only_copy()
             && !is_pair(facts.voters.len())
-            && self.standbys(facts).any(|(node, status)| facts.is_eligible_node(node) && status.dismissed.is_some())
+            && self.standbys(facts).any(|(node, status)| facts.is_eligible_node(node) && status.cleared.is_some())
     }
 
     fn is_vote_needed(&self, facts: &Facts<'_>, departure: &Departure) -> bool {
         let voted = facts.votes_for.and_then(|node| self.recent_status(facts, node));
         if let Some(holder) = voted.filter(|status| status.is_holder) {
-            return holder.dismissed.as_ref().is_some_and(|nodes| nodes.iter().all(|node| node != facts.me));
+            return holder.cleared.as_ref().is_some_and(|nodes| nodes.iter().all(|node| node != facts.me));
         }
         departure.elects_successor
             && self.standbys(facts).any(|(node, status)| is_member(facts, node) && !status.is_departing)
@@ -249,7 +249,7 @@ impl Replicas {
     }
 
     /// The departing nodes that need not wait for this node.
-    pub(super) fn dismissed(&self, facts: &Facts<'_>) -> Vec<String> {
+    pub(super) fn cleared(&self, facts: &Facts<'_>) -> Vec<String> {
         self.departing_peers(facts).filter(|_| facts.holds_lease && !self.needs_voters(facts)).cloned().collect()
     }
 

@@ -51,7 +51,7 @@ impl Replicas {
             needs_operator: self.report().and_then(|report| report.refused).is_some_and(|why| why.needs_operator()),
             wants_rebuild: self.rebuild.is_some(),
             is_departing: self.announces_departure(facts.now),
-            dismissed: Some(self.dismissed(facts)),
+            cleared: Some(self.cleared(facts)),
         }
     }
 
