@@ -201,6 +201,12 @@ pub enum Event {
         /// The data at risk, and the command that decides.
         why: String,
     },
+    /// Asynchronous replication: the next primary lacks writes, or has not confirmed them before a shutdown.
+    #[error("{what}")]
+    WritesLost {
+        /// The amount, and the nodes.
+        what: String,
+    },
     /// A quorum has recorded a new in-sync set.
     #[error("the in-sync copies are now: {}", .nodes.join(", "))]
     InSyncChanged {

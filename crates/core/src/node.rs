@@ -213,7 +213,7 @@ impl Daemon {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_route_result(cx, id, result));
             }
             Input::CopyReport { resource, id, report } => {
-                self.with_named(step, &resource, |supervisor, cx| supervisor.on_copy_report(cx, id, report));
+                self.with_named(step, &resource, |supervisor, cx| supervisor.on_copy_report(cx, id, *report));
             }
             Input::Clients(name, report) => self.with_named(step, &name, |of, cx| of.on_client_report(cx, report)),
             Input::PauseRecorded { resource, id, result } => {

@@ -142,9 +142,7 @@ impl DaemonProcess {
                 let resource = self.core.resources().first()?.settings().name.clone();
                 kernel.has_store(self.host).then_some(Input::PartsChecked { resource, result: Ok(()) })
             }
-            ProcessEvent::CopyReport(of, id, report) => {
-                Some(Input::CopyReport { resource: of.name(), id, report: *report })
-            }
+            ProcessEvent::CopyReport(of, id, report) => Some(Input::CopyReport { resource: of.name(), id, report }),
             ProcessEvent::Readable(end) | ProcessEvent::Closed(end) => {
                 self.links.handle(kernel, end, &event).or_else(|| self.read_client(kernel, end))
             }

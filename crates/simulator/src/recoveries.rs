@@ -126,6 +126,11 @@ impl Site {
     fn make_whole(&mut self) -> Result<(), String> {
         self.boot_all();
         self.follow_advice("all copies are in sync", |site| site.world.is_in_sync(&site.voters))?;
+        if self.cluster.nodes[0].role == Role::Primary {
+            // A failback follows once that node is in sync.
+            self.world.run_for(self.cluster.heartbeat * 5);
+            self.follow_advice("the failback has ended", |site| site.world.is_in_sync(&site.voters))?;
+        }
         // There is one history again, and the usual rules protect it.
         let log = self.primary().and_then(|host| self.world.data(host)).ok_or("the primary is gone")?.log.clone();
         let database = &mut self.world.kernel.database;

@@ -50,6 +50,7 @@ impl Event {
                 | Self::CopyChanged { state: CopyState::Failed, .. }
                 | Self::CopyRestart { .. }
                 | Self::DiscardRefused { .. }
+                | Self::WritesLost { .. }
                 | Self::InSyncChanged { ends_warning: true, .. }
                 | Self::OnlyCopy { .. }
                 | Self::StartsInVain { .. }
@@ -110,7 +111,7 @@ impl Event {
             Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
             Self::VotesRefused { is_expected: true, .. } | Self::Unreachable { is_expected: true, .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
-            Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced => Level::Warning,
+            Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced | Self::WritesLost { .. } => Level::Warning,
             Self::FenceSlow { .. } | Self::FenceSpared { .. } => Level::Warning,
             Self::Paused(_) | Self::PausedTooLong(_) | Self::RunsWhilePaused | Self::NotLeftRunning { .. } => {
                 Level::Warning

@@ -131,7 +131,7 @@ pub enum Input {
         /// The ID of the order under which the report was made.
         id: u64,
         /// The report.
-        report: Report,
+        report: Box<Report>,
     },
     /// The result of writing a pause record.
     PauseRecorded {

@@ -526,7 +526,7 @@ impl Shell {
                 }
                 Action::LoadVoteRecord(resource) => self.votes.find(resource),
                 Action::RecordVote { id, resource, record } => {
-                    self.votes.write(id, resource, WriteContent::Vote(record))
+                    self.votes.write(id, resource, WriteContent::Vote(record.into()))
                 }
                 Action::RecordPause { id, record } => {
                     let text = record.to_text(clock::unix_time_s());

@@ -213,7 +213,7 @@ impl HelperTask {
     }
 
     async fn forward(&self, (id, report): (u64, Report)) {
-        let input = Input::CopyReport { resource: self.resource.clone(), id, report };
+        let input = Input::CopyReport { resource: self.resource.clone(), id, report: Box::new(report) };
         // This fails only when the daemon is exiting.
         let _ = self.to_loop.send(LoopEvent::Input(input)).await;
     }

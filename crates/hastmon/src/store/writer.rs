@@ -39,7 +39,7 @@ pub(crate) struct WriteJob {
 /// The contents of a write.
 #[derive(Debug)]
 pub(crate) enum WriteContent {
-    Vote(VoteRecord),
+    Vote(Box<VoteRecord>),
     /// The text of a pause record.
     Pause(String),
     /// The text of the cached host names, which belong to no resource.
@@ -108,7 +108,7 @@ mod tests {
         for id in 0..200 {
             let resource = format!("web{}", id % 7);
             last.insert(resource.clone(), record(id));
-            assert!(writer.write(WriteJob { id, resource, content: WriteContent::Vote(record(id)) }).is_none());
+            assert!(writer.write(WriteJob { id, resource, content: WriteContent::Vote(record(id).into()) }).is_none());
             while let Ok((WriteJob { id, .. }, result)) = written.try_recv() {
                 result.unwrap();
                 finished.push(id);

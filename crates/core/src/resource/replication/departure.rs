@@ -169,8 +169,8 @@ impl Replicas {
         let members = self.standbys(facts).filter(|(node, _)| is_member(facts, node));
         let (best, node) = members.filter_map(|(node, status)| Some((status.position()?, node))).max()?;
         let bytes = own.position?.offset.checked_sub(best.offset).filter(|bytes| *bytes > 0)?;
-        let detail = format!("{node} has not confirmed the last {} of writes before this shutdown", human_bytes(bytes));
-        cx.event(facts.settings, Event::CopyChanged { state: own.state, detail: Some(detail) });
+        let what = format!("{node} has not confirmed the last {} of writes before this shutdown", human_bytes(bytes));
+        cx.event(facts.settings, Event::WritesLost { what });
         Some(())
     }
 

@@ -50,8 +50,7 @@ impl Replicas {
                 self.lead.as_mut()?.loss = None;
             }
         } else if own.state == CopyState::Writable {
-            let detail = Some(lead.loss.as_ref()?.to_string());
-            cx.event(facts.settings, Event::CopyChanged { state: own.state, detail });
+            cx.event(facts.settings, Event::WritesLost { what: lead.loss.as_ref()?.to_string() });
         } else if !facts.is_starting_or_stopping {
             self.lead.as_mut()?.loss = self.known_loss(facts, own);
         }

@@ -140,7 +140,7 @@ impl Cluster {
         let position = position.filter(|_| !self.stores[at].is_starting);
         let report = Report { state, copy, database, position, leader, ..self.stores[at].more.clone() };
         let report = Report { audit: self.stores[at].audit.clone().into(), ..report };
-        self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report });
+        self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report: Box::new(report) });
         Some(())
     }
 
