@@ -165,7 +165,9 @@ impl Client {
     }
 
     pub(super) fn info(&mut self) -> Result<Info, Error> {
-        self.call(&["INFO"]).map(Info)
+        let info = Info(self.call(&["INFO"])?);
+        // `failed_module_calls` needs a further section, from the same moment as `rejections`.
+        if info.is_attached() && !info.modules().is_empty() { self.call(&["INFO", "all"]).map(Info) } else { Ok(info) }
     }
 
     pub(super) fn detach(&mut self) -> Result<(), Error> {
@@ -270,6 +272,15 @@ impl Info {
     /// How many commands from the primary, from a replica or from the log have failed since the statistics were reset.
     pub(super) fn rejections(&self) -> u64 {
         self.number("unexpected_error_replies")
+    }
+
+    /// How often the commands of modules have returned an error. By convention, their names have a dot.
+    pub(super) fn failed_module_calls(&self) -> u64 {
+        let failures = |line: &str| {
+            let (_, counts) = line.strip_prefix("cmdstat_")?.split_once(':').filter(|(name, _)| name.contains('.'))?;
+            counts.split(',').find_map(|count| count.strip_prefix("failed_calls="))?.parse().ok()
+        };
+        self.0.lines().filter_map(failures).fold(0, u64::saturating_add)
     }
 
     /// The names of the loaded modules, sorted.

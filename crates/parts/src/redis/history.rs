@@ -70,6 +70,9 @@ struct Record {
     log: LogState,
     /// The server's count of rejected commands, up to the first gap.
     rejections: u64,
+    /// The count of failed module commands at the same time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    module_failures: Option<u64>,
     /// The server has rejected commands of its primary. Its offset covers them, so the lineage ends before them.
     has_gaps: bool,
 }
@@ -335,7 +338,7 @@ impl History {
         }
         (record.replication_id, record.keys, record.is_anonymous) = (id, info.keys(), !info.has_stream());
         (before.lineage.offset, before.lineage.serial) = (record.lineage.offset, record.lineage.serial);
-        before.keys = record.keys;
+        (before.keys, before.module_failures) = (record.keys, record.module_failures);
         self.is_record_saved &= before == *record;
     }
 
@@ -348,7 +351,12 @@ impl History {
             return;
         }
         // `CONFIG RESETSTAT` lowers the count.
-        if record.was_attached && count > 0 && count != record.rejections {
+        let rejected = count.checked_sub(record.rejections).unwrap_or(count);
+        // Modules also replicate commands that have failed on the primary. Those fail here too, and change nothing.
+        let failures = info.failed_module_calls();
+        let harmless = failures.saturating_sub(record.module_failures.unwrap_or(0));
+        record.module_failures = (failures > 0).then_some(failures);
+        if record.was_attached && rejected > harmless {
             (record.has_gaps, record.losses) = (true, record.losses.wrapping_add(1));
             record.lineage = Lineage { origin: Origin::Cluster, ..record.lineage.clone().extended(info.id("run_id")) };
         }

@@ -261,6 +261,17 @@ fn rejected_command_ends_the_lineage_until_all_data_is_copied_again() {
 }
 
 #[test]
+fn module_command_that_fails_on_both_servers_is_no_gap() {
+    let (node, _) = Node::replica();
+    for (rejected, failed, has_gaps) in [(1, 1, false), (2, 5, false), (3, 5, true)] {
+        let more =
+            format!("{REPLICA}\nunexpected_error_replies:{rejected}\ncmdstat_FT.DROP:calls=9,failed_calls={failed}");
+        node.see(2, 900, &more, Duty::Replica(3, &Ancestry::default()));
+        assert_eq!(History::open(node.0.path()).has_gaps(), has_gaps, "{rejected}");
+    }
+}
+
+#[test]
 fn log_of_a_replica_that_is_promoted_during_a_rewrite_counts_only_if_it_has_changed() {
     const REWRITING: &str = "aof_enabled:1\naof_rewrite_in_progress:1";
     for (bytes, generation) in [(1000, 3), (1100, 4)] {
