@@ -13,7 +13,7 @@ use crate::time::{Duration, Instant};
 
 /// How far the epoch of a forced lease jumps ahead. No voter has agreed to that epoch, so it must be too high for
 /// another node to win in the meantime: scripts that lock out lower epochs must keep the right node.
-const FORCED_EPOCH_JUMP: u64 = 1 << 20;
+pub(crate) const FORCED_EPOCH_JUMP: u64 = 1 << 20;
 
 /// The number of recent rounds whose replies still count. A lease lasts only a few heartbeats, so a reply to an older
 /// round would not extend it.

@@ -53,6 +53,14 @@ pub struct OwnFloor {
     pub until: Position,
 }
 
+impl OwnFloor {
+    /// The floor of a copy that is kept until an operator decides about it. No forcing of another copy ends that.
+    #[must_use]
+    pub const fn disputed(self) -> Self {
+        Self { epoch: u64::MAX, until: Position::END, ..self }
+    }
+}
+
 impl InSyncSet {
     /// The value by which versions are ordered.
     pub const fn id(&self) -> (u64, u64) {
@@ -73,6 +81,11 @@ impl InSyncSet {
     /// above the one that it overrides, so its epoch does not count against what a quorum has committed since.
     pub fn outranks(&self, other: &Self) -> bool {
         self.id() != other.id() && (self.regular_id(), self.id()) > (other.regular_id(), other.id())
+    }
+
+    /// Whether the node that has this record keeps its whole copy from being replaced.
+    pub fn keeps_whole_copy(&self) -> bool {
+        self.own_floor.is_some_and(|floor| floor.until == Position::END)
     }
 
     /// The member on this node, if it has one.

@@ -161,6 +161,49 @@ mod tests {
     }
 
     #[test]
+    fn reboot_of_the_forced_node_does_not_accept_later_writes() {
+        let mut site = site(ReplicationMode::Sync, 0);
+        force_beside_the_primary(&mut site);
+        site.world.isolate(A);
+        site.connect(B, W);
+        for fault in [Fault::PowerLoss(B), Fault::Boot(B)] {
+            site.world.run_for(LONG);
+            site.world.apply(fault);
+        }
+        site.world.run_for(LONG);
+        site.excuse_overlaps(0);
+        [B, W].into_iter().for_each(|host| site.connect(A, host));
+        expect_primary(&mut site, B);
+        assert_eq!(site.world.kernel.violations(), [""; 0]);
+    }
+
+    #[test]
+    fn forcing_of_the_primary_does_not_decide_a_dispute() {
+        let mut site = site(ReplicationMode::Sync, 0);
+        restored_hosts_start_first(&mut site);
+        let kept = site.world.data(B).unwrap().log.clone();
+        site.apply_to(&[A, B, W], Fault::PowerLoss);
+        for fault in [Fault::Boot(A), Fault::Force(A), Fault::Boot(W), Fault::Boot(B)] {
+            site.world.apply(fault);
+            site.world.run_for(LONG);
+        }
+        assert!(site.world.runs_on(A) && site.world.data(B).unwrap().log == kept);
+    }
+
+    #[test]
+    fn ended_forcing_does_not_win_the_comparison_after_a_restart_in_memory() {
+        let mut site = site(ReplicationMode::Async, 0);
+        forcing_is_taken_back(&mut site);
+        // The generation of Redis is the epoch, so that of the forced copy is far ahead.
+        (1..5).for_each(|id| site.world.kernel.store(B).data.as_mut().unwrap().log.promote(u64::MAX - id));
+        site.world.apply(Fault::PowerLoss(A));
+        [StoreFault::BackUp, StoreFault::Replace].into_iter().for_each(|it| site.world.apply(Fault::Store(A, it)));
+        site.world.apply(Fault::Boot(A));
+        expect_primary(&mut site, A);
+        assert_eq!(site.world.kernel.violations(), [""; 0]);
+    }
+
+    #[test]
     fn choice_that_is_taken_back_forces_nothing() {
         let mut site = site(ReplicationMode::Sync, 0);
         restored_hosts_start_first(&mut site);

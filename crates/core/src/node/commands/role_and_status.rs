@@ -210,7 +210,13 @@ impl Daemon {
             lines.push(("dismissed".to_string(), dismissal.to_string()));
             detail.problems.insert(0, StatusProblem::new(true, Message::public(dismissal.to_string())));
             // The cluster no longer reports to this host.
-            (detail.is_location_uncertain, detail.replication) = (true, None);
+            detail.is_location_uncertain = true;
+            if let Some(data) = &mut detail.replication {
+                data.copies.clear();
+                data.force_warning = alloc::format!(
+                    "{dismissal}. The current hosts MAY STILL BE SERVING: switch them off first. Their later writes will be LOST."
+                );
+            }
         }
         lines.extend(crate::report::status::lines(supervisor.role(), &detail));
         ResourceStatus {

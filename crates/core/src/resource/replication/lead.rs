@@ -290,7 +290,8 @@ impl Replicas {
         if lead.holder.is_new() {
             known.coverage = lead.inherited.unwrap_or(Coverage { since: position, lossless_since: None });
         }
-        if lead.holder.is_new() && !lead.is_resumed {
+        // A daemon that adopts a forced primary continues the same forcing.
+        if lead.holder.is_new() && !(lead.is_resumed && known.is_provisional()) {
             if lead.is_forced {
                 known.forced_epoch = epoch;
             } else if known.is_provisional() {

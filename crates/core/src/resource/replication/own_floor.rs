@@ -4,6 +4,7 @@
 use hastmon_replica::{Position, Refusal, Relation};
 
 use super::{Facts, Replicas};
+use crate::lease::claim::FORCED_EPOCH_JUMP;
 use crate::lease::in_sync::{InSyncSet, OwnFloor};
 use crate::lease::rules::{Rule, is_disabled};
 use crate::replication::{CopyState, Goal, ReplicaStatus, Report};
@@ -31,7 +32,10 @@ impl Replicas {
             if self.lead.is_some() { self.reached_as_primary(facts, set) } else { self.reached_as_replica(facts, set) };
         let Some(reached) = reached else { return self.protect_whole_copy(facts, set.own_floor?) };
         let (copy, position) = self.report().and_then(|own| own.copy.zip(own.position))?;
-        if self.lead.is_some() && set.is_provisional() {
+        if self.lead.is_none() {
+            // The primary has all that this copy has written.
+            self.writes.moved_at = None;
+        } else if set.is_provisional() {
             return Some(OwnFloor { copy, epoch: set.epoch, until: Position::END });
         }
         let earlier = set.own_floor.filter(|floor| floor.copy == copy && floor.until != Position::END);
@@ -59,6 +63,7 @@ impl Replicas {
             facts.settings.data_nodes().filter(|node| *node != facts.me && !facts.settings.is_replica_only(node));
         let offset_on = |node| match set.member_on(node) {
             Some(member) => self.reported_offset(facts, member).unwrap_or(0),
+            None if self.is_set_apart(facts, node) => written,
             // A copy joins once it has reached the floor.
             None => set.floor,
         };
@@ -87,13 +92,24 @@ impl Replicas {
     /// Records that another primary lacks acknowledged writes of this copy. The offsets may not show that any more after a
     /// restart.
     fn protect_whole_copy(&self, facts: &Facts<'_>, floor: OwnFloor) -> Option<OwnFloor> {
-        for (_, status) in self.recent_copies(facts) {
+        for (_, status) in self.recent_copies(facts).filter(|(_, status)| status.leads.is_some()) {
             let forced_epoch = status.set.as_ref().map_or(0, |set| set.forced_epoch);
-            if forced_epoch > floor.epoch && self.has_written_since_forcing(facts, status) {
-                return Some(OwnFloor { epoch: forced_epoch, until: Position::END, ..floor });
+            if forced_epoch > floor.epoch && self.may_have_written_since_forcing(facts, status) {
+                return Some(floor.disputed());
             }
         }
-        let (own, (_, primary)) = (self.report()?, self.leader(facts)?);
+        if self.is_missed_by_primary(facts, floor) == Some(true) {
+            return Some(floor.disputed());
+        }
+        // An asynchronous floor leaves out what a failover may lose. A forcing is no such failover.
+        let set = facts.in_sync.newest().filter(|set| !set.is_synchronous && set.member_on(facts.me).is_none())?;
+        let was_forced = set.epoch.saturating_sub(floor.epoch) > FORCED_EPOCH_JUMP / 2;
+        (was_forced && set.forced_epoch <= floor.epoch).then_some(OwnFloor { until: Position::END, ..floor })
+    }
+
+    /// Whether the primary lacks writes below the floor, and no forcing has accepted that.
+    fn is_missed_by_primary(&self, facts: &Facts<'_>, floor: OwnFloor) -> Option<bool> {
+        let (_, primary) = self.leader(facts).filter(|(_, primary)| primary.is_settled)?;
         self.acknowledged(facts, primary.set.as_ref())?;
         // Without branches, the gate cannot find the fork. The primary must have had the writes when it was promoted.
         let offset = match primary.promoted {
@@ -101,14 +117,22 @@ impl Replicas {
             _ => primary.position()?.offset,
         };
         let is_behind = primary.report.as_ref()?.ancestry.branches.is_empty() && offset < floor.until.offset;
-        (is_behind || own.refused == Some(Refusal::Acknowledged)).then_some(OwnFloor { until: Position::END, ..floor })
+        Some(is_behind || self.report()?.refused == Some(Refusal::Acknowledged))
     }
 
-    fn has_written_since_forcing(&self, facts: &Facts<'_>, forced: &ReplicaStatus) -> bool {
-        match (self.writes.moved_at, forced.forced_for) {
-            (Some(at), Some(span)) => facts.now.since(at) < span && !is_disabled(Rule::LaterWrites),
-            _ => false,
-        }
+    /// The other primary no longer knows the time of the forcing after a restart or a move.
+    fn may_have_written_since_forcing(&self, facts: &Facts<'_>, primary: &ReplicaStatus) -> bool {
+        let Some(at) = self.writes.moved_at else { return false };
+        primary.forced_for.is_none_or(|span| facts.now.since(at) < span) && !is_disabled(Rule::LaterWrites)
+    }
+
+    /// Whether the copy on a node waits for an operator's decision, or will do so under the next primary. Such a copy
+    /// takes no part in a comparison.
+    pub(super) fn is_set_apart(&self, facts: &Facts<'_>, node: &str) -> bool {
+        let Some(set) = facts.in_sync.newest().filter(|set| !set.is_retired) else { return false };
+        let record =
+            if node == facts.me { Some(set) } else { self.recent_status(facts, node).and_then(|it| it.set.as_ref()) };
+        set.member_on(node).is_none() && record.is_some_and(InSyncSet::keeps_whole_copy)
     }
 
     /// The end of the writes that the gate must keep, if the primary has committed `set`.

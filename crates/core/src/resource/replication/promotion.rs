@@ -113,11 +113,12 @@ impl Replicas {
                 && own.contains(before)
                 && is_admitted(set, facts.me, &Report { copy: before.copy, ..own.clone() })
         });
+        let rivals = self.recent_copies(facts).filter(|(node, _)| !self.is_set_apart(facts, node));
         let is_newer = |other: &Report| other.outranks(own) || (other.position > own.position && !own.outranks(other));
         (is_planned || self.continues_member(facts, set, own))
             && own.ancestry.origin == Origin::Cluster
             && self.has_no_asynchronous_member(facts, set)
-            && !self.recent_copies(facts).filter_map(|(_, status)| status.report.as_ref()).any(is_newer)
+            && !rivals.filter_map(|(_, status)| status.report.as_ref()).any(is_newer)
     }
 
     /// Whether this copy has loaded the files of the only member.
@@ -128,7 +129,10 @@ impl Replicas {
         // The last server may have died before it entered the set. The floor does not apply to its offsets.
         let has_files =
             earlier.contains(&member.copy) || is_admitted(set, facts.me, &Report { copy: Some(*last), ..own.clone() });
+        // A replica that has left the set may have saved more than this node's last snapshot has.
+        let is_outdated = set.own_floor.is_some_and(|floor| floor.copy == *last && own.position < Some(floor.until));
         has_files
+            && (own.ancestry.was_interrupted || !is_outdated)
             && !set.has_member_besides(facts.me)
             && self.rebuild.is_none()
             && self.check_absent_peer(facts).is_ok()
@@ -280,7 +284,10 @@ impl Replicas {
         if self.rebuild.is_some() {
             return Err("an operator wants its copy of the data replaced".into());
         }
-        for node in facts.settings.data_nodes().filter(|node| *node != me) {
+        if self.is_set_apart(facts, me) {
+            return Err("it has a history of its own, which only an operator can choose".into());
+        }
+        for node in facts.settings.data_nodes().filter(|node| *node != me && !self.is_set_apart(facts, node)) {
             let status = self.recent_status(facts, node).ok_or_else(|| unexamined(node))?;
             let report = status.report.as_ref().ok_or_else(|| unexamined(node))?;
             // With delayed replay, the end of a log is unknown for hours. The gate still protects that copy.

@@ -140,7 +140,7 @@ impl Cluster {
         let position = position.filter(|_| !self.stores[at].is_starting);
         let report = Report { state, copy, database, position, leader, ..self.stores[at].more.clone() };
         let report = Report { audit: self.stores[at].audit.clone().into(), ..report };
-        self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report: Box::new(report) });
+        self.net.give(at, Input::CopyReport { resource: RESOURCE.into(), id, report: report.into() });
         Some(())
     }
 
@@ -355,6 +355,26 @@ fn only_member_in_memory_restarts_only_from_its_own_recent_files() {
         store.more.predecessors = predecessors.iter().copied().map(CopyId).collect();
         store.offset -= lost << 20;
         assert_eq!(cluster.run(10_000), restarts, "{predecessors:?} {lost}");
+    }
+}
+
+#[test]
+fn only_member_with_an_old_snapshot_waits_for_the_replica_that_has_more() {
+    for has_intact_log in [false, true] {
+        let mut cluster = Cluster::running("witness", "redis /redis.conf");
+        cluster.stores[B].copy = None;
+        cluster.stores[B].is_cut_off = true;
+        cluster.run(3000);
+        cluster.power_off(B);
+        cluster.run(8000);
+        assert_eq!(cluster.members(), ["a"]);
+        cluster.crash_server(A);
+        cluster.run(1000);
+        let store = &mut cluster.stores[A];
+        (store.is_down, store.copy, store.offset) = (false, Some(CopyId(2)), 1);
+        (store.more.ancestry.origin, store.more.ancestry.was_interrupted) = (Origin::Cluster, has_intact_log);
+        store.more.predecessors = [CopyId(1)].into();
+        assert_eq!(cluster.run(10_000), has_intact_log);
     }
 }
 
