@@ -421,6 +421,12 @@ pub(crate) fn count_in_runs(runs: u64, mode: FaultMode, extras: &[Extra], what: 
 }
 
 #[test]
+fn recoveries_lose_only_what_an_order_has_named() {
+    let choices = count_in_runs(30, FaultMode::Replicated, &[Extra::Recoveries], "advised commands");
+    assert!(choices > 10, "{choices}");
+}
+
+#[test]
 fn seeds_that_once_failed_break_no_guarantee() {
     for (seed, mode) in [
         // Lost rounds were retried without a pause: by one candidate, and by four rivals.

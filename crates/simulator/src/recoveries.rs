@@ -139,11 +139,3 @@ impl Site {
         Ok(())
     }
 }
-
-#[test]
-fn recoveries_lose_only_what_an_order_has_named() {
-    use crate::extras::Extra;
-    use crate::kernel::faults::FaultMode;
-    let choices = crate::lease_runs::count_in_runs(30, FaultMode::Replicated, &[Extra::Recoveries], "advised commands");
-    assert!(choices > 10, "{choices}");
-}

@@ -62,7 +62,7 @@ pub(crate) struct Ack {
     pub(crate) server: &'static str,
     timeline: u32,
     pub(crate) sent_ns: u64,
-    acked_ns: u64,
+    pub(crate) acked_ns: u64,
 }
 
 #[derive(Default)]
@@ -92,6 +92,11 @@ impl Clients {
 
     pub(crate) fn count(&self) -> usize {
         self.0.acks.lock().unwrap().len()
+    }
+
+    /// The acknowledged rows, apart from the first `skipped`.
+    pub(crate) fn after(&self, skipped: usize) -> Vec<Ack> {
+        self.0.acks.lock().unwrap()[skipped..].to_vec()
     }
 
     pub(crate) fn latest(&self) -> Option<Ack> {

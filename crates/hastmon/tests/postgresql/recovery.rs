@@ -92,9 +92,13 @@ fn restored_hosts_do_not_rewind_the_survivor() {
     await_dispute(&db);
     assert!(has_mark(&db, "b", "today") && !has_mark(&db, "a", "today"));
 
+    let before = db.clients.count();
     let forced = db.ctl("b", &FORCE);
     assert!(forced.code == 0 && forced.stderr.contains("a is stopped first"), "{forced:?}");
     assert_eq!(db.settle(), "b");
     assert!(has_mark(&db, "a", "today") && !has_mark(&db, "a", "restored"));
-    assert!(db.clients.overlap().is_none());
+    // Both sides have used the same timelines, so only the times show whether a stopped before b started.
+    let acks = db.clients.after(before);
+    let first = acks.iter().find(|ack| ack.server == "b").unwrap();
+    assert!(acks.iter().all(|ack| ack.server == "b" || ack.sent_ns < first.acked_ns));
 }

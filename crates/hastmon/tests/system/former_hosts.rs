@@ -85,7 +85,7 @@ fn replaced_hosts_stay_out_until_an_operator_takes_them_back() {
     let site = Site::running(SECRET);
     let power_off = |hosts: &[&str]| hosts.iter().for_each(|host| site.lab.power_off(host));
     power_off(&["a", "w"]);
-    wait_for("b has no quorum", || site.ctl("b", "status").stdout.contains("no quorum"));
+    wait_for("b has no quorum", || site.lab.log_text("b").contains("1 of 3 nodes in reach"));
     assert_eq!(site.ctl("b", "role --force --yes primary res").code, 0);
     site.reload("b", NEW);
     site.start(&["c", "v"], NEW);

@@ -201,7 +201,10 @@ fn replacing_a_node_takes_two_changes_and_check_refuses_both_at_once() {
     lab.start("c");
     lab.write_config(&node_lines_config(&lab, &["a", "w", "c"]));
     reload(&["a", "w", "c"]);
-    wait_for("b is to be stopped", || lab.ctl("a", &["check"]).stdout.contains("still running: b; stop hastmon there"));
+    wait_for("b is to be stopped", || {
+        lab.log_text("a").contains("b was removed: stop and disable hastmon on that host")
+    });
+    wait_for("b has left", || lab.log_text("b").contains("to init: this host was removed"));
 }
 
 fn setup(file: &Path, arguments: &[&str]) -> Output {
