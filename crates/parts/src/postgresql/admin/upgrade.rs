@@ -181,6 +181,8 @@ fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process
         .args(["-U", &files::read_text(&old.path(Entry::UpgradeUser))?])
         .args(link.then_some("--link"))
         .current_dir(&old.side);
+    // If the server was killed during its shutdown, pg_upgrade starts it once before it has chosen a socket directory.
+    command.env("PGHOST", &old.side);
     command.envs(old.option("passfile").map(|path| ("PGPASSFILE", path)));
     Ok(command)
 }
