@@ -92,7 +92,7 @@ impl Explainer<'_> {
         // The vote of a peer is assumed only while that peer is absent.
         let voters = self.supervisor.settings().nodes.len();
         let needed = if heard.len() == voters { voters / 2 + 1 } else { votes_needed(self.supervisor) as usize };
-        status.copy().is_some() && !is_barred && votes.count() >= needed
+        status.state().is_some_and(CopyState::is_promotable) && !is_barred && votes.count() >= needed
     }
 }
 
