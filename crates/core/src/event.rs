@@ -550,7 +550,7 @@ pub enum Event {
     /// This host was replaced or removed. Logged when it learns that, and at each start.
     #[error("{why}. Stop and disable hastmon here; hastmonctl explain shows how to take the host back")]
     HostDismissed {
-        /// What has happened, according to which nodes.
+        /// The replacement or removal, and the nodes that have reported it.
         why: String,
     },
     /// This host is a member of the cluster again.

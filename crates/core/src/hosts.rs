@@ -60,7 +60,7 @@ pub(crate) struct FormerHost {
     pub(crate) confirmed_by: BTreeSet<String>,
 }
 
-/// What the cluster has done with a former host.
+/// The way in which a former host has left the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
 #[strum(serialize_all = "lowercase")]
 pub(crate) enum Fate {

@@ -38,7 +38,7 @@ const NO_ID: &str = "-";
 pub(super) enum Duty<'a> {
     /// It is writable under the lease with this epoch.
     Primary(u64),
-    /// It receives from the primary with this generation and ancestry.
+    /// The server receives from the primary with this generation and ancestry.
     Replica(u64, &'a Ancestry),
     /// Somebody else has promoted it.
     PromotedByHand,

@@ -33,7 +33,7 @@ pub fn is_first_start<'a>(candidate: &str, sets: impl IntoIterator<Item = Option
     sets.into_iter().flatten().all(|set| set.version == 0 && set.member_on(candidate).is_some())
 }
 
-/// What a voter knows of a forced primary when it receives a version.
+/// The state of any forcing, as a voter knows it when it receives a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forcing {
     /// The version comes from a forced primary.

@@ -34,7 +34,7 @@ impl Explainer<'_> {
             redundancy::redundancy(self.now, self.supervisor).is_some_and(|r| r.is_isolated(self.detail.voters));
         let first = if is_alone { "Check this host's network first: no other node is reachable. " } else { "" };
         if self.data_remedy().is_some() {
-            // That remedy names the node with the best data.
+            // The remedy for the data already names the node to force.
             return format!("{first}Bring a node back: start hastmon there, or repair the network.");
         }
         let me = if self.supervisor.role() == Role::Witness { "a node that can run it" } else { me };

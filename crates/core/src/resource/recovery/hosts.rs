@@ -14,7 +14,7 @@ use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::notice::Notice;
 
-/// What a host does with a notice.
+/// The reaction of a host to a notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Obey,
