@@ -261,7 +261,7 @@ impl LegacyDaemonHarness {
         let how = input.byte() % 4;
         let (peer, local) = endpoints(input.one_of(&PEERS).unwrap_or(UNKNOWN));
         let sign = |secret: &str, now_s| {
-            let algorithm = hastmon_core::wire::v0_signature::Algorithm::Sha256;
+            let algorithm = hastmon_core::config::Algorithm::Sha256;
             Signature::new(algorithm, secret.as_bytes(), now_s, peer, local)
         };
         match how {
@@ -280,7 +280,7 @@ impl LegacyDaemonHarness {
         let ip = input.one_of(&PEERS).unwrap_or(UNKNOWN);
         let (peer, local) = endpoints(ip);
         let request = Request::decode(&message).ok();
-        let algorithm = hastmon_core::wire::v0_signature::Algorithm::Sha256;
+        let algorithm = hastmon_core::config::Algorithm::Sha256;
         let is_signed = Signature::decode(&message).is_some_and(|signature| {
             signature.verify(algorithm, SECRET.as_bytes(), self.unix_now_s, peer, local).is_ok()
         });

@@ -11,7 +11,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
 use hastmon_core::config::Config;
-use hastmon_core::fence::MissedNode;
 use hastmon_core::hooks::{Exit, Hook};
 use hastmon_core::lease::record::RecordLoadError;
 use hastmon_core::lease::{Grant, LeaseTerms, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters};
@@ -25,6 +24,7 @@ use hastmon_core::time::{Duration, Instant};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::bundle::{self, Bundle, BundleItem};
 use hastmon_core::wire::nv::List;
+use hastmon_core::wire::peer::MissedNode;
 use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use hastmon_core::wire::request::{Request, Via};
 

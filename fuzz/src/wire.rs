@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
+use hastmon_core::config::Algorithm;
 use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::wire::bundle::Bundle;
 use hastmon_core::wire::frame::{self, CONTROL_LIMIT, HEADER_SIZE, Header, HeaderError, NETWORK_LIMIT, Version};
@@ -11,7 +12,7 @@ use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use hastmon_core::wire::reply::{PerResource, ReloadReply, Reply, RoleReply, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_core::wire::v0_session::{Heartbeat, LegacyReply};
-use hastmon_core::wire::v0_signature::{Algorithm, Signature};
+use hastmon_core::wire::v0_signature::Signature;
 
 use super::input::FuzzInput;
 

@@ -18,13 +18,11 @@ use crate::lease::two_node::{FENCE_STAGGER_BEATS, head_start, is_fenced_pair, is
 use crate::lease::{Voters, with_drift};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
-use crate::wire::peer::HeartbeatReply;
+use crate::wire::peer::{HeartbeatReply, MissedNode};
 
 pub mod hardware_watchdog;
-pub(crate) mod missed;
 pub(crate) mod shared;
 
-pub use missed::MissedNode;
 use shared::{FenceRunStage, SharedFence};
 
 /// Delay after the first failed fence attempt; it doubles with each failure. This gives a restarting power switch time

@@ -607,4 +607,6 @@ fn finished(run: &HookRun, outcome: HookOutcome, took: Duration) -> HookAction {
 }
 
 #[cfg(test)]
+mod stop_time_tests;
+#[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 //! Other nodes and older programs exchange these reasons as fixed sentences: see [`sentences`](crate::wire::sentences).
 
 pub mod message;
+pub(crate) mod sanitize;
 
 use alloc::string::{String, ToString as _};
 use core::fmt;

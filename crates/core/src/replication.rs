@@ -11,6 +11,8 @@ pub use hastmon_replica::{
 use crate::config::Resource;
 use crate::lease::in_sync::InSyncSet;
 use crate::lease::in_sync::voter::Candidate;
+use crate::reason::message::{Message, public};
+use crate::reason::sanitize::sanitize;
 use crate::time::Duration;
 
 /// A goal for this node's copy.
@@ -160,4 +162,16 @@ pub struct ReplicationDetail {
     pub copies: Vec<CopyDetail>,
     /// The data that `role primary --force` on this node would or might lose, in whole sentences.
     pub force_warning: String,
+}
+
+/// One finding about the server on `node`. Its text comes from that server, so it is not public.
+pub(crate) fn describe_finding(node: &str, is_primary: bool, finding: &Finding) -> Message {
+    let head = match finding.check {
+        Check::Start => public!("the server on {node} would not start again: "),
+        Check::Archive => public!("the WAL archive of {node} does not advance: "),
+        Check::Unknown => public!("the server on {node} cannot be tested: "),
+        _ if is_primary => public!("clients of the server on {node} fail: "),
+        _ => public!("clients of the server on {node} would fail: "),
+    };
+    head + sanitize(&finding.text)
 }

@@ -33,6 +33,7 @@ pub(crate) mod failed_stop;
 mod handover;
 mod hooks;
 pub(crate) mod part_restart;
+pub mod peer_voter_sets;
 pub(crate) mod setup;
 pub(crate) mod shared;
 mod shutdown;

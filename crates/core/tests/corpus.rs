@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
-use hastmon_core::fence::MissedNode;
 use hastmon_core::lease::{Refusal, Release, VoteKind as AskKind, VoteReply, VoteRequest, Voters};
 use hastmon_core::time::Duration;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::bundle::{Bundle, BundleItem};
 use hastmon_core::wire::nv::List;
+use hastmon_core::wire::peer::MissedNode;
 use hastmon_core::wire::peer::{HeartbeatReply, Hello, PeerMessage, Welcome};
 use serde_json::Value as Json;
 

@@ -11,13 +11,14 @@
 
 use std::net::SocketAddr;
 
+use hastmon_core::config::Algorithm;
 use hastmon_core::types::Role;
 use hastmon_core::wire::frame::{self, HEADER_SIZE, Header, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::{List, Value};
 use hastmon_core::wire::reply::{RoleReply, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_core::wire::v0_session::{HandshakeRefusal, Heartbeat, LegacyReply};
-use hastmon_core::wire::v0_signature::{Algorithm, MAX_CLOCK_SKEW_S, Signature, SignatureError};
+use hastmon_core::wire::v0_signature::{MAX_CLOCK_SKEW_S, Signature, SignatureError};
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 

@@ -36,7 +36,7 @@ pub(crate) fn worker(data: &[u8]) {
         has_held: how & 16 == 16,
         previous_voters: None,
         assumed_vote: (how & 8 == 8).then(|| hastmon_core::lease::AssumedVote::Off("b".to_string())),
-        peer_voter_sets: hastmon_core::lease::peer_voter_sets::PeerVoterSets::default(),
+        peer_voter_sets: hastmon_core::role::peer_voter_sets::PeerVoterSets::default(),
     };
     let setup = RoleSetup {
         node: "a".to_string(),

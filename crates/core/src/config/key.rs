@@ -3,12 +3,50 @@
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::fmt;
+use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-pub use crate::wire::v0_signature::{Algorithm, NotAnAlgorithm};
+/// The hash algorithm of a `key`. None is broken in a way that matters here, but none makes the signature of protocol 0
+/// a proper MAC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display, strum::IntoStaticStr)]
+#[serde(rename_all = "UPPERCASE")]
+#[strum(serialize_all = "UPPERCASE")]
+pub enum Algorithm {
+    /// 16 bytes.
+    Md5,
+    /// 20 bytes.
+    Sha1,
+    /// 32 bytes.
+    Sha256,
+    /// 20 bytes.
+    Ripemd160,
+}
+
+impl Algorithm {
+    /// All algorithms.
+    pub const ALL: [Self; 4] = [Self::Md5, Self::Sha1, Self::Sha256, Self::Ripemd160];
+
+    /// The name in the configuration.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+}
+
+/// Error: the name is not a known algorithm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not an algorithm: MD5, SHA1, SHA256 or RIPEMD160")]
+pub struct NotAnAlgorithm;
+
+impl FromStr for Algorithm {
+    type Err = NotAnAlgorithm;
+
+    fn from_str(name: &str) -> Result<Self, NotAnAlgorithm> {
+        Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == name).ok_or(NotAnAlgorithm)
+    }
+}
 
 /// The shared key. In protocol 0 it signs the first message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

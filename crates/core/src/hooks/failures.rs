@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::config::{Part, Program};
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome, SignalName};
 use crate::reason::message::{HIDDEN, Message};
-use crate::wire::sentences::PART_RUNS;
+
+/// Follows the name of a working part in the output of `status`. An adopted worker of a release prints it too.
+pub(crate) const PART_RUNS: &str = "runs";
 
 /// How many of the last output lines of a hook run are kept. The cause of a failure is usually among them.
 const MAX_OUTPUT_LINES: usize = 5;

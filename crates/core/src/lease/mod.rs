@@ -12,7 +12,6 @@ pub mod claim;
 pub mod holder;
 pub mod in_sync;
 pub mod membership_change;
-pub mod peer_voter_sets;
 pub mod record;
 pub mod rules;
 pub mod timing;

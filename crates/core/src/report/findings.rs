@@ -2,22 +2,9 @@
 
 use alloc::vec::Vec;
 
-use crate::readiness::sanitize;
 use crate::reason::message::{Message, public};
-use crate::replication::{Check, CopyState, Finding};
+use crate::replication::{Check, CopyState, Finding, describe_finding};
 use crate::wire::detail::{StatusDetail, StatusProblem};
-
-/// One finding about the server on `node`. Its text comes from that server, so it is not public.
-pub(crate) fn describe_finding(node: &str, is_primary: bool, finding: &Finding) -> Message {
-    let head = match finding.check {
-        Check::Start => public!("the server on {node} would not start again: "),
-        Check::Archive => public!("the WAL archive of {node} does not advance: "),
-        Check::Unknown => public!("the server on {node} cannot be tested: "),
-        _ if is_primary => public!("clients of the server on {node} fail: "),
-        _ => public!("clients of the server on {node} would fail: "),
-    };
-    head + sanitize(&finding.text)
-}
 
 /// The first finding that clients notice, and the number of the others.
 pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[Finding]) -> Option<Message> {

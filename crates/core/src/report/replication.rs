@@ -7,13 +7,14 @@ use alloc::vec::Vec;
 use hastmon_replica::Relation;
 pub use hastmon_replica::human_bytes;
 
-use super::findings::describe_finding;
 use super::shell::shell_quote;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::reason::message::{Message, public};
-use crate::replication::{Check, CopyDetail, CopyState, Finding, Position, ReplicaStatus, ReplicationDetail, Report};
+use crate::replication::{
+    Check, CopyDetail, CopyState, Finding, Position, ReplicaStatus, ReplicationDetail, Report, describe_finding,
+};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};

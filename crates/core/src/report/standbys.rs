@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 
 use super::findings;
 use crate::config::{Part, Program};
-use crate::readiness::{Cause, Readiness, Verdict, sanitize};
+use crate::readiness::{Cause, Readiness, Verdict};
 use crate::reason::message::{Message, public};
+use crate::reason::sanitize::sanitize;
 use crate::replication::{Check, CopyState, Report};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook;

@@ -5,10 +5,10 @@ use super::failover::client_network::ClientNetwork;
 use alloc::string::String;
 
 use crate::config::Resource;
-use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::two_node::is_pair;
 use crate::lease::{VoteRequest, Voters};
 use crate::role::Quorum;
+use crate::role::peer_voter_sets::PeerVoterSets;
 use crate::types::State;
 use crate::worker::protocol::WorkerActivity;
 

@@ -58,7 +58,7 @@ impl Supervisor {
 
     /// Records why the daemon would not start again, if so.
     pub(crate) fn set_next_start(&mut self, fault: Option<&str>) {
-        self.inbound.next_start = fault.map(|why| crate::readiness::sanitize(why).into());
+        self.inbound.next_start = fault.map(|why| crate::reason::sanitize::sanitize(why).into());
     }
 
     /// Whether this node can vote, which requires that it can keep the promise.

@@ -31,7 +31,7 @@ use crate::config::{Host, Resource};
 use crate::eligibility::CopyFacts;
 use crate::event::{Event, RoleReason};
 use crate::io::action::Action;
-use crate::readiness::sanitize;
+use crate::reason::sanitize::sanitize;
 use crate::replication::{CopyId, CopyOrder, CopyState, Goal, Member, ReplicaStatus, Report};
 use crate::time::{Duration, Instant};
 use crate::types::Role;

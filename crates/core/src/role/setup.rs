@@ -5,9 +5,9 @@ use alloc::string::String;
 
 use crate::config::{Address, Resource};
 use crate::lease::holder::LeaseHolder;
-use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::{AssumedVote, Voters};
 use crate::pause::Pause;
+use crate::role::peer_voter_sets::PeerVoterSets;
 use crate::types::Role;
 use crate::types::State;
 use crate::worker::protocol::{WorkerActivity, WorkerRequest};

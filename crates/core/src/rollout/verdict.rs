@@ -8,8 +8,7 @@ use hastmon_replica::Audit;
 
 use super::condition::{Condition, View};
 use super::terms::{PATIENCE, Standings, WORK_TIME, view_of};
-use crate::replication::{Check, CopyState, Finding};
-use crate::report::findings::describe_finding;
+use crate::replication::{Check, CopyState, Finding, describe_finding};
 use crate::time::Duration;
 use crate::wire::detail::StatusDetail;
 

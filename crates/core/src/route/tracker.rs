@@ -8,7 +8,7 @@ use alloc::string::{String, ToString as _};
 use super::{Answer, Call, Fault, FaultKind, Reading, RouteReport};
 use crate::config::Route;
 use crate::event::Event;
-use crate::readiness::sanitize;
+use crate::reason::sanitize::sanitize;
 use crate::time::{Duration, Instant};
 
 /// The time for a provider to carry out a write that it has accepted. After that, the write is repeated.

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::lease::holder::LeaseHolder;
-use crate::lease::peer_voter_sets::PeerVoterSets;
 use crate::lease::{Grant, LeaseTerms, Refusal, VoteKind, VoteReply, VoteRequest, Voters};
 use crate::pause::Pause;
 use crate::readiness::Readiness;
 use crate::role::LeaseSetup;
+use crate::role::peer_voter_sets::PeerVoterSets;
 use crate::wire::peer::{HeartbeatReply, PeerMessage};
 
 /// Builds the configuration of the local node `a` with the given peers: heartbeat 1 s, timeout 2 s, lease 3 s and stop
@@ -63,7 +63,7 @@ pub(crate) struct ClusterPeer {
     pub(crate) is_forced: bool,
     pub(crate) pause: Option<Pause>,
     /// The nodes that the peer has lost contact with.
-    pub(crate) missing_peers: Vec<crate::fence::MissedNode>,
+    pub(crate) missing_peers: Vec<crate::wire::peer::MissedNode>,
     pub(crate) readiness: Readiness,
 }
 

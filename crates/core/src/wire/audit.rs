@@ -8,7 +8,8 @@ use hastmon_replica::{Audit, Check, Finding};
 
 use super::nv::{Fields, List, nth};
 use crate::config::MAX_NODES;
-use crate::readiness::{Cause, Verdict, sanitize};
+use crate::readiness::{Cause, Verdict};
+use crate::reason::sanitize::sanitize;
 
 pub(super) fn with_audit(mut list: List, audit: &Audit) -> List {
     if !audit.settings.is_empty() {

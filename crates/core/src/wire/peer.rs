@@ -10,6 +10,7 @@ use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+pub use self::missed::MissedNode;
 use super::MissingField;
 use super::nv::{List, nth};
 use super::probes::{probe, with_probe};
@@ -17,17 +18,18 @@ use super::replication;
 use super::routes::{route, with_route};
 use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
 use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_ROUTES, MAX_SHARED, SharedSettings};
-use crate::fence::missed::MissedNode;
 use crate::lease::{Release, VoteReply, VoteRequest, Voters};
 use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
-use crate::readiness::{Readiness, sanitize};
+use crate::readiness::Readiness;
 use crate::reason::Reason;
+use crate::reason::sanitize::sanitize;
 use crate::replication::ReplicaStatus;
 use crate::restriction::Restrictions;
 use crate::time::Duration;
 use crate::types::{Role, State};
 
 mod fields;
+mod missed;
 mod vote;
 
 use fields::{micros, role, span_of, state, text, u8_of, u64_of};

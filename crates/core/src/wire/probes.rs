@@ -4,7 +4,7 @@ use alloc::format;
 
 use super::nv::{Fields, List};
 use crate::health::ProbeReport;
-use crate::readiness::sanitize;
+use crate::reason::sanitize::sanitize;
 
 /// Appends a report. `suffix` makes its field names unique in the message.
 pub(super) fn with_probe(list: List, suffix: &str, report: &ProbeReport) -> List {

@@ -13,7 +13,7 @@ use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
 use crate::config::{MAX_NODES, NodeName};
 use crate::lease::in_sync::{InSyncSet, OwnFloor};
-use crate::readiness::sanitize;
+use crate::reason::sanitize::sanitize;
 use crate::replication::{CopyDetail, CopyId, CopyState, Member, Position, ReplicaStatus, ReplicationDetail, Report};
 use crate::time::Duration;
 

@@ -3,7 +3,7 @@
 use alloc::format;
 
 use super::nv::{Fields, List};
-use crate::readiness::sanitize;
+use crate::reason::sanitize::sanitize;
 use crate::route::{FaultKind, RouteReport};
 
 /// Appends a report. `suffix` makes its field names unique in the message.

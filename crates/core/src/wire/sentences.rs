@@ -53,8 +53,6 @@ pub const SECRETS_DIFFER: Marker = Marker { words: "give both nodes the same `se
 pub(crate) const BUSY: &str = "Busy: try again.";
 /// Follows the operator's name in a pause that `hastmonctl upgrade` has set.
 pub const BY_UPGRADE: &str = " (upgrade)";
-/// Follows the name of a working part in the output of `status`. An adopted worker of a release prints it too.
-pub const PART_RUNS: &str = "runs";
 
 /// The sentence to send for `reason`. A kind without a row is sent as it is displayed.
 pub(super) fn encode<K: Kind>(table: &[Sentence<K>], reason: &Reason<K>) -> String {
@@ -138,7 +136,7 @@ mod tests {
 
     #[test]
     fn fixed_words_are_those_of_the_release() {
-        assert_eq!([BUSY, BY_UPGRADE, PART_RUNS], ["Busy: try again.", " (upgrade)", "runs"]);
+        assert_eq!([BUSY, BY_UPGRADE, crate::hooks::failures::PART_RUNS], ["Busy: try again.", " (upgrade)", "runs"]);
         for (marker, released) in [
             (STOP_FAILED, "stop has failed, it may still run here"),
             (NOT_LISTENING, "is not in reach: hastmon does not run there (connection refused): start it"),

@@ -9,58 +9,18 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
-use core::str::FromStr;
 
 use md5::Md5;
 use ripemd::Ripemd160;
-use serde::{Deserialize, Serialize};
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::nv::List;
+use crate::config::Algorithm;
 
 /// Maximum clock difference between two nodes, in seconds, as in hastmon 0.3. It also limits the window for replays.
 pub const MAX_CLOCK_SKEW_S: u64 = 10;
-
-/// The hash algorithm of a `key`. None is broken in a way that matters here, but none makes this construction a proper
-/// MAC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display, strum::IntoStaticStr)]
-#[serde(rename_all = "UPPERCASE")]
-#[strum(serialize_all = "UPPERCASE")]
-pub enum Algorithm {
-    /// 16 bytes.
-    Md5,
-    /// 20 bytes.
-    Sha1,
-    /// 32 bytes.
-    Sha256,
-    /// 20 bytes.
-    Ripemd160,
-}
-
-impl Algorithm {
-    /// All algorithms.
-    pub const ALL: [Self; 4] = [Self::Md5, Self::Sha1, Self::Sha256, Self::Ripemd160];
-
-    /// The name in the configuration.
-    pub fn as_str(self) -> &'static str {
-        self.into()
-    }
-}
-
-/// Error: the name is not a known algorithm.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not an algorithm: MD5, SHA1, SHA256 or RIPEMD160")]
-pub struct NotAnAlgorithm;
-
-impl FromStr for Algorithm {
-    type Err = NotAnAlgorithm;
-
-    fn from_str(name: &str) -> Result<Self, NotAnAlgorithm> {
-        Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == name).ok_or(NotAnAlgorithm)
-    }
-}
 
 /// The signature fields of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use crate::hooks::{Exit, Hook};
 use crate::lease::VoteKind;
 use crate::node::LinkError;
 use crate::node::{Action, ConnId, Input};
-use crate::readiness::MAX_REASON_CHARS;
+use crate::reason::sanitize::MAX_REASON_CHARS;
 use crate::testing::lease::lease_config;
 use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::wire::peer::HeartbeatReply;
