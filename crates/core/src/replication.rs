@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 pub use hastmon_replica::{
     Check, CopyId, CopyState, DiskFault, Evidence, Finding, Goal, Initialization, Kept, Member, Position, Report,
+    Warning,
 };
 
 use crate::config::Resource;
@@ -127,8 +128,10 @@ pub struct CopyDetail {
     pub node: String,
     /// The copy's state. `None` if the node is not heard.
     pub state: Option<CopyState>,
-    /// Progress or a problem.
+    /// Progress, or the cause of the state.
     pub detail: Option<String>,
+    /// All other problems.
+    pub warnings: Vec<Warning>,
     /// Whether the in-sync set allows this copy to be promoted. With `replication async`: it is within `max_lag`.
     pub is_in_sync: bool,
     /// The configuration keeps the copy out of the in-sync set.

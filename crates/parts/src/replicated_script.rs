@@ -7,7 +7,9 @@ mod record;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use hastmon_replica::{Act, Approval, CopyState, Evidence, Goal, Ground, Rebuild, Refusal, Replica, Report};
+use hastmon_replica::{
+    Act, Approval, CopyState, Evidence, Goal, Ground, Rebuild, Refusal, Replica, Report, WarningKind,
+};
 use rustix::process::kill_process_group;
 
 pub use self::position::parse_position;
@@ -71,7 +73,8 @@ impl Replica for ScriptReplica {
             (answer, is_rebuilt) = self.observe(goal);
             approved = approved.or(approval.filter(|_| is_rebuilt || *goal == Goal::Stop));
         }
-        let (mut report, unsaved) = (answer.report, self.save_record().err());
+        let mut report = answer.report;
+        report.warn(WarningKind::Record, self.save_record().err());
         report.approved = approved.filter(|it| it.ground != Ground::Empty).map(|it| (it.act, it.ground));
         // A copy that can follow needs no rebuild. The refusal stays while `follow` is repeated.
         let is_stuck = is_stop_refused || state == CopyState::Diverged || self.failure.is_some();
@@ -83,7 +86,7 @@ impl Replica for ScriptReplica {
             report.detail.get_or_insert_with(|| format!("the script's {} event is running", self.event()));
         }
         let refusal = self.refused.map(|refusal| refusal.explain(&self.setup.resource, &self.setup.node));
-        let details = refusal.into_iter().chain(self.failure.clone().or(report.detail).or(unsaved));
+        let details = refusal.into_iter().chain(self.failure.clone().or(report.detail));
         Report {
             detail: details.reduce(|first, second| format!("{first} ({second})")),
             refused: self.refused,

@@ -24,6 +24,7 @@ mod disk;
 mod gate;
 pub mod mutations;
 mod position;
+mod warning;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -37,6 +38,7 @@ pub use audit::{Audit, Check, Finding};
 pub use disk::{DiskFault, human_bytes};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
+pub use warning::{Warning, WarningKind, summary};
 
 /// A data store that replicates.
 pub trait Replica {
@@ -197,9 +199,12 @@ impl CopyState {
 pub struct Report {
     /// The copy's state.
     pub state: CopyState,
-    /// Progress, or a problem with advice, in one line for the operator. It contains no secret. For a writable copy,
+    /// Progress, or the cause of the state, in one line for the operator. It contains no secret. For a writable copy,
     /// `status` shows it as a warning.
     pub detail: Option<String>,
+    /// All other problems.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub warnings: Vec<Warning>,
     /// The copy's ID. Data without one gets one when it is first seen. `None` while it is empty or being rebuilt.
     pub copy: Option<CopyId>,
     /// Identifies the data set that all copies descend from, like PostgreSQL's system identifier.
@@ -253,6 +258,26 @@ pub struct Report {
 }
 
 impl Report {
+    /// Adds a warning, or replaces the one with the same kind and subject.
+    pub fn add_warning(&mut self, new: Warning) {
+        match self.warnings.iter_mut().find(|old| old.kind == new.kind && old.subject == new.subject) {
+            Some(old) => *old = new,
+            None => self.warnings.push(new),
+        }
+    }
+
+    /// Adds a warning without a subject, if there is a problem.
+    pub fn warn(&mut self, kind: WarningKind, problem: Option<String>) {
+        if let Some(text) = problem {
+            self.add_warning(Warning::new(kind, text));
+        }
+    }
+
+    /// The detail, or else the first warning.
+    pub fn summary(&self) -> Option<&String> {
+        summary(self.detail.as_ref(), &self.warnings)
+    }
+
     /// How this copy relates to another.
     pub fn relation_to(&self, other: &Self) -> Relation {
         match self.position.zip(other.position) {

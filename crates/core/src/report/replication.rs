@@ -20,6 +20,15 @@ use crate::time::Instant;
 use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
 
 impl CopyDetail {
+    /// The detail, or else the first warning.
+    pub fn summary(&self) -> Option<&String> {
+        hastmon_replica::summary(self.detail.as_ref(), &self.warnings)
+    }
+
+    fn detail_and_warnings(&self) -> impl Iterator<Item = &String> {
+        self.detail.iter().chain(self.warnings.iter().map(|warning| &warning.text))
+    }
+
     /// Describes each piece of kept data, with the command that removes it.
     pub(super) fn describe_kept(&self) -> impl Iterator<Item = String> {
         self.kept.iter().map(|kept| {
@@ -39,7 +48,7 @@ impl CopyDetail {
             (false, false) => ", NOT within max_lag",
         };
         let lag = self.lag.map_or(String::new(), |lag| format!(", lag {}", human_bytes(lag)));
-        let detail = self.detail.as_ref().map_or(String::new(), |detail| format!(" ({detail})"));
+        let detail: String = self.detail_and_warnings().map(|text| format!(" ({text})")).collect();
         format!("{}: {}{membership}{lag}{detail}", self.node, self.state.map_or("not heard", CopyState::as_str))
     }
 }
@@ -70,6 +79,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
                 }
                 _ => report.and_then(|report| report.detail.clone()),
             },
+            warnings: report.map(|report| report.warnings.clone()).unwrap_or_default(),
             is_in_sync: is_member && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
             is_replica_only: supervisor.settings().is_replica_only(node),
             needs_operator: status.is_some_and(|status| status.needs_operator),
@@ -199,8 +209,9 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
                 public!("the copy on {} {what}: ", copy.node) + why.to_string(),
             )
         });
-    let degraded = copies.iter().filter(|copy| copy.state == Some(CopyState::Writable)).filter_map(|copy| {
-        Some(StatusProblem::new(false, public!("the copy on {} has a problem: ", copy.node) + copy.detail.clone()?))
+    let degraded = copies.iter().filter(|copy| copy.state == Some(CopyState::Writable)).flat_map(|copy| {
+        copy.detail_and_warnings()
+            .map(|text| StatusProblem::new(false, public!("the copy on {} has a problem: ", copy.node) + text.clone()))
     });
     let is_idle = |copy: &&CopyDetail| {
         copy.is_replica_only

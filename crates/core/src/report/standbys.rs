@@ -127,7 +127,7 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
     let audit = &copy.audit;
     let disk = copy.disk.filter(|fault| fault.is_failure()).map(|fault| public!("{fault}"));
     let stream = (has_primary && copy.state != CopyState::Streaming && audit.replay.is_none()).then(|| {
-        let why = match (&copy.detail, copy.state) {
+        let why = match (copy.summary(), copy.state) {
             (Some(detail), _) => Message::from(detail.clone()),
             (None, CopyState::Preparing) => "it is starting".into(),
             (None, CopyState::Empty) => "it has no data yet, and waits for a clone".into(),

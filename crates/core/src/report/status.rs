@@ -297,7 +297,7 @@ fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusP
     let (task, of) = detail.restrictions.maintenance()?;
     let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
     let copy = copies.find(|copy| copy.node == of.node && copy.is_held);
-    let text = match copy.and_then(|copy| copy.detail.clone()) {
+    let text = match copy.and_then(|copy| copy.summary().cloned()) {
         Some(progress) => text + " (" + progress + ")",
         None => text,
     };

@@ -157,10 +157,11 @@ impl Replicas {
             return;
         }
         report.detail = report.detail.as_deref().map(sanitize);
+        report.warnings.iter_mut().for_each(|warning| warning.text = sanitize(&warning.text));
         report.database = report.database.as_deref().map(sanitize);
         self.rebuild.take_if(|copy| report.copy.is_some_and(|new| new != *copy));
         if self.report().is_none_or(|before| before.state != report.state) {
-            let detail = report.detail.clone();
+            let detail = report.summary().cloned();
             cx.event(facts.settings, Event::CopyChanged { state: report.state, detail });
         }
         let (approved, refused) = self.report().map_or((None, None), |before| (before.approved, before.refused));

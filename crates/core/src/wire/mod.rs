@@ -30,6 +30,7 @@ pub mod sentences;
 pub mod tag;
 pub mod v0_session;
 pub mod v0_signature;
+mod warnings;
 
 pub mod multipath;
 

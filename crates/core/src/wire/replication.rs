@@ -11,6 +11,7 @@ use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, Kept, MAX_BRANCHES,
 
 use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
+use super::warnings;
 use crate::config::{MAX_NODES, NodeName};
 use crate::lease::in_sync::{InSyncSet, OwnFloor};
 use crate::reason::sanitize::sanitize;
@@ -88,9 +89,9 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
 
 fn with_report(list: List, report: &Report) -> List {
     let list = with_audit(list, &report.audit);
+    let list = warnings::append(list, "copy_detail", report.detail.as_ref(), &report.warnings);
     with_kept(with_ancestry(list, &report.ancestry), "copy_kept", &report.kept)
         .with_str("copy_state", report.state.as_str())
-        .with_some(report.detail.as_ref(), |list, text| list.with_str("copy_detail", text))
         .with_some(report.disk, |list, fault| list.with_str("copy_disk", fault.as_str()))
         .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
@@ -106,9 +107,11 @@ fn with_report(list: List, report: &Report) -> List {
 
 fn report(list: &List) -> Option<Report> {
     let position = list.u64("copy_generation").zip(list.u64("copy_offset"));
+    let (detail, warnings) = warnings::decode(list.fields(), "copy_detail");
     Some(Report {
         state: CopyState::from_name(list.str("copy_state")?)?,
-        detail: list.str("copy_detail").map(sanitize),
+        detail: detail.map(sanitize),
+        warnings,
         copy: list.u64("copy").map(CopyId),
         database: list.str("copy_database").map(sanitize),
         position: position.map(|(generation, offset)| Position { generation, offset }),
@@ -240,6 +243,7 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
         .with_flag(&nth("synchronous", i), detail.is_synchronous);
     detail.copies.iter().enumerate().fold(list, |list, (j, copy)| {
         let name = |field: &str| format!("copy_{field}{i}.{j}");
+        let list = warnings::append(list, &name("detail"), copy.detail.as_ref(), &copy.warnings);
         with_kept(with_findings(list, &name("audit"), &copy.findings), &name("kept"), &copy.kept)
             .with_flag(&name("pending"), copy.is_pending)
             .with_flag(&name("held"), copy.is_held)
@@ -248,7 +252,6 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
             .with_flag(&name("refused"), copy.needs_operator)
             .with_flag(&name("in_sync"), copy.is_in_sync)
             .with_some(copy.state, |list, state| list.with_str(&name("state"), state.as_str()))
-            .with_some(copy.detail.as_ref(), |list, text| list.with_str(&name("detail"), text))
             .with_some(copy.disk, |list, fault| list.with_str(&name("disk"), fault.as_str()))
             .with_some(copy.size, |list, bytes| list.with_u64(&name("size"), bytes))
             .with_some(copy.lag, |list, lag| list.with_u64(&name("lag"), lag))
@@ -259,10 +262,12 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
 pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> {
     let copy = |j: usize| {
         let name = |field: &str| format!("copy_{field}{i}.{j}");
+        let (detail, warnings) = warnings::decode(fields, &name("detail"));
         Some(CopyDetail {
             node: fields.str(&name("on"))?.to_owned(),
             state: fields.str(&name("state")).and_then(CopyState::from_name),
-            detail: fields.str(&name("detail")).map(ToOwned::to_owned),
+            detail: detail.map(ToOwned::to_owned),
+            warnings,
             is_in_sync: fields.flag(&name("in_sync")),
             is_replica_only: fields.flag(&name("replica_only")),
             needs_operator: fields.flag(&name("refused")),

@@ -44,7 +44,12 @@ pub(crate) fn hide(entries: &mut [Entry<ResourceStatus>]) {
         let values = detail.differences.iter_mut().flat_map(|other| [&mut other.here, &mut other.there]);
         let copies = detail.replication.iter_mut().flat_map(|data| &mut data.copies);
         let of_copies = copies.flat_map(|copy| {
-            copy.kept.iter_mut().flat_map(|kept| [&mut kept.path, &mut kept.what]).chain(&mut copy.detail)
+            let warnings = copy.warnings.iter_mut().flat_map(|warning| [&mut warning.subject, &mut warning.text]);
+            copy.kept
+                .iter_mut()
+                .flat_map(|kept| [&mut kept.path, &mut kept.what])
+                .chain(&mut copy.detail)
+                .chain(warnings)
         });
         values.chain(of_copies).for_each(|text| *text = HIDDEN.into());
     }
@@ -169,7 +174,7 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
         let mut value = json!({
             "node": copy.node,
             "state": copy.state.map(CopyState::as_str),
-            "detail": copy.detail,
+            "detail": copy.summary(),
             "in_sync": copy.is_in_sync,
             "lag_bytes": copy.lag,
             "missing_writes_seconds": copy.missing_for.as_ref().map(Duration::as_secs_f64),
@@ -177,6 +182,7 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
         if let Some(fields) = value.as_object_mut() {
             fields.extend(copy.is_replica_only.then(|| ("replica_only".into(), true.into())));
             fields.extend(copy.needs_operator.then(|| ("needs_operator".into(), true.into())));
+            fields.extend((!copy.warnings.is_empty()).then(|| ("warnings".into(), json!(copy.warnings))));
             fields.extend((!copy.kept.is_empty()).then(|| ("kept".into(), json!(copy.kept))));
         }
         value

@@ -171,6 +171,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
                 Err(why) => failed(why.clone()),
             };
             report.detail = report.detail.map(|detail| without_secrets(setup, &detail));
+            report.warnings.iter_mut().for_each(|warning| warning.text = without_secrets(setup, &warning.text));
             report.audit.findings.iter_mut().for_each(|finding| finding.text = without_secrets(setup, &finding.text));
             let is_down = matches!(report.state, CopyState::Down | CopyState::Empty);
             if is_ending && (opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_)))) {

@@ -95,3 +95,33 @@ fn pgbackrest_clones_a_standby_and_restores_the_database() {
     await_status(&db, "a", "kept: a: old data");
     assert_safe(&db, since);
 }
+
+#[test]
+fn status_shows_a_slot_a_pending_restart_and_a_subscription_together() {
+    let Some(db) = Database::create(&TWO_COPIES, "", "") else { return };
+    db.nodes.iter().for_each(|node| db.start_daemon(node));
+    await_status(&db, "a", "b: streaming, in sync");
+    for statement in [
+        "SELECT pg_create_physical_replication_slot('unread', true)",
+        "ALTER SYSTEM SET max_files_per_process = 999",
+        "ALTER SYSTEM SET max_wal_size = '32MB'",
+        "SELECT pg_reload_conf()",
+        // hastmon cannot correct a subscription in a database that it cannot open.
+        "CREATE SUBSCRIPTION orders CONNECTION '' PUBLICATION p WITH (connect = false, synchronous_commit = on)",
+        "UPDATE pg_subscription SET subsynccommit = 'off', subdbid = (SELECT oid FROM pg_database WHERE datname = 'template0')",
+    ] {
+        sql(&db, "a", statement);
+    }
+    wait_some("the slot holds too much WAL", || {
+        sql(&db, "a", "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()");
+        (sql(&db, "a", "SELECT wal_status FROM pg_replication_slots WHERE slot_name = 'unread'") == ["extended"])
+            .then_some(())
+    });
+    let warnings = ["slot unread holds more WAL", "max_files_per_process needs a restart", "subscription orders"];
+    for (node, command) in [("a", "status"), ("w", "status"), ("b", "cluster")] {
+        wait_some(&format!("{command} on {node} shows all warnings"), || {
+            let text = db.ctl(node, &[command]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            warnings.iter().all(|warning| text.contains(warning)).then_some(())
+        });
+    }
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hastmon_replica::{
     Act, Ancestry, Approval, Check, CopyId, CopyState, Coverage, DiskFault, Evidence, Finding, Goal, Initialization,
-    LeaderReport, Member, Origin, Position, Rebuild, Refusal, Relation, Report, authorize, human_bytes,
+    LeaderReport, Member, Origin, Position, Rebuild, Refusal, Relation, Report, WarningKind, authorize, human_bytes,
 };
 
 use super::device::{Content, Metadata};
@@ -321,7 +321,7 @@ fn decide_as_primary(goal: &Goal, (facts, state): (&Facts<'_>, State), evidence:
     let followers = named.filter(|_| is_paired).map(|copy| (*copy, facts.counter())).collect();
     let waits_since = (is_paired && wait_for.is_some()).then_some(0);
     decision.report.leader = Some(LeaderReport { followers, waits_since, floor: Some(facts.counter()) });
-    decision.report.detail = facts.fault.clone().or(decision.report.detail.take());
+    decision.report.warn(WarningKind::Upkeep, facts.fault.clone());
 }
 
 fn decide_as_secondary(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hastmon_replica::{
     Ancestry, Approval, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild, Refusal, Report,
+    WarningKind,
 };
 
 use super::archive::backlog::{self, Archiver};
@@ -179,7 +180,7 @@ impl Driver {
         let mut report = self.act(step, goal, (&seen, &marks, &directory), postmaster.as_ref()).unwrap_or_else(failed);
         if self.data.is_some() && may_change {
             self.archiver.step(&self.instance, matches!(report.state, CopyState::Streaming | CopyState::Writable));
-            report.detail = report.detail.or_else(|| self.archiver.problem());
+            report.warn(WarningKind::Archive, self.archiver.problem());
         }
         if let Some(postmaster) = &postmaster {
             let is_done = self.checkpoint.step(&self.instance, postmaster, evidence.wants_checkpoint);
@@ -439,15 +440,18 @@ impl Driver {
             (goal, report.state, self.data.and_then(|data| data.copy))
         {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
-            report.detail = running.upkeep.problem.clone().or(report.detail);
+            running.upkeep.add_warnings(&mut report);
+            report.warn(WarningKind::Upkeep, running.upkeep.why_unfit.clone());
             if let Goal::Lead { wait_for: Some(members), .. } = goal {
-                report.detail =
-                    report.detail.or(slots::wait_for_standbys((&self.instance, postmaster), copy, members).err());
+                report.warn(
+                    WarningKind::Slot,
+                    slots::wait_for_standbys((&self.instance, postmaster), copy, members).err(),
+                );
             }
             // This waits for the disk, so it comes after the report that clients wait for.
             let is_settled = self.last.leader.as_ref().is_some_and(|leader| leader.waits_since.is_some());
             if is_settled && marks.promoted.is_present() {
-                report.detail = report.detail.or(self.on_working(LastRole::Primary, copy).err());
+                report.warn(WarningKind::Record, self.on_working(LastRole::Primary, copy).err());
             }
         }
         Ok(Report { port: postmaster.port, ..report })
@@ -464,14 +468,14 @@ impl Driver {
         })?;
         if let Some(copy) = data.copy.filter(|_| may_act(goal)) {
             running.upkeep.step(&self.instance, &self.cluster, postmaster, copy);
-            report.detail = report.detail.or_else(|| running.upkeep.problem.clone());
-            if running.upkeep.is_unfit {
-                (report.state, report.detail) = (CopyState::Failed, running.upkeep.problem.clone());
+            running.upkeep.add_warnings(&mut report);
+            if let Some(why) = &running.upkeep.why_unfit {
+                (report.state, report.detail) = (CopyState::Failed, Some(why.clone()));
             }
             if report.state == CopyState::Streaming {
-                report.detail = report.detail.or(self.on_working(LastRole::Standby, copy).err());
+                report.warn(WarningKind::Record, self.on_working(LastRole::Standby, copy).err());
                 if let Goal::Follow { primary, .. } = goal {
-                    report.detail = self.slots.step((&self.instance, postmaster), primary).or(report.detail);
+                    report.warn(WarningKind::Slot, self.slots.step((&self.instance, postmaster), primary));
                 }
             }
         }

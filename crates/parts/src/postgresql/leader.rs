@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hastmon_replica::{CopyId, CopyState, LeaderReport, Member, Position, Report};
+use hastmon_replica::{CopyId, CopyState, LeaderReport, Member, Position, Report, WarningKind};
 
 use super::cluster::{ROLE, copy_of};
 use super::commit_wait::CommitWait;
@@ -54,7 +54,7 @@ impl Leader {
         wait_for: Option<&[Member]>,
     ) -> Result<Report, QueryError> {
         let was_settled = wait_for.is_some_and(|wanted| self.commit_wait.proven(wanted).is_some());
-        let mut detail = match wait_for.map(|wanted| self.commit_wait.step(server, connection, wanted)) {
+        let mut wait_fault = match wait_for.map(|wanted| self.commit_wait.step(server, connection, wanted)) {
             Some(Err(QueryError::Failed(why))) => Some(format!("cannot set synchronous_standby_names: {why}")),
             _ => None,
         };
@@ -63,7 +63,7 @@ impl Leader {
         let age = self.is_settled.age(is_settled);
         if !is_settled && age > SLOW_CHANGE {
             let advice = "look for a configuration error or a long checkpoint in its log";
-            detail.get_or_insert_with(|| format!("the server has not applied synchronous_standby_names: {advice}"));
+            wait_fault.get_or_insert_with(|| format!("the server has not applied synchronous_standby_names: {advice}"));
         }
         let [file, inserted, flushed, is_writing] = connection.row(POSITIONS)?;
         let (Some(generation), Some(inserted), Some(offset)) =
@@ -82,18 +82,19 @@ impl Leader {
         let on_disk = |member: &Member| followers.iter().find(|(copy, _)| *copy == member.copy).map(|found| found.1);
         let reached = wait_for.and_then(|all| all.iter().try_fold(offset, |least, one| Some(least.min(on_disk(one)?))));
         let floor = reached.and_then(|reached| self.raise_floor(inserted, reached));
-        // Clients are waiting for the first settled report, so it does without this.
-        if was_settled && is_settled && wait_for.is_some_and(|members| !members.is_empty()) {
-            self.subscriptions.step(server, connection);
-            detail = detail.or_else(|| self.subscriptions.problem.clone());
-        }
-        Ok(Report {
+        let mut report = Report {
             state: CopyState::Writable,
-            detail,
             position: Some(Position { generation, offset }),
             leader: Some(LeaderReport { followers, waits_since, floor }),
             ..Report::default()
-        })
+        };
+        report.warn(WarningKind::CommitWait, wait_fault);
+        // Clients are waiting for the first settled report, so it does without this.
+        if was_settled && is_settled && wait_for.is_some_and(|members| !members.is_empty()) {
+            self.subscriptions.step(server, connection);
+            report.warn(WarningKind::Subscription, self.subscriptions.problem.clone());
+        }
+        Ok(report)
     }
 
     /// Forces the first checkpoint on the new timeline. The old primary cannot be rewound before it.

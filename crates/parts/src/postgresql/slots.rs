@@ -3,7 +3,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use hastmon_replica::{CopyId, Member, Upstream};
+use hastmon_replica::{CopyId, Member, Upstream, Warning, WarningKind};
 use rustix::process::Signal;
 
 use self::mirror::{Round, SlotFile};
@@ -158,17 +158,21 @@ pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), Str
 }
 
 /// Names a slot that has lost WAL, or that nobody reads although it holds more WAL than the server normally keeps.
-pub(super) fn neglected(connection: &mut Connection) -> Result<Option<String>, String> {
+pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Warning>, String> {
+    /// More slots would crowd out the other warnings.
+    const MAX_SLOTS: usize = 5;
     let found = connection.query(&format!(
-        "SELECT format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
+        "SELECT slot_name, format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
             CASE wal_status WHEN 'lost' THEN 'is invalid, perhaps because it exceeded max_slot_wal_keep_size; drop it'
                 WHEN 'unreserved' THEN 'is about to lose WAL; raise max_slot_wal_keep_size, or drop it'
                 ELSE 'holds more WAL than max_wal_size; start its consumer, or drop it' END)
          FROM pg_replication_slots WHERE {}
-            AND (wal_status IN ('lost', 'unreserved') OR (wal_status = 'extended' AND NOT active)) LIMIT 1",
+            AND (wal_status IN ('lost', 'unreserved') OR (wal_status = 'extended' AND NOT active))
+         ORDER BY slot_name LIMIT {MAX_SLOTS}",
         of_users()
     ))?;
-    Ok(found.concat().pop())
+    let rows = found.into_iter().flat_map(<[String; 2]>::try_from);
+    Ok(rows.map(|[subject, text]| Warning { kind: WarningKind::Slot, subject, text }).collect())
 }
 
 /// The names of the users' slots.

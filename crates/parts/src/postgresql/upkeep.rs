@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hastmon_replica::CopyId;
+use hastmon_replica::{CopyId, Report, Warning, WarningKind};
 use postgres_protocol::escape::escape_literal;
 use postgres_protocol::password::scram_sha_256;
 use rustix::fs::OFlags;
@@ -49,9 +49,8 @@ const PENDING: &str = "SELECT name FROM pg_settings WHERE pending_restart AND so
 
 /// The state of the server's configuration after a round.
 enum Finding {
-    InEffect,
+    Fit(Vec<Warning>),
     Unfit(String),
-    Warning(String),
 }
 
 /// Runs the rounds of upkeep for one server in one role.
@@ -63,13 +62,15 @@ pub(super) struct Upkeep {
     has_succeeded: bool,
     /// The checksum of the replication role as hastmon has last set it. The rounds share it.
     role: Arc<Mutex<Option<String>>>,
-    /// A round has ended, so the server has the configured settings unless `problem` says otherwise.
+    /// A round has ended, so the server has the configured settings unless a warning says otherwise.
     pub(super) has_run: bool,
+    /// The result of the last complete round.
+    warnings: Vec<Warning>,
     /// Why the last round failed.
-    pub(super) problem: Option<String>,
+    error: Option<String>,
     /// The server ignores reloads or refuses hastmon's login. It could then neither follow a new primary nor stop waiting
     /// for a lost standby.
-    pub(super) is_unfit: bool,
+    pub(super) why_unfit: Option<String>,
 }
 
 impl Upkeep {
@@ -77,16 +78,21 @@ impl Upkeep {
         Self { is_promoted, ..Self::default() }
     }
 
+    pub(super) fn add_warnings(&self, report: &mut Report) {
+        report.warn(WarningKind::Upkeep, self.error.clone());
+        self.warnings.iter().for_each(|warning| report.add_warning(warning.clone()));
+    }
+
     pub(super) fn step(&mut self, instance: &Instance, cluster: &Cluster, postmaster: &Postmaster, copy: CopyId) {
         if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
-            self.is_unfit = matches!(result, Ok(Finding::Unfit(_)));
-            self.has_succeeded |= result.is_ok() && !self.is_unfit;
-            let delay = if result.is_err() || self.is_unfit { RETRY_DELAY } else { INTERVAL };
+            let delay = if matches!(result, Ok(Finding::Fit(_))) { INTERVAL } else { RETRY_DELAY };
             (self.task, self.due, self.has_run) = (None, now() + delay, true);
-            self.problem = match result {
-                Ok(Finding::InEffect) => None,
-                Ok(Finding::Unfit(why) | Finding::Warning(why)) | Err(why) => Some(why),
-            };
+            (self.error, self.why_unfit) = (None, None);
+            match result {
+                Ok(Finding::Fit(warnings)) => (self.warnings, self.has_succeeded) = (warnings, true),
+                Ok(Finding::Unfit(why)) => self.why_unfit = Some(why),
+                Err(why) => self.error = Some(why),
+            }
         }
         if self.task.is_some() || now() < self.due {
             return;
@@ -126,11 +132,14 @@ impl Upkeep {
             if is_promoted && written == Ok(true) && instance.settings().any(|(name, _)| name.starts_with("archive_")) {
                 connection.query(TRY_ARCHIVE)?;
             }
-            let warning = rejected
-                .or(written.and_then(|_| settings::check_overrides(&instance)).err())
-                .or(slots::neglected(&mut connection)?)
-                .or(pending_restart((&instance, &postmaster), &cluster, &mut connection, is_promoted)?);
-            Ok(warning.map_or(Finding::InEffect, Finding::Warning))
+            let overridden = written.and_then(|_| settings::check_overrides(&instance)).err();
+            let restart = pending_restart((&instance, &postmaster), &cluster, &mut connection, is_promoted)?;
+            let mut warnings = Vec::new();
+            warnings.extend(rejected.map(|text| Warning::new(WarningKind::AccessRule, text)));
+            warnings.extend(overridden.map(|text| Warning::new(WarningKind::Setting, text)));
+            warnings.extend(slots::neglected(&mut connection)?);
+            warnings.extend(restart.map(|text| Warning::new(WarningKind::Restart, text)));
+            Ok(Finding::Fit(warnings))
         }));
     }
 }

@@ -5,7 +5,7 @@ mod startup;
 use std::process::Child;
 use std::time::Duration;
 
-use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Origin, Replica, Report};
+use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Origin, Replica, Report, WarningKind};
 use rustix::process::{Pid, Signal};
 
 use self::startup::Startup;
@@ -232,7 +232,7 @@ impl RedisReplica {
         self.client = acted.is_ok().then_some(client);
         let mut report = acted.unwrap_or_else(|why| self.last_with(self.last.state, why));
         if !info.is_writable() || !self.instance.has(BLOCKED) {
-            report.detail = self.history.save().err().or(report.detail);
+            report.warn(WarningKind::Record, self.history.save().err());
         }
         if was_demoted {
             self.instance.remove(BY_HAND);

@@ -43,8 +43,10 @@ fn fails(client: Child) -> bool {
     !client.wait_with_output().unwrap().status.success()
 }
 
-fn detail(node: &Node) -> &str {
-    node.report.detail.as_deref().unwrap_or_default()
+/// The detail and all warnings.
+fn detail(node: &Node) -> String {
+    let warnings = node.report.warnings.iter().map(|warning| &warning.text);
+    node.report.detail.iter().chain(warnings).cloned().collect::<Vec<_>>().join("; ")
 }
 
 /// The directory of the kept data with this description.

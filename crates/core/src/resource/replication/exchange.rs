@@ -62,7 +62,7 @@ impl Replicas {
         status.set.iter_mut().for_each(|set| (set.floor, set.own_floor) = (0, None));
         if let Some(report) = &mut status.report {
             (report.detail, report.backlog, report.kept, report.ancestry.checksum) = Default::default();
-            report.ancestry.serial = None;
+            (report.ancestry.serial, report.warnings) = Default::default();
             report.position.take_if(|_| !matches!(report.state, CopyState::Standby | CopyState::Down));
         }
         core::mem::replace(&mut self.announced, status) != self.announced
