@@ -91,6 +91,11 @@ impl ProbeReport {
         self.state == ProbeState::Passing && !self.last_attempt_failed
     }
 
+    /// Whether the probe fails, or has failed and never passed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state != ProbeState::Passing && self.last_attempt_failed
+    }
+
     /// A failure in one clause, such as "check http://127.0.0.1/ fails: HTTP 503 after 12 ms".
     pub(crate) fn failure(&self) -> Message {
         self.error.iter().fold(public!("{} {} fails", self.kind, self.name), |head, error| head + ": " + error.clone())

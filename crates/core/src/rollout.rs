@@ -5,6 +5,7 @@ pub mod apply;
 mod ask;
 mod condition;
 pub mod drain;
+pub(crate) mod fault;
 pub mod guard;
 mod lineage;
 mod lock;

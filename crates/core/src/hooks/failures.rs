@@ -94,11 +94,16 @@ impl fmt::Display for Failure {
     }
 }
 
+/// The [`public_name`] of the part that a line of output comes from.
+pub(crate) fn part_of_line(program: &Program, line: &str) -> Option<String> {
+    let Program::Parts(parts) = program else { return None };
+    parts.iter().find(|part| line.starts_with(&format!("{part}: "))).map(public_name)
+}
+
 /// A line of output as a message. Its public form has only the name of the part that the line comes from.
 pub(crate) fn part_message(program: &Program, line: &str) -> Message {
-    let parts = if let Program::Parts(parts) = program { parts.as_slice() } else { &[] };
-    match parts.iter().find(|part| line.starts_with(&format!("{part}: "))) {
-        Some(part) => Message::new(line, format!("{}: {HIDDEN}", public_name(part))),
+    match part_of_line(program, line) {
+        Some(name) => Message::new(line, format!("{name}: {HIDDEN}")),
         None => line.to_string().into(),
     }
 }

@@ -92,7 +92,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.nodes = nodes(now, supervisor);
     detail.script_failures =
         supervisor.failures(now).map(|failure| failure.with_last_line(supervisor.program())).collect();
-    detail.part_problems = part_problems(now, supervisor);
+    detail.part_problems = part_problems(now, supervisor).into_iter().map(|(_, text)| text).collect();
     detail.probes = probes::collect(supervisor);
     detail.routes = routes::collect(supervisor);
     detail.replication = replication::collect(now, supervisor);
@@ -122,13 +122,16 @@ pub(crate) fn add_hardware_watchdog(detail: &mut StatusDetail, armed: Option<&Re
     }
 }
 
-/// Returns the problems that parts report while the resource is running, on this node or on a peer.
-fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<Message> {
+/// Returns the problems that parts report while the resource is running, on this node or on a peer. Each comes with
+/// its subject.
+pub(crate) fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<(String, Message)> {
     let quorum = supervisor.quorum();
     let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
-    let others = others.filter_map(|(node, readiness)| Some(public!("on {node}: ") + readiness.trouble?));
+    let others = others
+        .filter_map(|(node, readiness)| Some((format!("node {node}"), public!("on {node}: ") + readiness.trouble?)));
     let network = supervisor.network_fault().filter(|_| supervisor.role() == Role::Primary);
-    supervisor.part_problems(now).chain(network.map(Message::public)).chain(others).collect()
+    let network = network.map(|text| ("network".into(), Message::public(text)));
+    supervisor.part_problems(now).chain(network).chain(others).collect()
 }
 
 /// Standbys that pass the eligibility test although their `status` cannot tell whether the resource runs.

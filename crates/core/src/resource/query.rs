@@ -1,7 +1,9 @@
 //! Read-only queries about the resource on this node, for decisions and for reports.
 
+use alloc::string::String;
+
 use super::Supervisor;
-use crate::hooks::failures::{Failure, part_message};
+use crate::hooks::failures::{Failure, part_message, part_of_line};
 use crate::reason::message::Message;
 use crate::role::{Quorum, RoleMachine};
 use crate::time::{Duration, Instant};
@@ -88,8 +90,9 @@ impl Supervisor {
         self.exits.give_up_failures.iter().filter(matters).chain(self.current_failures())
     }
 
-    /// The problems that working parts report about their environment.
-    pub(crate) fn part_problems(&self, now: Instant) -> impl Iterator<Item = Message> {
-        self.failures(now).flat_map(Failure::warnings).map(|line| part_message(self.program(), line))
+    /// The problems that working parts report about their environment, each with the name of its part.
+    pub(crate) fn part_problems(&self, now: Instant) -> impl Iterator<Item = (String, Message)> {
+        let lines = self.failures(now).flat_map(Failure::warnings);
+        lines.map(|line| (part_of_line(self.program(), line).unwrap_or_default(), part_message(self.program(), line)))
     }
 }

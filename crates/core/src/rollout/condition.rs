@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::health::ProbeState;
+use super::fault::{Fault, FaultKind};
 use crate::replication::{CopyState, Finding};
 use crate::time::Duration;
 use crate::types::{Role, State};
@@ -35,6 +35,9 @@ pub struct Condition {
     pub(crate) unheard: BTreeSet<String>,
     /// One of them has a copy of the data.
     pub(crate) misses_copy: bool,
+    /// All faults. Earlier releases report only the first of each kind, in `failure`, `failed_probe` and `problem`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) faults: Vec<Fault>,
     /// A failed `start` or `stop`, or a crash loop.
     pub(crate) failure: Option<String>,
     /// A probe that fails, or has failed and never passed.
@@ -68,7 +71,7 @@ impl Condition {
         let own = detail.nodes.iter().find(|of| of.node == *me);
         let (role, state) = own.map_or((None, None), |own| (own.role, own.state));
         let probes = || detail.probes.iter().filter(|(node, _)| node == me).map(|(_, probe)| probe);
-        let failed = probes().find(|probe| probe.state != ProbeState::Passing && probe.last_attempt_failed);
+        let failed = probes().find(|probe| probe.has_failed());
         let copies = || detail.replication.iter().flat_map(|of| &of.copies);
         let in_sync = copies().filter(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
         let is_synchronous = detail.replication.as_ref().is_some_and(|of| of.is_synchronous);
@@ -100,6 +103,22 @@ impl Condition {
             in_sync: in_sync.map(|copy| copy.node.clone()).collect(),
             ..Self::default()
         }
+    }
+
+    /// The faults, whichever release has reported them.
+    pub(super) fn faults(&self) -> Vec<Fault> {
+        if !self.faults.is_empty() {
+            return self.faults.clone();
+        }
+        let released = [
+            (FaultKind::Hook, &self.failure),
+            (FaultKind::Probe, &self.failed_probe),
+            (FaultKind::Part, &self.problem),
+        ];
+        released
+            .into_iter()
+            .filter_map(|(kind, text)| Some(Fault { kind, subject: None, text: text.clone()? }))
+            .collect()
     }
 
     /// Whether work is in progress that may rightly take minutes.

@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::condition::{Condition, View};
+use super::fault::{Fault, FaultKind};
 use super::terms::{GRACE, PATIENCE, Terms, WORK_TIME};
 use super::verdict::{Before, Verdict};
 use crate::replication::CopyState;
@@ -45,8 +46,19 @@ pub(super) fn find(
         let probe_time = if starting.contains(*name) { grace } else { Duration::ZERO };
         for (node, it) in view.of(name) {
             let before = terms.before.get(node, name).unwrap_or(&nothing);
-            let faults = faults(before, it, probe_time);
-            found.extend(faults.map(|(limit, text)| Trouble::new(name, limit, &format!("on {node}: {text}"))));
+            for fault in it.faults() {
+                let limit = match fault.kind {
+                    _ if is_old(&terms.before, node, name, &fault) => continue,
+                    FaultKind::Hook => Duration::ZERO,
+                    FaultKind::Probe => probe_time,
+                    FaultKind::Part if it.runs => GRACE,
+                    FaultKind::Part => continue,
+                };
+                found.push(Trouble::new(name, limit, &format!("on {node}: {}", fault.text)));
+            }
+            if it.is_probing && before.failed_probe.is_none() {
+                found.push(Trouble::new(name, WORK_TIME, &format!("on {node}: a probe has not passed yet")));
+            }
             let was_in_sync = before.copy.is_some() && terms.before.is_in_sync(node, name);
             found.extend(replica(view, node, name).filter(|_| was_in_sync));
             found.extend(checks(terms, view, node, name));
@@ -76,19 +88,10 @@ pub(super) fn find(
     found
 }
 
-fn faults<'a>(
-    before: &Condition,
-    it: &'a Condition,
-    probe_time: Duration,
-) -> impl Iterator<Item = (Duration, &'a str)> {
-    let has_passed = before.failed_probe.is_none();
-    let all = [
-        (Duration::ZERO, it.failure.as_deref().filter(|_| it.failure != before.failure)),
-        (probe_time, it.failed_probe.as_deref().filter(|_| has_passed)),
-        (GRACE, it.problem.as_deref().filter(|_| it.runs && before.problem.is_none())),
-        (WORK_TIME, (it.is_probing && has_passed).then_some("a probe has not passed yet")),
-    ];
-    all.into_iter().filter_map(|(limit, text)| Some((limit, text?)))
+/// Whether the fault existed before the change. The problem of a part, such as a full disk, moves with the resource.
+fn is_old(before: &View, node: &str, name: &str, fault: &Fault) -> bool {
+    let mut places = before.of(name).filter(|(on, _)| *on == node || fault.kind == FaultKind::Part);
+    places.any(|(_, it)| it.faults().iter().any(|old| old.is_same(fault)))
 }
 
 /// The trouble of a server that fails a check which it passed before, or is still being tested.

@@ -1,33 +1,64 @@
 //! Reports the state of each resource to `apply`.
 
-use alloc::string::ToString as _;
+use alloc::format;
+use alloc::vec::Vec;
 
 use crate::config::DEFAULT_START_TIMEOUT;
 use crate::hooks::Hook;
-use crate::hooks::failures::Failure;
+use crate::hooks::failures::part_of_line;
 use crate::node::Daemon;
-use crate::report::status::detail;
+use crate::report::status::{detail, part_problems};
 use crate::resource::Supervisor;
 use crate::role::RoleMachine;
+use crate::rollout::fault::{Fault, FaultKind};
 use crate::rollout::{Condition, Conditions};
 use crate::time::Instant;
+use crate::wire::detail::StatusDetail;
 
 impl Daemon {
     /// The state of each resource in the configuration.
     pub fn conditions(&self, now: Instant) -> Conditions {
-        let is_definite =
-            |it: &&Failure| it.is_unexpected_exit || (it.hook != Hook::Status && !it.outcome.is_success());
-        let condition = |of: &Supervisor| Condition {
-            is_busy: of.role_machine().is_some_and(RoleMachine::is_starting_or_stopping),
-            failure: of.failures(now).find(is_definite).map(|it| it.with_last_line(of.program()).to_string()),
-            heartbeat: of.settings().heartbeat_interval,
-            start_time: Some(of.settings().start_timeout).filter(|time| *time != DEFAULT_START_TIMEOUT),
-            ..Condition::of(&detail(now, of, None))
-        };
         self.resources
             .iter()
             .filter(|of| !of.is_leaving())
-            .map(|of| (of.settings().name.clone(), condition(of)))
+            .map(|of| (of.settings().name.clone(), condition(now, of)))
             .collect()
     }
+}
+
+fn condition(now: Instant, of: &Supervisor) -> Condition {
+    let detail = detail(now, of, None);
+    let faults = faults(now, of, &detail);
+    Condition {
+        is_busy: of.role_machine().is_some_and(RoleMachine::is_starting_or_stopping),
+        failure: faults.iter().find(|fault| fault.kind == FaultKind::Hook).map(|fault| fault.text.clone()),
+        faults,
+        heartbeat: of.settings().heartbeat_interval,
+        start_time: Some(of.settings().start_timeout).filter(|time| *time != DEFAULT_START_TIMEOUT),
+        ..Condition::of(&detail)
+    }
+}
+
+fn faults(now: Instant, of: &Supervisor, detail: &StatusDetail) -> Vec<Fault> {
+    let (me, mut faults) = (&detail.node, Vec::new());
+    for failure in of.failures(now) {
+        if failure.is_unexpected_exit || (failure.hook != Hook::Status && !failure.outcome.is_success()) {
+            let part = failure.parts.first().and_then(|line| part_of_line(of.program(), line)).unwrap_or_default();
+            faults.push(Fault::new(
+                FaultKind::Hook,
+                format!("{} {part}", failure.hook),
+                &failure.with_last_line(of.program()),
+            ));
+        }
+    }
+    for (_, probe) in detail.probes.iter().filter(|(node, probe)| node == me && probe.has_failed()) {
+        faults.push(Fault::new(FaultKind::Probe, format!("{} {}", probe.kind, probe.name), probe));
+    }
+    for (subject, text) in part_problems(now, of) {
+        faults.push(Fault::new(FaultKind::Part, subject, &text));
+    }
+    for (_, route) in detail.routes.iter().filter(|(node, route)| node == me && route.is_primary) {
+        faults.extend(route.why_not_arrived(me).map(|why| Fault::new(FaultKind::Part, route.name.clone(), &why)));
+    }
+    faults
 }

@@ -98,7 +98,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         is_unstopped: supervisor.owes_stop(),
         unstopped_peer: unstopped_peer(now, supervisor).map(Into::into),
         reaches_network: supervisor.carryover.network.is_reached,
-        trouble: Message::join(not_stopped.into_iter().chain(supervisor.part_problems(now))),
+        trouble: Message::join(not_stopped.into_iter().chain(supervisor.part_problems(now).map(|(_, text)| text))),
         replica: supervisor.replica_status(now),
     }
 }

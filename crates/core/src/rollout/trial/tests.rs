@@ -403,3 +403,25 @@ fn change_during_a_failover_must_not_make_a_standby_fail_its_checks() {
         assert_eq!(found.iter().map(|it| it.limit).min(), limit, "{before:?} {after:?}");
     }
 }
+
+#[test]
+fn old_fault_excuses_only_itself_whatever_its_text() {
+    use crate::rollout::fault::{Fault, FaultKind};
+    let view = |node: &str, it: Condition| View([(node.into(), [("web".into(), it)].into())].into());
+    let with = |faults: &[Fault]| Condition { runs: true, faults: faults.into(), ..Condition::default() };
+    let troubles = |before: Condition, node, after| -> Vec<String> {
+        let terms = Terms { before: view("a", before), ..Terms::default() };
+        let found = trouble::find(&terms, &view(node, after), &terms.before.healthy().collect(), &BTreeSet::new());
+        found.into_iter().map(|it| it.text).collect()
+    };
+    for kind in [FaultKind::Hook, FaultKind::Probe, FaultKind::Part] {
+        let old = |text: &str| Fault::new(kind, "old".into(), &text);
+        let both = with(&[old("after 7 ms"), Fault::new(kind, "new".into(), &"broken")]);
+        assert_eq!(troubles(with(&[old("after 5 ms")]), "a", both), ["web: on a: broken"]);
+        let moved = troubles(with(&[old("full")]), "b", with(&[old("full")]));
+        assert_eq!(moved.is_empty(), kind == FaultKind::Part);
+    }
+    let released = Condition { problem: Some("full".into()), ..with(&[]) };
+    assert_eq!(troubles(with(&[]), "a", released.clone()), ["web: on a: full"]);
+    assert!(troubles(released, "a", with(&[Fault::new(FaultKind::Part, "disk".into(), &"full")])).is_empty());
+}
