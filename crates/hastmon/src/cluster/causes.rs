@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use hastmon_core::wire::detail::TroubleKind;
+use hastmon_core::wire::detail::{StatusDetail, TroubleKind};
 
 use super::view::{Cause, Problem, Severity, some_of};
 
@@ -41,7 +41,21 @@ pub(crate) fn roughly(span: Duration) -> String {
     }
 }
 
-impl Absence<'_> {
+impl<'a> Absence<'a> {
+    /// Finds the `unreached` nodes that no report hears for any resource. `resources` has the reports about each
+    /// resource, the best-informed one first.
+    pub(crate) fn of(mut unreached: Vec<&'a str>, resources: &[Vec<&StatusDetail>]) -> Self {
+        let reports = || resources.iter().flatten();
+        unreached.retain(|node| !reports().flat_map(|of| &of.nodes).any(|on| on.node == *node && on.role.is_some()));
+        let is_host_up = |node: &&str| reports().flat_map(|of| &of.not_listening).any(|name| name == node);
+        Self {
+            are_hosts_up: unreached.iter().all(is_host_up),
+            ends_quorum: resources.iter().filter_map(|reports| reports.first()).any(|best| best.lacks_quorum()),
+            nodes: unreached,
+            ..Self::default()
+        }
+    }
+
     /// Whether a node of this resource is not heard by some other.
     pub(crate) fn concerns(&self, nodes: &[String]) -> bool {
         let has = |node: &&str| nodes.iter().any(|own| own == node);
@@ -136,6 +150,8 @@ pub(crate) fn and_more(count: usize) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use hastmon_core::wire::detail::NodeDetail;
+
     use super::*;
     use Severity::{Critical, Warning};
     use TroubleKind::{Effect, Other};
@@ -169,6 +185,22 @@ pub(super) mod tests {
         assert_eq!(shown(findings, &["w"]), ["db: down []", r#"w is unreachable ["db: 2 votes"]"#]);
         let findings = [down, finding(Critical, votes, "db", "1 vote")];
         assert_eq!(shown(findings, &["b", "w"]), [r#"b, w are unreachable ["db: down", "db: 1 vote"]"#]);
+    }
+
+    #[test]
+    fn node_is_absent_only_if_no_resource_hears_it_and_the_best_report_counts_the_votes() {
+        let role = Some(hastmon_core::types::Role::Secondary);
+        let b =
+            NodeDetail { node: "b".into(), role, state: None, priority: None, connected_for: None, last_report: None };
+        let alone = StatusDetail { voters: 3, needed: 2, reachable: Some(1), ..StatusDetail::default() };
+        let hears_b = StatusDetail { nodes: vec![b], reachable: Some(2), ..alone.clone() };
+        let found = |resources: &[Vec<&StatusDetail>]| {
+            let absence = Absence::of(vec!["b", "w"], resources);
+            (absence.nodes, absence.ends_quorum)
+        };
+        assert_eq!(found(&[vec![&alone]]), (vec!["b", "w"], true));
+        assert_eq!(found(&[vec![&hears_b, &alone]]), (vec!["w"], false));
+        assert_eq!(found(&[vec![&hears_b], vec![&alone]]), (vec!["w"], true));
     }
 
     #[test]

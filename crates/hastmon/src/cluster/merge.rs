@@ -41,14 +41,18 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let all = by_resource(&reports);
     let mut seen = BTreeSet::new();
     let names = all.iter().flat_map(Reports::node_names).chain([&own.facts.name]).filter(|name| seen.insert(*name));
-    let nodes: Vec<NodeView> = names.map(|name| node_view(name, &own.facts, &reports, unasked, &all)).collect();
+    let names: Vec<&String> = names.collect();
+    let mut absence = absence(&names, &reports, unasked, &all);
+    let nodes: Vec<NodeView> =
+        names.iter().map(|name| node_view(name, &own.facts, &reports, unasked, &all, &absence)).collect();
     let resources: Vec<ResourceView> = all.iter().map(Reports::view).collect();
 
     let lineages = reports.iter().filter_map(|of| Some((of.facts.name.as_str(), of.facts.lineage.as_ref()?)));
     let lineages = Lineages(lineages.collect());
     // Any other error has a more exact cause than the network.
     let may_be_network = unasked.iter().all(|node| matches!(node.error, CallError::Unreachable(_)));
-    let absence = absence(&nodes, cut_link::find(&nodes, &reports).filter(|_| may_be_network), &all);
+    absence.cut_link = cut_link::find(&nodes, &reports).filter(|_| may_be_network);
+    absence.silent_for = nodes.iter().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min();
     let of_nodes = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all, &absence));
     let of_resources = all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &absence));
     let findings = match &own.facts.dismissal {
@@ -70,17 +74,14 @@ fn dismissal(why: &str, own: &NodeFacts) -> Finding {
     Finding { problem, kind: TroubleKind::Other, brief: Some(why.to_string()) }
 }
 
-fn absence<'a>(nodes: &'a [NodeView], cut_link: Option<[&'a str; 2]>, all: &[Reports<'_>]) -> Absence<'a> {
-    let absent = || nodes.iter().filter(|node| !node.up);
-    let is_host_up =
-        |node: &NodeView| all.iter().flat_map(Reports::details).any(|of| of.not_listening.contains(&node.name));
-    Absence {
-        nodes: absent().map(|node| node.name.as_str()).collect(),
-        are_hosts_up: absent().all(is_host_up),
-        cut_link,
-        ends_quorum: all.iter().filter_map(Reports::best).any(StatusDetail::lacks_quorum),
-        silent_for: absent().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min(),
-    }
+fn absence<'a>(names: &[&'a String], reports: &[&NodeReport], unasked: &[Unasked], all: &[Reports<'_>]) -> Absence<'a> {
+    let has_answered = |name: &str| {
+        reports.iter().any(|report| report.facts.name == name)
+            || unasked.iter().any(|node| node.name == name && matches!(node.error, CallError::TooOld(_)))
+    };
+    let unreached = names.iter().map(|name| name.as_str()).filter(|name| !has_answered(name));
+    let resources: Vec<Vec<_>> = all.iter().map(|of| of.best().into_iter().chain(of.details()).collect()).collect();
+    Absence::of(unreached.collect(), &resources)
 }
 
 fn by_resource<'a>(reports: &[&'a NodeReport]) -> Vec<Reports<'a>> {
@@ -108,12 +109,12 @@ fn node_view(
     reports: &[&NodeReport],
     unasked: &[Unasked],
     all: &[Reports<'_>],
+    absence: &Absence<'_>,
 ) -> NodeView {
     let facts = reports.iter().map(|report| &report.facts).find(|facts| facts.name == name);
     let unasked = unasked.iter().find(|node| node.name == name);
     let roles: Vec<Role> = all.iter().filter_map(|reports| reports.on(name)?.role).collect();
-    let is_old = unasked.is_some_and(|node| matches!(node.error, CallError::TooOld(_)));
-    let up = facts.is_some() || is_old || !roles.is_empty();
+    let up = !absence.nodes.contains(&name);
     let silent_for = reports.iter().filter_map(|report| report.facts.heard.get(name)).min().filter(|_| !up);
     let mut differences = all.iter().filter_map(|reports| reports.by(&own.name)).flat_map(|own| &own.differences);
     let addresses = facts.map(|facts| &facts.addresses).or(unasked.map(|node| &node.addresses));

@@ -139,16 +139,13 @@ fn has_lost_its_standbys(detail: &StatusDetail) -> bool {
 
 /// The nodes that this one neither hears nor reaches.
 fn absence<'a>(details: &[&'a StatusDetail]) -> Absence<'a> {
-    let (mut nodes, mut are_hosts_up) = (BTreeSet::new(), true);
+    let mut unreached = BTreeSet::new();
     for detail in details {
-        let has_problem = |name: &String| detail.node_problems.iter().any(|(node, _)| node == name);
-        for absent in detail.nodes.iter().filter(|node| node.role.is_none() && has_problem(&node.node)) {
-            nodes.insert(absent.node.as_str());
-            are_hosts_up &= detail.not_listening.contains(&absent.node);
-        }
+        let has_problem = |name: &&str| detail.node_problems.iter().any(|(node, _)| node == name);
+        unreached.extend(detail.nodes.iter().map(|of| of.node.as_str()).filter(has_problem));
     }
-    let ends_quorum = details.iter().any(|detail| detail.lacks_quorum());
-    Absence { nodes: nodes.into_iter().collect(), are_hosts_up, ends_quorum, ..Absence::default() }
+    let resources: Vec<_> = details.iter().map(|detail| vec![*detail]).collect();
+    Absence::of(unreached.into_iter().collect(), &resources)
 }
 
 /// Names the cause of the worst problem with the resources that share it, and counts the other causes.
