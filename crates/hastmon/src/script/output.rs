@@ -126,7 +126,7 @@ impl HookOutput {
 thread_local! {
     /// The last output of `status` for each resource. It runs at each heartbeat, so repeated lines are not logged
     /// again.
-    static LAST_STATUS_OUTPUT: RefCell<HashMap<String, VecDeque<String>>> = RefCell::default();
+    static LAST_STATUS_OUTPUT: RefCell<HashMap<String, Vec<String>>> = RefCell::default();
 }
 
 #[derive(Debug)]
@@ -134,14 +134,14 @@ struct Lines {
     resource: String,
     hook: Hook,
     /// The last lines of the previous run, if they must not be logged again.
-    before: VecDeque<String>,
+    before: Vec<String>,
     /// The names of the parts whose faults are reported when the run ends.
     reported_at_end: Vec<String>,
     line: Vec<u8>,
     cut: bool,
     logged: u64,
     left_out: u64,
-    tail: VecDeque<String>,
+    tail: VecDeque<Vec<u8>>,
 }
 
 impl Lines {
@@ -155,28 +155,25 @@ impl Lines {
         }
     }
 
-    /// The current line, sanitized.
-    fn text(&self) -> String {
-        printable::line(&String::from_utf8_lossy(&self.line))
-    }
-
     fn end_line(&mut self) {
-        if self.tail.len() == TAIL_LINES {
-            self.tail.pop_front();
-        }
-        let text = self.text();
-        let line = clipped(&text);
-        let is_known = self.before.contains(&line);
-        self.tail.push_back(line);
-        self.line.clear();
-        let cut = if std::mem::take(&mut self.cut) { " [...]" } else { "" };
-        if is_known || is_part_fault(&self.reported_at_end, &text) {
-            return;
-        }
+        // Sanitizing costs more than reading, so a flood of lines is only counted.
         if self.logged == MAX_LINES {
             self.left_out += 1;
+        } else {
+            self.log_line();
+        }
+        let oldest = if self.tail.len() == TAIL_LINES { self.tail.pop_front() } else { None };
+        self.tail.push_back(std::mem::replace(&mut self.line, oldest.unwrap_or_default()));
+        self.line.clear();
+        self.cut = false;
+    }
+
+    fn log_line(&mut self) {
+        let text = sanitized(&self.line);
+        if self.before.contains(&clipped(&text)) || is_part_fault(&self.reported_at_end, &text) {
             return;
         }
+        let cut = if self.cut { " [...]" } else { "" };
         self.logged += 1;
         log::info!(target: &self.resource, "{}: {text}{cut}", self.hook);
         if self.logged == MAX_LINES {
@@ -186,8 +183,8 @@ impl Lines {
 
     /// The last lines, including an unfinished one.
     fn tail(&self) -> Vec<String> {
-        let open = (!self.line.is_empty()).then(|| clipped(&self.text()));
-        let all: Vec<String> = self.tail.iter().cloned().chain(open).collect();
+        let open = (!self.line.is_empty()).then_some(&self.line);
+        let all: Vec<String> = self.tail.iter().chain(open).map(|line| clipped(&sanitized(line))).collect();
         all.into_iter().rev().take(TAIL_LINES).rev().collect()
     }
 
@@ -199,9 +196,13 @@ impl Lines {
             log::warn!(target: &self.resource, "{}: {} more lines were not logged", self.hook, self.left_out);
         }
         if self.hook == Hook::Status && !self.tail.is_empty() {
-            LAST_STATUS_OUTPUT.with_borrow_mut(|outputs| outputs.insert(self.resource.clone(), self.tail.clone()));
+            LAST_STATUS_OUTPUT.with_borrow_mut(|outputs| outputs.insert(self.resource.clone(), self.tail()));
         }
     }
+}
+
+fn sanitized(line: &[u8]) -> String {
+    printable::line(&String::from_utf8_lossy(line))
 }
 
 fn clipped(line: &str) -> String {
