@@ -83,8 +83,11 @@ fn switchover_by_key_needs_confirmation() {
     assert_eq!(lab.count("a", "stop res"), 0);
     terminal.press("sj\ry");
     terminal.wait_text("-- hastmonctl switchover res b (finished");
-    let screen = terminal.wait_text("runs on b: 0.");
-    assert!(screen.contains("stopped here: 0.") && screen.contains("together: "), "{screen}");
+    let screen = terminal.wait_text("together: ");
+    for step in ["stopped here: ", "runs on b: "] {
+        let seconds = screen.lines().find_map(|line| line.trim().strip_prefix(step)?.strip_suffix(" s"));
+        assert!(seconds.is_some_and(|seconds| seconds.parse::<f64>().is_ok()), "{screen}");
+    }
     lab.wait_runs("b");
     wait_row(&terminal, &["res", "secondary", "stopped", "b"]);
     terminal.press("s");

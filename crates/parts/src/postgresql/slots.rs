@@ -157,7 +157,7 @@ pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), Str
     Ok(())
 }
 
-/// Names a slot that has lost WAL, or that nobody reads although it holds more WAL than the server normally keeps.
+/// Names each slot that has lost WAL, or that nobody reads although it holds more WAL than the server normally keeps.
 pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Warning>, String> {
     /// More slots would crowd out the other warnings.
     const MAX_SLOTS: usize = 5;
