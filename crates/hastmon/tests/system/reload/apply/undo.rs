@@ -57,6 +57,23 @@ fn change_that_does_not_start_is_undone_also_under_a_new_name() {
 }
 
 #[test]
+fn new_fault_is_undone_beside_an_old_one() {
+    let lab = prepare();
+    let on_b = format!("exec {}", lab.script("b").display());
+    let require = |file: &str| format!("{on_b}\nrequire command /usr/bin/test -e {}/{file}\n", lab.dir().display());
+    fs::write(lab.dir().join("old"), "").unwrap();
+    NODES.into_iter().for_each(|node| edit(&lab, node, &on_b, &require("old")));
+    start(&lab, &[]);
+    fs::remove_file(lab.dir().join("old")).unwrap();
+    wait_for("the requirement fails", || ctl(&lab, "b", "status --probe").stdout.contains("fails"));
+
+    edit(&lab, "b", "attempts 5", "attempts 6");
+    apply(&lab, "b", "in effect on a, b, w");
+    edit(&lab, "b", &on_b, &require("new"));
+    expect(&lab, "b", "apply --yes", 1, "the previous configuration is in effect on a, b, w");
+}
+
+#[test]
 fn daemons_undo_without_the_command_even_after_a_crash_between_two_files() {
     let lab = cluster();
     let before = text(&lab, "b");
