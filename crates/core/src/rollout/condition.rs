@@ -44,6 +44,9 @@ pub struct Condition {
     pub(crate) failed_probe: Option<String>,
     /// A probe has no result yet, or its latest attempt has failed, or a route has not arrived.
     pub(crate) is_probing: bool,
+    /// A probe has neither passed nor failed. Earlier releases do not report this.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) awaits_probe: bool,
     /// A problem of a running part.
     pub(crate) problem: Option<String>,
     /// The state and the description of this node's copy, if it has one.
@@ -96,6 +99,7 @@ impl Condition {
             unheard: detail.nodes.iter().filter(|of| of.role.is_none()).map(|of| of.node.clone()).collect(),
             failed_probe: failed.map(ToString::to_string),
             is_probing: probes().any(|probe| !probe.is_sound()) || awaited_route.is_some(),
+            awaits_probe: probes().any(|probe| !probe.is_sound() && !probe.has_failed()),
             problem: detail.part_problems.first().or(awaited_route.as_ref()).map(ToString::to_string),
             // There is no report while the previous server is being stopped.
             copy: copy

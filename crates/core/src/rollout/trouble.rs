@@ -56,7 +56,7 @@ pub(super) fn find(
                 };
                 found.push(Trouble::new(name, limit, &format!("on {node}: {}", fault.text)));
             }
-            if it.is_probing && before.failed_probe.is_none() {
+            if it.awaits_probe || (it.is_probing && before.failed_probe.is_none()) {
                 found.push(Trouble::new(name, WORK_TIME, &format!("on {node}: a probe has not passed yet")));
             }
             let was_in_sync = before.copy.is_some() && terms.before.is_in_sync(node, name);
