@@ -13,12 +13,14 @@ mod audit;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;
+pub mod disk;
 #[cfg(target_os = "linux")]
 pub mod drbd;
 pub mod ending;
 pub mod exec;
 pub mod files;
 pub mod filesystem;
+mod job;
 pub mod journal;
 mod kept;
 pub mod marker;

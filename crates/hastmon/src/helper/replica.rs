@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use hastmon_core::config::{Part, Resource};
 use hastmon_core::types::Role;
-use hastmon_parts::postgresql::{DiskWatch, Postgresql, PostgresqlReplica};
+use hastmon_parts::disk::DiskWatch;
+use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
 use hastmon_parts::redis::{RedisLine, RedisReplica};
 use hastmon_parts::replica::ReplicaSetup;
 use hastmon_parts::replicated_script::ScriptReplica;

@@ -6,7 +6,7 @@ use super::archive::backlog;
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
-use super::task::Task;
+use crate::job::Job;
 use crate::program::now;
 
 /// A server that does not accept a login in this time probably hangs.
@@ -32,14 +32,14 @@ pub(super) fn run(instance: &Instance, postmaster: &Postmaster, within: Duration
 
 /// The checkpoints before a switchover. Those of `stop` come after other parts and load balancers have let go.
 #[derive(Default)]
-pub(super) struct EarlyCheckpoint(Option<Task<()>>);
+pub(super) struct EarlyCheckpoint(Option<Job<()>>);
 
 impl EarlyCheckpoint {
     /// Returns whether they are over. A failure only makes the stop slower.
     pub(super) fn step(&mut self, instance: &Instance, postmaster: &Postmaster, is_wanted: bool) -> bool {
         let start = || {
             let (instance, postmaster) = (instance.clone(), postmaster.clone());
-            Task::start(move || {
+            Job::start(move || {
                 for _ in 0..MAX_ROUNDS {
                     if run(&instance, &postmaster, ROUND_TIMEOUT)? < QUICK {
                         break;

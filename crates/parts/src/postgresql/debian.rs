@@ -8,8 +8,8 @@ use std::process::Command;
 use super::archive::shell::quote;
 use super::files;
 use super::instance::{Instance, output};
-use super::task::Task;
 use crate::files::{Replace, replace_file};
+use crate::job::Job;
 use crate::names::file_name;
 
 /// The content of start.conf.
@@ -34,7 +34,7 @@ fn paths(name: &str) -> [PathBuf; 3] {
 
 /// Writes the drop-ins in a thread, because systemd takes its time to read them.
 pub(super) fn begin_drop_ins(instance: Instance, resource: String) {
-    Task::start(move || {
+    Job::start(move || {
         let name = instance.account.act(|| Ok(instance.debian_name()))?;
         let written = name.map_or(Ok(()), |name| write_drop_ins(&name, &resource));
         written.inspect_err(|why| eprintln!("systemctl cannot reload or restart the server: {why}"))

@@ -14,7 +14,7 @@ use super::compare::Comparison;
 use super::damage::Trace;
 use super::decide::{Access, Clearance, Observed, Server, Step, Trouble, access, decide, may_act, needed_rebuild};
 use super::directory::{Data, Directory};
-use super::disk::DiskWatch;
+use super::files::DISKS;
 use super::follow::Follower;
 use super::hold::Hold;
 use super::instance::Instance;
@@ -31,6 +31,7 @@ use super::side::Marks;
 use super::slots::{self, Slots};
 use super::takeover::{self, Takeover};
 use super::{check, control, debian, files, mounts, promotion, unlogged};
+use crate::disk::DiskWatch;
 use crate::kept::KeptData;
 use crate::unchanged::Unchanged;
 
@@ -156,7 +157,7 @@ impl Driver {
         }
         // In this order, a server that has just shut down is seen with its final position.
         let postmaster = Postmaster::find(&self.instance);
-        self.disk.set_running(&self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
+        self.disk.set_running(DISKS, &self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
         let may_change = !matches!(goal, Goal::Observe | Goal::Stop);
         let (marks, directory) = Directory::read(&self.instance, &self.cluster.node, may_change, postmaster.is_none());
         let mut seen = Observed::new(classify(&self.instance, postmaster.as_ref(), is_launched));

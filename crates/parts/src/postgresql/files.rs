@@ -6,6 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags};
 
+use crate::disk::Layout;
 pub(super) use crate::files::tail;
 use crate::files::{self, Replace, replace_file};
 
@@ -96,6 +97,14 @@ pub(super) fn remove(path: &Path) -> Result<(), String> {
 /// The paths in a directory; none if it cannot be read.
 pub(super) fn entries(directory: &Path) -> impl Iterator<Item = std::path::PathBuf> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// The server's disks. Backups and `pg_rewind` ignore names with the prefix of the test file.
+pub(super) const DISKS: Layout = Layout { places, test_file: "pgsql_tmp.hastmon-test" };
+
+/// The directories of the data, the WAL and the tablespaces.
+fn places(data: &Path) -> Vec<std::path::PathBuf> {
+    [data.to_owned(), data.join("pg_wal")].into_iter().chain(entries(&data.join("pg_tblspc"))).collect()
 }
 
 /// The paths in a directory; none if it does not exist.

@@ -15,8 +15,8 @@ use super::rebuild::{Mark, Plan};
 use super::settings::Source;
 use super::side::Marks;
 use super::standby::Sample;
-use super::task::Task;
 use super::torn_record::TornRecord;
+use crate::job::Job;
 use crate::program::now;
 
 /// How long a step waits for a comparison. Most take less, and the primary's commits may be waiting for this copy.
@@ -42,7 +42,7 @@ pub(super) struct Follower {
     /// An operator wants the copy replaced.
     is_ordered: bool,
     node: String,
-    task: Option<Task<Finding>>,
+    task: Option<Job<Finding>>,
     due: Duration,
     delay: Duration,
     may_attach: bool,
@@ -135,7 +135,7 @@ impl Follower {
         if self.task.is_none() && now() >= self.due {
             let (instance, node, primary) = (instance.clone(), self.node.clone(), self.primary.clone());
             let (earlier, is_ordered, is_whole) = (self.plan.clone(), self.is_ordered, self.role.is_some());
-            self.task = Some(Task::start(move || {
+            self.task = Some(Job::start(move || {
                 let local = local(&instance);
                 let needs_clone = otherwise.is_some_and(|(method, _)| method == Method::Clone);
                 let mut found = match compare(&instance, &node, &primary, local) {

@@ -16,8 +16,9 @@ use super::limits::{self, Limits};
 use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
 use super::side::Entry;
-use super::task::Task;
-use super::{control, disk, files, slots};
+use super::{control, files, slots};
+use crate::disk;
+use crate::job::Job;
 use crate::program::now;
 
 /// The number of starts after which a server that keeps exiting has failed. The second start has raised limits.
@@ -45,7 +46,7 @@ pub(super) struct Launcher {
     options_time: Option<SystemTime>,
     failed_recoveries: u32,
     /// The search for the limits that the next start must raise, and its result.
-    search: Option<Task<Limits>>,
+    search: Option<Job<Limits>>,
     raised: Option<Limits>,
     started_at: Duration,
     log_offset: u64,
@@ -65,7 +66,8 @@ impl Launcher {
         let was_recovering = options_time(instance) != self.options_time && processes::has_reaped_a_child(pid);
         // A server that was killed or shut down says nothing about its data.
         let has_given_up = child.wait().is_ok_and(|status| status.code().is_some_and(|code| code != 0));
-        let has_failed = self.attempts > 0 && has_given_up && was_recovering && disk::has_space(&instance.data);
+        let has_failed =
+            self.attempts > 0 && has_given_up && was_recovering && disk::has_space(files::DISKS, &instance.data);
         self.failed_recoveries = if has_failed { self.failed_recoveries.saturating_add(1) } else { 0 };
         self.child = None;
         false
@@ -108,7 +110,7 @@ impl Launcher {
         }
         let (instance, wait) = (instance.clone(), if self.search.is_none() { LIMITS_WAIT } else { Duration::ZERO });
         let find = move || Ok(control::limits_to_raise(&instance, |name| instance.configured(name).ok()));
-        self.raised = self.search.get_or_insert_with(|| Task::start(find)).result(wait).map(Result::unwrap_or_default);
+        self.raised = self.search.get_or_insert_with(|| Job::start(find)).result(wait).map(Result::unwrap_or_default);
         self.search.take_if(|_| self.raised.is_some()).is_some()
     }
 

@@ -7,7 +7,7 @@
 //! - `damage`, `repair`: a copy that cannot start
 //! - `launch`, `standby`, `follow`, `compare`, `need`, `torn_record`, `rebuild`: making a standby follow the primary
 //! - `leader`, `commit_wait`, `stand_in`: synchronous replication on the primary
-//! - `disk`, `replay`, `checkpoint`: when a primary must give way, and what would delay that
+//! - `replay`, `checkpoint`: what would delay a move of the primary
 //! - `closed`, `records`: a standby that accepts no connections
 //! - `settings`, `limits`, `access`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
@@ -23,7 +23,6 @@ use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
 
 pub use self::admin::{Prepared, Task};
 use self::cluster::Cluster;
-pub use self::disk::DiskWatch;
 use self::driver::Driver;
 use self::hold::Hold;
 use self::instance::Instance;
@@ -31,6 +30,7 @@ use self::side::Entry;
 pub use self::unused::Contents;
 use self::writer::Writer;
 use crate::audit::Auditor;
+use crate::disk::DiskWatch;
 use crate::replica::ReplicaSetup;
 use crate::{Part, PartState};
 
@@ -50,7 +50,6 @@ mod damage;
 mod debian;
 mod decide;
 mod directory;
-mod disk;
 mod driver;
 mod files;
 mod follow;
@@ -84,7 +83,6 @@ mod stand_in;
 mod standby;
 mod subscriptions;
 mod takeover;
-mod task;
 mod torn_record;
 mod unlogged;
 mod unused;

@@ -12,9 +12,9 @@ use rustix::fs::Access;
 use super::instance::Instance;
 use super::permissions::{self, is_denied, set_mode};
 use super::side::Entry;
-use super::task::Task;
 use super::{files, processes, rebuild};
 use crate::files::{Replace, replace_file, sibling};
+use crate::job::Job;
 use crate::program::{now, run};
 
 /// The delay between two rounds doubles from the first value to the second, because each round visits all data files.
@@ -43,7 +43,7 @@ const FILES: [Entry; 14] = [
 /// Runs the rounds of repairs for one copy in the background.
 #[derive(Default)]
 pub(super) struct Repair {
-    task: Option<Task<()>>,
+    task: Option<Job<()>>,
     due: Duration,
     delay: Duration,
 }
@@ -57,7 +57,7 @@ impl Repair {
         }
         if self.task.is_none() && now() >= self.due {
             let instance = instance.clone();
-            self.task = Some(Task::start(move || {
+            self.task = Some(Job::start(move || {
                 round(&instance, is_down);
                 Ok(())
             }));

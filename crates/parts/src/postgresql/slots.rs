@@ -13,8 +13,8 @@ use super::control::{Control, birth_time};
 use super::instance::Instance;
 use super::processes::{self, Postmaster};
 use super::side::Entry;
-use super::task::Task;
 use super::{files, settings};
+use crate::job::Job;
 use crate::program::now;
 use crate::unchanged::Unchanged;
 
@@ -78,7 +78,7 @@ pub(super) fn prepare_start(instance: &Instance) -> Result<(), String> {
 /// The mirroring on one node.
 #[derive(Default)]
 pub(super) struct Slots {
-    task: Option<(Upstream, Task<Round>)>,
+    task: Option<(Upstream, Job<Round>)>,
     due: Duration,
     next_restart: Duration,
     behind: Unchanged<Option<(String, Option<u64>)>>,
@@ -111,7 +111,7 @@ impl Slots {
         }
         if self.task.is_none() && now() >= self.due && !are_local(instance) {
             let (instance, postmaster, source) = (instance.clone(), postmaster.clone(), primary.clone());
-            self.task = Some((primary.clone(), Task::start(move || mirror::round(&instance, &postmaster, &source))));
+            self.task = Some((primary.clone(), Job::start(move || mirror::round(&instance, &postmaster, &source))));
         }
         self.problem.clone()
     }

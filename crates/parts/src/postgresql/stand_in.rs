@@ -13,7 +13,7 @@ use bytes::{Buf as _, BytesMut};
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
-use super::task::Task;
+use crate::job::Job;
 
 /// The client's name in `synchronous_standby_names`.
 pub(super) const NAME: &str = "hastmon_writes_alone";
@@ -25,7 +25,7 @@ const WAL_HEADER_BYTES: usize = 24;
 /// The running client. It ends when this value is dropped.
 pub(super) struct StandIn {
     stream: UnixStream,
-    task: Task<()>,
+    task: Job<()>,
 }
 
 impl StandIn {
@@ -38,7 +38,7 @@ impl StandIn {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(REPLY_INTERVAL))?;
         let own = stream.try_clone()?;
-        Ok(Self { stream, task: Task::start(move || acknowledge(own, flushed).map_err(|error| error.to_string())) })
+        Ok(Self { stream, task: Job::start(move || acknowledge(own, flushed).map_err(|error| error.to_string())) })
     }
 
     pub(super) fn has_ended(&self) -> bool {

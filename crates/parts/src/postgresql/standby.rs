@@ -5,11 +5,11 @@ use std::time::Duration;
 use hastmon_replica::{CopyState, Position, Report};
 
 use super::connection::{Connection, QueryError};
-use super::disk::MIN_FREE_BYTES;
 use super::instance::Instance;
 use super::replay::ReplayRate;
 use super::settings::{BLOCKED, Source};
 use super::wal::parse_lsn;
+use crate::disk::MIN_FREE_BYTES;
 use crate::program::now;
 use crate::unchanged::Unchanged;
 

@@ -10,7 +10,7 @@ use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::session::HANG_TIMEOUT;
-use super::task::Task;
+use crate::job::Job;
 use crate::program::{last_lines, now};
 
 /// The time between two searches. A new subscription is unprotected for this long.
@@ -56,7 +56,7 @@ impl Subscription {
 /// Watches the subscriptions of one primary.
 #[derive(Default)]
 pub(super) struct Subscriptions {
-    task: Option<Task<()>>,
+    task: Option<Job<()>>,
     due: Duration,
     pub(super) problem: Option<String>,
 }
@@ -76,7 +76,7 @@ impl Subscriptions {
             Ok(found) if found.is_empty() => self.problem = None,
             Ok(found) => {
                 let (instance, postmaster) = (instance.clone(), postmaster.clone());
-                self.task = Some(Task::start(move || {
+                self.task = Some(Job::start(move || {
                     // One failure must not leave the others unprotected.
                     let results: Vec<_> = found.iter().map(|one| one.correct(&instance, &postmaster)).collect();
                     results.into_iter().collect()

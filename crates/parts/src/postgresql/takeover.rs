@@ -12,8 +12,8 @@ use super::password::split_conninfo;
 use super::processes::{self, Phase, Postmaster};
 use super::session::HANG_TIMEOUT;
 use super::side::Entry;
-use super::task::Task;
 use super::{check, files, origin, unlogged};
+use crate::job::Job;
 use crate::program::now;
 
 /// The time between two examinations. Each runs several programs and lists all data files.
@@ -44,7 +44,7 @@ pub(super) struct Takeover {
 
 /// A check that is repeated in the background, and its latest result.
 struct Examination<T> {
-    task: Option<Task<T>>,
+    task: Option<Job<T>>,
     found: Option<Result<T, String>>,
     due: Duration,
 }
@@ -98,7 +98,7 @@ impl Takeover {
         // Beside a primary of the cluster, the result would not matter.
         if self.running.is_due() && *goal == Goal::Standby {
             let (instance, postmaster) = (instance.clone(), postmaster.clone());
-            self.running.task = Some(Task::start(move || examine(&instance, &postmaster)));
+            self.running.task = Some(Job::start(move || examine(&instance, &postmaster)));
         }
         match &self.running.found {
             Some(Ok(Finding::Ready { loses_rows })) => Clearance::Given { loses_rows: *loses_rows },
@@ -113,7 +113,7 @@ impl Takeover {
         self.stopped.collect();
         if self.stopped.is_due() {
             let instance = instance.clone();
-            self.stopped.task = Some(Task::start(move || check::replicable(&instance)));
+            self.stopped.task = Some(Job::start(move || check::replicable(&instance)));
         }
         self.stopped.found.clone().transpose().map(|found| found.is_some())
     }

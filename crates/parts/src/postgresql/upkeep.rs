@@ -19,8 +19,8 @@ use super::connection::Connection;
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::side::Entry;
-use super::task::Task;
 use super::{files, limits, repair, settings, slots};
+use crate::job::Job;
 use crate::program::now;
 
 /// The time between two rounds. A lost slot or an overwritten `pg_hba.conf` is repaired this late.
@@ -57,7 +57,7 @@ enum Finding {
 #[derive(Default)]
 pub(super) struct Upkeep {
     is_promoted: bool,
-    task: Option<Task<Finding>>,
+    task: Option<Job<Finding>>,
     due: Duration,
     has_succeeded: bool,
     /// The checksum of the replication role as hastmon has last set it. The rounds share it.
@@ -99,7 +99,7 @@ impl Upkeep {
         }
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());
         let (is_first, is_promoted, role) = (!self.has_succeeded, self.is_promoted, Arc::clone(&self.role));
-        self.task = Some(Task::start(move || {
+        self.task = Some(Job::start(move || {
             rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
             // This needs no login, so it also takes back a setting that prevents one. An earlier release may have started
             // the server with fewer included files.

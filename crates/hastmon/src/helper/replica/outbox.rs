@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
-use hastmon_parts::postgresql::DiskWatch;
+use hastmon_parts::disk::DiskWatch;
 use hastmon_replica::{CopyState, DiskFault, Goal, Report};
 
 use crate::os::clock;

@@ -15,13 +15,13 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 
 use super::shell;
 use crate::files::sync_directory;
+use crate::job::Job;
 use crate::kept::{KeptData, Worth, size_of};
 use crate::postgresql::control::Control;
 use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::side::Entry;
-use crate::postgresql::task::Task;
 use crate::postgresql::wal::{segment_start, timeline_of};
 use crate::program::{now, sleep};
 use crate::unchanged::Unchanged;
@@ -274,7 +274,7 @@ impl Progress {
 /// Works through the backlog in the background.
 #[derive(Default)]
 pub(in crate::postgresql) struct Archiver {
-    task: Option<Task<Progress>>,
+    task: Option<Job<Progress>>,
     due: Duration,
     progress: Progress,
 }
@@ -291,7 +291,7 @@ impl Archiver {
             (self.progress, self.due) = Default::default();
         } else if self.task.is_none() && now() >= self.due {
             let (instance, progress) = (instance.clone(), self.progress.clone());
-            self.task = Some(Task::start(move || progress.round(&instance, may_archive)));
+            self.task = Some(Job::start(move || progress.round(&instance, may_archive)));
         }
     }
 

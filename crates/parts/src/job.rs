@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 /// Work in a thread, which has the credentials of the thread that started it.
-pub(super) struct Task<T>(Receiver<Result<T, String>>);
+pub(crate) struct Job<T>(Receiver<Result<T, String>>);
 
-impl<T: Send + 'static> Task<T> {
-    pub(super) fn start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Self {
+impl<T: Send + 'static> Job<T> {
+    pub(crate) fn start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Self {
         let (sender, receiver) = channel();
         // A failure drops the sender, which `result` reports.
         let _ = thread::Builder::new().spawn(move || _ = sender.send(work()));
@@ -16,7 +16,7 @@ impl<T: Send + 'static> Task<T> {
     }
 
     /// The result, if it is ready `within` this time.
-    pub(super) fn result(&self, within: Duration) -> Option<Result<T, String>> {
+    pub(crate) fn result(&self, within: Duration) -> Option<Result<T, String>> {
         match self.0.recv_timeout(within) {
             Ok(result) => Some(result),
             Err(RecvTimeoutError::Timeout) => None,

@@ -14,7 +14,7 @@ use hastmon_replica::{DiskFault, Report};
 use rustix::fs::{Access, OFlags, access, major, minor, statvfs};
 use rustix::io::Errno;
 
-use super::files;
+use crate::files;
 use crate::program::{now, sleep};
 use crate::unchanged::Unchanged;
 
@@ -29,11 +29,18 @@ const MAX_OVERDUE: Duration = Duration::from_secs(60);
 /// An error counts after this time. A query that fills the disk with temporary files frees them sooner.
 const ERROR_TIME: Duration = Duration::from_secs(2);
 /// With less free space than this, tables cannot grow and a promotion fails.
-pub(super) const MIN_FREE_BYTES: u64 = 1 << 20;
+pub(crate) const MIN_FREE_BYTES: u64 = 1 << 20;
 /// Two WAL segments: one for a new timeline, and one to continue it.
 const LOW_FREE_BYTES: u64 = 32 << 20;
-/// The file is removed as soon as it is open. Backups and `pg_rewind` ignore names with this prefix.
-const TEST_FILE: &str = "pgsql_tmp.hastmon-test";
+
+/// The places in which one kind of server writes.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    /// Lists a data directory, and those of its directories that may be on other disks.
+    pub(crate) places: fn(&Path) -> Vec<PathBuf>,
+    /// A name that the server and its tools ignore. The file is removed as soon as it is open.
+    pub(crate) test_file: &'static str,
+}
 
 /// The watch over one server's disks. Clones share it.
 #[derive(Clone, Default)]
@@ -63,12 +70,12 @@ impl DiskWatch {
     }
 
     /// Call it as the server's user. The watch ends with the server, because its files would prevent an unmount.
-    pub(super) fn set_running(&self, data: &Path, is_running: bool) {
+    pub(crate) fn set_running(&self, layout: Layout, data: &Path, is_running: bool) {
         let mut state = self.state();
         state.is_wanted = is_running;
         if is_running && !state.has_thread {
             let (watch, data) = (self.clone(), data.to_owned());
-            state.has_thread = thread::Builder::new().spawn(move || watch.run(&data)).is_ok();
+            state.has_thread = thread::Builder::new().spawn(move || watch.run(layout, &data)).is_ok();
         }
     }
 
@@ -90,10 +97,10 @@ impl DiskWatch {
         report
     }
 
-    fn run(&self, data: &Path) {
+    fn run(&self, layout: Layout, data: &Path) {
         let (mut open, mut failing) = (BTreeMap::new(), Unchanged::default());
         loop {
-            let found = self.round(data, &mut open);
+            let found = self.round(layout, data, &mut open);
             let is_lasting = failing.age(found.as_ref().is_some_and(|(fault, _)| fault.is_failure())) >= ERROR_TIME;
             let mut state = self.state();
             if !state.is_wanted || Arc::strong_count(&self.0) == 1 {
@@ -107,21 +114,21 @@ impl DiskWatch {
         }
     }
 
-    /// Tests each file system of the data, the WAL and the tablespaces. `open` has the test file of each device.
-    fn round(&self, data: &Path, open: &mut BTreeMap<u64, File>) -> Option<(DiskFault, PathBuf)> {
+    /// Tests each file system of the server. `open` has the test file of each device.
+    fn round(&self, layout: Layout, data: &Path, open: &mut BTreeMap<u64, File>) -> Option<(DiskFault, PathBuf)> {
         let begin = |directory: &Path, device| {
             self.state().pending = Some(Test { began: now(), directory: directory.to_owned(), device });
         };
         begin(data, None);
         let (mut seen, mut worst) = (BTreeSet::new(), None);
-        for directory in places(data) {
+        for directory in (layout.places)(data) {
             begin(&directory, None);
             let result = fs::metadata(&directory).map(|found| found.dev()).and_then(|device| {
                 if !seen.insert(device) {
                     return Ok(None);
                 }
                 begin(&directory, Some(device));
-                let file = write_block(&directory, open.remove(&device))?;
+                let file = write_block(&directory, layout.test_file, open.remove(&device))?;
                 open.insert(device, file);
                 space(&directory)
             });
@@ -130,11 +137,6 @@ impl DiskWatch {
         open.retain(|device, _| seen.contains(device));
         worst
     }
-}
-
-/// The directories of the data, the WAL and the tablespaces.
-fn places(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    [data.to_owned(), data.join("pg_wal")].into_iter().chain(files::entries(&data.join("pg_tblspc")))
 }
 
 fn space(directory: &Path) -> io::Result<Option<DiskFault>> {
@@ -146,17 +148,17 @@ fn space(directory: &Path) -> io::Result<Option<DiskFault>> {
 }
 
 /// Whether each file system of a server is known to have enough room for it.
-pub(super) fn has_space(data: &Path) -> bool {
-    places(data).all(|directory| matches!(space(&directory), Ok(None)))
+pub(crate) fn has_space(layout: Layout, data: &Path) -> bool {
+    (layout.places)(data).iter().all(|directory| matches!(space(directory), Ok(None)))
 }
 
 /// The file is reused, because a new one would force a commit of the file system's journal.
-fn write_block(directory: &Path, open: Option<File>) -> io::Result<File> {
+fn write_block(directory: &Path, name: &str, open: Option<File>) -> io::Result<File> {
     access(directory, Access::WRITE_OK)?;
     let create = || {
-        let path = directory.join(TEST_FILE);
-        let file = crate::files::open(&path, OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW)?;
-        crate::files::remove(&path).map(|()| file)
+        let path = directory.join(name);
+        let file = files::open(&path, OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW)?;
+        files::remove(&path).map(|()| file)
     };
     let file = open.map_or_else(create, Ok)?;
     file.write_all_at(&[1; 4096], 0)?;
@@ -166,7 +168,7 @@ fn write_block(directory: &Path, open: Option<File>) -> io::Result<File> {
 /// The number of writes that a block device has completed.
 fn completed_writes(device: u64) -> Option<u64> {
     let number = [major(device).to_string(), minor(device).to_string()];
-    let table = files::text(Path::new("/proc/diskstats"));
+    let table = files::read_text(Path::new("/proc/diskstats")).ok()?;
     table.lines().find(|line| line.split_whitespace().take(2).eq(&number))?.split_whitespace().nth(7)?.parse().ok()
 }
 
