@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use hastmon_replica::{Audit, CopyState, Evidence, Finding, Report};
@@ -17,6 +16,7 @@ use sha2::{Digest as _, Sha256};
 pub(crate) use self::address::{connect_through, not_listening};
 pub(crate) use self::next_start::{Inputs, NextStart, START_TIMEOUT, free_port};
 pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
+use crate::job::Job;
 use crate::program::now;
 use crate::replica::ReplicaSetup;
 
@@ -64,24 +64,25 @@ pub(crate) struct Memory {
 
 /// Work that is repeated in a thread. A round that hangs holds up the later ones.
 struct Rounds<T> {
-    thread: Option<JoinHandle<T>>,
+    job: Option<Job<T>>,
     is_outdated: bool,
     due: Duration,
 }
 
 impl<T: Send + 'static> Rounds<T> {
     const fn new() -> Self {
-        Self { thread: None, is_outdated: false, due: Duration::ZERO }
+        Self { job: None, is_outdated: false, due: Duration::ZERO }
     }
 
     /// Returns the result of a round that has ended, or begins one if it is due.
     fn poll<W: FnOnce() -> T + Send + 'static>(&mut self, prepare: impl FnOnce() -> W) -> Option<T> {
-        if let Some(ended) = self.thread.take_if(|thread| thread.is_finished()) {
-            return ended.join().ok().filter(|_| !self.is_outdated);
+        if let Some(ended) = Job::finish(&mut self.job, Duration::ZERO) {
+            return ended.ok().filter(|_| !self.is_outdated);
         }
-        if self.thread.is_none() && now() >= self.due {
-            let thread = thread::Builder::new().spawn(prepare()).ok();
-            *self = Self { thread, is_outdated: false, due: now() + INTERVAL };
+        if self.job.is_none() && now() >= self.due {
+            let work = prepare();
+            let job = Job::try_start(move || Ok(work())).ok();
+            *self = Self { job, is_outdated: false, due: now() + INTERVAL };
         }
         None
     }

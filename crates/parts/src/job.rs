@@ -8,11 +8,25 @@ use std::time::Duration;
 pub(crate) struct Job<T>(Receiver<Result<T, String>>);
 
 impl<T: Send + 'static> Job<T> {
-    pub(crate) fn start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Self {
+    /// Begins the work, or fails if no thread can be started.
+    pub(crate) fn try_start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<Self, String> {
         let (sender, receiver) = channel();
-        // A failure drops the sender, which `result` reports.
-        let _ = thread::Builder::new().spawn(move || _ = sender.send(work()));
-        Self(receiver)
+        match thread::Builder::new().spawn(move || _ = sender.send(work())) {
+            Ok(_) => Ok(Self(receiver)),
+            Err(error) => Err(format!("cannot start a thread: {error}")),
+        }
+    }
+
+    /// Begins the work. If no thread can be started, the result is an error.
+    pub(crate) fn start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Self {
+        Self::try_start(work).unwrap_or_else(|_| Self(channel().1))
+    }
+
+    /// Removes a job that ends `within` this time from its slot, and returns its result.
+    pub(crate) fn finish(slot: &mut Option<Self>, within: Duration) -> Option<Result<T, String>> {
+        let result = slot.as_ref()?.result(within)?;
+        *slot = None;
+        Some(result)
     }
 
     /// The result, if it is ready `within` this time.
@@ -22,5 +36,20 @@ impl<T: Send + 'static> Job<T> {
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => Some(Err("cannot start a thread".to_owned())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_stays_in_its_slot_until_it_has_ended() {
+        let (sender, receiver) = channel::<u8>();
+        let mut slot = Some(Job::start(move || Ok(receiver.recv().unwrap())));
+        assert_eq!(Job::finish(&mut slot, Duration::ZERO), None);
+        sender.send(7).unwrap();
+        assert_eq!(Job::finish(&mut slot, Duration::MAX), Some(Ok(7)));
+        assert!(slot.is_none());
     }
 }

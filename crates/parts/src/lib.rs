@@ -10,6 +10,7 @@ use std::time::Duration;
 pub mod account;
 pub mod address;
 mod audit;
+mod backoff;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;

@@ -2,10 +2,9 @@
 //! must not delay a thaw or a takeover.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::thread;
 use std::time::Duration;
 
+use crate::job::Job;
 use crate::replica::ReplicaSetup;
 
 /// How long the first lookup is waited for. Later ones are not.
@@ -18,24 +17,21 @@ pub(super) type Ends = Result<[IpAddr; 2], String>;
 #[derive(Default)]
 pub(super) struct Lookup {
     result: Option<Ends>,
-    pending: Option<Receiver<Ends>>,
+    pending: Option<Job<[IpAddr; 2]>>,
 }
 
 impl Lookup {
     /// Returns the latest result, and begins a new lookup unless one is in progress.
     pub(super) fn ends(&mut self, setup: &ReplicaSetup, network: usize) -> Ends {
-        let pending = self.pending.take().unwrap_or_else(|| {
-            let (sender, receiver) = mpsc::channel();
+        if self.pending.is_none() {
             let hosts = [setup.own_hosts.get(network), setup.peers.first().and_then(|(_, hosts)| hosts.get(network))];
             let hosts = hosts.map(Option::<&String>::cloned);
-            // Without a thread the channel closes, and the next call tries again.
-            let _ = thread::Builder::new().spawn(move || sender.send(find(hosts)));
-            receiver
-        });
-        match pending.recv_timeout(if self.result.is_none() { FIRST_WAIT } else { Duration::ZERO }) {
-            Ok(ends) => self.result = Some(ends),
-            Err(RecvTimeoutError::Timeout) => self.pending = Some(pending),
-            Err(RecvTimeoutError::Disconnected) => {}
+            // Without a thread, the next call tries again.
+            self.pending = Job::try_start(move || find(hosts)).ok();
+        }
+        let wait = if self.result.is_none() { FIRST_WAIT } else { Duration::ZERO };
+        if let Some(ends) = Job::finish(&mut self.pending, wait) {
+            self.result = Some(ends);
         }
         self.result.get_or_insert_with(|| Err("the name service does not answer".to_owned())).clone()
     }

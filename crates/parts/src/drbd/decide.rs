@@ -11,12 +11,12 @@ use super::device::{Content, Metadata};
 use super::kernel::{Disk, Entry, Generations, JUST_CREATED, Link, State};
 use super::notes::Stage;
 use super::record::{Doubt, Record, Seen, Writes};
+use crate::backoff::Backoff;
 
 /// A connection that is not established in this time is set up again, because its addresses or secret may have changed.
 const RECONNECT_AFTER: Duration = Duration::from_secs(30);
 /// A failed disk is left alone for this long before it is tried again. The time doubles with each recent failure.
-const REATTACH_AFTER: Duration = Duration::from_secs(3);
-const MAX_REATTACH_DOUBLINGS: u32 = 5;
+const REATTACH_AFTER: Backoff = Backoff { first: Duration::from_secs(3), max: Duration::from_secs(96) };
 /// The primary raises the counter this often. A snapshot that is older than about three such intervals is recognized.
 const COUNTER_INTERVAL: Duration = Duration::from_secs(3);
 /// A disk that completes none of its requests for this long hangs.
@@ -334,7 +334,7 @@ fn decide_as_secondary(
         return with_problem(&mut decision.report, CopyState::Failed, why);
     }
     let is_blank = facts.generation() == Some(JUST_CREATED);
-    let reattach_after = REATTACH_AFTER * (1 << facts.disk_failures.min(MAX_REATTACH_DOUBLINGS));
+    let reattach_after = REATTACH_AFTER.doubled(facts.disk_failures);
     decision.step = match goal {
         Goal::Observe => None,
         Goal::Stop => Some(Step::Down),

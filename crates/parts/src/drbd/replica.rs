@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 
 use hastmon_replica::{Act, CopyId, CopyState, DiskFault, Evidence, Goal, Ground, Initialization, Replica, Report};
@@ -16,6 +15,7 @@ use super::kernel::{self, Disk, Entry, Generations, Live, State, tool};
 use super::notes::{Note, Notes};
 use super::record::Record;
 use crate::files::{self, Replace};
+use crate::job::Job;
 use crate::program::now;
 use crate::replica::ReplicaSetup;
 use crate::unchanged::Unchanged;
@@ -46,15 +46,10 @@ impl<T: Clone> Cached<T> {
 }
 
 /// An order of `replica init`, which runs in a thread because it can take minutes.
-struct Job {
+struct InitJob {
     order: Initialization,
-    thread: Option<JoinHandle<Result<(), String>>>,
+    thread: Option<Job<()>>,
     error: Option<String>,
-}
-
-/// Runs slow work in a thread.
-fn spawn(work: impl FnOnce() -> Result<(), String> + Send + 'static) -> Result<JoinHandle<Result<(), String>>, String> {
-    thread::Builder::new().spawn(work).map_err(|error| format!("cannot start a thread: {error}"))
 }
 
 /// The DRBD copy on this node.
@@ -78,13 +73,13 @@ pub struct DrbdReplica {
     counter: Unchanged<Option<u64>>,
     files: Unchanged<Option<SystemTime>>,
     /// The attachment in progress. After a crash, it replays the activity log, which takes a slow disk minutes.
-    attaching: Option<JoinHandle<Result<(), String>>>,
+    attaching: Option<Job<()>>,
     verified_in: Option<u64>,
     /// How often the disk has failed recently, and when it last did.
     disk_failures: (u32, Duration),
     /// The last step, when it was taken, and its error.
     last: Option<(Step, Duration, Option<String>)>,
-    job: Option<Job>,
+    job: Option<InitJob>,
     /// The present [`Goal::Stop`] has been reached.
     has_stopped: bool,
     /// The last report that rests on a complete observation.
@@ -299,7 +294,7 @@ impl DrbdReplica {
             Step::Attach => {
                 down().and_then(|()| drbdadm(&["new-resource", "new-minor"]))?;
                 let minor = definition.minor;
-                self.attaching = Some(spawn(move || {
+                self.attaching = Some(Job::try_start(move || {
                     kernel::tool_within("drbdadm", &["attach", &name], None)?;
                     // A copy also works at DRBD's own rates.
                     let _ = definition::set_missing_rates(&name, minor);
@@ -327,8 +322,8 @@ impl DrbdReplica {
                 down()?;
                 let (approval, job_order, definition) = (*approval, order.clone(), definition.clone());
                 let work = move || definition.initialize(approval, &job_order, &definition.content(None)?);
-                let thread = spawn(work)?;
-                self.job = Some(Job { order: order.clone(), thread: Some(thread), error: None });
+                let thread = Job::try_start(work)?;
+                self.job = Some(InitJob { order: order.clone(), thread: Some(thread), error: None });
                 Ok(())
             }
         }
@@ -362,7 +357,7 @@ impl DrbdReplica {
 
     /// The report while the disk is being attached, and once if that has failed.
     fn attach_report(&mut self) -> Option<Report> {
-        let Some(thread) = self.attaching.take_if(|thread| thread.is_finished()) else {
+        let Some(result) = Job::finish(&mut self.attaching, Duration::ZERO) else {
             let detail = Some("attaching the disk".to_owned());
             return self.attaching.is_some().then(|| Report {
                 state: CopyState::Preparing,
@@ -370,7 +365,7 @@ impl DrbdReplica {
                 ..Report::default()
             });
         };
-        let why = thread.join().unwrap_or_else(|_| Err("attaching the disk was aborted".to_owned())).err()?;
+        let why = result.err()?;
         self.last = Some((Step::Attach, now(), Some(why.clone())));
         Some(Report { state: CopyState::Failed, detail: Some(why), ..Report::default() })
     }
@@ -386,8 +381,8 @@ impl DrbdReplica {
     /// The report on `replica init` while it runs, and for as long as the daemon waits for its result.
     fn job_report(&mut self) -> Option<Report> {
         let job = self.job.as_mut()?;
-        if let Some(thread) = job.thread.take_if(|thread| thread.is_finished()) {
-            job.error = thread.join().unwrap_or_else(|_| Err("the initialization was aborted".to_owned())).err();
+        if let Some(result) = Job::finish(&mut job.thread, Duration::ZERO) {
+            job.error = result.err();
             self.content.0 = None;
         }
         let (state, detail) = match (&job.thread, &job.error) {

@@ -16,14 +16,14 @@ use super::settings::Source;
 use super::side::Marks;
 use super::standby::Sample;
 use super::torn_record::TornRecord;
+use crate::backoff::Backoff;
 use crate::job::Job;
 use crate::program::now;
 
 /// How long a step waits for a comparison. Most take less, and the primary's commits may be waiting for this copy.
 const COMPARISON_WAIT: Duration = Duration::from_millis(200);
-/// The delay between comparisons doubles from the first value to the second.
-const MIN_DELAY: Duration = Duration::from_millis(100);
-const MAX_DELAY: Duration = Duration::from_secs(2);
+/// The delay between comparisons.
+const DELAY: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(2) };
 /// An attached standby that has not streamed for this long is compared again.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
@@ -63,7 +63,7 @@ impl Follower {
             node: node.to_owned(),
             task: None,
             due: Duration::ZERO,
-            delay: MIN_DELAY,
+            delay: DELAY.first,
             // A rebuilt copy may need more WAL from its source before it accepts connections.
             may_attach: role == Some(LastRole::Standby)
                 && Mark::unproven(marks).is_some_and(|mark| mark.source == primary.member.copy),
@@ -98,7 +98,7 @@ impl Follower {
         let is_attached = sample.source.slot == self.slot();
         self.may_attach |= is_attached;
         if is_attached && sample.interrupted_for.is_none() && !self.is_diverged {
-            (self.task, self.problem, self.delay) = (None, None, MIN_DELAY);
+            (self.task, self.problem, self.delay) = (None, None, DELAY.first);
             return None;
         }
         // The end of the local WAL must not move during the comparison.
@@ -159,7 +159,7 @@ impl Follower {
         }
         let result = self.task.as_ref()?.result(wait)?;
         (self.task, self.plan, self.due) = (None, None, now() + self.delay);
-        self.delay = (self.delay * 2).min(MAX_DELAY);
+        self.delay = DELAY.after(self.delay);
         self.problem = result.as_ref().err().cloned();
         let finding = result.ok()?;
         self.is_diverged = matches!(finding, Finding::NeedsRebuild(..));

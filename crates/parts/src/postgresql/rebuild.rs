@@ -38,6 +38,7 @@ use super::instance::Instance;
 use super::need::Method;
 use super::side::Entry;
 use super::{control, files, processes};
+use crate::backoff::Backoff;
 use crate::names::file_name;
 use crate::program::{last_lines, now};
 use crate::unchanged::Unchanged;
@@ -48,8 +49,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(1800);
 /// A rebuild without progress for this long gets the hint below. Heartbeats are small, so they pass where data does not.
 const QUIET_TIME: Duration = Duration::from_secs(30);
 const MTU_HINT: &str = "no progress; unless a disk is busy, check the MTU: large packets may be getting lost";
-/// The longest delay after failed rebuilds. It doubles from one second, because each attempt burdens the primary.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// The delay after failed rebuilds. It doubles, because each attempt burdens the primary.
+const RETRY_DELAY: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
 
 /// The rebuilds of one copy.
 #[derive(Default)]
@@ -158,7 +159,7 @@ impl Rebuilder {
         let (lock, log) =
             (files::open(&instance.path(Entry::RebuildLock))?, files::open(&instance.path(Entry::RebuildLog))?);
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| "another rebuild is running".to_owned())?;
-        self.retry_delay = (self.retry_delay * 2).clamp(Duration::from_secs(1), MAX_RETRY_DELAY);
+        self.retry_delay = RETRY_DELAY.after(self.retry_delay);
         (self.cancel, self.output, self.last_active) = (Arc::default(), Unchanged::default(), now());
         let job = Job { instance: instance.clone(), mark, lock, log, cancel: Arc::clone(&self.cancel) };
         let thread = thread::Builder::new().spawn(move || job.run(order.as_ref()));

@@ -13,13 +13,13 @@ use super::instance::Instance;
 use super::permissions::{self, is_denied, set_mode};
 use super::side::Entry;
 use super::{files, processes, rebuild};
+use crate::backoff::Backoff;
 use crate::files::{Replace, replace_file, sibling};
 use crate::job::Job;
 use crate::program::{now, run};
 
-/// The delay between two rounds doubles from the first value to the second, because each round visits all data files.
-const MIN_DELAY: Duration = Duration::from_millis(500);
-const MAX_DELAY: Duration = Duration::from_secs(15);
+/// The delay between two rounds doubles, because each round visits all data files.
+const DELAY: Backoff = Backoff { first: Duration::from_millis(500), max: Duration::from_secs(15) };
 /// A server writes a lock file within this time after it has created it.
 const LOCK_WRITE_TIME: Duration = Duration::from_secs(5);
 /// hastmon's files that must be usable, and whose content is not needed again or is written again.
@@ -52,7 +52,7 @@ impl Repair {
     /// A step for a copy that does not work. The server's files are repaired only if it `is_down`.
     pub(super) fn step(&mut self, instance: &Instance, is_down: bool) {
         if self.task.take_if(|task| task.result(Duration::ZERO).is_some()).is_some() {
-            self.delay = (self.delay * 2).clamp(MIN_DELAY, MAX_DELAY);
+            self.delay = DELAY.after(self.delay);
             self.due = now() + self.delay;
         }
         if self.task.is_none() && now() >= self.due {

@@ -16,12 +16,13 @@ pub(super) use self::down::{Damage, Diagnosis, Down, Trial, wants_server};
 use self::down::{decide_in_trial, decide_while_down, starting};
 use super::instance::HUNG_AFTER;
 use super::keep::Save;
+use crate::backoff::Backoff;
 
 /// The time after which the primary's next address is tried. By default it delays a full synchronization by 5 s.
 const NEXT_HOST_AFTER: Duration = Duration::from_secs(10);
-/// That time doubles after each round of addresses, at most so often. A primary may delay the synchronization for longer,
+/// That time doubles after each round of addresses. A primary may delay the synchronization for longer,
 /// for example while it rewrites a large log, and each change of the address begins that wait again.
-const MAX_DOUBLINGS: usize = 4;
+const PATIENCE: Backoff = Backoff { first: NEXT_HOST_AFTER, max: Duration::from_secs(160) };
 /// The interval for repeating SIGTERM. The server ignores the signal if it cannot save.
 const TERMINATE_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
@@ -260,7 +261,7 @@ fn follow(
     }
     let decision = connecting(primary, facts, answer);
     let rounds = answer.retries / primary.hosts.len().max(1);
-    let patience = NEXT_HOST_AFTER * (1 << rounds.min(MAX_DOUBLINGS));
+    let patience = PATIENCE.doubled(u32::try_from(rounds).unwrap_or(u32::MAX));
     if index.is_some() && (answer.copied.is_some() || answer.unlinked_for < patience) {
         return decision;
     }

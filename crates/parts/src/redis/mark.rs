@@ -2,13 +2,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::lineage::Lineage;
 use super::storage::Fingerprint;
 use crate::files::{self, Replace, replace_file};
+use crate::job::Job;
 
 /// The file with the latest [`Mark`].
 const MARK: &str = "redis-files";
@@ -29,7 +30,7 @@ pub(super) struct Marks {
     /// No thread has been given the latest mark.
     is_sync_due: bool,
     /// Returns the serial number of the mark that it has written.
-    job: Option<JoinHandle<io::Result<Option<u64>>>>,
+    job: Option<Job<Option<u64>>>,
     synced_serial: Option<u64>,
 }
 
@@ -68,24 +69,26 @@ impl Marks {
 
     /// Continues to bring the latest mark to disk. Returns the serial number of the one that is there.
     pub(super) fn sync(&mut self) -> Option<u64> {
-        if self.job.as_ref().is_some_and(JoinHandle::is_finished) {
-            self.wait();
-        }
+        self.wait_at_most(Duration::ZERO);
         if self.is_sync_due
             && self.job.is_none()
             && let Some(mark) = self.latest.clone()
         {
             let path = self.directory.join(SYNCED_MARK);
             let work = move || write(&path, &mark, Replace::DURABLE).map(|()| mark.lineage.serial);
-            self.job = thread::Builder::new().spawn(work).ok();
+            self.job = Job::try_start(move || work().map_err(|error| error.to_string())).ok();
             self.is_sync_due = self.job.is_none();
         }
         self.synced_serial
     }
 
     fn wait(&mut self) {
-        match self.job.take().map(JoinHandle::join) {
-            Some(Ok(Ok(serial))) => self.synced_serial = serial,
+        self.wait_at_most(Duration::MAX);
+    }
+
+    fn wait_at_most(&mut self, time: Duration) {
+        match Job::finish(&mut self.job, time) {
+            Some(Ok(serial)) => self.synced_serial = serial,
             Some(_) => self.is_sync_due = true,
             None => {}
         }

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
-use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use hastmon_replica::{Approval, Ground, human_bytes};
 use rustix::fs::OFlags;
@@ -14,13 +14,14 @@ use super::keep::Keeper;
 use super::logs::{has_command, intact_part, listed_logs, manifest_for};
 use super::storage::Storage;
 use crate::files::{self, Replace, replace_file};
+use crate::job::Job;
 use crate::kept::Worth;
 
 /// The examination and the repair of one set of files.
 #[derive(Default)]
 pub(super) struct Repair {
     plan: Option<Plan>,
-    job: Option<JoinHandle<Plan>>,
+    job: Option<Job<Plan>>,
 }
 
 enum Plan {
@@ -41,8 +42,8 @@ struct Log {
 
 impl Repair {
     pub(super) fn damage(&mut self) -> Damage {
-        if let Some(job) = self.job.take_if(|job| job.is_finished()) {
-            self.plan = Some(job.join().unwrap_or(Plan::Nothing));
+        if let Some(result) = Job::finish(&mut self.job, Duration::ZERO) {
+            self.plan = Some(result.unwrap_or(Plan::Nothing));
         }
         match self.plan {
             _ if self.job.is_some() => Damage::InWork,
@@ -54,7 +55,7 @@ impl Repair {
     }
 
     fn begin(&mut self, work: impl FnOnce() -> Plan + Send + 'static) -> Result<(), String> {
-        self.job = Some(thread::Builder::new().spawn(work).map_err(|why| format!("cannot start a thread: {why}"))?);
+        self.job = Some(Job::try_start(move || Ok(work()))?);
         Ok(())
     }
 
