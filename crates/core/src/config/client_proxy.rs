@@ -12,7 +12,7 @@ use super::address::Address;
 use super::format::{format_duration, quote};
 use super::params::Name;
 use super::problem::Problem;
-use super::{program, value};
+use super::{value, words};
 use crate::time::Duration;
 
 /// The most proxies of one resource. Each takes a thread during a client hold.
@@ -77,7 +77,7 @@ impl ClientProxy {
         let incomplete = || (words.len(), Problem::IncompletePart { form });
         let count = if is_script { 1 } else { words.iter().take_while(|word| !word.contains('=')).count() };
         let Some((targets @ [first, ..], options)) = words.split_at_checked(count) else { return Err(incomplete()) };
-        program::pairs(options, count, Problem::NotAnOption)?;
+        words::pairs(options, count, Problem::NotAnOption)?;
         let (mut wait, mut limit, mut is_optional) = (DEFAULT_WAIT, DEFAULT_LIMIT, false);
         let (mut databases, mut user, mut password_file) = (None, DEFAULT_USER, None);
         for (at, (name, text)) in (count..).zip(options.iter().filter_map(|word| word.split_once('='))) {

@@ -1,16 +1,12 @@
-//! The `drbd` line, and the rules for a resource that has one.
+//! The `drbd` line.
 
 use alloc::borrow::{Cow, ToOwned as _};
-use alloc::format;
+use alloc::string::String;
 
-use super::diagnostic::Problems;
 use super::limits::MAX_PATH_LEN;
-use super::params::Name;
 use super::problem::Problem;
-use super::program::{Part, pairs, usage};
-use super::replication::Replication;
-use super::syntax::{PartLine, Section};
 use super::value;
+use super::words::{PathAndOptions, pairs};
 use crate::time::Duration;
 
 /// The port of minor 0. Each further minor uses the next port, so that a second resource needs only `minor=`.
@@ -19,7 +15,7 @@ const FIRST_PORT: u16 = 7788;
 const MIN_DETACH_TIME: Duration = Duration::from_secs(10);
 const MAX_DETACH_TIME: Duration = Duration::from_secs(3600);
 /// The path of a DRBD device, before its minor number.
-const DEVICE_PREFIX: &str = "/dev/drbd";
+pub(super) const DEVICE_PREFIX: &str = "/dev/drbd";
 
 /// The values of a `drbd` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,33 +46,28 @@ pub struct DrbdOptions {
     pub network: usize,
 }
 
-impl Part {
-    /// The options of a `drbd` part, with their defaults.
-    pub fn drbd_options(&self) -> Option<DrbdOptions> {
-        let Self::Drbd { options, .. } = self else { return None };
+impl DrbdOptions {
+    /// Reads the options of a `drbd` part, with their defaults.
+    pub fn of(options: &[(String, String)]) -> Self {
         let option = |wanted| options.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
-        Some(DrbdOptions {
+        Self {
             compares: option("compare").is_none_or(|text| value::switch(text).unwrap_or(true)),
             detach_after: option("detach_after").and_then(detach_time),
             network: option("network").and_then(|text| text.parse::<usize>().ok()?.checked_sub(1)).unwrap_or(0),
-        })
+        }
     }
+}
 
-    /// The values of a `drbd` part, with their defaults.
-    pub fn drbd(&self) -> Option<DrbdLine<'_>> {
-        let Self::Drbd { disk, options } = self else { return None };
+impl<'a> DrbdLine<'a> {
+    /// Reads the values of a `drbd` part, with their defaults.
+    pub fn of(disk: &'a str, options: &'a [(String, String)]) -> Self {
         if !disk.starts_with('/') {
-            return Some(DrbdLine::Existing(disk));
+            return Self::Existing(disk);
         }
         let option = |wanted| options.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
         let minor = option("minor").and_then(|text| text.parse().ok()).unwrap_or(0);
         let port = option("port").and_then(|text| text.parse().ok()).unwrap_or(FIRST_PORT + u16::from(minor));
-        Some(DrbdLine::Device { disk, minor, port, meta: option("meta") })
-    }
-
-    /// Whether the part mounts a DRBD device.
-    pub fn mounts_drbd(&self) -> bool {
-        matches!(self, Self::Filesystem { device, .. } if device.starts_with(DEVICE_PREFIX))
+        Self::Device { disk, minor, port, meta: option("meta") }
     }
 }
 
@@ -95,8 +86,7 @@ fn is_backing_device(word: &str) -> bool {
 }
 
 /// Parses the words after the keyword.
-pub(super) fn parse<'t>(words: &'t [Cow<'t, str>]) -> Result<Part, (usize, Problem<'t>)> {
-    let (disk, rest) = words.split_first().ok_or((0, Problem::IncompletePart { form: usage(Name::Drbd) }))?;
+pub(super) fn parse<'t>(disk: &'t str, rest: &'t [Cow<'t, str>]) -> PathAndOptions<'t> {
     let is_name = is_plain(disk, "_.-") && !disk.starts_with(['-', '.']) && disk != "all";
     if !is_name && !is_backing_device(disk) {
         return Err((0, Problem::NotADrbdDisk(disk)));
@@ -120,51 +110,13 @@ pub(super) fn parse<'t>(words: &'t [Cow<'t, str>]) -> Result<Part, (usize, Probl
             return Err((at, Problem::InvalidDrbd(why)));
         }
     }
-    Ok(Part::Drbd { disk: disk.as_ref().to_owned(), options })
-}
-
-/// Reports what does not fit the `drbd` line `first` of a resource.
-pub(super) fn check(
-    file: &Section,
-    section: &Section,
-    first: &PartLine,
-    replication: &Replication,
-    problems: &mut Problems,
-) {
-    let Some(line) = first.part.drbd() else { return };
-    if replication.data_nodes.len() != 2 {
-        problems.report(first.keyword.clone(), &Problem::DrbdNeedsTwoNodes(replication.data_nodes.len()));
-    }
-    let network = first.part.drbd_options().map_or(0, |options| options.network);
-    let mut data_nodes = file.node_lines.iter().filter(|node| replication.data_nodes.contains(&node.name));
-    if data_nodes.any(|node| node.address.paths().count() <= network) {
-        problems.report(first.keyword.clone(), &Problem::InvalidDrbd("a data node has no address in this `network`"));
-    }
-    if let Some(setting) = section.setting(Name::ReplicaOnly) {
-        problems
-            .report(setting.span.clone(), &Problem::InvalidDrbd("both copies of DRBD can take over: remove this line"));
-    }
-    for other in &section.parts {
-        let Part::Filesystem { device, .. } = &other.part else { continue };
-        let is_other_minor = |minor| {
-            device.strip_prefix(DEVICE_PREFIX).is_some_and(|rest| rest.parse::<u32>().is_ok())
-                && *device != format!("{DEVICE_PREFIX}{minor}")
-        };
-        let problem = match line {
-            DrbdLine::Device { disk, minor, .. } if device == disk || is_other_minor(minor) => {
-                Problem::NotTheDrbdDevice(minor)
-            }
-            _ if other.part.mounts_drbd() && other.keyword.start < first.keyword.start => {
-                Problem::InvalidDrbd("parts start in their order: move this line below the `drbd` line")
-            }
-            _ => continue,
-        };
-        problems.report(other.value.clone(), &problem);
-    }
+    Ok((disk.to_owned(), options))
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::format;
+
     use super::*;
     use crate::config::{NodeName, load};
 

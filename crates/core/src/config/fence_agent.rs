@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::format::quote;
 use super::problem::Problem;
 use super::secret::MASK;
-use super::{mask, program};
+use super::{mask, words};
 
 /// The value of [`Resource::fence`](super::Resource::fence) when agents take the place of a script.
 pub(super) const IN_PLACE_OF_SCRIPT: &str = "fence_agent";
@@ -38,7 +38,7 @@ impl FenceAgent {
         if !is_name && !agent.starts_with('/') {
             return Err((1, Problem::NotAFenceAgent));
         }
-        let options = program::pairs(options, 2, Problem::NotAnOption)?;
+        let options = words::pairs(options, 2, Problem::NotAnOption)?;
         for (at, (name, value)) in (2..).zip(&options) {
             let problem = match name.as_str() {
                 "action" if matches!(value.as_str(), "off" | "reboot") => continue,

@@ -7,6 +7,7 @@
 //! - `lexer`: text -> tokens with spans;
 //! - `syntax`: tokens -> a tree of sections and settings; `value`, `address` and `key` validate the values;
 //! - `program`: the parts of a resource, or the script that runs it;
+//! - `words`: the helpers that the parsers of whole lines share;
 //! - `probe`, `probe_line` and `url`: the `check` and `require` lines of a resource;
 //! - `mask`: finds passwords in the arguments of a part;
 //! - `masked_text`: a text with its secrets masked, for a diff;
@@ -78,6 +79,7 @@ mod tests;
 mod text;
 mod url;
 mod value;
+mod words;
 
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;

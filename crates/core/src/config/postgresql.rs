@@ -1,6 +1,6 @@
-//! The `pg_setting` and `pg_hba` lines: settings and access rules for the PostgreSQL servers of all nodes.
+//! The `postgresql` line, and the `pg_setting` and `pg_hba` lines with settings and access rules for all its servers.
 //!
-//! They reach the part as options that its own line does not show. A setting that needs a restart is in the resource's
+//! Those reach the part as options that its own line does not show. A setting that needs a restart is in the resource's
 //! part, so that a change of it is planned and rolled like a change of that line. The others are added only for the
 //! replica helper, which reloads the server.
 
@@ -17,6 +17,7 @@ use super::mask;
 use super::params::Name;
 use super::problem::Problem;
 use super::secret::MASK;
+use super::words::{PathAndOptions, path_and_options};
 
 /// Begins the name of a setting among the part's options.
 const OPTION_PREFIX: &str = "pg_setting.";
@@ -179,4 +180,31 @@ fn check_rule(words: &[&str]) -> Result<(), Fault> {
             .find(|at| !word(*at).contains('='))
             .map_or(Ok(()), |at| fault(at, "write an option of the method as NAME=VALUE")),
     }
+}
+
+/// Parses the words after the keyword `postgresql`.
+pub(super) fn parse<'t>(directory: &'t str, rest: &'t [Cow<'t, str>]) -> PathAndOptions<'t> {
+    let parsed = path_and_options(directory, rest)?;
+    for (at, word) in (1..).zip(rest) {
+        check_option(word).map_err(|problem| (at, problem))?;
+    }
+    Ok(parsed)
+}
+
+fn check_option(word: &str) -> Result<(), Problem<'_>> {
+    let (name, value) = word.split_once('=').unwrap_or((word, ""));
+    let (is_valid, expected) = match name {
+        "bin" | "config" | "passfile" | "waldir" | "sslrootcert" => (value.starts_with('/'), "an absolute path"),
+        "clone" => (value.contains("PGDATA"), "a command in quotes that writes a backup to $PGDATA"),
+        "superuser" => (!value.is_empty() && !value.contains('"'), "the name of a database role"),
+        "slots" => (matches!(value, "failover" | "local"), "failover or local"),
+        "user" => (!matches!(value, "" | "root"), "a user other than root"),
+        "port" => (value.parse::<u16>().is_ok() && !value.starts_with(['0', '+']), "a number from 1 to 65535"),
+        "sslmode" => (
+            matches!(value, "disable" | "prefer" | "require" | "verify-ca" | "verify-full"),
+            "disable, prefer, require, verify-ca or verify-full",
+        ),
+        _ => return Err(Problem::UnknownPostgresqlOption(name)),
+    };
+    if is_valid { Ok(()) } else { Err(Problem::InvalidPostgresqlOption { name, expected }) }
 }

@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{format_duration, quote};
 use super::limits::{MAX_DURATION, MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN, MIN_DURATION};
-pub(super) use super::mask::is_like_secret;
-use super::mask::{self, announces_secret, without_secret};
+use super::mask::{self, announces_secret, is_like_secret, without_secret};
 use super::params::Name;
 use super::postgresql::ServerLine;
 use super::problem::Problem;
 use super::process_line::ProcessLine;
 use super::secret::MASK;
 use super::value::duration_within;
+use super::words::pairs;
 use crate::time::Duration;
 
 pub(super) mod properties;
@@ -382,8 +382,7 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
     let (part, max_words) = match name {
         Name::Filesystem => (filesystem(word)?, 4),
         Name::Unit => (unit(word)?, 1),
-        Name::Postgresql | Name::Redis => return database(name, words),
-        Name::Drbd => return super::drbd::parse(words),
+        Name::Postgresql | Name::Redis | Name::Drbd => return database(name, words),
         Name::Ocf => return ocf(words),
         Name::Process => return process(words),
         _ => return labelled_address(words),
@@ -392,7 +391,7 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
 }
 
 /// The syntax of a part, for hints.
-pub(super) const fn usage(name: Name) -> &'static str {
+const fn usage(name: Name) -> &'static str {
     match name {
         Name::Filesystem => "filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]",
         Name::Postgresql => "postgresql DIRECTORY [NAME=VALUE ...]",
@@ -488,59 +487,15 @@ fn ocf<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
 
 fn database<'t>(name: Name, words: &'t [Cow<'t, str>]) -> PartResult<'t> {
     let (path, options) = words.split_first().ok_or((0, Problem::IncompletePart { form: usage(name) }))?;
-    let trimmed = path.trim_end_matches('/');
-    if !trimmed.starts_with('/') {
-        return Err((0, Problem::NotAbsolute(path)));
-    }
-    if path.len() > MAX_PATH_LEN {
-        return Err((0, Problem::LongPath(MAX_PATH_LEN)));
-    }
-    let (path, options) = (trimmed.to_owned(), pairs(options, 1, Problem::NotAnOption)?);
-    if name == Name::Redis {
-        return Ok(Part::Redis { config: path, options });
-    }
-    for (at, word) in words.iter().enumerate().skip(1) {
-        check_postgresql_option(word).map_err(|problem| (at, problem))?;
-    }
-    Ok(Part::Postgresql { directory: path, options })
-}
-
-fn check_postgresql_option(word: &str) -> Result<(), Problem<'_>> {
-    let (name, value) = word.split_once('=').unwrap_or((word, ""));
-    let (is_valid, expected) = match name {
-        "bin" | "config" | "passfile" | "waldir" | "sslrootcert" => (value.starts_with('/'), "an absolute path"),
-        "clone" => (value.contains("PGDATA"), "a command in quotes that writes a backup to $PGDATA"),
-        "superuser" => (!value.is_empty() && !value.contains('"'), "the name of a database role"),
-        "slots" => (matches!(value, "failover" | "local"), "failover or local"),
-        "user" => (!matches!(value, "" | "root"), "a user other than root"),
-        "port" => (value.parse::<u16>().is_ok() && !value.starts_with(['0', '+']), "a number from 1 to 65535"),
-        "sslmode" => (
-            matches!(value, "disable" | "prefer" | "require" | "verify-ca" | "verify-full"),
-            "disable, prefer, require, verify-ca or verify-full",
-        ),
-        _ => return Err(Problem::UnknownPostgresqlOption(name)),
-    };
-    if is_valid { Ok(()) } else { Err(Problem::InvalidPostgresqlOption { name, expected }) }
-}
-
-/// Parses words of the form `NAME=VALUE`. `first` is the index of the first one in its line.
-pub(super) fn pairs<'t>(
-    parameters: &'t [Cow<'t, str>],
-    first: usize,
-    invalid: fn(&'t str) -> Problem<'t>,
-) -> Result<Vec<(String, String)>, (usize, Problem<'t>)> {
-    let mut found: Vec<(String, String)> = Vec::with_capacity(parameters.len());
-    for (at, word) in (first..).zip(parameters) {
-        let is_name =
-            |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
-        let pair = word.split_once('=').filter(|(name, _)| is_name(name));
-        let (name, value) = pair.ok_or_else(|| (at, invalid(word)))?;
-        if found.iter().any(|(known, _)| known == name) {
-            return Err((at, Problem::ParameterTwice { name }));
+    match name {
+        Name::Redis => {
+            super::words::path_and_options(path, options).map(|(config, options)| Part::Redis { config, options })
         }
-        found.push((name.to_owned(), value.to_owned()));
+        Name::Drbd => super::drbd::parse(path, options).map(|(disk, options)| Part::Drbd { disk, options }),
+        _ => {
+            super::postgresql::parse(path, options).map(|(directory, options)| Part::Postgresql { directory, options })
+        }
     }
-    Ok(found)
 }
 
 fn process<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {

@@ -23,6 +23,7 @@ use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;
 
+mod drbd;
 mod fencing;
 mod parts;
 mod witness_instance;

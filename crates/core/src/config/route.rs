@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::address::{Address, Host};
 use super::format::quote;
+use super::mask;
 use super::problem::Problem;
-use super::program;
 
 /// The most `route` lines of a cluster. With more, reads within the providers' rate limits would be too rare.
 pub const MAX_ROUTES: usize = 64;
@@ -223,7 +223,7 @@ impl Route {
 
 fn why_invalid(provider: &Provider, is_option: bool, name: &str, value: &str) -> Option<&'static str> {
     let (is_valid, why) = match name {
-        _ if !is_option && program::is_like_secret(name) => (false, "a token belongs in the file of token_file=PATH"),
+        _ if !is_option && mask::is_like_secret(name) => (false, "a token belongs in the file of token_file=PATH"),
         _ if !is_option => {
             (is_plain(name) && provider.accepts_id(value), "this is neither a known option nor a node with its ID")
         }

@@ -2,6 +2,7 @@
 
 use core::net::IpAddr;
 
+use super::super::drbd::{DEVICE_PREFIX, DrbdLine, DrbdOptions};
 use super::super::limits::{CLEAN_STOP_TIMEOUT, DATABASE_STOP_TIMEOUT};
 use super::super::replication::ReplicationMode::{self, Async, Strict, Sync};
 use super::{Part, Program};
@@ -38,6 +39,23 @@ impl Program {
 }
 
 impl Part {
+    /// The options of a `drbd` part, with their defaults.
+    pub fn drbd_options(&self) -> Option<DrbdOptions> {
+        let Self::Drbd { options, .. } = self else { return None };
+        Some(DrbdOptions::of(options))
+    }
+
+    /// The values of a `drbd` part, with their defaults.
+    pub fn drbd(&self) -> Option<DrbdLine<'_>> {
+        let Self::Drbd { disk, options } = self else { return None };
+        Some(DrbdLine::of(disk, options))
+    }
+
+    /// Whether the part mounts a DRBD device.
+    pub fn mounts_drbd(&self) -> bool {
+        matches!(self, Self::Filesystem { device, .. } if device.starts_with(DEVICE_PREFIX))
+    }
+
     /// The directory or device of a replicated part's data, where its line names one.
     pub fn data_location(&self) -> Option<&str> {
         match self {

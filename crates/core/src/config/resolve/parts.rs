@@ -12,8 +12,8 @@ use super::super::program::{Part, Program};
 use super::super::replication::{Replication, ReplicationMode};
 use super::super::syntax::{PartLine, Section};
 use super::super::value::Value;
-use super::super::{cluster, drbd, short_name};
-use super::{Layers, node_names};
+use super::super::{cluster, short_name};
+use super::{Layers, drbd, node_names};
 use crate::types::Role;
 
 /// The resource's parts, including its own `exec` script. Without parts, the innermost `exec` script.

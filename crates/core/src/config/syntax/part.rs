@@ -39,7 +39,7 @@ impl Parser<'_, '_> {
             self.current().damaged = true;
             return;
         };
-        let names_secret = |word: &str| word.split_once('=').is_some_and(|(name, _)| program::is_like_secret(name));
+        let names_secret = |word: &str| word.split_once('=').is_some_and(|(name, _)| mask::is_like_secret(name));
         if words.iter().any(|word| names_secret(word) || mask::shown(word) != **word) {
             self.problems.hide_line(keyword.span.start);
         }
@@ -67,7 +67,7 @@ impl Parser<'_, '_> {
     /// Parses a `pg_setting` or `pg_hba` line.
     pub(super) fn server_line(&mut self, parameter: &'static Parameter, keyword: &Token) {
         let Some((mut words, mut spans)) = self.words_of_line(keyword) else { return };
-        if words.iter().any(|word| program::is_like_secret(word) || mask::shown(word) != **word) {
+        if words.iter().any(|word| mask::is_like_secret(word) || mask::shown(word) != **word) {
             self.problems.hide_line(keyword.span.end + 1);
         }
         let end = spans.last().unwrap_or(&keyword.span).clone();
@@ -157,7 +157,7 @@ impl Parser<'_, '_> {
             return;
         };
         let is_secret = |word: &str| {
-            word.split_once('=').is_some_and(|(name, _)| name != "password_file" && program::is_like_secret(name))
+            word.split_once('=').is_some_and(|(name, _)| name != "password_file" && mask::is_like_secret(name))
         };
         if let Some((_, span)) = words.iter().zip(&spans).find(|(word, _)| is_secret(word)) {
             self.problems.hide_line(span.start);
@@ -188,7 +188,7 @@ impl Parser<'_, '_> {
         let is_for_shell =
             matches!(text(invalid.span.clone()), "&" | "&&" | "|" | ";" | ">" | ">>" | "<" | "2>&1" | "\\");
         let line = text(keyword.span.start..self.problems.line_end(keyword.span.start));
-        if program::is_like_secret(line) || mask::shown(line) != line {
+        if mask::is_like_secret(line) || mask::shown(line) != line {
             self.problems.hide_line(keyword.span.start);
         } else if !takes_none && !is_for_shell {
             self.problems.hide_line(invalid.span.start);

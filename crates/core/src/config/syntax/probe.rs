@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::super::lexer::{LexError, Lexeme};
+use super::super::mask;
 use super::super::params::{Name, Parameter, ValueKind};
 use super::super::probe::{KINDS, Probe};
 use super::super::probe_line::{self, Word};
 use super::super::problem::Problem;
-use super::super::{mask, program};
 use super::{Parser, Token, raw};
 
 /// A line that continues a list of hosts is searched for a probe in this many words: enough for all options.
@@ -137,7 +137,7 @@ impl<'t> Parser<'t, '_> {
         let named = tokens.iter().find(|token| {
             let word = raw(self.text, token);
             let is_option = word.starts_with(['-', '"']) || word.contains('=');
-            (is_option && program::is_like_secret(word)) || (!word.contains("://") && !mask::secrets(word).is_empty())
+            (is_option && mask::is_like_secret(word)) || (!word.contains("://") && !mask::secrets(word).is_empty())
         });
         let offsets = credentials.into_iter().chain(query).map(|offset| first.span.start + offset);
         if let Some(from) = offsets.chain(named.map(|token| token.span.start)).min() {
