@@ -3,7 +3,6 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
-use core::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
 
@@ -116,7 +115,7 @@ pub(crate) fn has_copy(role: Role, role_on_start: Role) -> bool {
 
 fn copy_effect(old: Option<&Part>, new: Option<&Part>) -> Option<CopyEffect> {
     let (old, Some(new)) = (old?, new) else { return Some(CopyEffect::Stopped) };
-    let has_other_data = discriminant(old) != discriminant(new) || old.data_location() != new.data_location();
+    let has_other_data = !old.is_same_kind(new) || old.data_location() != new.data_location();
     let restart = if old.properties().survives_restart { CopyEffect::Restarted } else { CopyEffect::Emptied };
     (old != new).then_some(if has_other_data { CopyEffect::Moved } else { restart })
 }

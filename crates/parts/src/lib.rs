@@ -1,11 +1,12 @@
 //! The parts that a resource consists of: an address, a service manager unit, a file system, an OCF agent, a process or
-//! a script. This crate starts, stops and checks them. It knows nothing about leases, roles, other nodes or hastmon's
-//! configuration.
+//! a script. This crate starts, stops and checks them. It knows nothing about leases or roles.
 //!
 //! Calls block. Except for [`Part::watch`] and [`Part::cut_off`], they run in a separate process, which is killed if it
 //! takes too long. So a call may be interrupted at any point, and the next call must find out the actual state.
 
 use std::time::Duration;
+
+use hastmon_core::config::{self, ReplicatedKind};
 
 pub mod account;
 pub mod address;
@@ -17,6 +18,7 @@ mod control_group;
 pub mod disk;
 #[cfg(target_os = "linux")]
 pub mod drbd;
+mod drbd_plugin;
 pub mod ending;
 pub mod exec;
 pub mod files;
@@ -32,6 +34,7 @@ pub mod pgbouncer;
 #[cfg(target_os = "linux")]
 pub mod pidfile;
 mod place;
+pub mod plugin;
 pub mod postgresql;
 #[cfg(target_os = "linux")]
 pub mod proc;
@@ -48,6 +51,17 @@ pub mod watch;
 /// The environment variable that passes the parts to the helper process. It may hold secrets, so it is removed for
 /// every program started for a part.
 pub const PARTS_VARIABLE: &str = "HASTMON_PARTS";
+
+/// The implementation of a built-in replicated part; `None` for any other part.
+#[must_use]
+pub fn plugin_of(part: &config::Part) -> Option<Box<dyn plugin::Plugin + '_>> {
+    let config::Part::Replicated { kind, path, options } = part else { return None };
+    Some(match kind {
+        ReplicatedKind::Postgresql => Box::new(postgresql::PostgresqlPlugin { path, options }),
+        ReplicatedKind::Redis => Box::new(redis::RedisPlugin { path, options }),
+        ReplicatedKind::Drbd => Box::new(drbd_plugin::DrbdPlugin { path, options }),
+    })
+}
 
 /// The state of a part on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! A Redis or Valkey server with asynchronous replication. The server always starts as a replica of nothing. In that
 //! state it refuses writes, and no other server can synchronize from it.
 //!
+//! - `plugin`: the interface to the rest of hastmon
 //! - `settings`: the user's configuration, and the lines that hastmon adds
 //! - `client`: the server's protocol
 //! - `instance`: the running server, and the files through which hastmon's processes share it
@@ -24,6 +25,7 @@ mod logs;
 mod mark;
 #[cfg(test)]
 mod model_tests;
+mod plugin;
 mod repair;
 mod replica;
 mod settings;
@@ -31,5 +33,6 @@ mod snapshot;
 mod storage;
 
 pub use hooks::Redis;
+pub(crate) use plugin::RedisPlugin;
 pub use replica::RedisReplica;
 pub use settings::RedisLine;

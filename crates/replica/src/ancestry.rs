@@ -10,7 +10,7 @@ use crate::position::Position;
 /// The number of branches that nodes exchange. A copy that has missed more promotions cannot be compared.
 pub const MAX_BRANCHES: usize = 32;
 
-/// The part of a log that one primary wrote, like a timeline of PostgreSQL or a replication ID of Redis.
+/// The part of a log that one primary wrote, like a timeline of PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Branch {
     /// The [`Position::generation`] of its data.

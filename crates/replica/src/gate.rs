@@ -21,7 +21,7 @@ pub enum Act {
     Rewind,
     /// Replacing all data with that of the primary.
     Clone,
-    /// Attaching a server that decides by itself whether to replace its data, as Redis does.
+    /// Attaching a server that decides by itself whether to replace its data.
     Follow,
     /// Erasing an incomplete record at the end of the log.
     TrimLog,

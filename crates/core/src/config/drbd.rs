@@ -1,7 +1,7 @@
 //! The `drbd` line.
 
 use alloc::borrow::{Cow, ToOwned as _};
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 
 use super::limits::MAX_PATH_LEN;
 use super::problem::Problem;
@@ -68,6 +68,14 @@ impl<'a> DrbdLine<'a> {
         let minor = option("minor").and_then(|text| text.parse().ok()).unwrap_or(0);
         let port = option("port").and_then(|text| text.parse().ok()).unwrap_or(FIRST_PORT + u16::from(minor));
         Self::Device { disk, minor, port, meta: option("meta") }
+    }
+}
+
+/// The minor or the DRBD resource, which only one resource may own.
+pub(super) fn exclusive_key(disk: &str, options: &[(String, String)]) -> (&'static str, String) {
+    match DrbdLine::of(disk, options) {
+        DrbdLine::Device { minor, .. } => ("this DRBD minor", minor.to_string()),
+        DrbdLine::Existing(name) => ("this DRBD resource", name.to_owned()),
     }
 }
 

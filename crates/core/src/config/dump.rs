@@ -144,10 +144,10 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             Program::Parts(_) => return None,
         },
         Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
-        Name::Postgresql | Name::Redis | Name::Check | Name::Require | Name::Pgbouncer | Name::ClientHold => {
+        Name::Replicated(_) | Name::Check | Name::Require | Name::Pgbouncer | Name::ClientHold => {
             return None;
         }
-        Name::PgSetting | Name::PgHba | Name::Drbd | Name::Route => return None,
+        Name::PgSetting | Name::PgHba | Name::Route => return None,
         Name::Replication => resource.replication.as_ref()?.mode.as_str().to_owned(),
         Name::ReplicaOnly => {
             let nodes = resource.replication.as_ref()?.replica_only.iter();

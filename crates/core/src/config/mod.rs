@@ -102,6 +102,7 @@ pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;
 pub use masked_text::masked_text;
+pub use params::ReplicatedKind;
 pub use postgresql::ServerLine;
 pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
 pub use problem::Severity;

@@ -1,6 +1,8 @@
 //! The table of parameters: the keyword of each, its kind of value, and where it is allowed. The parser, the hints and
 //! the dump all use this table.
 
+use serde::{Deserialize, Serialize};
+
 use super::limits;
 use crate::time::Duration;
 use Scope::{Key, Resource, ResourceNode, Top, TopNode};
@@ -145,16 +147,7 @@ pub(super) struct Parameter {
 impl Parameter {
     /// Whether the keyword is a plausible host name in files of releases that did not know it.
     pub(super) const fn is_likely_host(&self) -> bool {
-        matches!(
-            self.name,
-            Name::Http
-                | Name::Postgresql
-                | Name::Redis
-                | Name::Drbd
-                | Name::Replication
-                | Name::Pgbouncer
-                | Name::Route
-        )
+        matches!(self.name, Name::Http | Name::Replicated(_) | Name::Replication | Name::Pgbouncer | Name::Route)
     }
 
     pub(super) fn is_allowed(&self, scope: Scope) -> bool {
@@ -162,16 +155,34 @@ impl Parameter {
     }
 }
 
-/// Generates [`Name`] and [`PARAMETERS`] from one list. A row has the fields of a [`Parameter`], in order.
+/// Generates [`Name`] and [`PARAMETERS`] from one list. A row has the fields of a [`Parameter`], in order. A name in
+/// brackets is a [`ReplicatedKind`].
 macro_rules! parameters {
-    ($(($name:ident, $word:literal, $kind:expr, $places:expr, $example:expr, $is_late:expr),)*) => {
+    ($(($($name:ident)? $([$replicated:ident])?, $word:literal, $kind:expr, $places:expr, $example:expr, $is_late:expr),)*) => {
         /// The identity of a parameter.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(super) enum Name { $($name),* }
+        pub(super) enum Name { $($($name,)?)* Replicated(ReplicatedKind) }
+
+        /// A built-in part that replicates its data. The names of the variants are a released format.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum ReplicatedKind { $($(#[doc = $word] $replicated,)?)* }
+
+        impl ReplicatedKind {
+            /// All kinds, in the order in which messages list them.
+            pub const ALL: &[Self] = &[$($(Self::$replicated,)?)*];
+
+            /// The keyword in the configuration.
+            pub const fn keyword(self) -> &'static str {
+                match self { $($(Self::$replicated => $word,)?)* }
+            }
+        }
 
         /// All parameters, in the order used by the dump and the hints.
         pub(super) static PARAMETERS: &[Parameter] = &[$(
-            Parameter { name: Name::$name, keyword: $word, kind: $kind, scopes: $places, example: $example, is_contextual: $is_late }
+            Parameter {
+                name: $(Name::$name)? $(Name::Replicated(ReplicatedKind::$replicated))?,
+                keyword: $word, kind: $kind, scopes: $places, example: $example, is_contextual: $is_late
+            }
         ),*];
     };
 }
@@ -220,11 +231,11 @@ parameters![
     (Unit, "unit", ValueKind::Part, &[Resource], "nginx", CONTEXTUAL),
     (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
     (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
-    (Postgresql, "postgresql", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/postgresql/15/main", CONTEXTUAL),
+    ([Postgresql], "postgresql", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/postgresql/15/main", CONTEXTUAL),
     (PgSetting, "pg_setting", ValueKind::Part, &[Resource], "max_connections 200", CONTEXTUAL),
     (PgHba, "pg_hba", ValueKind::Part, &[Resource], "host app app 192.0.2.0/24 scram-sha-256", CONTEXTUAL),
-    (Redis, "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
-    (Drbd, "drbd", ValueKind::Part, &[Resource, ResourceNode], "/dev/vg0/files", CONTEXTUAL),
+    ([Redis], "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
+    ([Drbd], "drbd", ValueKind::Part, &[Resource, ResourceNode], "/dev/vg0/files", CONTEXTUAL),
     (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
     (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),
     (ReplicaOnly, "replica_only", ValueKind::Names, &[Resource], "c", CONTEXTUAL),

@@ -19,7 +19,7 @@ use super::limits::{
     MAX_PARTS, MAX_PROBES, MAX_RESOURCES, MAX_URL_LEN, MIN_LEASE_HEARTBEATS,
 };
 use super::line::SourceLine;
-use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
+use super::params::{Name, PARAMETERS, Parameter, ReplicatedKind, Scope, ValueKind};
 use super::probe::{CheckFailure, HTTP_OPTIONS, TIMING_OPTIONS};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
@@ -337,11 +337,9 @@ pub(super) enum Problem<'a> {
     #[strum(message = "give each database a resource of its own")]
     TwoReplicatingParts,
     #[error("no part of this resource can replicate")]
-    #[strum(message = "add `postgresql`, `redis`, `drbd` or an `exec` script that replicates, or remove this line")]
     NothingReplicates,
-    #[error("Redis replicates only asynchronously")]
-    #[strum(message = "remove this line; a failover of Redis can lose the last writes")]
-    RedisIsAsync,
+    #[error("{why}")]
+    UnsupportedMode { why: &'static str, hint: Option<&'static str> },
     #[error("`{0}` needs a secret, from which the replication password is derived")]
     #[strum(message = "add `secret` with a long random text at the top of the file, the same on all nodes")]
     PartNeedsSecret(&'static str),
@@ -595,6 +593,7 @@ impl Problem<'_> {
     /// Fixed hints that depend on the variant's fields. Other fixed hints are the variant's `message` attribute.
     fn conditional_hint(&self) -> Option<&'static str> {
         Some(match self {
+            Self::UnsupportedMode { hint, .. } => return *hint,
             Self::Character(Some(';' | ',')) => "only spaces separate parameters and values",
             Self::Character(Some('=')) => "unlike in an ini file, write a space instead of `=`: timeout 5",
             Self::Character(Some('\0')) => {
@@ -632,6 +631,10 @@ impl Problem<'_> {
     /// Hints that are formatted with details of the file.
     fn composed_hint(&self) -> Option<String> {
         Some(match self {
+            Self::NothingReplicates => {
+                let kinds: Vec<_> = ReplicatedKind::ALL.iter().map(|kind| format!("`{}`", kind.keyword())).collect();
+                format!("add {} or an `exec` script that replicates, or remove this line", kinds.join(", "))
+            }
             Self::MissingClose { line, .. } => format!("the block that begins at {line} is still open"),
             Self::Unknown { suggestion: Some(meant), in_list, .. } => {
                 let host = if *in_list { " A host with this name must be in quotes" } else { "" };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::format::{format_duration, quote};
 use super::limits::{MAX_DURATION, MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN, MIN_DURATION};
 use super::mask::{self, announces_secret, is_like_secret, without_secret};
-use super::params::Name;
+use super::params::{Name, ReplicatedKind};
 use super::postgresql::ServerLine;
 use super::problem::Problem;
 use super::process_line::ProcessLine;
@@ -22,6 +22,7 @@ use super::words::pairs;
 use crate::time::Duration;
 
 pub(super) mod properties;
+mod replicated_json;
 mod select;
 
 /// The script or parts that start, stop and check a resource.
@@ -75,29 +76,18 @@ pub enum Part {
     Process(Vec<String>),
     /// A script among other parts.
     Exec(String),
-    /// A PostgreSQL server with streaming replication.
-    Postgresql {
-        /// The data directory.
-        directory: String,
-        /// Names and values, in the order of the file.
-        options: Vec<(String, String)>,
-    },
-    /// A Redis or Valkey server with replication.
-    Redis {
-        /// The path of the server's configuration file.
-        config: String,
-        /// Names and values, in the order of the file.
-        options: Vec<(String, String)>,
-    },
-    /// A block device that DRBD replicates.
-    Drbd {
-        /// The path of the backing device, or the name of an existing DRBD resource.
-        disk: String,
-        /// Names and values, in the order of the file.
-        options: Vec<(String, String)>,
-    },
     /// The script of a resource that has a `replication` line and no built-in database.
     ReplicatedExec(String),
+    /// A built-in part that keeps a copy of its data on each data node.
+    #[serde(untagged, serialize_with = "replicated_json::write", deserialize_with = "replicated_json::read")]
+    Replicated {
+        /// The keyword of the line.
+        kind: ReplicatedKind,
+        /// The first word after the keyword, such as a data directory, a configuration file or a device.
+        path: String,
+        /// Names and values, in the order of the file.
+        options: Vec<(String, String)>,
+    },
 }
 
 impl Program {
@@ -129,7 +119,7 @@ impl Program {
             // Any mode marks the script as replicating.
             lines.push("replication sync".to_owned());
         }
-        if let Some(Part::Postgresql { options, .. }) = self.replicated_part() {
+        if let Some(Part::Replicated { options, .. }) = self.replicated_part() {
             lines.extend(options.iter().filter_map(ServerLine::from_option).map(|line| line.line(false)));
         }
         lines.iter().all(|line| !line.contains('\n')).then(|| lines.join("\n"))
@@ -156,14 +146,13 @@ impl Program {
         let Self::Parts(mut parts) = self.clone() else { return self.clone() };
         for part in &mut parts {
             match part {
-                Part::Postgresql { directory: path, options }
-                | Part::Redis { config: path, options }
-                | Part::Drbd { disk: path, options } => {
+                Part::Replicated { path, options, .. } => {
                     "PATH".clone_into(path);
                     options.retain(|(_, value)| !value.starts_with('/'));
                 }
                 Part::ReplicatedExec(path) => "PATH".clone_into(path),
-                _ => {}
+                Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) => {}
+                Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) => {}
             }
         }
         Self::Parts(parts)
@@ -258,9 +247,11 @@ impl Part {
         !self.properties().replication_modes.is_empty()
     }
 
-    /// Adds these lines to the options of a `postgresql` part. Only the order of rules matters.
+    /// Adds these lines to the options of a part that takes them. Only the order of rules matters.
     pub(super) fn with_server_lines<'a>(mut self, lines: impl Iterator<Item = &'a ServerLine>) -> Self {
-        if let Self::Postgresql { options, .. } = &mut self {
+        if let Self::Replicated { kind, options, .. } = &mut self
+            && kind.row().takes_server_lines
+        {
             let mut added: Vec<_> = lines.map(ServerLine::option).collect();
             added.sort_by(|one, other| one.0.cmp(&other.0));
             options.extend(added);
@@ -280,11 +271,19 @@ impl Part {
         Some((*address, interface.as_deref().filter(|_| is_link_local)))
     }
 
+    /// Whether both parts are of one kind, whatever their values.
+    pub fn is_same_kind(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Replicated { kind, .. }, Self::Replicated { kind: other, .. }) => kind == other,
+            _ => core::mem::discriminant(self) == core::mem::discriminant(other),
+        }
+    }
+
     /// Whether this part, written in an `on` section, takes the place of `common` on that node.
     pub(super) fn replaces(&self, common: &Self) -> bool {
         match (self, common) {
             (Self::Address { address, .. }, Self::Address { address: other, .. }) => address == other,
-            _ => self.is_replicated() && core::mem::discriminant(self) == core::mem::discriminant(common),
+            _ => self.is_replicated() && self.is_same_kind(common),
         }
     }
 
@@ -316,12 +315,10 @@ impl Part {
                 (format!("filesystem {} {}", value(device), word(directory)), last.collect())
             }
             Self::Unit(name) => return format!("unit {}", word(name)),
-            Self::Postgresql { directory, options } => {
+            Self::Replicated { kind, path, options } => {
                 let written = options.iter().filter(|option| ServerLine::from_option(option).is_none());
-                (format!("postgresql {}", word(directory)), written.map(pair).collect())
+                (format!("{} {}", kind.keyword(), word(path)), written.map(pair).collect())
             }
-            Self::Redis { config, options } => (format!("redis {}", word(config)), options.iter().map(pair).collect()),
-            Self::Drbd { disk, options } => (format!("drbd {}", word(disk)), options.iter().map(pair).collect()),
             Self::Exec(path) | Self::ReplicatedExec(path) => return format!("exec {}", word(path)),
             Self::Ocf { agent, parameters, interval } => (
                 format!("ocf {}", word(agent)),
@@ -360,16 +357,14 @@ impl Part {
                     message = mask::remove_from(&message, word);
                 }
             }
-            Self::Ocf { parameters, .. }
-            | Self::Postgresql { options: parameters, .. }
-            | Self::Redis { options: parameters, .. } => {
+            Self::Ocf { parameters, .. } | Self::Replicated { options: parameters, .. } => {
                 for (name, value) in parameters {
                     let remove = if is_like_secret(name) { mask::remove_value } else { mask::remove_from };
                     message = remove(&message, value);
                 }
             }
             Self::Process(words) => message = mask::remove_arguments(message, words),
-            Self::Address { .. } | Self::Unit(_) | Self::Drbd { .. } | Self::Exec(_) | Self::ReplicatedExec(_) => {}
+            Self::Address { .. } | Self::Unit(_) | Self::Exec(_) | Self::ReplicatedExec(_) => {}
         }
         message
     }
@@ -382,7 +377,7 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
     let (part, max_words) = match name {
         Name::Filesystem => (filesystem(word)?, 4),
         Name::Unit => (unit(word)?, 1),
-        Name::Postgresql | Name::Redis | Name::Drbd => return database(name, words),
+        Name::Replicated(kind) => return replicated(kind, words),
         Name::Ocf => return ocf(words),
         Name::Process => return process(words),
         _ => return labelled_address(words),
@@ -390,13 +385,10 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
     if word(max_words).is_some() { Err((max_words, Problem::TextAfterPart { form: usage(name) })) } else { Ok(part) }
 }
 
-/// The syntax of a part, for hints.
+/// The syntax of a part that does not replicate, for hints.
 const fn usage(name: Name) -> &'static str {
     match name {
         Name::Filesystem => "filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]",
-        Name::Postgresql => "postgresql DIRECTORY [NAME=VALUE ...]",
-        Name::Redis => "redis CONFIG_FILE [NAME=VALUE ...]",
-        Name::Drbd => "drbd DEVICE [NAME=VALUE ...], or drbd NAME",
         Name::Unit => "unit NAME",
         Name::Ocf => "ocf PROVIDER:AGENT [NAME=VALUE ...] [interval TIME]",
         Name::Process => "process [OPTION=VALUE ...] PROGRAM [ARGUMENT ...]",
@@ -485,17 +477,11 @@ fn ocf<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
     Ok(Part::Ocf { agent: name.to_owned(), interval, parameters: pairs(parameters, 1, Problem::NotAParameter)? })
 }
 
-fn database<'t>(name: Name, words: &'t [Cow<'t, str>]) -> PartResult<'t> {
-    let (path, options) = words.split_first().ok_or((0, Problem::IncompletePart { form: usage(name) }))?;
-    match name {
-        Name::Redis => {
-            super::words::path_and_options(path, options).map(|(config, options)| Part::Redis { config, options })
-        }
-        Name::Drbd => super::drbd::parse(path, options).map(|(disk, options)| Part::Drbd { disk, options }),
-        _ => {
-            super::postgresql::parse(path, options).map(|(directory, options)| Part::Postgresql { directory, options })
-        }
-    }
+fn replicated<'t>(kind: ReplicatedKind, words: &'t [Cow<'t, str>]) -> PartResult<'t> {
+    let row = kind.row();
+    let (path, rest) = words.split_first().ok_or((0, Problem::IncompletePart { form: row.usage }))?;
+    let (path, options) = (row.parse)(path, rest)?;
+    Ok(Part::Replicated { kind, path, options })
 }
 
 fn process<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {

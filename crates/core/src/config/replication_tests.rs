@@ -56,7 +56,7 @@ fn only_a_setting_that_needs_a_restart_changes_the_part() {
     assert_eq!(resource(lines, "a").exec, plain.exec);
     let found = resource(&restarted, "a");
     assert!(found.exec != plain.exec && found.exec.to_string() == "postgresql /db");
-    let Some(Part::Postgresql { options, .. }) = found.replica_part() else { panic!() };
+    let Some(Part::Replicated { options, .. }) = found.replica_part() else { panic!() };
     let values: Vec<_> = options.into_iter().map(|option| option.1).collect();
     assert_eq!(values, ["logical", "host a,b \"c d\" ::1/128 ldap \"ldapbasedn=o=x,c=y\"", "8MB"]);
     assert_eq!(Program::from_lines(&found.exec.lines().unwrap()).as_ref(), Some(&found.exec));
@@ -183,4 +183,21 @@ fn only_copy_needs_a_quorum_unless_that_is_turned_off() {
     assert!(
         ["a", "w"].iter().all(|node| resource("postgresql /db\nonly_copy_needs_quorum off", node).pins_only_copy())
     );
+}
+
+#[test]
+fn each_kind_keeps_or_refuses_each_mode_and_never_replaces_another_kind() {
+    let loaded = |lines: String| load(&file(&lines), &NodeName::new("a").unwrap()).config;
+    for kind in ReplicatedKind::ALL {
+        let line = format!("{} /a", kind.keyword());
+        for mode in ["sync", "strict", "async"] {
+            if let Some(config) = loaded(format!("{line}\nreplication {mode}")) {
+                assert_eq!(config.resources[0].replication.as_ref().unwrap().mode.as_str(), mode, "{line}");
+            }
+        }
+        for other in ReplicatedKind::ALL {
+            let config = loaded(format!("{line}\non b {{ {} /b }}", other.keyword()));
+            assert_eq!(config.is_some(), kind == other, "{line}, {other:?}");
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Args};
+use hastmon_core::config::{Part, ReplicatedKind};
 use hastmon_core::event::Level;
 use hastmon_core::types::Role;
 
@@ -117,6 +118,22 @@ pub struct SetupArgs {
     /// The options of `--deploy`.
     #[command(flatten)]
     pub deploy: DeployArgs,
+}
+
+impl SetupArgs {
+    /// The replicated parts that the options name.
+    pub(crate) fn replicated_parts(&self) -> Vec<Part> {
+        let mut parts = Vec::new();
+        for &kind in ReplicatedKind::ALL {
+            let paths = match kind {
+                ReplicatedKind::Postgresql => self.postgresql.as_slice(),
+                ReplicatedKind::Redis => &[],
+                ReplicatedKind::Drbd => self.drbd.as_slice(),
+            };
+            parts.extend(paths.iter().map(|path| Part::Replicated { kind, path: path.clone(), options: Vec::new() }));
+        }
+        parts
+    }
 }
 
 /// The options of `hastmonctl setup --deploy`.

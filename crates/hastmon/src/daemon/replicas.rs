@@ -106,12 +106,13 @@ fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
         match part {
             Part::Address { address: IpAddr::V6(address), .. } if address.is_unicast_link_local() => {}
             Part::Address { address, .. } => addresses.push(*address),
-            Part::Postgresql { .. } | Part::Redis { .. } | Part::Filesystem { .. } => {}
+            Part::Replicated { .. } if part.properties().start_only_promotes => {}
+            Part::Filesystem { .. } => {}
             Part::Unit(_)
             | Part::Process(_)
             | Part::Ocf { .. }
             | Part::Exec(_)
-            | Part::Drbd { .. }
+            | Part::Replicated { .. }
             | Part::ReplicatedExec(_) => return Vec::new(),
         }
     }

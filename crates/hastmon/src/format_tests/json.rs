@@ -1,7 +1,7 @@
 //! JSON between the daemon, its workers and its helper processes, in calls between nodes, and in the history. The
 //! samples have every variant and every field.
 
-use hastmon_core::config::{ClientProxy, Config, FenceAgent, Part};
+use hastmon_core::config::{ClientProxy, Config, FenceAgent, Part, ReplicatedKind};
 use hastmon_core::event::Event;
 use hastmon_core::reload_plan::Definitions;
 use hastmon_core::{client_hold, rollout, route};
@@ -91,5 +91,22 @@ fn each_released_event_has_the_same_kind_everywhere() {
         // A repeated event has the kind of the event within it.
         let kind = old.pointer("/detail/last/kind").unwrap_or(&old["kind"]);
         assert_eq!(read::<Event>(old).unwrap().kind(), *kind);
+    }
+}
+
+#[test]
+fn replicated_parts_have_exactly_the_released_json() {
+    for &kind in ReplicatedKind::ALL {
+        let json = match kind {
+            ReplicatedKind::Postgresql => r#"{"Postgresql":{"directory":"/a","options":[["b","c"]]}}"#,
+            ReplicatedKind::Redis => r#"{"Redis":{"config":"/a","options":[["b","c"]]}}"#,
+            ReplicatedKind::Drbd => r#"{"Drbd":{"disk":"/a","options":[["b","c"]]}}"#,
+        };
+        let part = Part::Replicated { kind, path: "/a".into(), options: vec![("b".into(), "c".into())] };
+        assert_eq!(serde_json::to_string(&part).unwrap(), json);
+        assert_eq!(serde_json::from_str::<Part>(json).unwrap(), part);
+    }
+    for json in ["{}", r#"{"Unknown":{"path":"/a","options":[]}}"#, r#"{"Redis":{"options":[]}}"#] {
+        assert!(serde_json::from_str::<Part>(json).is_err(), "{json}");
     }
 }

@@ -2,7 +2,6 @@
 //! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
 
 pub(crate) mod addresses;
-pub(super) mod drbd;
 mod options;
 mod order;
 pub(crate) mod restart;
@@ -23,11 +22,9 @@ use hastmon_parts::ending::{self, Ending, end};
 use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Pace;
-use hastmon_parts::postgresql::Postgresql;
 use hastmon_parts::process::{self, Owner};
-use hastmon_parts::redis::{Redis, RedisLine};
 use hastmon_parts::sequence::{self, Named};
-use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState};
+use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState, plugin_of};
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::options::has_many_addresses;
@@ -189,7 +186,6 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 let filesystem = Filesystem::new(device, directory, kind, options);
                 Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
             }
-            Part::Drbd { .. } => drbd::part(part)?,
             Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
             Part::Ocf { agent, parameters, interval } => {
                 agents += 1;
@@ -206,9 +202,8 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 let owner = Owner { resource: &resource, node, number: programs };
                 Box::new(options::process(&program, owner, launcher))
             }
-            Part::Postgresql { directory, options } => Box::new(Postgresql::new(&directory, &options)),
-            Part::Redis { config, options } => {
-                Box::new(Redis::new(RedisLine::new(config, options)?, &resource, node, launcher))
+            Part::Replicated { .. } => {
+                plugin_of(part).ok_or("the part does not replicate")?.hooks(&resource, node, launcher)?
             }
             Part::Exec(path) | Part::ReplicatedExec(path) => {
                 let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started);

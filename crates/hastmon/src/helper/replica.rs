@@ -22,8 +22,7 @@ use std::time::Duration;
 use hastmon_core::config::{Part, Resource};
 use hastmon_core::types::Role;
 use hastmon_parts::disk::DiskWatch;
-use hastmon_parts::postgresql::{Postgresql, PostgresqlReplica};
-use hastmon_parts::redis::{RedisLine, RedisReplica};
+use hastmon_parts::plugin_of;
 use hastmon_parts::replica::ReplicaSetup;
 use hastmon_parts::replicated_script::ScriptReplica;
 use hastmon_replica::{CopyState, Evidence, Goal, Refusal, Replica, Report};
@@ -106,10 +105,12 @@ fn run() -> io::Result<()> {
     let (sender, goals) = mpsc::channel();
     let outbox = Arc::new(Outbox::new(output));
     let (for_goals, for_disk) = (Arc::clone(&outbox), Arc::clone(&outbox));
-    let (part, is_drbd) = (setup.part.clone(), setup.part.drbd().is_some());
-    thread::spawn("goals", move || read_goals(input, &sender, &for_goals, is_drbd))?;
-    if is_drbd || matches!(part, Part::Postgresql { .. }) {
-        thread::spawn("stuck steps", move || for_disk.cover_stuck_steps(|| parts::drbd::is_sound_primary(&part)))?;
+    let part = setup.part.clone();
+    let duties = plugin_of(&part).map(|plugin| plugin.supervision()).unwrap_or_default();
+    thread::spawn("goals", move || read_goals(input, &sender, &for_goals, duties.ends_with_host))?;
+    if duties.covers_stuck_steps {
+        let is_sound_primary = move || plugin_of(&part).is_some_and(|plugin| plugin.is_sound_primary());
+        thread::spawn("stuck steps", move || for_disk.cover_stuck_steps(is_sound_primary))?;
     }
     serve(&setup, &goals, &outbox);
     Ok(())
@@ -197,8 +198,9 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
 /// Why this node's server would not accept the resource's `pg_setting` and `pg_hba` lines. Runs programs.
 pub(crate) fn server_lines_fault(resource: &Resource) -> Option<String> {
     let has_server = resource.role_on_start != Role::Witness && !resource.server_lines().is_empty();
-    let Part::Postgresql { directory, options } = resource.replica_part().filter(|_| has_server)? else { return None };
-    Postgresql::new(&directory, &options).check_settings().err().map(|why| format!("{}: {why}", resource.name))
+    let part = resource.replica_part().filter(|_| has_server)?;
+    let why = plugin_of(&part)?.check_settings().err()?;
+    Some(format!("{}: {why}", resource.name))
 }
 
 /// The report on a copy whose state cannot be found out.
@@ -232,13 +234,9 @@ fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String
     let launcher = parts::launcher;
     let setup =
         ReplicaSetup { resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, launcher };
-    Ok(match part {
-        Part::Postgresql { directory, options } => {
-            Box::new(PostgresqlReplica::new(Postgresql::new(&directory, &options), setup).with_disk_watch(disk))
-        }
-        Part::Redis { config, options } => Box::new(RedisReplica::new(RedisLine::new(config, options)?, setup)),
-        Part::Drbd { .. } => parts::drbd::replica(&part, setup)?,
-        Part::ReplicatedExec(path) => Box::new(ScriptReplica::new(path, setup)),
-        other => return Err(format!("{other} does not replicate")),
-    })
+    if let Part::ReplicatedExec(path) = part {
+        return Ok(Box::new(ScriptReplica::new(path, setup)));
+    }
+    let plugin = plugin_of(&part).ok_or_else(|| format!("{part} does not replicate"))?;
+    plugin.replica(setup, disk)
 }

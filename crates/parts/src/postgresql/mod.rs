@@ -1,6 +1,7 @@
 //! A replicated PostgreSQL server. [`PostgresqlReplica`] runs it as a standby and manages replication. [`Postgresql`]
 //! promotes and stops it in the worker's hooks. The two run in different processes, and share only files.
 //!
+//! - `plugin`: the interface to the rest of hastmon
 //! - `hooks`, `promotion`, `check`, `permissions`, `takeover`: the part, and when it leaves a server alone
 //! - `driver`, `decide`, `running`: one step of the replica
 //! - `directory`, `origin`, `mounts`, `local_wal`: what the data directory holds, and where it comes from
@@ -26,8 +27,8 @@ use self::cluster::Cluster;
 use self::driver::Driver;
 use self::hold::Hold;
 use self::instance::Instance;
+pub(crate) use self::plugin::PostgresqlPlugin;
 use self::side::Entry;
-pub use self::unused::Contents;
 use self::writer::Writer;
 use crate::audit::Auditor;
 use crate::disk::DiskWatch;
@@ -68,6 +69,7 @@ mod need;
 mod origin;
 mod password;
 mod permissions;
+mod plugin;
 mod processes;
 mod promotion;
 mod rebuild;
@@ -89,13 +91,6 @@ mod unused;
 mod upkeep;
 mod wal;
 mod writer;
-
-/// The number that all copies of one database share. `None` if the data directory has no readable database.
-#[must_use]
-pub fn system_identifier(directory: &std::path::Path) -> Option<u64> {
-    let control = files::read(&directory.join("global/pg_control")).ok()??;
-    control.first_chunk().copied().map(u64::from_ne_bytes)
-}
 
 /// A PostgreSQL server as a part. The part is running while the server is writable.
 #[derive(Clone, Debug)]

@@ -13,6 +13,7 @@ use super::instance::Instance;
 use super::processes::{Phase, Postmaster};
 use super::session::HANG_TIMEOUT;
 use super::{Postgresql, check, files};
+use crate::plugin::{Contents, Survey};
 use crate::program::run;
 
 /// Added to the name of the data directory.
@@ -36,41 +37,24 @@ const SIGNS: [(&str, &str); 8] = [
     ("a client is connected", "pg_stat_activity WHERE client_port IS NOT NULL AND pid <> pg_backend_pid()"),
 ];
 
-/// The contents of a data directory, before hastmon runs on a host.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Contents {
-    /// The system identifier; `None` without a database.
-    pub database: Option<u64>,
-    /// Why the database must be kept; `None` only if it is certainly unused, or absent.
-    pub use_sign: Option<String>,
-    /// The major version of the data, or else of the newest programs.
-    pub major: Option<u32>,
-    /// The major versions of all installed programs.
-    pub programs: Vec<u32>,
-    /// The configuration file if it is outside the data directory, so that a clone does not bring it.
-    pub outer_config: Option<PathBuf>,
-    /// The port of the server.
-    pub port: Option<u16>,
-}
-
 impl Postgresql {
     /// Examines the data directory, and changes nothing.
     ///
     /// # Errors
     /// If the server's user or the control file cannot be read.
-    pub fn contents(&self) -> Result<Contents, String> {
+    pub(super) fn survey(&self) -> Result<Survey, String> {
         self.act(|instance| {
             let database = Control::load(instance)?.map(|control| control.database);
             let port = instance.option("port").map(str::to_owned).or_else(|| instance.configured("port").ok());
-            Ok(Contents {
+            let contents = Contents {
                 database,
                 use_sign: database.and_then(|_| require_unused(instance).err()),
                 major: instance.major().or_else(|| Some(check::version(instance)?.0)),
                 programs: instance.installed_majors(),
                 outer_config: Some(instance.config_file())
                     .filter(|path| path.is_file() && !path.starts_with(&instance.data)),
-                port: port.and_then(|port| port.parse().ok()),
-            })
+            };
+            Ok(Survey { port: port.and_then(|port| port.parse().ok()), contents: Some(contents) })
         })
     }
 

@@ -35,7 +35,7 @@ impl Variant {
             Program::Script(path) => path.starts_with(variant.directory()),
             Program::Parts(parts) => matches!(
                 &parts[..],
-                [Part::Postgresql { options, .. }] if options.first().map(|(_, port)| port.as_str()) == variant.port()
+                [Part::Replicated { options, .. }] if options.first().map(|(_, port)| port.as_str()) == variant.port()
             ),
         };
         [Self::Second, Self::Broken].into_iter().find(matches).unwrap_or_default()
@@ -46,7 +46,7 @@ impl Variant {
             match &mut resource.exec {
                 Program::Script(path) => path.replace_range(..self.directory().len(), self.directory()),
                 Program::Parts(parts) => {
-                    let [Part::Postgresql { options, .. }] = &mut parts[..] else { unreachable!("only one part") };
+                    let [Part::Replicated { options, .. }] = &mut parts[..] else { unreachable!("only one part") };
                     *options = Vec::from_iter(self.port().map(|port| ("port".to_string(), port.to_string())));
                 }
             }

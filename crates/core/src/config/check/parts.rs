@@ -50,13 +50,7 @@ impl Part {
                 .map(|(ip, zone)| ("this address", ip.to_string() + "%" + zone.unwrap_or_default())),
             Part::Filesystem { directory, .. } => Some(("this directory", directory.clone())),
             Part::Unit(name) => Some(("this unit", name.strip_suffix(".service").unwrap_or(name).to_string())),
-            Part::Postgresql { directory: path, .. } | Part::Redis { config: path, .. } => {
-                Some(("this database", path.clone()))
-            }
-            Part::Drbd { disk, .. } => Some(match self.drbd() {
-                Some(DrbdLine::Device { minor, .. }) => ("this DRBD minor", minor.to_string()),
-                _ => ("this DRBD resource", disk.clone()),
-            }),
+            Part::Replicated { kind, path, options } => Some((kind.row().exclusive_key)(path, options)),
             Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => None,
         }
     }

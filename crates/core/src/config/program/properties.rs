@@ -1,10 +1,15 @@
 //! The properties of each kind of part. Other code asks for a property instead of naming kinds.
 
+use alloc::borrow::Cow;
+use alloc::string::String;
 use core::net::IpAddr;
 
-use super::super::drbd::{DEVICE_PREFIX, DrbdLine, DrbdOptions};
+use super::super::drbd::{self, DEVICE_PREFIX, DrbdLine, DrbdOptions};
 use super::super::limits::{CLEAN_STOP_TIMEOUT, DATABASE_STOP_TIMEOUT};
+use super::super::params::ReplicatedKind;
+use super::super::postgresql;
 use super::super::replication::ReplicationMode::{self, Async, Strict, Sync};
+use super::super::words::{PathAndOptions, path_and_options};
 use super::{Part, Program};
 use crate::time::Duration;
 
@@ -30,6 +35,96 @@ pub struct Properties {
     pub start_only_promotes: bool,
 }
 
+const ALL_MODES: &[ReplicationMode] = &[Sync, Strict, Async];
+const SCRIPT: Properties = Properties {
+    replication_modes: &[],
+    is_killable: false,
+    stop_timeout: CLEAN_STOP_TIMEOUT,
+    survives_restart: true,
+    needs_secret: false,
+    needs_journal: true,
+    takes_control: false,
+    start_only_promotes: false,
+};
+const UNIT: Properties = Properties { is_killable: true, takes_control: true, ..SCRIPT };
+const DATABASE: Properties = Properties { stop_timeout: DATABASE_STOP_TIMEOUT, start_only_promotes: true, ..UNIT };
+
+/// Returns what only one resource may own, for a path and its options: a description, and its identity.
+type ExclusiveKey = fn(&str, &[(String, String)]) -> (&'static str, String);
+
+/// The rules of the configuration for one kind of replicated part.
+#[derive(Clone, Copy)]
+pub(in super::super) struct Row {
+    /// The syntax of the line, for hints.
+    pub(super) usage: &'static str,
+    /// Parses the first word after the keyword, and the others.
+    pub(super) parse: for<'t> fn(&'t str, &'t [Cow<'t, str>]) -> PathAndOptions<'t>,
+    /// The key of the path in JSON. A new kind uses `path`.
+    pub(super) json_key: &'static str,
+    /// Whether another path means other data. That is not so for a configuration file.
+    path_holds_data: bool,
+    /// Whether the resource may have `pg_setting` and `pg_hba` lines.
+    pub(in super::super) takes_server_lines: bool,
+    pub(in super::super) exclusive_key: ExclusiveKey,
+    /// The error and its hint for a mode that the properties lack.
+    pub(in super::super) unsupported_mode: Option<(&'static str, Option<&'static str>)>,
+    properties: Properties,
+}
+
+impl ReplicatedKind {
+    pub(in super::super) const fn row(self) -> Row {
+        match self {
+            Self::Postgresql => Row {
+                usage: "postgresql DIRECTORY [NAME=VALUE ...]",
+                parse: postgresql::parse,
+                json_key: "directory",
+                path_holds_data: true,
+                takes_server_lines: true,
+                exclusive_key: database_key,
+                unsupported_mode: None,
+                properties: Properties { replication_modes: ALL_MODES, needs_secret: true, ..DATABASE },
+            },
+            Self::Redis => Row {
+                usage: "redis CONFIG_FILE [NAME=VALUE ...]",
+                parse: path_and_options,
+                json_key: "config",
+                path_holds_data: false,
+                takes_server_lines: false,
+                exclusive_key: database_key,
+                unsupported_mode: Some((
+                    "Redis replicates only asynchronously",
+                    Some("remove this line; a failover of Redis can lose the last writes"),
+                )),
+                properties: Properties {
+                    replication_modes: &[Async],
+                    survives_restart: false,
+                    needs_journal: false,
+                    ..DATABASE
+                },
+            },
+            Self::Drbd => Row {
+                usage: "drbd DEVICE [NAME=VALUE ...], or drbd NAME",
+                parse: drbd::parse,
+                json_key: "disk",
+                path_holds_data: true,
+                takes_server_lines: false,
+                exclusive_key: drbd::exclusive_key,
+                unsupported_mode: Some(("DRBD supports only `replication sync`: remove this line", None)),
+                properties: Properties {
+                    replication_modes: &[Sync],
+                    needs_secret: true,
+                    needs_journal: false,
+                    ..SCRIPT
+                },
+            },
+        }
+    }
+}
+
+fn database_key(path: &str, _: &[(String, String)]) -> (&'static str, String) {
+    ("this database", path.into())
+}
+
 impl Program {
     /// The IP addresses of the `address` parts.
     pub fn floating_addresses(&self) -> impl Iterator<Item = IpAddr> {
@@ -41,14 +136,14 @@ impl Program {
 impl Part {
     /// The options of a `drbd` part, with their defaults.
     pub fn drbd_options(&self) -> Option<DrbdOptions> {
-        let Self::Drbd { options, .. } = self else { return None };
+        let Self::Replicated { kind: ReplicatedKind::Drbd, options, .. } = self else { return None };
         Some(DrbdOptions::of(options))
     }
 
     /// The values of a `drbd` part, with their defaults.
     pub fn drbd(&self) -> Option<DrbdLine<'_>> {
-        let Self::Drbd { disk, options } = self else { return None };
-        Some(DrbdLine::of(disk, options))
+        let Self::Replicated { kind: ReplicatedKind::Drbd, path, options } = self else { return None };
+        Some(DrbdLine::of(path, options))
     }
 
     /// Whether the part mounts a DRBD device.
@@ -59,11 +154,8 @@ impl Part {
     /// The directory or device of a replicated part's data, where its line names one.
     pub fn data_location(&self) -> Option<&str> {
         match self {
-            Self::Postgresql { directory: location, .. } | Self::Drbd { disk: location, .. } => {
-                Some(location.trim_end_matches('/'))
-            }
-            // Their own files say where the data is.
-            Self::Redis { .. } | Self::ReplicatedExec(_) => None,
+            Self::Replicated { kind, path, .. } => kind.row().path_holds_data.then(|| path.trim_end_matches('/')),
+            Self::ReplicatedExec(_) => None,
             Self::Address { .. } | Self::Filesystem { .. } | Self::Unit(_) => None,
             Self::Ocf { .. } | Self::Process(_) | Self::Exec(_) => None,
         }
@@ -71,33 +163,13 @@ impl Part {
 
     /// The properties of this kind of part.
     pub const fn properties(&self) -> Properties {
-        const ALL_MODES: &[ReplicationMode] = &[Sync, Strict, Async];
-        const SCRIPT: Properties = Properties {
-            replication_modes: &[],
-            is_killable: false,
-            stop_timeout: CLEAN_STOP_TIMEOUT,
-            survives_restart: true,
-            needs_secret: false,
-            needs_journal: true,
-            takes_control: false,
-            start_only_promotes: false,
-        };
-        const UNIT: Properties = Properties { is_killable: true, takes_control: true, ..SCRIPT };
-        const DATABASE: Properties =
-            Properties { stop_timeout: DATABASE_STOP_TIMEOUT, start_only_promotes: true, ..UNIT };
         match self {
             Self::Address { .. } | Self::Process(_) => Properties { is_killable: true, needs_journal: false, ..SCRIPT },
             Self::Filesystem { .. } => Properties { takes_control: true, ..SCRIPT },
             Self::Unit(_) => UNIT,
             Self::Ocf { .. } | Self::Exec(_) => SCRIPT,
             Self::ReplicatedExec(_) => Properties { replication_modes: ALL_MODES, ..SCRIPT },
-            Self::Postgresql { .. } => Properties { replication_modes: ALL_MODES, needs_secret: true, ..DATABASE },
-            Self::Drbd { .. } => {
-                Properties { replication_modes: &[Sync], needs_secret: true, needs_journal: false, ..SCRIPT }
-            }
-            Self::Redis { .. } => {
-                Properties { replication_modes: &[Async], survives_restart: false, needs_journal: false, ..DATABASE }
-            }
+            Self::Replicated { kind, .. } => kind.row().properties,
         }
     }
 }

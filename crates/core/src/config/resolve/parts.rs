@@ -126,7 +126,8 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
         problems.report(setting.span.clone(), &Problem::NoEffect { word: "only_copy_needs_quorum", why });
     }
     if let Some((_, span)) = section.server_lines.first()
-        && !databases(section).any(|line| matches!(line.part, Part::Postgresql { .. }))
+        && !databases(section)
+            .any(|line| matches!(line.part, Part::Replicated { kind, .. } if kind.row().takes_server_lines))
     {
         problems
             .report(span.clone(), &Problem::InvalidServerLine("this line needs a `postgresql` line in its resource"));
@@ -143,25 +144,17 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
             problems.report(line.keyword.clone(), &Problem::TwoReplicatingParts);
         }
     }
-    let (keyword, unsupported_mode) = match first.part {
-        Part::Drbd { .. } => {
-            ("drbd", Some(Problem::InvalidDrbd("DRBD supports only `replication sync`: remove this line")))
-        }
-        Part::Redis { .. } => ("redis", Some(Problem::RedisIsAsync)),
-        Part::Postgresql { .. } => ("postgresql", None),
-        Part::Exec(_) | Part::ReplicatedExec(_) => ("exec", None),
-        Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Ocf { .. } | Part::Process(_) => return,
-    };
-    if let Some((setting, problem)) = written.zip(unsupported_mode)
+    let Part::Replicated { kind, .. } = first.part else { return };
+    if let Some((setting, (why, hint))) = written.zip(kind.row().unsupported_mode)
         && matches!(setting.value, Some(Value::Replication(written)) if Some(written) != mode)
     {
-        problems.report(setting.span.clone(), &problem);
+        problems.report(setting.span.clone(), &Problem::UnsupportedMode { why, hint });
     }
     if let Some(replication) = replication(file, section) {
         drbd::check(file, section, first, &replication, problems);
     }
     if first.part.properties().needs_secret && !file.has_secret() && !section.has_secret() {
-        problems.report(first.keyword.clone(), &Problem::PartNeedsSecret(keyword));
+        problems.report(first.keyword.clone(), &Problem::PartNeedsSecret(kind.keyword()));
     }
     let has_database = |any: &Section| any.parts.iter().any(|line| line.part.is_replicated());
     for node in data_nodes(file, section).iter().filter(|_| !has_database(section)) {

@@ -4,7 +4,6 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
-use core::mem::discriminant;
 
 use sha2::{Digest as _, Sha256};
 
@@ -165,7 +164,7 @@ fn add_changed(preview: &mut Preview, now: Instant, old: &Supervisor, new: &Reso
     add_lost_primaries(preview, now, old, new);
     preview.losses.extend(losses(old.inbound().me(), settings, new).into_iter().map(|loss| (name.clone(), loss)));
     let kinds = old.program().replicated_part().zip(new.exec.replicated_part());
-    if old.role() == Role::Primary && kinds.is_some_and(|(old, new)| discriminant(old) != discriminant(new)) {
+    if old.role() == Role::Primary && kinds.is_some_and(|(old, new)| !old.is_same_kind(new)) {
         preview.hazards.push(format!("resource {name} would become another kind of database, which cannot use its data. Remove it with one apply, and add it with the next"));
     }
     if !has_same_key || *settings != (Resource { key: settings.key.clone(), ..new.clone() }) {

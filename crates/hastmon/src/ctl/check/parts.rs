@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::config::{Part, ProcessLine, Program, Resource, SourceLocations};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
-use hastmon_parts::postgresql::Postgresql;
+use hastmon_parts::plugin_of;
 use hastmon_parts::sequence::Named;
 
 use super::{Findings, files, prefix};
@@ -64,17 +64,16 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
         found.error(why);
     }
     // The server's warnings depend on all its settings.
-    if let Some(Part::Postgresql { directory, options }) = resource.replica_part()
+    if let Some(complete) = resource.replica_part()
+        && let Ok(mut built) = parts::named(&[complete], node, std::slice::from_ref(name))
+        && let Some(complete) = built.pop()
         && let Some((_, server)) = parts.iter().zip(&mut named).find(|(part, _)| part.is_replicated())
     {
-        server.part = Box::new(Postgresql::new(&directory, &options));
+        server.part = complete.part;
     }
     check_advice(resource, &named, locations, found);
-    for part in parts {
-        if let Part::Postgresql { directory, options } = part {
-            let changes = Postgresql::new(directory, options).planned_changes();
-            found.notes.extend(changes.iter().map(|change| format!("{name}: hastmon will {change}")));
-        }
+    for plugin in parts.iter().filter_map(plugin_of) {
+        found.notes.extend(plugin.planned_changes().iter().map(|change| format!("{name}: hastmon will {change}")));
     }
 }
 
@@ -135,12 +134,7 @@ fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocatio
                 let location = location_prefix(locations, &resource.name, part);
                 program.into_iter().for_each(|path| files::check_script(resource, ("process", path), &location, found));
             }
-            Part::Address { .. }
-            | Part::Filesystem { .. }
-            | Part::Unit(_)
-            | Part::Postgresql { .. }
-            | Part::Redis { .. }
-            | Part::Drbd { .. } => {}
+            Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Replicated { .. } => {}
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Finds and edits the `postgresql` line of a resource.
 
-use hastmon_core::config::{Config, Part, Resource};
+use hastmon_core::config::{Config, Part, ReplicatedKind, Resource};
 use hastmon_core::types::Role;
 
 use crate::ctl::client::ControlError::{self, Refused};
@@ -10,7 +10,9 @@ type Line<'a> = (&'a Resource, &'a str, &'a [(String, String)]);
 pub(super) fn line_of<'a>(config: &'a Config, name: &str) -> Result<Line<'a>, ControlError> {
     let settings = config.resource(name).filter(|settings| settings.role_on_start != Role::Witness);
     match settings.and_then(|settings| Some((settings, settings.exec.replicated_part()?))) {
-        Some((settings, Part::Postgresql { directory, options })) => Ok((settings, directory, options)),
+        Some((settings, Part::Replicated { kind: ReplicatedKind::Postgresql, path, options })) => {
+            Ok((settings, path, options))
+        }
         _ => Err(Refused(format!("this node has no PostgreSQL database in a resource named {name}"))),
     }
 }

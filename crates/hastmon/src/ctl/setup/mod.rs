@@ -11,6 +11,8 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use hastmon_core::config::{self, NodeName};
+use hastmon_parts::plugin::Advice;
+use hastmon_parts::plugin_of;
 use zeroize::Zeroizing;
 
 use crate::cli::{CommonArgs, HostSpec, SetupArgs};
@@ -96,7 +98,7 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
     text.push_str(key_line);
     text.extend(option_lines(wanted).map(|line| line + "\n"));
     let default = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
-    if wanted.postgresql.is_none() {
+    if !has_database(wanted) {
         let _ =
             writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
     }
@@ -146,17 +148,28 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
         .iter()
         .map(|command| format!("process {}", config_words(command, |word| config::word(&word.text).to_string())));
     let others = wanted.unit.iter().map(line("unit")).chain(process).chain(wanted.exec.iter().map(line("exec")));
-    if let Some(disk) = &wanted.drbd {
+    let replicated = wanted.replicated_parts().into_iter().map(|part| part.to_string());
+    if advice(wanted).iter().any(|advice| advice.is_storage) {
         // Clients must not reach a file server before it has its exports.
         let filesystem = wanted.mount.iter().map(line("filesystem /dev/drbd0"));
-        return [line("drbd")(disk)].into_iter().chain(filesystem).chain(others).chain(addresses).collect();
+        return replicated.chain(filesystem).chain(others).chain(addresses).collect();
     }
-    addresses.chain(wanted.postgresql.iter().map(line("postgresql"))).chain(others).collect()
+    addresses.chain(replicated).chain(others).collect()
+}
+
+/// The advice of each replicated part.
+fn advice(wanted: &SetupArgs) -> Vec<Advice> {
+    wanted.replicated_parts().iter().filter_map(plugin_of).map(|plugin| plugin.advice()).collect()
+}
+
+/// Whether a replicated part is a service by itself.
+fn has_database(wanted: &SetupArgs) -> bool {
+    advice(wanted).iter().any(|advice| !advice.is_storage)
 }
 
 /// The settings that are off by default only because earlier releases did not have them.
 fn recommended_settings(wanted: &SetupArgs) -> Vec<String> {
-    let replicates = wanted.postgresql.is_some() || wanted.drbd.is_some();
+    let replicates = !wanted.replicated_parts().is_empty();
     if replicates { vec!["only_copy_needs_quorum off".to_string()] } else { Vec::new() }
 }
 
@@ -249,14 +262,12 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
     let members: Vec<&HostSpec> = wanted.nodes.iter().chain(own_witnesses).collect();
     let mut text = format!("{path} is written.\n");
     let mut add = |line: String| text += &(line + "\n");
+    let preparations: Vec<&str> = advice(wanted).iter().map(|advice| advice.preparation).collect();
     add(match (&wanted.exec, &wanted.unit) {
-        _ if wanted.drbd.is_some() => {
+        _ if !preparations.is_empty() => {
             let mkdir =
                 wanted.mount.as_ref().map(|directory| format!(", and run: mkdir -p {}", shell_quote(directory)));
-            format!("1. On both data nodes, install drbd-utils{}", mkdir.as_deref().unwrap_or("."))
-        }
-        _ if wanted.postgresql.is_some() => {
-            "1. Keep the database on one node. On the others, stop PostgreSQL and empty its data directory.".to_string()
+            format!("1. {}{}", preparations.join(". "), mkdir.as_deref().unwrap_or("."))
         }
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
         (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", shell_quote(unit)),
@@ -282,7 +293,7 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         add(format!("     systemctl enable --now hastmon-witness@{instance}"));
         add("   Each cluster needs its own port there: see the `witness` line.".to_string());
     }
-    if wanted.drbd.as_ref().is_some_and(|disk| disk.starts_with('/')) {
+    if advice(wanted).iter().any(|advice| advice.needs_init) {
         add(format!("Finally, when all hosts run: hastmonctl replica init {}", shell_quote(&wanted.resource)));
     }
     text

@@ -42,7 +42,7 @@ pub(super) fn ask(
         )?;
         wanted.fence = Some(read_answer(input, output)?).filter(|path| !path.is_empty());
     }
-    if wanted.exec.is_none() && wanted.unit.is_none() && wanted.process.is_none() && wanted.postgresql.is_none() {
+    if wanted.exec.is_none() && wanted.unit.is_none() && wanted.process.is_none() && !super::has_database(wanted) {
         writeln!(
             output,
             "\nWhat should run? Enter a systemd unit, such as nginx; or the path of a script that handles start, \

@@ -12,7 +12,7 @@ use hastmon_core::health::{ProbeKind, ProbeState};
 use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::types::{Role, State};
-use hastmon_parts::postgresql::system_identifier;
+use hastmon_parts::plugin_of;
 use hastmon_probes::Outcome;
 
 use crate::daemon::probes::try_all;
@@ -167,29 +167,14 @@ fn peer_fault(peer: &Address, config: &Config) -> Option<String> {
 
 /// Why a database could not continue in its new directory. In the role init, the operator manages the data.
 fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
-    let from = match old.settings.exec.replicated_part()? {
-        Part::Postgresql { directory, .. } => directory,
-        // The plan of the reload warns of these.
-        Part::Drbd { .. } | Part::Redis { .. } | Part::ReplicatedExec(_) => return None,
-        Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) => return None,
-        Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) => return None,
-    };
-    let Part::Postgresql { directory: to, .. } = new.exec.replicated_part()? else { return None };
-    let is_same = from == to
-        || Path::new(to).canonicalize().is_ok_and(|to| Path::new(from).canonicalize().is_ok_and(|from| from == to));
-    if is_same || !matches!(old.role, Role::Primary | Role::Secondary) || new.role_on_start == Role::Witness {
+    let (part, new_part) = (old.settings.exec.replicated_part()?, new.exec.replicated_part()?);
+    let Part::Replicated { path, .. } = new_part else { return None };
+    let keeps_copy = matches!(old.role, Role::Primary | Role::Secondary) && new.role_on_start != Role::Witness;
+    if !keeps_copy || !part.is_same_kind(new_part) {
         return None;
     }
-    let ours = system_identifier(Path::new(from))?;
-    let why = match system_identifier(Path::new(to)) {
-        None if !Path::new(to).is_dir() => {
-            "does not exist. Correct the path, or if the primary was upgraded, run hastmonctl postgresql upgrade there"
-        }
-        Some(theirs) if theirs != ours => "holds another database. Correct the path",
-        // After a failover, an undo would return the new primary to a directory without the latest writes.
-        _ => "is not a change that apply can undo. Move the data of one standby at a time, with hastmonctl reload",
-    };
-    Some(format!("{}: the data is in {from}, and the new directory {to} {why}", new.name))
+    let why = plugin_of(part)?.move_fault(path)?;
+    Some(format!("{}: {why}", new.name))
 }
 
 #[cfg(test)]

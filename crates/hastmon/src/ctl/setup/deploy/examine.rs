@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Config, DrbdLine, Host, Part, Program, Resource, Route};
+use hastmon_core::config::{Address, Config, Host, Part, Program, Resource, Route};
 use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_parts::Part as _;
-use hastmon_parts::postgresql::Postgresql;
+use hastmon_parts::plugin_of;
 
 use super::protocol::{Daemon, Database, Facts};
 use super::ssh::INSTALLED;
@@ -133,12 +133,13 @@ pub(super) fn parts(resource: &Resource) -> &[Part] {
 
 fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(), String> {
     match part {
-        Part::Postgresql { directory, options } => {
-            let found = Postgresql::new(directory, options).contents()?;
-            facts.errors.extend(found.port.into_iter().flat_map(|port| blocked_data_nodes(resource, port)));
+        Part::Replicated { path, .. } => {
+            let survey = plugin_of(part).ok_or("the part does not replicate")?.survey(facts.daemon.is_some())?;
+            facts.errors.extend(survey.port.into_iter().flat_map(|port| blocked_data_nodes(resource, port)));
+            let Some(found) = survey.contents else { return Ok(()) };
             facts.databases.push(Database {
                 resource: resource.name.clone(),
-                directory: directory.clone(),
+                directory: path.clone(),
                 id: found.database,
                 use_sign: found.use_sign,
                 major: found.major,
@@ -147,11 +148,6 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             });
         }
         _ if facts.daemon.is_some() => {}
-        Part::Drbd { .. } => {
-            if let Some(DrbdLine::Device { port, .. }) = part.drbd() {
-                facts.errors.extend(blocked_data_nodes(resource, port));
-            }
-        }
         Part::Address { address, prefix, interface, .. } => {
             facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
         }
@@ -168,7 +164,7 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
                 facts.errors.retain(|error| !fault.as_ref().is_err_and(|why| error.ends_with(why)));
             }
         }
-        _ => {}
+        Part::Filesystem { .. } | Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => {}
     }
     Ok(())
 }

@@ -93,7 +93,7 @@ pub(super) struct Daemon {
     pub(super) unseen_primaries: Vec<(String, String)>,
 }
 
-/// The data directory of a `postgresql` part. The other fields are those of [`hastmon_parts::postgresql::Contents`].
+/// The data directory of a replicated part. The other fields are those of [`hastmon_parts::plugin::Contents`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Database {
     pub(super) resource: String,

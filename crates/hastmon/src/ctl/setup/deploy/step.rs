@@ -9,7 +9,7 @@ use hastmon_core::config::{Config, Part, WITNESS_STATE_DIRECTORY};
 use hastmon_core::replication::CopyDetail;
 use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_parts::files::{Replace, replace_file};
-use hastmon_parts::postgresql::Postgresql;
+use hastmon_parts::plugin_of;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -127,10 +127,11 @@ impl Target {
         self.write(&self.files)?;
         disable.iter().try_for_each(|unit| systemctl(&["disable", "--", unit]))?;
         for part in self.config.resources.iter().flat_map(parts) {
-            if let Part::Postgresql { directory, options } = part
-                && set_aside.contains(directory)
+            if let Part::Replicated { path, .. } = part
+                && set_aside.contains(path)
+                && let Some(plugin) = plugin_of(part)
             {
-                Postgresql::new(directory, options).set_unused_aside()?;
+                plugin.set_unused_aside()?;
             }
         }
         let (errors, _) = check::check(&self.source, None, false).map_err(describe)?.1.errors_and_remarks();

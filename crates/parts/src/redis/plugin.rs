@@ -1,0 +1,50 @@
+//! Connects the `redis` line to the rest of hastmon.
+
+use hastmon_replica::Replica;
+
+use super::{Redis, RedisLine, RedisReplica};
+use crate::Part;
+use crate::disk::DiskWatch;
+use crate::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::process::Launcher;
+use crate::replica::ReplicaSetup;
+
+pub(crate) struct RedisPlugin<'a> {
+    /// The server's configuration file.
+    pub(crate) path: &'a str,
+    pub(crate) options: &'a [(String, String)],
+}
+
+impl RedisPlugin<'_> {
+    fn line(&self) -> Result<RedisLine, String> {
+        RedisLine::new(self.path.to_owned(), self.options.to_vec())
+    }
+}
+
+impl Plugin for RedisPlugin<'_> {
+    fn hooks(&self, resource: &str, node: &str, launcher: Launcher) -> Result<Box<dyn Part>, String> {
+        Ok(Box::new(Redis::new(self.line()?, resource, node, launcher)))
+    }
+
+    fn replica(&self, setup: ReplicaSetup, _: DiskWatch) -> Result<Box<dyn Replica>, String> {
+        Ok(Box::new(RedisReplica::new(self.line()?, setup)))
+    }
+
+    fn supervision(&self) -> Supervision {
+        Supervision { covers_stuck_steps: false, ends_with_host: false }
+    }
+
+    /// The plan of the reload warns of the change.
+    fn move_fault(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn advice(&self) -> Advice {
+        let preparation = "On each data node, stop and disable the server's unit, and set bind and requirepass";
+        Advice { is_storage: false, preparation, needs_init: false }
+    }
+
+    fn survey(&self, _: bool) -> Result<Survey, String> {
+        Ok(Survey { port: None, contents: None })
+    }
+}
