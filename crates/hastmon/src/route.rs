@@ -61,10 +61,15 @@ pub(crate) fn perform(call: &Call) -> Result<Answer, Fault> {
 
 /// Why the provider cannot be called on this host. Sends nothing.
 pub(crate) fn fault(route: &Route) -> Option<String> {
+    program_fault(route).or_else(|| token_fault(route))
+}
+
+/// Why the script or a client of the provider cannot be run.
+pub(crate) fn program_fault(route: &Route) -> Option<String> {
     let (_, clients) = provider_of(route);
     let script = if let Provider::Script(path) = &route.provider { Some(path) } else { None };
     let script = script.and_then(|path| Some(format!("{path}: {}", why_it_cannot_start(Path::new(path))?)));
-    script.or_else(|| clients.iter().find_map(|client| client.path().err())).or_else(|| token_fault(route))
+    script.or_else(|| clients.iter().find_map(|client| client.path().err()))
 }
 
 /// Why the token file is unusable.

@@ -115,6 +115,6 @@ mod tests {
         let mut found = Findings::default();
         check_statedir(dir.path(), &mut found);
         let remedy = format!(": chmod 700 {}", dir.path().display());
-        assert!(found.errors.iter().any(|error| error.ends_with(&remedy)), "{:?}", found.errors);
+        assert!(found.errors.iter().any(|error| error.text.ends_with(&remedy)), "{:?}", found.errors);
     }
 }

@@ -41,10 +41,26 @@ const SCHEMA: u32 = 1;
 /// The mode bit for write access by others.
 const OTHERS_MAY_WRITE: u32 = 0o002;
 
+/// The subject of an error, for a caller that can remove its cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorKind {
+    /// The part with this line cannot work on this node.
+    Part(String),
+    /// The token file with this path is unusable.
+    TokenFile(String),
+    Other,
+}
+
+#[derive(Debug)]
+struct Error {
+    kind: ErrorKind,
+    text: String,
+}
+
 /// The errors and warnings found, without duplicates.
 #[derive(Debug, Default)]
 struct Findings {
-    errors: Vec<String>,
+    errors: Vec<Error>,
     warnings: Vec<String>,
     /// The changes that hastmon will make on this host.
     notes: Vec<String>,
@@ -54,7 +70,15 @@ struct Findings {
 
 impl Findings {
     fn error(&mut self, text: String) {
-        self.errors.extend(self.seen.insert(text.clone()).then_some(text));
+        self.error_of(ErrorKind::Other, text);
+    }
+
+    fn error_of(&mut self, kind: ErrorKind, text: String) {
+        self.errors.extend(self.seen.insert(text.clone()).then_some(Error { kind, text }));
+    }
+
+    fn error_texts(&self) -> Vec<String> {
+        self.errors.iter().map(|error| error.text.clone()).collect()
     }
 
     fn warning(&mut self, text: String) {
@@ -326,9 +350,15 @@ impl CheckReport {
         }
     }
 
+    /// Drops the errors of one kind and subject.
+    pub(crate) fn excuse(&mut self, kind: &ErrorKind) {
+        self.found.errors.retain(|error| error.kind != *kind);
+    }
+
     /// The errors, and the notes and warnings with their labels.
     pub(crate) fn errors_and_remarks(self) -> (Vec<String>, Vec<String>) {
-        let Findings { errors, warnings, notes, .. } = self.found;
+        let errors = self.found.error_texts();
+        let Findings { warnings, notes, .. } = self.found;
         let notes = notes.iter().map(|line| format!("note: {line}"));
         (errors, notes.chain(warnings.iter().map(|line| format!("warning: {line}"))).collect())
     }
@@ -337,7 +367,9 @@ impl CheckReport {
     pub(crate) fn problem_lines(&self) -> String {
         let lines =
             |what: &str, list: &[String]| list.iter().map(|line| format!("{what}: {line}\n")).collect::<String>();
-        lines("note", &self.found.notes) + &lines("warning", &self.found.warnings) + &lines("error", &self.found.errors)
+        lines("note", &self.found.notes)
+            + &lines("warning", &self.found.warnings)
+            + &lines("error", &self.found.error_texts())
     }
 
     /// The report as human-readable text.
@@ -365,7 +397,7 @@ impl CheckReport {
             text += "\nNo daemon answers here, so the configuration was not compared with that of the other nodes.\n";
         }
         for (what, list) in
-            [("note", &self.found.notes), ("warning", &self.found.warnings), ("error", &self.found.errors)]
+            [("note", &self.found.notes), ("warning", &self.found.warnings), ("error", &self.found.error_texts())]
         {
             if !list.is_empty() {
                 text.push('\n');
@@ -395,7 +427,7 @@ impl CheckReport {
             "reload_stops": self.reload_stops,
             "max_hooks": self.max_hooks,
             "reset_after_seconds": self.reset_after.map(|after| after.as_secs_f64()),
-            "errors": self.found.errors,
+            "errors": self.found.error_texts(),
             "warnings": self.found.warnings,
             "notes": self.found.notes,
             "resources": resources,

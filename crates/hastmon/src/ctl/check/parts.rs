@@ -9,7 +9,7 @@ use hastmon_core::types::Role;
 use hastmon_parts::plugin_of;
 use hastmon_parts::sequence::Named;
 
-use super::{Findings, files, prefix};
+use super::{ErrorKind, Findings, files, prefix};
 use crate::helper::parts;
 use crate::helper::replica::server_lines_fault;
 
@@ -48,7 +48,7 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
         if fault.may_resolve {
             found.warning(format!("{text}, unless an earlier part provides it"));
         } else {
-            found.error(text);
+            found.error_of(ErrorKind::Part(fault.part), text);
         }
     }
     for (_, named) in parts.iter().zip(&named).filter(|(part, _)| matches!(part, Part::Process(_))) {

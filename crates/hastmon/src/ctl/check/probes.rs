@@ -139,8 +139,8 @@ mod tests {
     fn probe_that_cannot_run_is_an_error_with_its_place_and_without_credentials() {
         let lines = "unit x\nrequire command /no/such\ncheck https://me:hush@127.0.0.1/?key=hush ca /no/ca";
         let (text, found) = checked(lines, Attempt::None);
-        assert!(found.errors[0].starts_with("/f:7: web: check https://127.0.0.1/"), "{found:?}");
-        assert_eq!(found.errors[1], "/f:6: web: require command /no/such, on a: /no/such does not exist");
+        assert!(found.errors[0].text.starts_with("/f:7: web: check https://127.0.0.1/"), "{found:?}");
+        assert_eq!(found.errors[1].text, "/f:6: web: require command /no/such, on a: /no/such does not exist");
         assert!(!format!("{text}{found:?}").contains("hush"));
     }
 

@@ -7,7 +7,7 @@ use hastmon_core::config::{Config, Resource, Route};
 use hastmon_core::route::Call;
 use hastmon_core::types::Role;
 
-use super::Findings;
+use super::{ErrorKind, Findings};
 use crate::config_file::OTHERS_MAY_READ;
 use crate::route;
 
@@ -17,8 +17,13 @@ pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
         for route in &resource.routes {
             let node = resource.own_name(&config.node);
             let needs_address = route.provider.is_dns() && route.own_id(node, &resource.own_addresses).is_none();
-            let fault = if run || needs_address { read(resource, route, node).err() } else { route::fault(route) };
-            if let Some(why) = fault {
+            if let Some(why) = route::program_fault(route) {
+                found.error(format!("{route}: {why}"));
+            } else if let Some((path, why)) = route.token_file().zip(route::token_fault(route)) {
+                found.error_of(ErrorKind::TokenFile(path.to_owned()), format!("{route}: {why}"));
+            } else if (run || needs_address)
+                && let Err(why) = read(resource, route, node)
+            {
                 found.error(format!("{route}: {why}"));
             }
             let is_public =
@@ -35,4 +40,24 @@ fn read(resource: &Resource, route: &Route, node: &str) -> Result<(), String> {
     let (resource, node, route) = (resource.name.clone(), node.to_owned(), route.clone());
     let call = Call { id: 0, resource, node, route, own_id, epoch: None, replaces: None };
     route::perform(&call).map(drop).map_err(|fault| crate::script::printable::line(&fault.text))
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::config::{NodeName, load};
+
+    use super::super::CheckReport;
+    use super::*;
+
+    #[test]
+    fn excusing_a_token_file_keeps_another_error_with_the_same_ending() {
+        let text = "node a 127.0.0.1\nresource r {\nexec /x\nroute /bin/sh 203.0.113.9 token_file=/no/token\n}";
+        let config = load(text, &NodeName::new("a").unwrap()).config.unwrap();
+        let mut report = CheckReport::default();
+        check(&config, false, &mut report.found);
+        let other = format!("another subject: {}", report.found.errors[0].text);
+        report.found.error(other.clone());
+        report.excuse(&ErrorKind::TokenFile("/no/token".into()));
+        assert_eq!(report.found.error_texts(), [other]);
+    }
 }

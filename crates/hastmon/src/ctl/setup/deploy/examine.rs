@@ -9,7 +9,6 @@ use std::time::Duration;
 use hastmon_core::config::{Address, Config, Host, Part, Program, Resource, Route};
 use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
-use hastmon_parts::Part as _;
 use hastmon_parts::plugin_of;
 
 use super::protocol::{Daemon, Database, Facts};
@@ -41,9 +40,8 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
     }
     let mut facts = Facts { is_installed: is_installed(), ..Facts::default() };
     let control = compare(source, config, files, &mut facts)?;
-    let (_, checked) =
+    let (_, mut checked) =
         check::check(&source.as_if(files), Some(Path::new(&control)), false).map_err(|error| error.to_string())?;
-    (facts.errors, facts.remarks) = checked.errors_and_remarks();
     for resource in &config.resources {
         facts.replicates |= resource.replication.is_some();
         if resource.role_on_start != Role::Witness {
@@ -51,6 +49,16 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
             resource.routes.iter().for_each(|route| examine_token(route, &mut facts));
         }
     }
+    // The plan copies the missing token files and disables the units, and `check` runs again after that.
+    for path in &facts.missing_tokens {
+        checked.excuse(&check::ErrorKind::TokenFile(path.clone()));
+    }
+    for unit in &facts.enabled {
+        checked.excuse(&check::ErrorKind::Part(Part::Unit(unit.clone()).to_string()));
+    }
+    let (errors, remarks) = checked.errors_and_remarks();
+    facts.errors.splice(..0, errors);
+    facts.remarks = remarks;
     if facts.daemon.is_none() {
         let port = config.listen.port;
         if TcpListener::bind(("0.0.0.0", port)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
@@ -118,11 +126,8 @@ fn unseen_primaries(control: &Path) -> Result<Vec<(String, String)>, String> {
     Ok(all)
 }
 
-/// A missing token file is no error, because the plan copies it.
 fn examine_token(route: &Route, facts: &mut Facts) {
     if let Some(path) = route.token_file().filter(|path| Path::new(path).symlink_metadata().is_err()) {
-        let fault = crate::route::token_fault(route);
-        facts.errors.retain(|error| fault.as_ref().is_none_or(|why| !error.ends_with(why)));
         facts.missing_tokens.insert(path.to_owned());
     }
 }
@@ -159,9 +164,6 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             }
             if state("is-enabled").is_ok_and(|state| state == b"enabled\n") {
                 facts.enabled.push(name.clone());
-                // The plan disables the unit, and `check` runs again after that.
-                let fault = hastmon_parts::unit::new(name.clone(), resource.name.clone(), vec![name.clone()]).check();
-                facts.errors.retain(|error| !fault.as_ref().is_err_and(|why| error.ends_with(why)));
             }
         }
         Part::Filesystem { .. } | Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => {}
