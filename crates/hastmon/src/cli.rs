@@ -337,6 +337,16 @@ mod tests {
     }
 
     #[test]
+    fn setup_takes_redis_but_no_second_replicated_part() {
+        let args = ctl("hastmonctl setup a=192.0.2.1 --redis /r.conf").unwrap();
+        let CtlCommand::Setup(setup) = args.command else { panic!("{args:?}") };
+        assert_eq!((setup.redis.as_deref(), setup.resource.as_str()), (Some("/r.conf"), "cache"));
+        for other in ["--postgresql", "--drbd", "--mount"] {
+            assert_eq!(ctl(&format!("hastmonctl setup --redis /r.conf {other} /x")).unwrap_err().code, 64);
+        }
+    }
+
+    #[test]
     fn setup_parses_hosts_with_addresses() {
         let args = ctl("hastmonctl setup a=192.0.2.1 --witness w=[::1]:9 b=b.example.org --exec /x").unwrap();
         let CtlCommand::Setup(setup) = args.command else { panic!("{args:?}") };

@@ -251,7 +251,7 @@ hastmonctl dump [--short [-o FILE]] [-d] [-c config] [-n node]";
 pub(super) const SETUP_USAGE: &str = "\
 hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--postgresql DIR]
-               [--drbd DEVICE [--mount DIR]] [--resource NAME]
+               [--redis FILE] [--drbd DEVICE [--mount DIR]] [--resource NAME]
                [--witness NAME=ADDR] [--fence PATH]
                [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 

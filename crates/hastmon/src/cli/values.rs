@@ -78,6 +78,7 @@ pub struct SetupArgs {
     /// Name of the resource
     #[arg(long, value_name = "NAME", default_value = "web")]
     #[arg(default_value_if("postgresql", clap::builder::ArgPredicate::IsPresent, "db"))]
+    #[arg(default_value_if("redis", clap::builder::ArgPredicate::IsPresent, "cache"))]
     pub resource: String,
     /// Floating address of the resource
     #[arg(long = "address", value_name = "ADDR/PREFIX")]
@@ -85,6 +86,9 @@ pub struct SetupArgs {
     /// PostgreSQL data directory to replicate
     #[arg(long, value_name = "DIR")]
     pub postgresql: Option<String>,
+    /// Configuration of a Redis server to replicate
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["postgresql", "drbd", "mount"])]
+    pub redis: Option<String>,
     /// Block device or DRBD resource to replicate
     #[arg(long, value_name = "DEVICE", conflicts_with = "postgresql")]
     pub drbd: Option<String>,
@@ -127,7 +131,7 @@ impl SetupArgs {
         for &kind in ReplicatedKind::ALL {
             let paths = match kind {
                 ReplicatedKind::Postgresql => self.postgresql.as_slice(),
-                ReplicatedKind::Redis => &[],
+                ReplicatedKind::Redis => self.redis.as_slice(),
                 ReplicatedKind::Drbd => self.drbd.as_slice(),
             };
             parts.extend(paths.iter().map(|path| Part::Replicated { kind, path: path.clone(), options: Vec::new() }));

@@ -45,6 +45,8 @@ impl Plugin for RedisPlugin<'_> {
     }
 
     fn survey(&self, _: bool) -> Result<Survey, String> {
-        Ok(Survey { port: None, contents: None })
+        // `check` reports a configuration that cannot be read.
+        let loaded = self.line().and_then(|line| line.load());
+        Ok(Survey { port: loaded.ok().map(|(settings, _)| settings.port()), contents: None })
     }
 }

@@ -55,6 +55,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l route -x -d 'Ad
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l drbd -r -F -d 'Block device to replicate'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l mount -r -F -d 'Where to mount it'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l postgresql -r -d 'PostgreSQL data directory'
+complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l redis -r -F -d 'Configuration of a Redis server'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l unit -x -d 'Systemd unit to run'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l process -x -d 'Program that stays in the foreground'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l exec -r -F -d 'Script of the resource'

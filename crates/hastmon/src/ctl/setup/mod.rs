@@ -350,6 +350,18 @@ mod tests {
     }
 
     #[test]
+    fn redis_follows_its_address_and_has_its_own_first_step() {
+        let addresses = vec!["192.0.2.12/24".to_string()];
+        let wanted = SetupArgs { redis: Some("/etc/my.conf".to_string()), addresses, ..wanted(None) };
+        let text = text_of(&wanted, "a secret that nobody guesses", "");
+        let resource = config::load(&text, &NodeName::new("b").unwrap()).config.unwrap().resources.remove(0);
+        assert_eq!(resource.exec.to_string(), "address 192.0.2.12/24; redis /etc/my.conf");
+        assert!(resource.replication.unwrap().pins_only_copy && !text.contains("stop_timeout"));
+        let steps = next_steps(Path::new("/etc/x.conf"), &wanted, None, true);
+        assert!(steps.contains("requirepass.\n") && !steps.contains("replica init"), "{steps}");
+    }
+
+    #[test]
     fn replicated_disk_comes_first_and_the_address_last() {
         let [drbd, mount, unit] = ["/dev/vdb", "/srv/my files", "nfs-server"].map(|word| Some(word.to_string()));
         let wanted = SetupArgs { drbd, mount, unit, addresses: vec!["192.0.2.12/24".to_string()], ..wanted(None) };

@@ -146,6 +146,14 @@ mod tests {
     }
 
     #[test]
+    fn database_needs_no_other_service() {
+        let mut wanted = SetupArgs { redis: Some("/r.conf".to_string()), ..SetupArgs::default() };
+        let answers = "a 192.0.2.1\nb 192.0.2.2\n\nw 192.0.2.3\n192.0.2.10/24\n";
+        ask("a", &mut wanted, &mut answers.as_bytes(), &mut io::sink()).unwrap();
+        assert_eq!(wanted.addresses, ["192.0.2.10/24"]);
+    }
+
+    #[test]
     fn two_hosts_are_prompted_for_a_fence_script() {
         let (result, wanted, _) = asked("a 192.0.2.1\nb 192.0.2.2\n\n\n/opt/off.sh\n\n\n");
         result.unwrap();

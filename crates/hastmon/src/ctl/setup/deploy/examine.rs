@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Config, Host, Part, Program, Resource, Route};
+use hastmon_core::config::{Address, Config, Host, Part, Program, ReplicatedKind, Resource, Route};
 use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_parts::plugin_of;
@@ -34,9 +34,9 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
         return Err("that host does not run systemd: set it up by hand, with setup but without --deploy".to_string());
     }
     if config.resources.is_empty() {
-        return Err(
-            "there is no service to run: add --unit, --postgresql, --drbd, --process, --exec or --address".to_string()
-        );
+        let kinds: Vec<_> = ReplicatedKind::ALL.iter().map(|kind| format!("--{}", kind.keyword())).collect();
+        let kinds = kinds.join(", ");
+        return Err(format!("there is no service to run: add --unit, {kinds}, --process, --exec or --address"));
     }
     let mut facts = Facts { is_installed: is_installed(), ..Facts::default() };
     let control = compare(source, config, files, &mut facts)?;
@@ -191,4 +191,32 @@ fn why_blocked(name: &str, address: &Address, port: Option<u16>) -> Option<Strin
     let error = errors.collect::<Option<Vec<_>>>()?.into_iter().next()?;
     let port = port.unwrap_or(address.port);
     Some(format!("cannot reach TCP port {port} of {name} ({error}): check its address {address} and the firewall"))
+}
+
+// Other systems refuse a connection to a listener whose queue is full.
+#[cfg(target_os = "linux")]
+#[cfg(test)]
+mod tests {
+    use hastmon_core::config::{NodeName, load};
+
+    use super::*;
+
+    #[test]
+    fn blocked_port_of_redis_is_found() {
+        let (lab, peer) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let (file, target) = (lab.path().join("redis.conf"), peer.local_addr().unwrap());
+        std::fs::write(&file, format!("dir /\nport {}\n", target.port())).unwrap();
+        let text = format!("node a 127.0.0.2\nnode b 127.0.0.1\nresource r {{\nredis {file:?} user=root\n}}");
+        let resource = load(&text, &NodeName::new("a").unwrap()).config.unwrap().resources.remove(0);
+        let errors = || {
+            let mut facts = Facts::default();
+            examine_part(&resource, &parts(&resource)[0], &mut facts).unwrap();
+            facts.errors.concat()
+        };
+        assert_eq!(errors(), "");
+        // That connection fills a queue of this size. Linux then drops requests, as a firewall does.
+        rustix::net::listen(&peer, 0).unwrap();
+        let found = errors();
+        assert!(found.starts_with(&format!("cannot reach TCP port {} of b", target.port())), "{found}");
+    }
 }
