@@ -8,7 +8,6 @@ extern crate alloc;
 
 pub mod client_hold;
 pub mod complaints;
-pub mod config;
 mod eligibility;
 pub mod event;
 pub mod fence;
@@ -33,8 +32,8 @@ pub mod route;
 mod scheduler;
 #[cfg(test)]
 mod testing;
-pub mod time;
 pub mod transport;
-pub mod types;
 pub mod wire;
 pub mod worker;
+
+pub use hastmon_config::{self as config, time, types};

@@ -1,6 +1,6 @@
 //! Connects the `drbd` line to the rest of hastmon. The module `drbd` exists only on Linux, but `setup` runs anywhere.
 
-use hastmon_core::config;
+use hastmon_config as config;
 use hastmon_replica::Replica;
 
 use crate::Part;

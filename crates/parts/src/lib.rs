@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use hastmon_core::config::{self, ReplicatedKind};
+use hastmon_config::{self as config, ReplicatedKind};
 
 pub mod account;
 pub mod address;

@@ -12,7 +12,7 @@ use crate::time::Duration;
 
 /// The longest `stop` of a resource whose agents set their own limits. Twice the longest advice in the resource-agents
 /// package.
-pub(crate) const LONGEST_ADVISED_STOP: Duration = Duration::from_secs(3600);
+pub const LONGEST_ADVISED_STOP: Duration = Duration::from_secs(3600);
 
 /// Defaults for a resource made of parts that has no `stop_timeout`. Workers of earlier releases ignore them, and use
 /// the limits beside them.
@@ -27,7 +27,8 @@ pub struct StopDefaults {
 }
 
 impl StopDefaults {
-    pub(crate) const fn is_unused(&self) -> bool {
+    /// Whether no default applies.
+    pub const fn is_unused(&self) -> bool {
         self.kill.is_none() && self.least_for_agent.is_none()
     }
 }
@@ -91,7 +92,7 @@ impl Resource {
 
     /// The same resource without [`StopDefaults`], as earlier releases read the same file. It has the same
     /// [`stop_budget`](Self::stop_budget).
-    pub(crate) fn without_stop_defaults(&self) -> Self {
+    pub fn without_stop_defaults(&self) -> Self {
         Self {
             stop_timeout: self.stop_defaults.kill.unwrap_or(self.stop_timeout),
             kill_timeout: self.kill_timeout.filter(|_| self.promises_kill()),

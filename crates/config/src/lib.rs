@@ -26,7 +26,12 @@
 //! `params` is the table of parameters and where each is allowed; `limits` has the defaults and limits; `problem`
 //! defines all errors and warnings, and `diagnostic` collects and renders them.
 //!
-//! This module does no I/O: it never opens a file, reads the host name or resolves an address.
+//! `time` and `types` have the basic types that the crates above share with the configuration.
+//!
+//! This crate does no I/O: it never opens a file, reads the host name or resolves an address.
+#![no_std]
+
+extern crate alloc;
 
 mod address;
 mod address_change;
@@ -77,6 +82,8 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod text;
+pub mod time;
+pub mod types;
 mod url;
 mod value;
 mod words;
@@ -111,10 +118,10 @@ pub use program::properties::Properties;
 pub use program::{Part, Program};
 pub use replication::{Replication, ReplicationMode};
 pub use route::{MAX_ROUTES, Provider, Route};
-pub(crate) use shared::{DIGEST, PARTS};
+pub use shared::{DIGEST, PARTS};
 pub use shared::{MAX_SHARED, SharedSettings};
 pub use short::{ShortConfig, ShortenError, short};
-pub(crate) use stop_times::LONGEST_ADVISED_STOP;
+pub use stop_times::LONGEST_ADVISED_STOP;
 pub use stop_times::StopDefaults;
 pub use text::decode;
 pub use value::parse_size;

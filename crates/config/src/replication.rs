@@ -52,13 +52,13 @@ impl ReplicationMode {
 
 impl super::Resource {
     /// Whether writes wait for the in-sync copies.
-    pub(crate) fn is_synchronous(&self) -> bool {
+    pub fn is_synchronous(&self) -> bool {
         let mode = self.replication.as_ref().map(|replication| replication.mode);
         matches!(mode, Some(ReplicationMode::Sync | ReplicationMode::Strict))
     }
 
     /// Whether a primary with the only in-sync copy keeps serving without a quorum.
-    pub(crate) fn pins_only_copy(&self) -> bool {
+    pub fn pins_only_copy(&self) -> bool {
         self.replication.as_ref().is_some_and(|replication| replication.pins_only_copy)
     }
 

@@ -180,7 +180,7 @@ impl Probe {
     }
 
     /// An error of this probe, with the passwords in a command's arguments masked.
-    pub(crate) fn without_secrets(&self, error: String) -> String {
+    pub fn without_secrets(&self, error: String) -> String {
         if let ProbeTarget::Command(words) = &self.target { remove_arguments(error, words) } else { error }
     }
 

@@ -78,7 +78,7 @@ pub fn slew_safe_wait(left: Duration) -> Duration {
 
 /// The heartbeat after the one due at `due`: one interval later, or one interval from `now` if that time has already
 /// passed.
-pub(crate) fn next_beat(due: Instant, now: Instant, interval: Duration) -> Instant {
+pub fn next_beat(due: Instant, now: Instant, interval: Duration) -> Instant {
     let next = due + interval;
     if next > now { next } else { now + interval }
 }

@@ -10,7 +10,7 @@ use super::{Part, Program};
 impl Program {
     /// The positions of the parts to restart. `name` is a part's number, its line, or one word or file name in that
     /// line. A file system takes the later parts with it, because they use it.
-    pub(crate) fn parts_to_restart(&self, name: &str) -> Result<Range<usize>, String> {
+    pub fn parts_to_restart(&self, name: &str) -> Result<Range<usize>, String> {
         let Self::Parts(parts) = self else { return Err("it is one script, and has no parts".into()) };
         let lines: Vec<String> = parts.iter().map(Part::to_string).collect();
         let is_meant = |(at, line): &(usize, &String)| match name.parse::<usize>() {

@@ -38,7 +38,7 @@ impl AddressChange {
 
     /// The parts whose `stop` removes everything, however far the change has got. Stopping an address removes it with
     /// any prefix and from any interface, unless it is link-local.
-    pub(crate) fn covering(&self, old: &Program) -> Program {
+    pub fn covering(&self, old: &Program) -> Program {
         let old = parts(old);
         let added =
             self.added.iter().filter(|new| old.iter().all(|part| part.scoped_address() != new.scoped_address()));

@@ -43,7 +43,7 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
 impl Part {
     /// The kind and identity of a part that only one resource may own. A device is not exclusive: it may be mounted in
     /// several directories of one host.
-    pub(crate) fn exclusive_key(&self) -> Option<(&'static str, String)> {
+    pub fn exclusive_key(&self) -> Option<(&'static str, String)> {
         match self {
             Part::Address { .. } => self
                 .scoped_address()

@@ -19,7 +19,7 @@ use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
 use super::super::{ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource, Route, ServerLine};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
-use crate::config::secret::MASK;
+use crate::secret::MASK;
 use crate::types::Role;
 
 /// The contents of a `node` or `witness` line.

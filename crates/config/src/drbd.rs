@@ -126,7 +126,7 @@ mod tests {
     use alloc::format;
 
     use super::*;
-    use crate::config::{NodeName, load};
+    use crate::{NodeName, load};
 
     #[test]
     fn two_resources_cannot_share_a_port_and_a_network_must_exist() {
@@ -152,7 +152,7 @@ mod tests {
             let text = format!("secret x\nnode a 192.0.2.1\nnode b 192.0.2.2\nresource r {{\n{line}\n}}");
             let exec = load(&text, &NodeName::new("a").unwrap()).config.unwrap().resources.remove(0).exec;
             assert_eq!(exec.replicated_part().unwrap().drbd(), Some(expected));
-            assert_eq!(crate::config::Program::from_lines(&exec.lines().unwrap()), Some(exec));
+            assert_eq!(crate::Program::from_lines(&exec.lines().unwrap()), Some(exec));
         }
     }
 }

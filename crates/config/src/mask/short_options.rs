@@ -22,7 +22,7 @@ const CURL_FLAGS: [char; 7] = ['f', 's', 'S', 'k', 'L', 'I', 'v'];
 
 /// Reads the words of a command in order. The program may follow a wrapper such as `timeout`.
 #[derive(Default)]
-pub(in crate::config) struct Scanner {
+pub(crate) struct Scanner {
     /// The password options of the known programs so far.
     letters: Option<String>,
     is_value_next: bool,
@@ -30,7 +30,7 @@ pub(in crate::config) struct Scanner {
 
 impl Scanner {
     /// The offset at which a password begins in the next word.
-    pub(in crate::config) fn secret_start(&mut self, word: &str) -> Option<usize> {
+    pub(crate) fn secret_start(&mut self, word: &str) -> Option<usize> {
         // The word may be a whole command for a shell.
         let (mut offset, mut first) = (0, None);
         for piece in word.split(' ') {
@@ -69,7 +69,7 @@ impl Scanner {
 }
 
 /// The words, each masked from its password on.
-pub(in crate::config) fn masked(words: &[String]) -> Vec<String> {
+pub(crate) fn masked(words: &[String]) -> Vec<String> {
     let mut scanner = Scanner::default();
     let shown = |word: &String| match scanner.secret_start(word).and_then(|start| word.get(..start)) {
         Some(before) => format!("{before}{MASK}"),
@@ -79,7 +79,7 @@ pub(in crate::config) fn masked(words: &[String]) -> Vec<String> {
 }
 
 /// The passwords, in the forms in which a program's message may repeat them.
-pub(in crate::config) fn values(words: &[String]) -> impl Iterator<Item = &str> {
+pub(crate) fn values(words: &[String]) -> impl Iterator<Item = &str> {
     let mut scanner = Scanner::default();
     words.iter().filter_map(move |word| word.get(scanner.secret_start(word)?..)).flat_map(|rest| {
         let first = rest.split([' ', '"', '\'']).find(|piece| !piece.is_empty()).unwrap_or(rest);
@@ -90,7 +90,7 @@ pub(in crate::config) fn values(words: &[String]) -> impl Iterator<Item = &str> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{NodeName, load, masked_text};
+    use crate::{NodeName, load, masked_text};
 
     #[test]
     fn passwords_stay_out_of_dumps_diffs_errors_and_compared_settings() {

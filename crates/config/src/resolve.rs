@@ -18,7 +18,7 @@ use super::stop_times;
 use super::syntax::{Section, Setting};
 use super::value::Value;
 use super::{Address, Config, Host, NodeName, Resource, SharedSettings, StopFailure, short_name};
-use crate::config::reachability::{self, NodeAddresses};
+use crate::reachability::{self, NodeAddresses};
 use crate::time::DRIFT_PER_CENT;
 use crate::time::Duration;
 use crate::types::Role;

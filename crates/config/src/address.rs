@@ -170,7 +170,7 @@ impl Address {
     }
 
     /// A key that is equal for addresses with the same host and port. Names are not resolved.
-    pub(crate) fn endpoint_key(&self) -> String {
+    pub fn endpoint_key(&self) -> String {
         match &self.host {
             Host::Ip(ip) => format!("{ip} {}", self.port),
             Host::Name(name) => format!("{} {}", name.to_ascii_lowercase(), self.port),

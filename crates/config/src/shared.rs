@@ -28,9 +28,9 @@ pub const MAX_SHARED: usize = 33;
 const MAX_VALUE_LEN: usize = 80;
 
 /// The prefix of a value that was replaced by its digest.
-pub(crate) const DIGEST: &str = "digest ";
+pub const DIGEST: &str = "digest ";
 /// The name under which all parts of a resource are compared as one value.
-pub(crate) const PARTS: &str = "parts";
+pub const PARTS: &str = "parts";
 /// The name of the digest of all nodes with their addresses. It is not reported as a difference, because nodes may reach
 /// each other at different addresses.
 const HOSTS: &str = "hosts";
@@ -122,7 +122,7 @@ impl SharedSettings {
     }
 
     /// Whether both configurations have the same nodes at the same addresses.
-    pub(crate) fn has_hosts_of(&self, other: &Self) -> bool {
+    pub fn has_hosts_of(&self, other: &Self) -> bool {
         self.iter().any(|pair| pair.0 == HOSTS && other.iter().any(|theirs| theirs == pair))
     }
 
@@ -176,7 +176,7 @@ fn digest(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, NodeName, load};
+    use crate::{Config, NodeName, load};
     use alloc::vec;
 
     fn shared(text: &str, node: &str) -> SharedSettings {

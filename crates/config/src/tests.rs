@@ -26,7 +26,7 @@ fn rendered(text: &str, name: &str) -> String {
     lines.join("")
 }
 
-/// After changing a message on purpose, run `BLESS=1 cargo test -p hastmon-core config` and review the diff.
+/// After changing a message on purpose, run `BLESS=1 cargo test -p hastmon-config` and review the diff.
 #[test]
 fn every_message_matches_the_golden_file() {
     let mut actual = String::new();
@@ -37,7 +37,7 @@ fn every_message_matches_the_golden_file() {
         actual += &format!("=== {title}\n{text}---\n{}", rendered(text, host));
     }
     if std::env::var_os("BLESS").is_some() {
-        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/config/messages.txt"), &actual).unwrap();
+        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/messages.txt"), &actual).unwrap();
     } else {
         for (expected, actual) in MESSAGES.split("=== ").zip(actual.split("=== ")) {
             assert_eq!(expected, actual);

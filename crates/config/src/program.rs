@@ -98,19 +98,19 @@ impl Program {
 
     /// Whether a role change requires any action: scripts are notified, and hastmon takes or returns control of units
     /// and file systems.
-    pub(crate) fn reacts_to_role_change(&self) -> bool {
+    pub fn reacts_to_role_change(&self) -> bool {
         let reacts = |part: &Part| part.properties().takes_control;
         self.wants_notifications() || matches!(self, Self::Parts(parts) if parts.iter().any(reacts))
     }
 
     /// Whether notification hooks (connections, complaints) must be run. Only scripts use them.
-    pub(crate) fn wants_notifications(&self) -> bool {
+    pub fn wants_notifications(&self) -> bool {
         self.scripts().next().is_some()
     }
 
     /// The equivalent configuration lines, with secrets unmasked, for hastmon's own state files. `None` if a value
     /// contains a newline.
-    pub(crate) fn lines(&self) -> Option<String> {
+    pub fn lines(&self) -> Option<String> {
         let mut lines: Vec<String> = match self {
             Self::Script(path) => [format!("exec {}", quote(path))].into(),
             Self::Parts(parts) => parts.iter().map(|part| part.line(false)).collect(),
@@ -126,7 +126,7 @@ impl Program {
     }
 
     /// Parses the output of [`lines`](Self::lines).
-    pub(crate) fn from_lines(lines: &str) -> Option<Self> {
+    pub fn from_lines(lines: &str) -> Option<Self> {
         if lines.is_empty() {
             return Some(Self::Parts(Vec::new()));
         }
@@ -507,7 +507,7 @@ mod tests {
 
     fn parts(lines: &str) -> Result<Program, String> {
         let text = format!("node a 192.0.2.1\nresource web {{\n{lines}\n}}");
-        let outcome = crate::config::load(&text, &crate::config::NodeName::new("a").unwrap());
+        let outcome = crate::load(&text, &crate::NodeName::new("a").unwrap());
         let messages: Vec<_> = outcome.diagnostics.iter().map(|found| found.message.clone()).collect();
         let config = outcome.config.ok_or_else(|| messages.join("\n"))?;
         Ok(config.resources[0].exec.clone())
