@@ -60,7 +60,7 @@ enum StreamEnd {
     Malformed(DecodeError),
 }
 
-/// Reads the messages of a stream as the daemon does (`MessageReader` in `crates/hastmon/src/net.rs`). `arrives`
+/// Reads the messages of a stream as the daemon does (`MessageReader` in `crates/host/src/net.rs`). `arrives`
 /// returns how many of the missing bytes are available.
 fn read_stream(mut stream: &[u8], limit: usize, mut arrives: impl FnMut(usize) -> usize) -> (Vec<List>, StreamEnd) {
     let mut messages = Vec::new();

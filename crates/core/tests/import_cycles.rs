@@ -106,7 +106,7 @@ fn find_cycle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>>
 #[test]
 fn no_import_cycles_between_files() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    for name in ["core", "hastmon", "parts", "probes", "replica", "simulator"] {
+    for name in ["config", "core", "ctl", "daemon", "host", "parts", "probes", "replica", "simulator"] {
         let (root, mut all) = (crates.join(name).join("src"), Modules::new());
         modules(&root, &root, &mut all);
         assert!(all.contains_key(""), "{name}: the root module was not found");
@@ -116,12 +116,25 @@ fn no_import_cycles_between_files() {
 }
 
 #[test]
-fn only_the_command_line_imports_ctl() {
-    let (root, mut all) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../hastmon/src"), Modules::new());
+fn only_the_programs_import_ctl() {
+    let crates = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap().map(Result::unwrap);
+    let users = crates.filter(|it| fs::read_to_string(it.path().join("Cargo.toml")).unwrap().contains("../ctl"));
+    assert_eq!(users.map(|it| it.file_name()).collect::<Vec<_>>(), ["hastmon"]);
+}
+
+/// The code for hastmon 0.3 has a part in each layer, so it is exempt.
+#[test]
+fn modules_of_the_core_form_layers() {
+    let (root, mut all) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), Modules::new());
     modules(&root, &root, &mut all);
-    let top = |module: &str| module.split("::").next().unwrap().to_string();
-    let users = all.iter().filter(|(module, file)| imports(module, file, &all).iter().any(|used| top(used) == "ctl"));
-    assert_eq!(users.map(|(module, _)| top(module)).collect::<BTreeSet<_>>(), ["cli", "ctl"].map(String::from).into());
+    let top = |module: &String| module.split("::").next().unwrap().to_string();
+    let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (module, file) in &all {
+        let used = imports(module, file, &all);
+        let others = used.iter().map(top).filter(|other| *other != top(module) && other != "legacy");
+        graph.entry(top(module)).or_default().extend(others);
+    }
+    assert_eq!(find_cycle(&graph), None);
 }
 
 #[test]

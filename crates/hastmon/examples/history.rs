@@ -10,10 +10,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hastmon::os::clock;
 use hastmon_core::event::{Event, RoleReason};
 use hastmon_core::hooks::{Exit, Hook, HookOutcome};
 use hastmon_core::types::Role;
+use hastmon_host::os::clock;
 use serde::Serialize;
 
 /// The segment size of a history that is limited to a gigabyte.

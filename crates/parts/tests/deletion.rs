@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// A rebuild needs an approval of the gate, and kept data has its own bound. A deployment removes only the directory
 /// that `mktemp` has just made for its package.
-const APPROVED: [&str; 3] =
-    ["parts/src/kept.rs", "parts/src/postgresql/rebuild", "hastmon/src/ctl/setup/deploy/ssh.rs"];
+const APPROVED: [&str; 3] = ["parts/src/kept.rs", "parts/src/postgresql/rebuild", "ctl/src/setup/deploy/ssh.rs"];
 
 fn deletes_recursively(code: &str) -> bool {
     let lines = code.lines().filter(|line| !["//", "# "].iter().any(|mark| line.trim_start().starts_with(mark)));
@@ -37,7 +36,7 @@ fn find_deleters(path: PathBuf, found: &mut Vec<PathBuf>) {
 fn only_approved_files_delete_recursively() {
     let (crates, mut found) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), Vec::new());
     // The core does no I/O, but its messages name commands.
-    for name in ["hastmon", "parts", "probes"] {
+    for name in ["ctl", "daemon", "hastmon", "host", "parts", "probes"] {
         find_deleters(crates.join(name), &mut found);
     }
     assert!(found.contains(&crates.join(APPROVED[0])), "the search is broken");

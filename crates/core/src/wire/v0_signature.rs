@@ -173,7 +173,7 @@ mod tests {
             assert_eq!(algorithm.to_string().parse(), Ok(algorithm));
             assert_eq!(serde_json::to_value(algorithm).unwrap(), algorithm.as_str());
         }
-        assert_eq!("sha512".parse::<Algorithm>(), Err(NotAnAlgorithm));
+        assert_eq!("sha512".parse::<Algorithm>(), Err(crate::config::NotAnAlgorithm));
     }
 
     #[test]

@@ -90,7 +90,8 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
 fn idle_with_shares(lab: &Lab, resources: f64) -> ([f64; 4], [f64; 2]) {
     let all = own_processes(lab, "a");
     let titled = |start| all.iter().filter(|pid| title(**pid).is_some_and(|title| title.starts_with(start))).collect();
-    let (checker, workers): (Vec<_>, Vec<_>) = (titled(hastmon::helper::status_runner::TITLE), titled("hastmon: "));
+    let (checker, workers): (Vec<_>, Vec<_>) =
+        (titled(hastmon_daemon::helper::status_runner::TITLE), titled("hastmon: "));
     let groups = [all.iter().collect(), checker, workers];
     let used = || groups.each_ref().map(|pids| pids.iter().map(|pid| processor_time(**pid)).sum::<Duration>());
     let before = used();

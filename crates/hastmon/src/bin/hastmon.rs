@@ -5,9 +5,11 @@
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use hastmon::helper::{fence_agent, fork_server, parts, probes, replica, route, status_runner, watchdog_feeder};
-use hastmon::os::init;
-use hastmon::{cli, daemon, unit_upkeep};
+use hastmon_daemon::helper::{fork_server, replica, route, status_runner, watchdog_feeder};
+use hastmon_daemon::{daemon, unit_upkeep};
+use hastmon_host::cli;
+use hastmon_host::helper::{fence_agent, parts, probes};
+use hastmon_host::os::init;
 
 fn main() -> ExitCode {
     match std::env::args_os().next().as_deref().and_then(OsStr::to_str) {

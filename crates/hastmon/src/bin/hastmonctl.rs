@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use hastmon::helper::{fence_agent, parts};
-use hastmon::{cli, ctl};
+use hastmon_ctl::cli;
+use hastmon_host::helper::{fence_agent, parts};
 
 fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|title| title == parts::TITLE) {
@@ -13,7 +13,7 @@ fn main() -> ExitCode {
         return fence_agent::main();
     }
     match cli::parse_ctl(std::env::args_os()) {
-        Ok(args) => ctl::main(&args),
+        Ok(args) => hastmon_ctl::main(&args),
         Err(exit) => exit.report(),
     }
 }

@@ -606,7 +606,7 @@ fn bash_completes_commands_options_resources_and_nodes() {
 fn one_screen_of_help_and_every_completion_list_every_command() {
     let help = run(Command::new(lab::hastmonctl()).arg("-h")).stdout;
     assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
-    let mut parser = <hastmon::cli::CtlArgs as clap::CommandFactory>::command();
+    let mut parser = <hastmon_ctl::cli::CtlArgs as clap::CommandFactory>::command();
     parser.build();
     let commands: Vec<&str> = parser.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| it.get_name()).collect();
     for command in &commands {

@@ -1,5 +1,5 @@
 //! `hastmonctl apply`: validates, plans, and sends the requests of the real [`Apply`] and [`Trial`], as
-//! `crates/hastmon/src/ctl/apply/commit.rs` does. The command changes no node list and removes no resource.
+//! `crates/ctl/src/apply/commit.rs` does. The command changes no node list and removes no resource.
 
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};

@@ -1,4 +1,4 @@
-//! `hastmonctl drain` and `undrain`: sends the requests of the real [`Drain`], as `crates/hastmon/src/ctl/operate.rs` does.
+//! `hastmonctl drain` and `undrain`: sends the requests of the real [`Drain`], as `crates/ctl/src/operate.rs` does.
 
 use std::time::Duration;
 

@@ -2,15 +2,13 @@
 //! environment of scripts, `status` keys and metrics. The unit tests in `src/format_tests` cover messages and the
 //! contents of files.
 
-#[path = "../../golden/golden.rs"]
-mod golden;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 
+use hastmon_testing::golden;
 use serde_json::Value;
 
 use super::plan;

@@ -1,5 +1,5 @@
 //! The daemon's task that watches an open trial: stores each phase, asks the other nodes, and performs the undo. It
-//! follows `crates/hastmon/src/daemon/apply/trial/undo.rs`. All simulated nodes have the same release.
+//! follows `crates/daemon/src/daemon/apply/trial/undo.rs`. All simulated nodes have the same release.
 
 use std::time::Duration;
 

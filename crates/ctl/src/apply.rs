@@ -1,0 +1,226 @@
+//! `hastmonctl apply` and `reload --dry-run`: has the configuration validated, shows its effects, and asks.
+
+mod commit;
+mod guards;
+mod nodes;
+mod summary;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use hastmon_core::config::Config;
+use hastmon_core::rollout::apply::{Apply, Trial};
+use hastmon_core::rollout::verdict::of_added;
+use hastmon_core::rollout::{Standings, plan};
+use hastmon_core::types::Role;
+use hastmon_host::cluster::apply::{Report, Step, files, request};
+use hastmon_host::cluster::call::{CallError, checked, json_of};
+use hastmon_host::config_file::ConfigSource;
+use hastmon_host::config_file::install::{Installation, UNDONE};
+use hastmon_host::config_file::snapshot::Snapshot;
+use hastmon_host::os::file::open_own;
+use hastmon_host::os::{log as log_sink, sysexits};
+use rustix::fs::{FlockOperation, OFlags, flock};
+
+use self::nodes::{Nodes, TIMEOUT};
+use super::client::{ControlError, about, call, confirm, control_in_use, done, print};
+use super::setup::key::KeyFile;
+use crate::cli::{ApplyArgs, CtlArgs};
+
+const AT_ONCE: &str = "warning: with --at-once, all servers restart together, and a change that fails is not undone\n";
+const DRY_RUN: &str = "This was a dry run: nothing was changed.\n";
+
+/// Runs `hastmonctl reload --dry-run`.
+pub(super) fn preview_reload(args: &CtlArgs) -> Result<u8, ControlError> {
+    match checked(call(&control_in_use(args)?, None, &request(Step::Validate { salt: 0 }, None), TIMEOUT)?) {
+        Ok(reply) => done(&(summary::text(&[("this node", json_of(&reply)?)].into(), true) + DRY_RUN)),
+        Err(why) => Ok(refuse(&[why.to_string()])),
+    }
+}
+
+/// Runs `hastmonctl apply`.
+pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlError> {
+    let source = ConfigSource::new(&args.common)?;
+    if options.make_key {
+        let key = KeyFile::beside(source.path())?;
+        return key.write().and_then(|()| done(&key.line()));
+    }
+    let (config, files) = load(args, options.rollback)?;
+    let control = control_in_use(args)?;
+    let nodes = match guards::keys(source.path(), &config) {
+        Ok(keys) => Nodes::of(&control, &config, &files, keys),
+        Err(why) => return Ok(refuse(&[why])),
+    };
+    let mut found = validate(&nodes, &files)?;
+    if !options.dry_run
+        && !options.at_once
+        && commit::await_undo(&nodes, &Vec::from_iter(found.reports.keys().copied()))
+    {
+        found = validate(&nodes, &files)?;
+    }
+    let Validation { mut reports, absent, mut faults } = found;
+    faults.extend(guards::lost_update(nodes.me, nodes.identity, options.overwrite, &mut reports));
+    let previews = reports.iter().map(|(node, report)| (*node, &report.preview)).collect();
+    faults.extend(hastmon_core::rollout::replacement_faults(&previews, &options.host_is_off));
+    let plan = match if faults.is_empty() { plan(nodes.me, &previews, &absent) } else { Err(faults) } {
+        Ok(plan) => plan,
+        Err(faults) => return Ok(refuse(&faults)),
+    };
+    let reached = reports.keys().copied().collect::<Vec<_>>().join(", ");
+    let standings = commit::look(&nodes, &plan.order);
+    let is_idle = options.restart.is_empty() && standings.values().all(|of| !of.phase.is_open());
+    if is_idle && reports.values().all(|report| report.is_current && report.preview.is_same) {
+        print(&format!("Nothing to do: the configuration is already in effect on {reached}.\n"))?;
+        return Ok(report_absent(&absent));
+    }
+    let (id, wait) = (random()?, options.wait.unwrap_or_default());
+    let trial = Trial::new(id, nodes.identity, nodes.me, &plan, &reports, wait, &options.restart);
+    let method = match trial.forecast(&standings) {
+        _ if options.at_once => AT_ONCE.to_string(),
+        Ok(moves) => moves + undo_note(&standings),
+        Err(why) => return Ok(refuse(&[why])),
+    };
+    print(
+        &(summary::text(&reports, options.restart.is_empty()) + &method + &notes(&config, &nodes, &reports, &absent)),
+    )?;
+    if options.dry_run {
+        return print(DRY_RUN).map(|()| report_absent(&absent));
+    }
+    if !options.yes && !confirm("", "you want these changes", &format!("apply this on {reached}"))? {
+        return Ok(sysexits::USAGE);
+    }
+    let (_lock, added) = (lock(&control)?, trial.added(&standings));
+    let apply = Apply::new(nodes.me, &plan, &reports, options.rollback);
+    let apply = if options.at_once { apply } else { apply.with_trial(trial) };
+    let changes_nodes = reports.values().any(|report| report.preview.nodes.len() != nodes.names().len());
+    if let Err(why) = commit::run(apply, &nodes, &plan.order, &files, changes_nodes) {
+        log_sink::report(&format!("{why}{}", saved_edits(&control, &files).unwrap_or_default()));
+        return Ok(sysexits::REFUSED);
+    }
+    print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;
+    // A first start may need the nodes that are absent.
+    let works = !absent.is_empty() || await_added(&config, &added, wait, || commit::look(&nodes, &plan.order));
+    Ok(if works { report_absent(&absent) } else { sysexits::REFUSED })
+}
+
+/// Waits for the resources that the change has added, and reports each. Returns whether all of them work.
+fn await_added(config: &Config, added: &BTreeSet<String>, wait: Duration, look: impl Fn() -> Standings) -> bool {
+    let starts_by_itself =
+        |name: &&String| config.resource(name).is_none_or(|it| it.auto_takeover || it.role_on_start == Role::Primary);
+    let (mut all, mut works) = (Standings::new(), true);
+    for name in added.iter().filter(starts_by_itself) {
+        // One look serves all resources that were running by then.
+        let mut is_first = !all.is_empty();
+        let verdict = super::verdict::wait(name, wait, || {
+            if !std::mem::take(&mut is_first) {
+                all = look();
+            }
+            of_added(name, &all)
+        });
+        if let Err(why) = verdict {
+            log::error!("the new resource {name} does not work: {why}. Next: hastmonctl explain {name}");
+            works = false;
+        }
+    }
+    works
+}
+
+/// The configuration to apply, as resolved for this node, and its files.
+fn load(args: &CtlArgs, is_rollback: bool) -> Result<(Config, Snapshot), ControlError> {
+    let source = ConfigSource::new(&args.common)?;
+    let found = if is_rollback {
+        let reply = checked(call(&control_in_use(args)?, None, &request(Step::Previous, None), TIMEOUT)?)?;
+        let previous = files(&reply).unwrap_or_default();
+        Installation::new(source.current_path(), &previous).map_err(ControlError::Refused)?.1
+    } else {
+        source.files()?
+    };
+    Ok((source.parse(&found)?.0, Snapshot::of(&found)))
+}
+
+/// The answers of all nodes.
+#[derive(Default)]
+struct Validation<'a> {
+    reports: BTreeMap<&'a str, Report>,
+    absent: Vec<&'a str>,
+    faults: Vec<String>,
+}
+
+fn validate<'a>(nodes: &'a Nodes<'_>, files: &Snapshot) -> Result<Validation<'a>, ControlError> {
+    let salt = random()?;
+    let mut found = Validation::default();
+    for (node, reply) in nodes.each(&nodes.names(), Step::Validate { salt }, Some(files)) {
+        match reply.and_then(|reply| json_of(&reply)) {
+            Ok(report) => _ = found.reports.insert(node, report),
+            Err(error @ CallError::Unreachable(_)) if node == nodes.me => return Err(error.into()),
+            Err(CallError::Unreachable(why)) => {
+                log::warn!("{why}");
+                found.absent.push(node);
+            }
+            Err(error) => found.faults.push(error.to_string()),
+        }
+    }
+    Ok(found)
+}
+
+/// The consequences that leave work for the operator.
+fn notes(config: &Config, nodes: &Nodes<'_>, reports: &BTreeMap<&str, Report>, absent: &[&str]) -> String {
+    let (names, previews) = (nodes.names(), || reports.values().map(|report| &report.preview));
+    let before: BTreeSet<&str> = previews().flat_map(|preview| &preview.nodes).map(String::as_str).collect();
+    let removed = before.into_iter().filter(|node| !names.contains(node));
+    let mut text: String =
+        removed.map(|node| format!("{node} will leave the cluster: stop hastmon there afterwards.\n")).collect();
+    if !absent.is_empty() && previews().any(|preview| preview.changes_secret) {
+        text.extend(["warning: the old secret stays valid until it is changed on ", &absent.join(", "), "\n"]);
+    }
+    if !config.remote_apply && names.len() > 1 {
+        text += "warning: without `remote_apply on`, a node accepts no further apply or rollback from another node\n";
+    }
+    text
+}
+
+fn undo_note(standings: &Standings) -> &'static str {
+    if standings.values().all(|of| of.is_earlier) {
+        "warning: all daemons run an earlier release, so a change that fails is not undone\n"
+    } else {
+        "If a healthy resource fails or the nodes lose contact, the change is undone.\n"
+    }
+}
+
+/// A line with the place of the operator's files, if an undo has replaced them.
+fn saved_edits(control: &Path, files: &Snapshot) -> Option<String> {
+    let path = Path::new(&about(control)?.statedir).join(UNDONE);
+    let is_saved = *hastmon_host::config_file::text_file::read(&path).ok()? == files.text();
+    is_saved.then(|| format!("\nYour edited files are saved in {}", path.display()))
+}
+
+fn random() -> io::Result<u64> {
+    getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
+}
+
+fn refuse(faults: &[String]) -> u8 {
+    log_sink::report(&format!("{}\nNothing was changed.", faults.join("\n").trim_end()));
+    sysexits::CONFIG
+}
+
+/// Names the nodes that were not reached, and returns the exit code.
+fn report_absent(absent: &[&str]) -> u8 {
+    for node in absent {
+        log::warn!("{node} was not reached and may be out of date. When it is back, run hastmonctl apply here again");
+    }
+    if absent.is_empty() { sysexits::OK } else { sysexits::TEMPFAIL }
+}
+
+/// Excludes other runs on this node until the file is closed.
+fn lock(control: &Path) -> Result<File, ControlError> {
+    let mut path = control.to_owned();
+    path.as_mut_os_string().push("~apply");
+    let file = open_own(&path, OFlags::RDWR | OFlags::CREATE);
+    let file = file.map_err(|error| ControlError::Write { path, source: error.into() })?;
+    let locked = flock(&file, FlockOperation::NonBlockingLockExclusive);
+    locked.map_err(|_| ControlError::Refused("another apply is running on this node. Nothing was changed.".into()))?;
+    Ok(file)
+}

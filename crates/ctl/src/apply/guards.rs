@@ -1,0 +1,54 @@
+//! Refuses an `apply` that would undo a newer change, or lock this host out.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use hastmon_core::config::Config;
+use hastmon_core::rollout::LostUpdates;
+use hastmon_host::cluster::apply::Report;
+use hastmon_host::cluster::apply_key::ApplyKey;
+use hastmon_host::script::printable;
+
+/// This host's apply keys. One must be that of the new configuration, which is at `path`.
+pub(super) fn keys(path: &Path, config: &Config) -> Result<Vec<ApplyKey>, String> {
+    let (keys, file) = (ApplyKey::all(path)?, ApplyKey::path(path));
+    match &config.apply_key {
+        Some(_) if keys.is_empty() => Err(format!(
+            "apply needs {}, which this host does not have. Run it on a data node that has the file. Never copy it to a witness.",
+            file.display()
+        )),
+        Some(wanted) if keys.iter().all(|key| key.public() != *wanted) => Err(format!(
+            "the apply_key of the configuration does not belong to {}. To print the one that does: hastmonctl apply --make-key",
+            file.display()
+        )),
+        _ => Ok(keys),
+    }
+}
+
+/// The refusal of the configuration with the hash `new`, if it would undo a change that the node `me` never had. In
+/// doubt, and with `overwrites`, the reports get a warning instead.
+pub(super) fn lost_update(
+    me: &str,
+    new: u64,
+    overwrites: bool,
+    reports: &mut BTreeMap<&str, Report>,
+) -> Option<String> {
+    let LostUpdates { certain, possible } = LostUpdates::find(me, new, reports);
+    for (node, report) in &mut *reports {
+        if certain.contains(node) {
+            report.warnings.push(format!("a change that {me} never had will be overwritten"));
+        } else if possible.contains(node) {
+            report.warnings.push(format!("the configuration there differs from that of {me}, and may be newer"));
+        }
+    }
+    let first = certain.first().filter(|_| !overwrites)?;
+    let diff = Some(reports.get(first)?.diff.as_str()).filter(|diff| !diff.is_empty());
+    Some(format!(
+        "the configuration of {me} is outdated: it has missed a change that is in effect on {}.\n\
+         Applying it would change this on {first}:\n{}\n\
+         To bring {me} up to date, run hastmonctl apply on a node that has the change, and then repeat your edit.\n\
+         To apply this file anyway: hastmonctl apply --overwrite",
+        certain.join(", "),
+        printable::text(&diff.unwrap_or("only the secret\n").replace('\t', "    "))
+    ))
+}

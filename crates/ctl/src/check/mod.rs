@@ -1,0 +1,494 @@
+//! `hastmonctl check`: checks the configuration and everything it refers to on this node, and reports the resulting
+//! failover behaviour. Changes nothing.
+
+mod apply;
+mod client_proxies;
+mod control;
+mod fence_agents;
+mod files;
+mod hardware;
+mod network;
+mod nodes;
+mod parts;
+mod probes;
+pub(crate) mod reload;
+mod routes;
+mod services;
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hastmon_core::config::reachability::NodeAddresses;
+use hastmon_core::config::{Config, NodeName, Resource, SourceLocations};
+use hastmon_core::hooks::Exit;
+use hastmon_core::report::forecast::{Forecast, NodeSettings, forecast};
+use hastmon_core::types::Role;
+use hastmon_core::wire::detail::TroubleKind;
+use hastmon_host::config_file::{ConfigSource, LoadError};
+use hastmon_host::script::file::why_it_cannot_start;
+use serde_json::{Value, json};
+
+use self::network::ResolvedNames;
+use self::probes::{Attempt, ListedProbe};
+use crate::client;
+
+/// The schema version of `check --json`.
+const SCHEMA: u32 = 1;
+/// The mode bit for write access by others.
+const OTHERS_MAY_WRITE: u32 = 0o002;
+
+/// The subject of an error, for a caller that can remove its cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorKind {
+    /// The part with this line cannot work on this node.
+    Part(String),
+    /// The token file with this path is unusable.
+    TokenFile(String),
+    Other,
+}
+
+#[derive(Debug)]
+struct Error {
+    kind: ErrorKind,
+    text: String,
+}
+
+/// The errors and warnings found, without duplicates.
+#[derive(Debug, Default)]
+struct Findings {
+    errors: Vec<Error>,
+    warnings: Vec<String>,
+    /// The changes that hastmon will make on this host.
+    notes: Vec<String>,
+    /// The errors and warnings, to find a repetition without a search.
+    seen: HashSet<String>,
+}
+
+impl Findings {
+    fn error(&mut self, text: String) {
+        self.error_of(ErrorKind::Other, text);
+    }
+
+    fn error_of(&mut self, kind: ErrorKind, text: String) {
+        self.errors.extend(self.seen.insert(text.clone()).then_some(Error { kind, text }));
+    }
+
+    fn error_texts(&self) -> Vec<String> {
+        self.errors.iter().map(|error| error.text.clone()).collect()
+    }
+
+    fn warning(&mut self, text: String) {
+        self.warnings.extend(self.seen.insert(text.clone()).then_some(text));
+    }
+}
+
+/// Formats a source location as the prefix of a message.
+fn prefix(location: Option<&str>) -> String {
+    location.map_or(String::new(), |location| format!("{location}: "))
+}
+
+/// The result of `hastmonctl check`.
+#[derive(Debug, Default)]
+pub(crate) struct CheckReport {
+    file: PathBuf,
+    node: String,
+    /// Whether a daemon has answered.
+    daemon_answers: bool,
+    /// The daemon runs with a configuration that differs from the file.
+    pub(crate) is_edited: bool,
+    found: Findings,
+    resources: Vec<(String, Forecast)>,
+    /// For each resource that the daemon knows: which nodes have the same node list.
+    progress: BTreeMap<String, String>,
+    /// For each resource that the daemon manages: how many nodes may fail right now.
+    may_fail_now: BTreeMap<String, u32>,
+    /// The resources that run on this node.
+    running_here: HashSet<String>,
+    /// The resources that run on this node and that a reload would stop.
+    reload_stops: Vec<String>,
+    /// The health probes of each resource.
+    probes: BTreeMap<String, Vec<ListedProbe>>,
+    max_hooks: u32,
+    /// The hardware watchdog status reported by the daemon.
+    hardware_watchdog: Option<Result<Duration, String>>,
+    /// The time after which the hardware watchdog resets this host if it hangs.
+    reset_after: Option<Duration>,
+}
+
+/// Runs all checks and returns the loaded configuration with the result. `control` overrides the configured control
+/// socket. With `run`, each script's `status` and each probe is run.
+///
+/// # Errors
+/// If the file cannot be read or has errors.
+pub(crate) fn check(
+    source: &ConfigSource,
+    control: Option<&Path>,
+    run: bool,
+) -> Result<(Config, CheckReport), LoadError> {
+    let (config, warnings) = source.read()?;
+    let locations = source.locations()?;
+    let mut checked = CheckReport {
+        file: source.path().to_path_buf(),
+        node: config.node.clone(),
+        found: Findings { warnings, ..Findings::default() },
+        max_hooks: config.max_hooks,
+        ..CheckReport::default()
+    };
+    checked.check_file(source, &config);
+    // Prefer the state directory that a running daemon reports: it may have been started with a different one.
+    let about = client::about(control.unwrap_or(Path::new(&config.control)));
+    let statedir = about.as_ref().map_or(&config.statedir, |about| &about.statedir);
+    // A witness instance keeps its state beside its file, which `setup --deploy` checks before it writes it.
+    if config.witness_instance.is_none() || source.path().exists() {
+        files::check_statedir(Path::new(statedir), &mut checked.found);
+    }
+    checked.check_in_effect(&config, about.and_then(|about| about.identity));
+    let mut names = ResolvedNames::default();
+    let nodes = checked.nodes(source, &config, &mut names);
+    for resource in &config.resources {
+        let own = resource.own_name(&config.node);
+        checked.check_scripts(resource, &locations);
+        parts::check(resource, own, &locations, &mut checked.found);
+        if run && !resource.is_vote_only {
+            checked.run_status(resource, own, &locations);
+        }
+        let (nodes, address_lists) = nodes.get(&resource.name).cloned().unwrap_or_default();
+        network::check_outbound(&config, resource, &address_lists, own, &mut names, &mut checked.found);
+        let found = forecast(resource, &nodes);
+        found.warnings.iter().for_each(|warning| checked.found.warning(format!("{}: {warning}", resource.name)));
+        checked.resources.push((resource.name.clone(), found));
+    }
+    checked.query_daemon(control.unwrap_or(Path::new(&config.control)), checked.is_edited.then_some(&config));
+    checked.check_probes(&config, run, &locations);
+    if let Some(device) = &config.hardware_watchdog {
+        checked.reset_after = hardware::check(device, checked.hardware_watchdog.take(), &mut checked.found);
+    }
+    // The socket directory of a witness instance exists only while its unit runs.
+    if !checked.daemon_answers && control.is_none() && config.witness_instance.is_none() {
+        control::look(&config.control, &config.statedir, &mut checked.found);
+    }
+    apply::check_key(source.path(), &config, &nodes, &mut checked.found);
+    if checked.daemon_answers && config.remote_apply {
+        apply::check_outdated(control.unwrap_or(Path::new(&config.control)), &mut checked.found);
+    }
+    client_proxies::check(&config, run, &mut checked.found);
+    fence_agents::check(&config, run, &mut checked.found);
+    routes::check(&config, run, &mut checked.found);
+    checked.look_at_notify(&config);
+    network::check_listen(&config, &mut names, checked.daemon_answers, &mut checked.found);
+    Ok((config, checked))
+}
+
+/// For each resource: the settings and the address lists of its nodes.
+type ResourceNodes = BTreeMap<String, (Vec<NodeSettings>, Vec<NodeAddresses>)>;
+
+impl CheckReport {
+    pub(crate) const fn has_errors(&self) -> bool {
+        !self.found.errors.is_empty()
+    }
+
+    fn check_file(&mut self, source: &ConfigSource, config: &Config) {
+        for (resource, warning) in source.weak_secrets(config) {
+            self.found.warning(resource.map_or(String::new(), |name| format!("{name}: ")) + &warning);
+        }
+        let mode = fs::metadata(source.path()).map(|file| file.permissions().mode());
+        if mode.is_ok_and(|mode| mode & OTHERS_MAY_WRITE != 0) {
+            let path = source.path().display();
+            self.found.error(format!("{path} is writable by all users: chmod 600 {path}"));
+        }
+    }
+
+    /// Warns if the running daemon uses a different configuration. `runs`: its node name and configuration digest.
+    fn check_in_effect(&mut self, config: &Config, runs: Option<(String, u64)>) {
+        let other = runs.filter(|(node, digest)| *node == config.node && *digest != config.digest());
+        if let Some((node, _)) = &other {
+            let (path, verb) = (self.file.display(), if config.remote_apply { "apply" } else { "reload" });
+            self.found.warning(format!(
+                "{path} is newer than the configuration that hastmon uses on {node}, or is a different file: to \
+                 apply it, run there: hastmonctl {verb}"
+            ));
+        }
+        self.is_edited = other.is_some();
+    }
+
+    fn check_scripts(&mut self, resource: &Resource, locations: &SourceLocations) {
+        let optional = [
+            ("fence", resource.fence_script().filter(|_| !resource.is_vote_only)),
+            ("notify", resource.notify.as_deref()),
+        ];
+        let optional = optional.iter().filter_map(|(what, path)| Some((*what, (*path)?)));
+        let exec = resource.exec.scripts().map(|path| ("exec", path));
+        for (what, path) in exec.chain(optional) {
+            let line = prefix(locations.path(&resource.name, what, path));
+            files::check_script(resource, (what, path), &line, &mut self.found);
+        }
+    }
+
+    fn check_probes(&mut self, config: &Config, run: bool, locations: &SourceLocations) {
+        for resource in &config.resources {
+            let runs_here = self.running_here.contains(&resource.name);
+            let attempt = if run { Attempt::Once { runs_here } } else { Attempt::None };
+            let listed = probes::check(resource, resource.own_name(&config.node), attempt, locations, &mut self.found);
+            self.probes.insert(resource.name.clone(), listed);
+        }
+    }
+
+    fn probes_of(&self, resource: &str) -> impl Iterator<Item = &ListedProbe> {
+        self.probes.get(resource).into_iter().flatten()
+    }
+
+    /// The daemon's own `notify` script, where no resource has had it checked.
+    fn look_at_notify(&mut self, config: &Config) {
+        let is_checked = config.resources.iter().any(|resource| resource.notify == config.notify);
+        if let Some(path) = config.notify.as_ref().filter(|_| !is_checked)
+            && let Some(why) = why_it_cannot_start(Path::new(path))
+        {
+            self.found.error(format!("notify {path}: {why}"));
+        }
+    }
+
+    fn run_status(&mut self, resource: &Resource, node: &str, locations: &SourceLocations) {
+        let path = resource.exec.scripts().next().and_then(|path| locations.path(&resource.name, "exec", path));
+        let location = format!("{}{}: {} status", prefix(path), resource.name, resource.exec);
+        match crate::exec::run_script(resource, node, "status", resource.status_timeout) {
+            Err(error) => self.found.error(format!("{location}: {error}")),
+            Ok(ran) if !ran.timed_out && matches!(ran.exit, Exit::Code(0 | 1)) => {}
+            Ok(ran) => {
+                let output: String = ran.output.lines().map(|line| format!("\n    | {line}")).collect();
+                self.found.error(format!("{location}: {}{output}", ran.describe()));
+            }
+        }
+    }
+
+    /// Loads the file as each node would, to get that node's settings.
+    fn nodes(&mut self, source: &ConfigSource, config: &Config, names: &mut ResolvedNames) -> ResourceNodes {
+        let mut read: BTreeMap<&str, Option<Config>> = BTreeMap::new();
+        let mut nodes = ResourceNodes::new();
+        for (at, resource) in config.resources.iter().enumerate() {
+            let (all, address_lists) = nodes.entry(resource.name.clone()).or_default();
+            for name in &resource.nodes {
+                let there = read.entry(name).or_insert_with(|| {
+                    let there = source.read_as(&NodeName::new(name).ok()?);
+                    there
+                        .map_err(|error| self.found.error(format!("on node {name}: {error}")))
+                        .ok()
+                        .map(|(config, _)| config)
+                });
+                // A file without errors has the same resources in the same order on every node.
+                let found = there.as_ref().and_then(|there| Some((there, there.resources.get(at)?)));
+                let found = found.filter(|(_, found)| found.name == resource.name);
+                address_lists
+                    .extend(found.map(|(there, found)| names.node_addresses(name, there, found, &mut self.found)));
+                let (role_on_start, heartbeat_interval) = found
+                    .map_or((Role::Init, resource.heartbeat_interval), |(_, found)| {
+                        (found.role_on_start, found.heartbeat_interval)
+                    });
+                all.push(NodeSettings { name: name.clone(), role_on_start, heartbeat_interval });
+            }
+        }
+        nodes
+    }
+
+    /// Adds the findings that need a running daemon, such as peers with a different configuration. `next`: the
+    /// configuration that a reload would apply.
+    fn query_daemon(&mut self, control: &Path, next: Option<&Config>) {
+        let names = [hastmon_core::wire::request::ALL_RESOURCES.to_string()];
+        let Ok(entries) = client::status(control, &names) else { return };
+        self.daemon_answers = true;
+        if let Some(config) = next {
+            reload::check_new_nodes(config, &entries, &mut self.found);
+            let plan = reload::plan(control, config, &entries);
+            self.reload_stops = reload::report(&self.file.display().to_string(), plan, &mut self.found);
+        }
+        let consequences: BTreeMap<_, _> = self.resources.iter().map(|(name, found)| (name, found)).collect();
+        for entry in entries {
+            let Some(detail) = entry.outcome.ok().and_then(|status| status.detail) else { continue };
+            if detail.runs_on.as_ref() == Some(&detail.node) {
+                self.running_here.insert(entry.resource.clone());
+            }
+            if let Some((node, paused)) = &detail.pause {
+                let (by, name) = (&paused.by, &entry.resource);
+                self.found.warning(format!(
+                    "{name}: paused by {by} on {node}: there is no failover until you run hastmonctl resume {name}"
+                ));
+            }
+            if let Some((&name, &found)) = consequences.get_key_value(&entry.resource) {
+                self.progress.insert(name.clone(), nodes::progress(&found.nodes, &detail));
+                if let Some(why) = nodes::why_not_reload(&found.nodes, &detail) {
+                    self.found.error(format!("{name}: {why}"));
+                }
+                self.may_fail_now.extend(detail.may_fail.map(|may_fail| (name.clone(), may_fail)));
+                nodes::redundancy_warning(name, found.may_fail, &detail)
+                    .into_iter()
+                    .for_each(|warning| self.found.warning(warning));
+            }
+            for problem in detail.problems.iter().filter(|problem| problem.kind == TroubleKind::StopFailed) {
+                self.found.warning(format!("{0}: {1} (hastmonctl explain {0})", entry.resource, problem.text));
+            }
+            detail.part_problems.iter().for_each(|around| self.found.warning(format!("{}: {around}", entry.resource)));
+            self.hardware_watchdog = detail.hardware_watchdog.or(self.hardware_watchdog.take());
+            for lost in &detail.lost_paths {
+                self.found.warning(format!("{} is unreachable at {}: {}", lost.node, lost.address, lost.why));
+            }
+            // A removed node does not need the file, and is reported with the node list instead.
+            let is_removed = |node: &String| !detail.nodes.iter().any(|known| known.node == *node);
+            for other in detail.differences.iter().filter(|other| !is_removed(&other.node)) {
+                let what = match other.opaque_setting() {
+                    Some(what) => format!("{what} differs there"),
+                    None => format!("{} is {} there and {} here", other.setting, other.there, other.here),
+                };
+                self.found.warning(format!(
+                    "{}: {} has a different configuration: {what}. If the local one is correct, copy it to {1} and \
+                     run there: hastmonctl reload",
+                    entry.resource, other.node
+                ));
+            }
+        }
+    }
+
+    /// Drops the errors of one kind and subject.
+    pub(crate) fn excuse(&mut self, kind: &ErrorKind) {
+        self.found.errors.retain(|error| error.kind != *kind);
+    }
+
+    /// The errors, and the notes and warnings with their labels.
+    pub(crate) fn errors_and_remarks(self) -> (Vec<String>, Vec<String>) {
+        let errors = self.found.error_texts();
+        let Findings { warnings, notes, .. } = self.found;
+        let notes = notes.iter().map(|line| format!("note: {line}"));
+        (errors, notes.chain(warnings.iter().map(|line| format!("warning: {line}"))).collect())
+    }
+
+    /// Only the notes, warnings and errors, one per line.
+    pub(crate) fn problem_lines(&self) -> String {
+        let lines =
+            |what: &str, list: &[String]| list.iter().map(|line| format!("{what}: {line}\n")).collect::<String>();
+        lines("note", &self.found.notes)
+            + &lines("warning", &self.found.warnings)
+            + &lines("error", &self.found.error_texts())
+    }
+
+    /// The report as human-readable text.
+    pub(crate) fn text(&self) -> String {
+        let mut text = format!("{} as node {}\n", self.file.display(), self.node);
+        for (name, found) in &self.resources {
+            // Writing to a string cannot fail.
+            let _ = write_forecast(&mut text, name, found, self.may_fail_now.get(name).copied());
+            if let Some(progress) = self.progress.get(name) {
+                let _ = writeln!(text, "  have these nodes in their file          {progress}");
+            }
+            text.extend(self.probes_of(name).map(ListedProbe::text));
+        }
+        if self.resources.len() > usize::try_from(self.max_hooks).unwrap_or(usize::MAX) {
+            let (many, max_hooks) = (self.resources.len(), self.max_hooks);
+            text += &format!(
+                "\n{many} resources, of which {max_hooks} are started at a time (max_hooks): when more must start at \
+                 once, the rest are queued and take longer than shown above.\n"
+            );
+        }
+        if let Some(after) = self.reset_after {
+            text += &format!("\nThe hardware watchdog resets this host if it hangs for {after:?}.\n");
+        }
+        if !self.daemon_answers {
+            text += "\nNo daemon answers here, so the configuration was not compared with that of the other nodes.\n";
+        }
+        for (what, list) in
+            [("note", &self.found.notes), ("warning", &self.found.warnings), ("error", &self.found.error_texts())]
+        {
+            if !list.is_empty() {
+                text.push('\n');
+            }
+            list.iter().for_each(|line| _ = writeln!(text, "{what}: {line}"));
+        }
+        let count = |number: usize, what: &str| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
+        text + &format!(
+            "\n{}, {}\n",
+            count(self.found.errors.len(), "error"),
+            count(self.found.warnings.len(), "warning")
+        )
+    }
+
+    /// The report as JSON.
+    pub(crate) fn json(&self) -> String {
+        let resources = self.resources.iter().map(|(name, found)| {
+            json_of(name, found, self.may_fail_now.get(name), self.probes_of(name).map(ListedProbe::json).collect())
+        });
+        let resources: Vec<Value> = resources.collect();
+        let value = json!({
+            "schema": SCHEMA,
+            "file": self.file.display().to_string(),
+            "node": self.node,
+            "daemon_answers": self.daemon_answers,
+            "reload_needed": self.is_edited,
+            "reload_stops": self.reload_stops,
+            "max_hooks": self.max_hooks,
+            "reset_after_seconds": self.reset_after.map(|after| after.as_secs_f64()),
+            "errors": self.found.error_texts(),
+            "warnings": self.found.warnings,
+            "notes": self.found.notes,
+            "resources": resources,
+        });
+        format!("{value:#}\n")
+    }
+}
+
+/// Writes the forecast for one resource. `now`: how many nodes may fail right now, if known.
+fn write_forecast(text: &mut String, name: &str, found: &Forecast, now: Option<u32>) -> std::fmt::Result {
+    let seconds = |span: Duration, more: &str| format!("{:.2} s{more}", span.as_secs_f64());
+    let (nodes, list) = (found.nodes.len(), found.nodes.join(" "));
+    writeln!(text, "\n{name}:")?;
+    let mut row = |what: &str, value: String| writeln!(text, "  {what:40}{value}");
+    row("a silent primary is noticed after", seconds(found.detection, ""))?;
+    if let Some(why) = &found.why_no_failover {
+        row("power loss, or a killed daemon", format!("NOT started elsewhere: {why}"))?;
+    } else {
+        // With two nodes, the failed one must be fenced first.
+        let limit = if nodes == 2 { " plus the time of the fence script" } else { " at most" };
+        row("power loss: started elsewhere after", seconds(found.takeover, limit))?;
+        let killed = seconds(found.after_killed_daemon, &format!("{limit} (unless it is started again)"));
+        row("killed daemon: started elsewhere after", killed)?;
+        let fence = if nodes == 2 { limit } else { "" };
+        let longest = seconds(found.longest_interruption, &format!("{fence} (if start takes its whole timeout)"));
+        row("longest interruption", longest)?;
+    }
+    if nodes > 1 {
+        row("a network blackout stops nothing up to", seconds(found.tolerated_blackout, ""))?;
+    }
+    if let Some(after) = found.standby_fenced {
+        row("a silent standby is fenced after", seconds(after, " at the earliest"))?;
+    }
+    let may_fail = if found.may_fail == 0 { "none".to_string() } else { format!("any {}", found.may_fail) };
+    // With two nodes, the survivor fences the other and does not need its vote.
+    let needed = if nodes == 2 && found.may_fail > 0 { String::new() } else { format!("{} needed, ", found.needed) };
+    let suffix = nodes::may_fail_suffix(found.may_fail, now);
+    row("nodes", format!("{nodes} ({list}); {needed}{may_fail} may fail{suffix}"))?;
+    row("may run it", found.eligible_nodes.join(" "))?;
+    row(
+        "watchdogs",
+        if found.witnesses.is_empty() { "none by role_on_start".into() } else { found.witnesses.join(" ") },
+    )
+}
+
+fn json_of(name: &str, found: &Forecast, now: Option<&u32>, probes: Value) -> Value {
+    json!({
+        "name": name,
+        "detection_seconds": found.detection.as_secs_f64(),
+        "takeover_after_power_loss_seconds": found.takeover.as_secs_f64(),
+        "takeover_after_killed_daemon_seconds": found.after_killed_daemon.as_secs_f64(),
+        "longest_interruption_seconds": found.longest_interruption.as_secs_f64(),
+        "tolerated_blackout_seconds": found.tolerated_blackout.as_secs_f64(),
+        "nodes": found.nodes,
+        "votes_needed": found.needed,
+        "nodes_that_may_fail": found.may_fail,
+        "nodes_that_may_fail_now": now,
+        "not_started_elsewhere": found.why_no_failover,
+        "may_run": found.eligible_nodes,
+        "watchdogs": found.witnesses,
+        "probes": probes,
+        "warnings": found.warnings,
+    })
+}

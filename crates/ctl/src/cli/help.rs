@@ -1,0 +1,306 @@
+//! The usage and help texts of hastmonctl, at most 80 columns wide. Shell completion and the manual pages use the
+//! same wording.
+
+pub(super) const CTL_USAGE: &str = "hastmonctl [-dhV] [-c config] [-n node] [--control socket] COMMAND ...";
+
+pub(super) const ROLE_USAGE: &str = "\
+hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
+       hastmonctl role --force [--yes] [-d] [-c conf] [-n node] primary name...
+where ROLE is init, primary, secondary or watchdog";
+
+pub(super) const SWITCHOVER_USAGE: &str = "hastmonctl switchover [-d] [-c config] [-n node] RESOURCE [NODE]";
+
+pub(super) const SWITCHOVER_HELP: &str = "\
+Run this on any node (without a secret: on the primary).
+
+It stops the resource, hands the votes to NODE (default: the best node that is
+ready), starts the resource there, and shows how long each step took. If no node
+is ready, nothing is stopped. If the start on NODE fails, the resource returns.
+The command waits for the result; interrupting it does not cancel the move.
+
+Or run it on a secondary, with that node's own name as NODE: the primary then
+hands the resource over to it, regardless of priorities.
+
+Exit code 1 if the resource has not moved; the output says why.";
+
+pub(super) const DRILL_USAGE: &str = "hastmonctl drill [-dy] [-c config] [-n N] [--json] RESOURCE [NODE]";
+
+pub(super) const DRILL_HELP: &str = "\
+Run this on any node (without a secret: the primary). It moves the resource to
+NODE and back, N times, and shows how long each step took. The service is
+interrupted 2 x N times, so the command asks for confirmation. It stops at the
+first switchover that fails and shows where the resource runs. If interrupted
+(Ctrl-C, TERM, HUP), it waits for the current switchover and moves the resource
+back. Use --node to name this node, because -n is the number of rounds.
+
+Exit code 1 if not all rounds completed, 64 if it cannot ask for confirmation.";
+
+pub(super) const PAUSE_USAGE: &str = "hastmonctl pause [--for DURATION] [-d] [-c config] [-n node] all|name...";
+
+pub(super) const PAUSE_HELP: &str = "\
+While a resource is paused, no node starts it, stops it or takes it over.
+Everything else continues. You can run this on any node. A pause survives
+restarts of hastmon: a daemon that is stopped or upgraded leaves the resource
+running.
+
+The command waits briefly and shows how many nodes keep their votes for the
+primary. With a quorum of them, the primary's daemon can be stopped safely.
+Without one, the exit code is 1: stopping that daemon would stop the resource,
+because another node could start it.
+
+DURATION is a number with ms, s, m, h or d, such as 30m; a year at most.";
+
+pub(super) const RESUME_USAGE: &str = "hastmonctl resume [-d] [-c config] [-n node] all|name...";
+
+pub(super) const RESUME_HELP: &str = "\
+Ends a pause on all nodes. An unreachable node is informed when it returns;
+until then, no node takes over a resource that its daemon left running. If it
+will never return, run on another node: hastmonctl role --force primary NAME";
+
+pub(super) const STATUS_USAGE: &str = "\
+hastmonctl status [--json | --probe | -w] [-d] [-c config] [-n node]
+                  [all|name...]";
+
+pub(super) const WATCH_USAGE: &str = "\
+hastmonctl watch [-d] [-c config] [-n node] [-s statedir] [all|name...]";
+
+pub(super) const WATCH_HELP: &str = "\
+Shows a live view of all resources, the nodes of the selected resource, and the
+latest events. Keys: j/k or arrows select, s switches over, p pauses, u resumes,
+? shows help, q quits. Every change asks for confirmation. The view survives a
+restart of the daemon.
+
+Exit code 64 without a terminal.";
+
+pub(super) const EXPLAIN_USAGE: &str = "hastmonctl explain [-d] [-c config] [-n node] RESOURCE";
+
+pub(super) const EXPLAIN_HELP: &str = "\
+Shows this node's view. If two nodes disagree, trust the one that runs the
+resource.
+
+Exit code 1 if there is no resource of that name.";
+
+pub(super) const CHECK_USAGE: &str = "hastmonctl check [--run] [--json] [-d] [-c config] [-n node]";
+
+pub(super) const CHECK_HELP: &str = "\
+Works without a daemon. If a daemon answers, the command also lists the nodes
+whose configuration differs. Warnings do not change the exit code.
+
+Exit code 78 if there is an error, otherwise 0.";
+
+pub(super) const REPLICA_USAGE: &str = "hastmonctl replica [--yes] [-c config] [-n node] ACTION RESOURCE";
+
+pub(super) const REPLICA_HELP: &str = "\
+restart stops the standby server on this node and starts it again, for example
+after a change of its settings. rebuild asks, and then replaces its data with
+that of the primary. If two copies conflict at a first start, run it on the
+node with the unwanted one. confirm asks, and then accepts the loss of unsaved
+or unreplicated data. init shows what the new DRBD devices of all nodes hold,
+asks, and then prepares them. Follow the progress with: hastmonctl status
+
+restart and rebuild are refused on the primary.
+First run: hastmonctl switchover RESOURCE";
+
+pub(super) const IN_SYNC_USAGE: &str = "hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...";
+
+pub(super) const IN_SYNC_HELP: &str = "\
+For a script with synchronous replication, on the primary. Only the primary and
+the named nodes may be promoted from now on. Writes must already wait for them.
+
+Exit code 0 once a majority has recorded the change. After any other exit code,
+either the old or the new set may be in force.";
+
+pub(super) const TEST_EXEC_USAGE: &str = "hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE";
+
+pub(super) const TEST_EXEC_HELP: &str = "\
+Starts the resource on this node twice, stops it twice, runs status after each
+step, and calls the script with an unknown event. The configured timeouts apply.
+The resource is left stopped. A replicating script gets its own events instead,
+and needs --yes, because its data is promoted.
+
+The resource must have the role init here and must not run on any node; the
+other nodes are asked. If one of them does not answer, if a vote for the
+resource is still promised, or if the resource is paused, pass --yes to confirm
+that it runs nowhere.
+
+Exit code 1 if the script breaks the contract or the test was refused.";
+
+pub(super) const UPGRADE_USAGE: &str = "hastmonctl upgrade [--no-pause] [-d] [-c config] [-n node]";
+
+pub(super) const UPGRADE_HELP: &str = "\
+Packages run this automatically. It checks the configuration with the new
+version and has the service manager restart the daemon, without interrupting
+resources. If the running daemon is so old that a restart would stop resources,
+all resources are paused during the restart; in that case, upgrade one node at a
+time. A daemon that was started by hand is restarted with the same options,
+unless it is that old.
+
+If a check fails, or too few votes would be kept, nothing is changed. If the
+command is killed, its pause ends automatically after ten minutes.
+
+Exit code 1 or higher if the new version is not running; the output says why.";
+
+pub(super) const LEAVE_USAGE: &str = "hastmonctl leave [-d] [-c config] [-n node]";
+
+pub(super) const LEAVE_HELP: &str = "\
+Ends the daemon for a restart: no resource is stopped, and no other node takes
+over. Running resources are stopped unless hastmon is started again before their
+lease expires; paused resources keep running indefinitely. The next daemon keeps
+the roles if it starts within 90 s of their last save; they are saved every
+10 s. \"systemctl restart hastmon\" runs this command automatically.
+
+  hastmonctl leave && hastmon";
+
+pub(super) const MAN_USAGE: &str = "hastmonctl man [PAGE]";
+
+pub(super) const MAN_HELP: &str = "\
+The pages are hastmon (roles, takeover, signals), hastmonctl (commands and their
+output) and hastmon.conf (all settings, and the script). They are built into
+this program, so they match its version and need no other software.";
+
+pub(super) const COMPLETION_USAGE: &str = "hastmonctl completion bash|zsh|fish";
+
+pub(super) const COMPLETION_HELP: &str = "\
+bash: hastmonctl completion bash > /etc/bash_completion.d/hastmonctl
+zsh:  hastmonctl completion zsh > a directory of $fpath, as _hastmonctl
+fish: hastmonctl completion fish > ~/.config/fish/completions/hastmonctl.fish";
+
+pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run] [--rollback] [--overwrite]
+                        [--wait time] [--restart name] [--at-once]
+                        [-dy] [-c config] [-n node]
+       hastmonctl apply --make-key [-c config]";
+
+pub(super) const APPLY_HELP: &str = "\
+Every node validates this node's configuration and its included files. If one
+finds an error, nothing changes, and the exit code is 78. Otherwise the changes
+and their effects are shown. After you confirm, each node writes the files and
+reloads, in a safe order. The exit code is 75 if a node was not reached.
+
+The other nodes need `remote_apply on` and the secret in their configuration.
+With `apply_key`, this host needs the file apply.key beside its configuration.";
+
+pub(super) const RELOAD_USAGE: &str = "hastmonctl reload [--dry-run] [-d] [-c config] [-n node]";
+
+pub(super) const RELOAD_HELP: &str = "\
+The daemon first checks the whole configuration. If it has errors, nothing
+changes, every error is shown, and the exit code is 78. Resources whose settings
+have not changed are not affected. If the new configuration moves the control
+socket, name the old socket with --control, or send the daemon a HUP signal.";
+
+pub(super) const HISTORY_USAGE: &str = "\
+hastmonctl history [-d] [-c config] [-s statedir] [-n N] [--since T]
+               [--resource R] [--level L] [--json] [-f | --cluster]";
+
+pub(super) const HISTORY_HELP: &str = "\
+Shows past events: roles, votes, leases, script calls with their last lines of
+output, connections, complaints, refusals and operator commands. They are read
+from files in the state directory, so the daemon need not run. Without -s, a
+running daemon is asked which state directory it uses.
+
+T is an age (30m, 2h, 3d), a local time (01:30, 2026-11-23,
+\"2026-11-23 01:30\"), or a time with a zone (2026-11-23T00:30:00Z).
+Use --node to name this node, because -n is the number of events.
+
+  hastmonctl history --since 2h --resource web --level info
+  hastmonctl history -f
+  hastmonctl history --json | jq -r 'select(.kind == \"role_changed\").text'";
+
+pub(super) const DUMP_USAGE: &str = "\
+hastmonctl dump [--short [-o FILE]] [-d] [-c config] [-n node]";
+
+pub(super) const SETUP_USAGE: &str = "\
+hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
+               [--process COMMAND] [--exec PATH] [--postgresql DIR]
+               [--redis FILE] [--drbd DEVICE [--mount DIR]] [--resource NAME]
+               [--witness NAME=ADDR] [--fence PATH]
+               [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
+
+pub(super) const SETUP_HELP: &str = "\
+With --deploy, checks all hosts through ssh, shows a plan, sets them up, and
+waits until a failover would work. Repeat it after a failure, or to add or
+replace a host. Without --deploy, only writes a new configuration on this host.
+List the hosts in order of preference, or none to be asked.
+
+  hastmonctl setup --deploy --package hastmon_*.deb a=192.0.2.1 b=192.0.2.2 \\
+      --witness w=192.0.2.3 --address 192.0.2.10/24 --unit nginx
+
+Exit code 1 if the file exists or a step fails, 75 if a failover would not work
+yet, 78 if the configuration is invalid or a host is not suitable.";
+
+/// The template of `hastmonctl --help`. With the next prompt, it fits a terminal of 24 lines.
+pub(super) const CTL_HELP: &str = "\
+Usage: {usage}
+
+Inspect                                 Operate
+  cluster    all nodes and resources      switchover      move a resource
+  status     this node in detail          drain, undrain  keep a node empty
+  explain    why it runs there, or not    pause, resume   suspend failover
+  watch      live status                  stop, start     keep a resource down
+  history    past events                  restart         restart it in place
+                                          drill           time a move and back
+
+Configure                               Maintain
+  apply      put edits on all nodes       upgrade     use the installed version
+  check      find problems                replica     restart or rebuild a copy
+  reload     load edits on this node      postgresql  restore, upgrade, detach
+  dump       print all settings           role        set this node's role
+  setup      set up a cluster             leave       end only the daemon
+  import     convert from keepalived      in-sync     record copies (scripts)
+  test-exec  test a resource's script     completion  for bash, zsh or fish
+
+A command's options and details: hastmonctl help COMMAND
+The manual, with the exit codes: hastmonctl man";
+
+pub(super) const ROLE_HELP: &str = "\
+Roles:
+  primary    runs the resource
+  secondary  keeps the resource stopped here, and takes over when the
+             primary fails
+  watchdog   witness: watches the others, complains if no node runs the resource
+  init       off: nothing runs, nothing is checked
+
+To move a resource, run hastmonctl switchover on its primary.
+
+--force: a primary starts its resource only after a majority of the nodes has
+voted for it, so that no two nodes run it. --force skips this wait, for when a
+majority is permanently lost. Use it only if you know that the other nodes are
+off: a node that still runs the resource keeps running it, and data written by
+both may be lost. The command asks for confirmation unless you pass --yes.
+On a copy with acknowledged writes that the running primary lacks, --force stops
+that primary and starts this copy.";
+
+pub(super) const STATUS_HELP: &str = "\
+Exit code 1 if there is no resource of a given name.";
+
+pub(super) const DUMP_HELP: &str = "\
+Prints a valid configuration with every value that applies on this node; secrets
+are hidden. The daemon is not contacted. Errors are reported with file, line and
+column, and exit code 78.
+
+--short prints the shortest configuration that means the same on every node,
+which converts an old file to the current syntax. Comments are dropped and
+included files are merged in. With -o, the file contains the secrets and has
+mode 0600.";
+
+/// Commands that users of other tools often try, each with a text that names the hastmonctl equivalent. `NAME` is
+/// replaced by the arguments, `FIRST` by the first argument.
+pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 2] = [
+    (
+        &["move", "migrate", "failover"],
+        "\
+To move a resource to another node:
+  hastmonctl switchover NAME
+If that node is dead, another one takes over automatically. If none does:
+  hastmonctl explain FIRST",
+    ),
+    (
+        &["log", "logs"],
+        "\
+To see past events and script output:
+  hastmonctl history --resource FIRST
+To follow new events:
+  hastmonctl history -f --resource FIRST
+For all resources and hastmon itself:
+  hastmonctl history",
+    ),
+];

@@ -1,0 +1,329 @@
+//! Types and parsers for command-line options and arguments.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use hastmon_core::config::{Part, ReplicatedKind};
+use hastmon_core::event::Level;
+use hastmon_core::types::Role;
+
+/// A host with its address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostSpec {
+    /// The name of the host.
+    pub name: String,
+    /// The address at which the other hosts reach it.
+    pub address: String,
+}
+
+impl FromStr for HostSpec {
+    type Err = &'static str;
+
+    /// Parses a name and an address, separated by whitespace or `=`.
+    fn from_str(words: &str) -> Result<Self, Self::Err> {
+        let (name, address) = words
+            .split_once(|c: char| c == '=' || c.is_whitespace())
+            .map(|(name, address)| (name.trim(), address.trim()))
+            .filter(|(name, address)| !name.is_empty() && !address.is_empty() && !address.contains(char::is_whitespace))
+            .ok_or("expected a host name and its address, such as a=192.0.2.1")?;
+        Ok(Self { name: name.to_string(), address: address.to_string() })
+    }
+}
+
+/// Parses hosts given as `a=192.0.2.1`, or as two arguments, `a 192.0.2.1`.
+///
+/// # Errors
+/// If a host has no address.
+pub(super) fn parse_hosts(words: &[String]) -> Result<Vec<HostSpec>, String> {
+    let mut hosts = Vec::new();
+    let mut rest = words.iter();
+    while let Some(word) = rest.next() {
+        let is_whole = word.contains(|c: char| c == '=' || c.is_whitespace());
+        let address = if is_whole { None } else { rest.next().filter(|next| !next.contains('=')) };
+        let whole = address.map_or_else(|| word.clone(), |address| format!("{word}={address}"));
+        hosts.push(whole.parse().map_err(|why| format!("{word:?}: {why}"))?);
+    }
+    Ok(hosts)
+}
+
+/// The arguments of `hastmonctl setup`.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub struct SetupArgs {
+    /// Host that votes and runs nothing
+    #[arg(long = "witness", value_name = "NAME=ADDR")]
+    pub witnesses: Vec<HostSpec>,
+    /// Name of this cluster on a shared witness
+    #[arg(long, value_name = "NAME", requires = "witnesses")]
+    pub instance: Option<String>,
+    /// Script that fences another host
+    #[arg(long, value_name = "PATH")]
+    pub fence: Option<String>,
+    /// Name of the resource
+    #[arg(long, value_name = "NAME", default_value = "web")]
+    #[arg(default_value_if("postgresql", clap::builder::ArgPredicate::IsPresent, "db"))]
+    #[arg(default_value_if("redis", clap::builder::ArgPredicate::IsPresent, "cache"))]
+    pub resource: String,
+    /// Floating address of the resource
+    #[arg(long = "address", value_name = "ADDR/PREFIX")]
+    pub addresses: Vec<String>,
+    /// PostgreSQL data directory to replicate
+    #[arg(long, value_name = "DIR")]
+    pub postgresql: Option<String>,
+    /// Configuration of a Redis server to replicate
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["postgresql", "drbd", "mount"])]
+    pub redis: Option<String>,
+    /// Block device or DRBD resource to replicate
+    #[arg(long, value_name = "DEVICE", conflicts_with = "postgresql")]
+    pub drbd: Option<String>,
+    /// Where to mount /dev/drbd0
+    #[arg(long, value_name = "DIR", requires = "drbd")]
+    pub mount: Option<String>,
+    /// systemd unit to run
+    #[arg(long, value_name = "NAME")]
+    pub unit: Option<String>,
+    /// Foreground program to run
+    #[arg(long, value_name = "COMMAND")]
+    pub process: Option<String>,
+    /// Script that runs the resource
+    #[arg(long, value_name = "PATH")]
+    pub exec: Option<String>,
+    /// Health check of the running resource
+    #[arg(long = "check", value_name = "PROBE")]
+    pub checks: Vec<String>,
+    /// Condition that a host must meet to run it
+    #[arg(long = "require", value_name = "PROBE")]
+    pub requirements: Vec<String>,
+    /// Address or DNS name that a provider moves
+    #[arg(long = "route", value_name = "ROUTE")]
+    pub routes: Vec<String>,
+    /// Hosts that can run it, the preferred one first
+    #[arg(value_name = "NAME=ADDR")]
+    pub words: Vec<String>,
+    /// The hosts parsed from `words`.
+    #[arg(skip)]
+    pub nodes: Vec<HostSpec>,
+    /// The options of `--deploy`.
+    #[command(flatten)]
+    pub deploy: DeployArgs,
+}
+
+impl SetupArgs {
+    /// The replicated parts that the options name.
+    pub(crate) fn replicated_parts(&self) -> Vec<Part> {
+        let mut parts = Vec::new();
+        for &kind in ReplicatedKind::ALL {
+            let paths = match kind {
+                ReplicatedKind::Postgresql => self.postgresql.as_slice(),
+                ReplicatedKind::Redis => self.redis.as_slice(),
+                ReplicatedKind::Drbd => self.drbd.as_slice(),
+            };
+            parts.extend(paths.iter().map(|path| Part::Replicated { kind, path: path.clone(), options: Vec::new() }));
+        }
+        parts
+    }
+}
+
+/// The options of `hastmonctl setup --deploy`.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeployArgs {
+    /// Set up and start all hosts through ssh
+    #[arg(id = "deploy", long = "deploy")]
+    pub is_wanted: bool,
+    /// The .deb, .rpm or .tar.gz to install
+    #[arg(long, value_name = "FILE", requires = "deploy")]
+    pub package: Option<PathBuf>,
+    /// Reach this host at another ssh destination
+    #[arg(long, value_name = "NAME=DEST", requires = "deploy")]
+    pub ssh: Vec<HostSpec>,
+    /// Log in as this user, and use sudo
+    #[arg(long, value_name = "USER", requires = "deploy")]
+    pub ssh_user: Option<String>,
+    /// Only check the hosts and show the plan
+    #[arg(long, requires = "deploy")]
+    pub dry_run: bool,
+    /// Do not ask
+    #[arg(short, long, requires = "deploy")]
+    pub yes: bool,
+    /// Allow renaming Debian's unused database
+    #[arg(long, requires = "deploy")]
+    pub set_aside: bool,
+    /// State that this unreachable primary is off
+    #[arg(long, value_name = "NAME", requires = "deploy")]
+    pub host_is_off: Vec<String>,
+    /// Wait this long for a ready standby (2m)
+    #[arg(long, value_name = "TIME", value_parser = pause_duration, requires = "deploy")]
+    pub wait: Option<Duration>,
+}
+
+/// The arguments of `hastmonctl history`.
+#[derive(Args, Debug, PartialEq, Eq)]
+pub struct HistoryArgs {
+    // Overrides the global option with the same id, so that `-n` is free for another use here.
+    /// Act as this node of the configuration
+    #[arg(id = "node", long = "node", value_name = "NAME")]
+    pub own_node: Option<String>,
+    /// State directory, overriding the configuration
+    #[arg(short, long, value_name = "DIR")]
+    pub statedir: Option<PathBuf>,
+    /// Only the last N events (with -f: 10)
+    #[arg(short = 'n', long = "lines", value_name = "N", value_parser = lines)]
+    pub last: Option<u64>,
+    /// Only events since this time
+    #[arg(long, value_name = "T")]
+    pub since: Option<String>,
+    /// Only events of this resource
+    #[arg(long, value_name = "R")]
+    pub resource: Option<String>,
+    /// Minimum level: debug, info, warning, error
+    #[arg(long, value_name = "L", value_parser = level_parser(), hide_possible_values = true)]
+    pub level: Option<Level>,
+    /// JSON lines, as described in hastmonctl(8)
+    #[arg(long)]
+    pub json: bool,
+    /// Keep showing new events
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Merge the events of all reachable nodes
+    #[arg(long, conflicts_with_all = ["follow", "statedir"])]
+    pub cluster: bool,
+}
+
+/// The maximum number of rounds of one drill; more than anybody would wait for.
+const MAX_ROUNDS: u32 = 1000;
+
+/// The error for a non-numeric `-n`. In other commands `-n` names the node, so the message points to `--node`.
+fn number_error(word: &str) -> String {
+    if word.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
+        return "not a valid number".to_string();
+    }
+    format!("not a number; the node is named with --node {word}")
+}
+
+fn lines(word: &str) -> Result<u64, String> {
+    word.parse().map_err(|_| number_error(word))
+}
+
+fn rounds(word: &str) -> Result<u32, String> {
+    let rounds: u32 = word.parse().map_err(|_| number_error(word))?;
+    if (1..=MAX_ROUNDS).contains(&rounds) { Ok(rounds) } else { Err(format!("must be from 1 to {MAX_ROUNDS}")) }
+}
+
+/// The arguments of `hastmonctl apply`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
+pub struct ApplyArgs {
+    /// Only show what would change
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Return to the previous configuration
+    #[arg(long)]
+    pub rollback: bool,
+    /// Wait this long before undoing the change
+    #[arg(long, value_name = "TIME", value_parser = pause_duration)]
+    pub wait: Option<Duration>,
+    /// Also restart this database's servers, in turn
+    #[arg(long, value_name = "NAME")]
+    pub restart: Vec<String>,
+    /// Do not roll, wait or undo
+    #[arg(long, conflicts_with_all = ["wait", "restart"])]
+    pub at_once: bool,
+    /// Apply even if this node has missed a change
+    #[arg(long)]
+    pub overwrite: bool,
+    /// State that this unreachable primary is off
+    #[arg(long, value_name = "NAME")]
+    pub host_is_off: Vec<String>,
+    /// Create apply.key if missing, and print its line
+    #[arg(long, conflicts_with_all = ["dry_run", "rollback", "overwrite"])]
+    pub make_key: bool,
+}
+
+/// The arguments of `hastmonctl drill`.
+#[derive(Args, Debug, PartialEq, Eq)]
+pub struct DrillArgs {
+    // Overrides the global option with the same id, so that `-n` is free for another use here.
+    /// Act as this node of the configuration
+    #[arg(id = "node", long = "node", value_name = "NAME")]
+    pub own_node: Option<String>,
+    /// Number of round trips
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = rounds)]
+    pub rounds: u32,
+    /// Do not ask
+    #[arg(short, long)]
+    pub yes: bool,
+    /// As JSON, at the end
+    #[arg(long)]
+    pub json: bool,
+    /// The resource
+    pub resource: String,
+    /// The target node
+    #[arg(value_name = "NODE")]
+    pub to: Option<String>,
+}
+
+/// The action of `hastmonctl replica`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum ReplicaAction {
+    /// Stop the server and start it again
+    Restart,
+    /// Replace the data with the primary's
+    Rebuild,
+    /// Accept the loss of data that `status` names
+    Confirm,
+    /// Prepare new devices for DRBD
+    Init,
+}
+
+/// A shell for which completion is available.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Shell {
+    /// bash
+    Bash,
+    /// zsh
+    Zsh,
+    /// fish
+    Fish,
+}
+
+/// The kinds of names that a shell can complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum NameKind {
+    /// Resource names.
+    Resources,
+    /// Node names.
+    Nodes,
+}
+
+pub(super) fn role_parser() -> impl TypedValueParser<Value = Role> {
+    PossibleValuesParser::new(Role::ALL.map(Role::as_str)).try_map(|word| word.parse::<Role>())
+}
+
+fn level_parser() -> impl TypedValueParser<Value = Level> {
+    let level = |word: String| Level::ALL.into_iter().find(|level| level.as_str() == word).ok_or("not a log level");
+    PossibleValuesParser::new(Level::ALL.map(Level::as_str)).try_map(level)
+}
+
+/// The longest timed pause: a year.
+const MAX_PAUSE: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// Parses a pause duration: a number with a unit, as in the configuration.
+pub(super) fn pause_duration(word: &str) -> Result<Duration, String> {
+    let at = word.find(|c: char| !c.is_ascii_digit()).unwrap_or(word.len());
+    let (number, unit) = word.split_at(at);
+    let unit_ms = match unit {
+        "ms" => 1,
+        "" | "s" => 1000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        "d" => 86_400_000,
+        _ => return Err("not a duration such as 90s, 30m or 2h".to_string()),
+    };
+    let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
+    let span = ms.map(Duration::from_millis).filter(|span| !span.is_zero() && *span <= MAX_PAUSE);
+    span.ok_or_else(|| "not a duration such as 90s, 30m or 2h, of a year at most".to_string())
+}

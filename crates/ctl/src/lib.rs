@@ -1,0 +1,38 @@
+//! hastmonctl. `commands.rs` dispatches the command line to a module for each command, and `client.rs` talks to the
+//! daemon. The code for the configuration, the history and the parts is shared with the daemon.
+
+mod apply;
+mod check;
+pub mod cli;
+mod client;
+mod cluster;
+mod commands;
+mod drill;
+mod exec;
+mod forward;
+mod import;
+mod leave;
+mod man;
+mod operate;
+mod postgresql;
+mod probe;
+mod procedure;
+mod remote_status;
+mod replica_init;
+mod replication;
+mod replies;
+mod setup;
+mod shorten;
+mod test_exec;
+mod text;
+mod upgrade;
+mod verdict;
+mod view;
+mod watch;
+
+pub use commands::main;
+
+#[expect(clippy::disallowed_methods, reason = "hastmonctl has no event loop to block")]
+fn sleep(span: std::time::Duration) {
+    std::thread::sleep(span);
+}

@@ -1,0 +1,127 @@
+//! `hastmonctl stop`, `start`, `restart`, `switchover`, `drain` and `undrain`. The core decides each step and their order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use hastmon_core::restriction::Scope;
+use hastmon_core::rollout::Failure;
+use hastmon_core::rollout::drain::{Answer, Ask, Drain};
+use hastmon_core::wire::operation::Operation;
+use hastmon_core::wire::reply::PauseReply;
+use hastmon_core::wire::request::Request;
+use hastmon_host::os::sysexits;
+
+use crate::client::{ControlError, done, operator, print};
+use crate::forward::{self, ask, detail_of, holder, remote_holder};
+use crate::replies::{show_pause_reply, steps_text};
+use crate::{cluster, procedure, verdict};
+
+pub(super) fn request(
+    control: &Path,
+    node: Option<&str>,
+    names: &[String],
+    operation: Operation,
+) -> Result<PauseReply, ControlError> {
+    if names.is_empty() {
+        return Ok(PauseReply { entries: Vec::new() });
+    }
+    ask(control, node, &Request::Operate { resources: names.to_vec(), operation, by: operator() }, PauseReply::decode)
+}
+
+pub(super) fn stop(control: &Path, names: &[String]) -> Result<u8, ControlError> {
+    // A forced primary runs without a quorum, and so can the only in-sync copy.
+    let lacks_quorum = |name: &&String| {
+        detail_of(control, name).is_some_and(|detail| detail.runs_on.is_some() && detail.lacks_quorum())
+    };
+    for name in names.iter().filter(lacks_quorum) {
+        log::warn!("{name} runs without a quorum. It cannot start again until more nodes are back, or you force it.");
+    }
+    show_pause_reply(&request(control, None, names, Operation::Restrict(Scope::Everywhere))?)
+}
+
+pub(super) fn start(control: &Path, names: &[String]) -> Result<u8, ControlError> {
+    show_pause_reply(&request(control, None, names, Operation::Lift(Scope::Everywhere))?)
+}
+
+pub(super) fn restart(control: &Path, name: &str, part: Option<String>) -> Result<u8, ControlError> {
+    let operation = part.map_or(Operation::Restart, Operation::RestartPart);
+    let detail = detail_of(control, name);
+    show_pause_reply(&request(control, detail.as_ref().and_then(remote_holder), &[name.into()], operation)?)
+}
+
+pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>) -> Result<u8, ControlError> {
+    let before = verdict::before(control, name);
+    let reply = forward::switchover(control, name, to)?;
+    print(&steps_text(&reply.steps))?;
+    reply.outcome.map_err(ControlError::Refused)?;
+    match before.map_or(Ok(()), |before| verdict::of_primary(control, name, &before)) {
+        Ok(()) => Ok(sysexits::OK),
+        Err(why) => Err(ControlError::Refused(format!(
+            "{name} has moved, but {why}. Correct that, or move it back with: hastmonctl switchover {name}"
+        ))),
+    }
+}
+
+/// The resources that `node` belongs to, including any that only other nodes know.
+fn resources_of(control: &Path, node: &str) -> Result<Vec<String>, ControlError> {
+    let view = cluster::fetch(control)?;
+    let nodes: BTreeSet<&str> = view.nodes.iter().map(|known| known.name.as_str()).collect();
+    if !nodes.contains(node) {
+        return Err(ControlError::Refused(format!(
+            "there is no node {node}; there are: {}",
+            Vec::from_iter(nodes).join(", ")
+        )));
+    }
+    let resources = view.resources.into_iter().filter(|resource| resource.nodes.iter().any(|on| on.node == node));
+    Ok(resources.map(|resource| resource.name).collect())
+}
+
+/// With `for_shutdown`, the command succeeds only if the host can be switched off.
+pub(super) fn drain(control: &Path, node: &str, for_shutdown: bool) -> Result<u8, ControlError> {
+    let code = run(control, Drain::new(node, resources_of(control, node)?));
+    if code != sysexits::OK {
+        return Ok(code);
+    }
+    let reasons = match why_needed(control, node) {
+        Ok(reasons) if reasons.is_empty() => return done(&format!("{node} can be shut down now.\n")),
+        Ok(reasons) => reasons,
+        Err(error) => vec![format!("it is unknown whether {node} is needed ({error}): see hastmonctl cluster")],
+    };
+    reasons.iter().for_each(|why| log::warn!("{why}"));
+    let flag = if for_shutdown { "--for-shutdown " } else { "" };
+    print(&format!("Do NOT shut {node} down yet. To ask again: hastmonctl drain {flag}{node}\n"))?;
+    Ok(if for_shutdown { sysexits::TEMPFAIL } else { sysexits::OK })
+}
+
+/// Asks the primary of each resource why it could not do without `node`.
+fn why_needed(control: &Path, node: &str) -> Result<Vec<String>, ControlError> {
+    let (mut by_primary, mut reasons) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+    for resource in cluster::fetch(control)?.resources {
+        if resource.nodes.iter().any(|on| on.node == node) {
+            by_primary.entry(resource.runs_on).or_default().push(resource.name);
+        }
+    }
+    for (primary, names) in by_primary {
+        let reply = request(control, primary.as_deref(), &names, Operation::CheckOff(node.into()))?;
+        reasons.extend(reply.entries.into_iter().filter_map(Result::err));
+    }
+    Ok(reasons)
+}
+
+pub(super) fn undrain(control: &Path, node: &str) -> Result<u8, ControlError> {
+    Ok(run(control, Drain::undo(node, resources_of(control, node)?)))
+}
+
+/// Returns the exit code.
+fn run(control: &Path, drain: Drain) -> u8 {
+    let send = |ask: &Ask| match ask {
+        Ask::Operate(names, operation) => request(control, None, names, operation.clone()).map(Answer::Operated),
+        Ask::Locate(name) => Ok(Answer::Located(detail_of(control, name).as_ref().and_then(holder).map(String::from))),
+        Ask::Switchover(name) => forward::switchover(control, name, None).map(Answer::Switched),
+    };
+    let outcome =
+        procedure::run(drain, |round| round.iter().map(|ask| send(ask).map_err(procedure::failure)).collect());
+    let Err(failure) = outcome else { return sysexits::OK };
+    failure.to_string().lines().for_each(|line| log::error!("{line}"));
+    if matches!(failure, Failure::Refused(_)) { sysexits::REFUSED } else { sysexits::OSERR }
+}

@@ -1,0 +1,56 @@
+//! The commands of hastmonctl for replicated data: `in-sync` and `replica`, and the warning of `role --force`.
+
+use hastmon_core::replication::ReplicaCommand;
+use hastmon_core::wire::reply::PauseReply;
+use hastmon_core::wire::request::Request;
+use hastmon_host::os::log::clean;
+use hastmon_host::os::sysexits;
+
+use crate::cli::{CtlArgs, ReplicaAction};
+use crate::client::{ControlError, confirm, control_in_use, query_within, status};
+use crate::replies::show_pause_reply;
+
+pub(super) fn in_sync(args: &CtlArgs, resource: &str, nodes: &[String]) -> Result<u8, ControlError> {
+    send(args, resource, ReplicaCommand::InSync(nodes.to_vec()))
+}
+
+pub(super) fn replica(args: &CtlArgs, action: ReplicaAction, resource: &str, yes: bool) -> Result<u8, ControlError> {
+    let (command, warning, deed) = match action {
+        ReplicaAction::Restart => return send(args, resource, ReplicaCommand::Restart),
+        ReplicaAction::Init => return super::replica_init::run(args, resource, yes),
+        ReplicaAction::Rebuild => (
+            ReplicaCommand::Rebuild,
+            format!(
+                "The data of {resource} on this node is replaced with that of the primary. This node cannot take over \
+                 meanwhile. The old data is set aside only if there is room, and never with DRBD.\n"
+            ),
+            "replace the data on this node",
+        ),
+        ReplicaAction::Confirm => (
+            ReplicaCommand::Confirm,
+            format!("The data that `hastmonctl status {resource}` names for this node will be LOST.\n"),
+            "accept the loss",
+        ),
+    };
+    if !yes && !confirm(&warning, "you are sure", deed)? {
+        return Ok(sysexits::USAGE);
+    }
+    send(args, resource, command)
+}
+
+fn send(args: &CtlArgs, resource: &str, command: ReplicaCommand) -> Result<u8, ControlError> {
+    let request = Request::Replica { resource: resource.to_owned(), command };
+    // No timeout here: the daemon limits its own wait.
+    show_pause_reply(&query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?)
+}
+
+/// A line for each replicated resource, with the writes that a forced promotion on this node would lose. Empty if the
+/// daemon does not answer, in which case the promotion fails too.
+pub(super) fn force_warnings(args: &CtlArgs, names: &[String]) -> String {
+    let entries = control_in_use(args).ok().and_then(|control| status(&control, names).ok()).unwrap_or_default();
+    let lines = entries.into_iter().filter_map(|entry| {
+        let warning = entry.outcome.ok()?.detail?.replication?.force_warning;
+        Some(clean(&format!("{}: {warning}", entry.resource)) + "\n")
+    });
+    lines.collect()
+}

@@ -1,0 +1,115 @@
+//! The requests of `setup --deploy` to hastmonctl on another host, and the replies. Both sides have the same version.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The configuration for all hosts, as the text of a [`Snapshot`](hastmon_host::config_file::snapshot::Snapshot).
+pub(super) type Files = Zeroizing<String>;
+
+/// One line of JSON on the standard input, which keeps the secrets out of all command lines.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) node: String,
+    pub(super) step: Step,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Step {
+    /// Returns [`Stored`], and changes nothing.
+    Read,
+    /// Returns [`Facts`], and changes nothing.
+    Examine(Files),
+    /// Creates token files, each with its path and content.
+    WriteTokens(Vec<(String, Zeroizing<String>)>),
+    /// Makes a host without a daemon ready to start one.
+    Prepare { files: Files, key: Option<Zeroizing<String>>, disable: Vec<String>, set_aside: Vec<String> },
+    /// Stops these units, and starts the daemon.
+    Start { files: Files, stop: Vec<String> },
+    /// Writes the files, and runs `hastmonctl apply` with the statement that these hosts are off.
+    Apply { files: Files, off: Vec<String> },
+    /// Returns an [`Outcome`] once a failover would work, or after this time.
+    Await(Duration),
+    /// Runs hastmonctl with these arguments.
+    Run(Vec<String>),
+}
+
+/// The last line of the standard output.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Reply {
+    pub(super) version: String,
+    pub(super) result: Result<serde_json::Value, String>,
+}
+
+/// The state that an earlier set-up has left on a data node.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Stored {
+    pub(super) files: Option<Files>,
+    pub(super) key: Option<Zeroizing<String>>,
+    pub(super) runs: bool,
+    /// The program that answers is the installed one, or equal to it.
+    pub(super) is_installed: bool,
+}
+
+/// A host, compared with the new configuration.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Facts {
+    /// As in [`Stored`].
+    pub(super) is_installed: bool,
+    pub(super) daemon: Option<Daemon>,
+    /// How the host's files would change, without secrets; `None` if it has none.
+    pub(super) diff: Option<String>,
+    /// The nodes among which the host votes, or did before its daemon stopped.
+    pub(super) voters: Option<Vec<String>>,
+    pub(super) errors: Vec<String>,
+    /// The notes and warnings of `check`.
+    pub(super) remarks: Vec<String>,
+    /// The paths of the routes' token files that do not exist.
+    pub(super) missing_tokens: BTreeSet<String>,
+    /// Why floating addresses are not free.
+    pub(super) taken: Vec<String>,
+    /// The resources' units that systemd starts at boot.
+    pub(super) enabled: Vec<String>,
+    /// The resources' units that run outside hastmon.
+    pub(super) active: Vec<String>,
+    pub(super) replicates: bool,
+    pub(super) databases: Vec<Database>,
+}
+
+/// A running daemon.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Daemon {
+    pub(super) version: String,
+    /// Its files are not in effect.
+    pub(super) is_edited: bool,
+    /// The nodes that it is in contact with.
+    pub(super) up: Vec<String>,
+    pub(super) paused: Vec<String>,
+    /// The resources that an unreachable node may still be serving, each with that node.
+    pub(super) unseen_primaries: Vec<(String, String)>,
+}
+
+/// The data directory of a replicated part. The other fields are those of [`hastmon_parts::plugin::Contents`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Database {
+    pub(super) resource: String,
+    pub(super) directory: String,
+    pub(super) id: Option<u64>,
+    pub(super) use_sign: Option<String>,
+    pub(super) major: Option<u32>,
+    #[serde(default)]
+    pub(super) programs: Vec<u32>,
+    pub(super) outer_config: Option<std::path::PathBuf>,
+}
+
+/// The end of the wait.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Outcome {
+    pub(super) is_ready: bool,
+    /// The cluster's own description.
+    pub(super) text: String,
+}

@@ -1,0 +1,240 @@
+//! `hastmonctl deploy-step`: carries out one request of `setup --deploy` on this host, as root. Each can be repeated.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use hastmon_core::config::{Config, Part, WITNESS_STATE_DIRECTORY};
+use hastmon_core::replication::CopyDetail;
+use hastmon_core::wire::request::ALL_RESOURCES;
+use hastmon_host::cli::CommonArgs;
+use hastmon_host::cluster::apply_key::ApplyKey;
+use hastmon_host::cluster::view::{ClusterView, Health, ResourceView, Severity};
+use hastmon_host::config_file::install::{self, Installation};
+use hastmon_host::config_file::snapshot::Snapshot;
+use hastmon_host::config_file::{ConfigSource, LoadError, secret_file, text_file};
+use hastmon_host::os::{clock, sysexits};
+use hastmon_parts::files::{Replace, replace_file};
+use hastmon_parts::plugin_of;
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::examine::{examine, is_installed, parts};
+use super::protocol::{Outcome, Reply, Request, Step, Stored, VERSION};
+use super::ssh::INSTALLED;
+use crate::client::{self, ControlError, done};
+use crate::{check, cluster, forward};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The nodes learn of a change within a few heartbeats, and disagree until then. A warning that outlasts this time
+/// beside ready standbys concerns something else.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
+/// The time between two progress lines, which an ordinary start does not reach.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
+
+pub(crate) fn deploy_step() -> Result<u8, ControlError> {
+    let mut line = Zeroizing::new(String::new());
+    io::stdin().read_line(&mut line)?;
+    // The parser's message could quote a secret.
+    let request = serde_json::from_str(&line).map_err(|_| "the request is not of setup --deploy".to_string());
+    let reply = Reply { version: VERSION.to_string(), result: request.and_then(carry_out) };
+    done(&Zeroizing::new(format!("\n{}\n", serde_json::to_string(&reply).map_err(io::Error::other)?)))
+}
+
+fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
+    Ok(match step {
+        Step::Read => json!(read(&source(&node, None)?)?),
+        Step::Examine(files) => {
+            let Target { source, config, files } = Target::new(&node, &files)?;
+            json!(examine(&source, &config, &files)?)
+        }
+        Step::WriteTokens(tokens) => {
+            json!(tokens.iter().try_for_each(|(path, text)| write_token(path.as_ref(), text))?)
+        }
+        Step::Prepare { files, key, disable, set_aside } => {
+            json!(Target::new(&node, &files)?.prepare(key.as_deref(), &disable, &set_aside)?)
+        }
+        Step::Start { files, stop } => json!(Target::new(&node, &files)?.start(&stop)?),
+        Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
+        Step::Run(arguments) => json!(run(&node, &arguments)?),
+        Step::Await(limit) => json!(await_failover(&source(&node, None)?, limit)?),
+    })
+}
+
+fn source(node: &str, config: Option<PathBuf>) -> Result<ConfigSource, String> {
+    ConfigSource::new(&CommonArgs { config, debug: 0, node: Some(node.to_string()) }).map_err(describe)
+}
+
+fn describe(error: LoadError) -> String {
+    if let LoadError::Invalid { report, .. } = error { report } else { error.to_string() }
+}
+
+fn read(source: &ConfigSource) -> Result<Stored, String> {
+    let files = match source.files() {
+        Err(LoadError::Missing { .. }) => None,
+        found => Some(Zeroizing::new(Snapshot::of(&found.map_err(describe)?).text().to_string())),
+    };
+    let key = Some(ApplyKey::path(source.path())).filter(|path| path.exists());
+    let sockets = source.control_sockets().unwrap_or_default();
+    Ok(Stored {
+        files,
+        key: key.as_deref().map(secret_file::read_line).transpose()?,
+        runs: sockets.iter().any(|socket| client::about(Path::new(socket)).is_some()),
+        is_installed: is_installed(),
+    })
+}
+
+/// The new configuration, and its place on this host.
+struct Target {
+    source: ConfigSource,
+    config: Config,
+    files: Snapshot,
+}
+
+impl Target {
+    fn new(node: &str, files: &str) -> Result<Self, String> {
+        let (usual, files) = (source(node, None)?, Snapshot::from_text(files));
+        let (config, _) = usual.as_if(&files).read().map_err(describe)?;
+        let place = |name| Path::new(WITNESS_STATE_DIRECTORY).join(name).join("hastmon.conf");
+        Ok(Self { source: source(node, config.witness_instance.as_ref().map(place))?, config, files })
+    }
+
+    /// Writes the files, and returns the previous ones.
+    fn write(&self, files: &Snapshot) -> Result<Snapshot, String> {
+        let (installation, _) = Installation::new(self.source.path(), files)?;
+        let previous = installation.on_disk();
+        installation.write().map(|()| previous)
+    }
+
+    /// Saves the present files if the new ones differ, because they may hold edits that exist nowhere else.
+    fn back_up(&self) -> Result<(), String> {
+        let old = self.source.files().ok().map(|old| Snapshot::of(&old)).filter(|old| *old != self.files);
+        old.map_or(Ok(()), |old| install::save(&self.source.path().with_extension("conf.hastmon-old"), &old))
+    }
+
+    fn prepare(&self, key: Option<&String>, disable: &[String], set_aside: &[String]) -> Result<(), String> {
+        // The key comes first, so that a later run never finds a configuration without it.
+        let path = ApplyKey::path(self.source.path());
+        if let Some(key) = key.filter(|key| !secret_file::read_line(&path).is_ok_and(|old| *old == **key)) {
+            let line = Zeroizing::new([key, "\n"].concat());
+            let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+            let written = directory
+                .and_then(|()| replace_file(&path, &*line, Replace { backup: path.exists(), ..Replace::DURABLE }));
+            written.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        }
+        self.back_up()?;
+        self.write(&self.files)?;
+        disable.iter().try_for_each(|unit| systemctl(&["disable", "--", unit]))?;
+        for part in self.config.resources.iter().flat_map(parts) {
+            if let Part::Replicated { path, .. } = part
+                && set_aside.contains(path)
+                && let Some(plugin) = plugin_of(part)
+            {
+                plugin.set_unused_aside()?;
+            }
+        }
+        let (errors, _) = check::check(&self.source, None, false).map_err(describe)?.1.errors_and_remarks();
+        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+    }
+
+    fn start(&self, stop: &[String]) -> Result<(), String> {
+        stop.iter().try_for_each(|unit| systemctl(&["stop", "--", unit]))?;
+        let instance = self.config.witness_instance.as_ref();
+        let unit = instance.map_or_else(|| "hastmon".to_string(), |name| format!("hastmon-witness@{name}"));
+        systemctl(&["enable", "--now", &unit]).map_err(|why| format!("{why}\nFor the reason: journalctl -u {unit}"))
+    }
+
+    fn apply(&self, off: &[String]) -> Result<(), String> {
+        self.back_up()?;
+        let previous = self.write(&self.files)?;
+        let statements = off.iter().map(|node| format!("--host-is-off={node}"));
+        let status = Command::new(INSTALLED).args(["apply", "--yes"]).args(statements).stdout(io::stderr()).status();
+        match status.map_err(|error| format!("cannot run {INSTALLED}: {error}"))?.code() {
+            Some(0) => Ok(()),
+            // A refused file must not take effect at the next restart.
+            Some(code) if code == i32::from(sysexits::CONFIG) => {
+                self.write(&previous).and(Err("apply was refused".into()))
+            }
+            _ => Err("apply has failed".to_string()),
+        }
+    }
+}
+
+fn write_token(path: &Path, text: &str) -> Result<(), String> {
+    let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| text_file::create(path, text));
+    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
+fn run(node: &str, arguments: &[String]) -> Result<(), String> {
+    let ran = Command::new(INSTALLED).args(["-n", node]).args(arguments).output();
+    let ran = ran.map_err(|error| format!("cannot run {INSTALLED}: {error}"))?;
+    if ran.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&ran.stderr).trim_end().to_owned()) }
+}
+
+fn systemctl(arguments: &[&str]) -> Result<(), String> {
+    let failed = |why: &str| format!("systemctl {}: {}", arguments.join(" "), why.trim_end());
+    let ran = Command::new("systemctl").args(arguments).output().map_err(|error| failed(&error.to_string()))?;
+    if ran.status.success() { Ok(()) } else { Err(failed(&String::from_utf8_lossy(&ran.stderr))) }
+}
+
+/// Whether all nodes are up with one configuration, and each resource runs and could fail over to every standby.
+fn is_ready(view: &ClusterView) -> bool {
+    let is_covered = |resource: &ResourceView| {
+        resource.health == Health::Healthy
+            && resource.takeover_node.is_some()
+            && !resource.standbys.is_empty()
+            && resource.standbys.iter().all(|standby| standby.ready)
+    };
+    view.nodes.iter().all(|node| node.up && node.same_configuration == Some(true))
+        && !view.resources.is_empty()
+        && view.resources.iter().all(is_covered)
+}
+
+/// The copies of the data of all resources.
+fn copies(control: &Path) -> Vec<CopyDetail> {
+    let entries = client::status(control, &[ALL_RESOURCES.to_owned()]).unwrap_or_default();
+    let replicated = entries.into_iter().filter_map(|entry| entry.outcome.ok()?.detail?.replication);
+    replicated.flat_map(|replication| replication.copies).collect()
+}
+
+fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
+    let control = PathBuf::from(source.read().map_err(describe)?.0.control);
+    let (began, mut progress) = (clock::now(), PROGRESS_INTERVAL);
+    let (mut ready_since, mut stuck_since) = (None, None);
+    let view = loop {
+        let (view, waited) = (cluster::fetch(&control), clock::now().since(began));
+        let copies = copies(&control);
+        let has_passed = copies.iter().all(|copy| copy.findings.is_empty() && !copy.is_pending);
+        ready_since = (has_passed && view.as_ref().is_ok_and(is_ready)).then(|| ready_since.unwrap_or(waited));
+        // Waiting longer is useless for a failed check, and for a copy that needs a command, as a new DRBD device does.
+        let needs_operator = copies.iter().any(|copy| copy.needs_operator || !copy.findings.is_empty());
+        stuck_since = needs_operator.then(|| stuck_since.unwrap_or(waited));
+        let is_clean = view.as_ref().is_ok_and(|view| view.level == Severity::Ok);
+        if ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME)
+            || waited >= limit
+            || stuck_since.is_some_and(|since| waited >= since + SETTLE_TIME)
+        {
+            break view.map_err(|error| error.to_string())?;
+        }
+        if waited >= progress {
+            progress += PROGRESS_INTERVAL;
+            eprintln!("  {}", view.map_or_else(|error| error.to_string(), |view| view.summary));
+        }
+        crate::sleep(POLL_INTERVAL);
+    };
+    let mut lines: Vec<String> = cluster::lines(&view).into_iter().map(|(_, line)| line).collect();
+    let is_well = |resource: &&ResourceView| {
+        resource.health == Health::Healthy
+            && resource.takeover_node.is_some()
+            && resource.standbys.iter().all(|it| it.ready)
+    };
+    for resource in view.resources.iter().filter(|resource| ready_since.is_none() && !is_well(resource)) {
+        let standbys = resource.standbys.iter().filter(|standby| !standby.ready).map(|standby| standby.text.clone());
+        let sentences = forward::explain(&control, &resource.name).unwrap_or_default();
+        let why = crate::view::sentences(&sentences, &jiff::tz::TimeZone::UTC);
+        lines.push(format!("\n{}:", resource.name));
+        lines.extend(resource.no_takeover.clone().into_iter().chain(standbys).chain([why]));
+    }
+    Ok(Outcome { is_ready: ready_since.is_some(), text: lines.join("\n").trim_end().to_string() + "\n" })
+}

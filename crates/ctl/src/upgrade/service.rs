@@ -1,0 +1,169 @@
+//! Queries this host's service manager about the daemon: what is running, what would be started, and how to restart it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+use hastmon_host::store::file_name::beside;
+use hastmon_host::store::note;
+
+/// This directory exists if systemd is process 1 (sd_booted(3)).
+pub(crate) const SYSTEMD: &str = "/run/systemd/system";
+/// The rc.d script of FreeBSD.
+const RC_SCRIPT: &str = "/usr/local/etc/rc.d/hastmon";
+/// The program that the rc.d script starts.
+const RC_PROGRAM: &str = "/usr/local/sbin/hastmon";
+const UNIT: &str = "hastmon.service";
+
+/// The hastmon service of systemd or rc.d.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Service {
+    /// The command that starts the service.
+    start: &'static str,
+    /// The command that restarts the service.
+    pub(super) restart: &'static [&'static str],
+    /// Where to find the service's log.
+    pub(super) log: &'static str,
+    /// The program that the service starts.
+    pub(super) program: PathBuf,
+    /// The unit file or rc.d script.
+    pub(super) defined_in: PathBuf,
+    /// The PID of the main process, if it is running and known.
+    pub(super) pid: Option<u32>,
+    /// The service is running.
+    pub(super) is_active: bool,
+    /// The service runs `hastmonctl leave` on restart.
+    pub(super) leaves: bool,
+}
+
+/// The text that shows that a unit or script uses `leave`.
+const LEAVE_COMMAND: &str = "hastmonctl leave";
+
+impl Service {
+    /// Queries the service manager. Returns `None` if there is no hastmon service.
+    ///
+    /// # Errors
+    /// If the service manager cannot be queried.
+    pub(super) fn find() -> io::Result<Option<Self>> {
+        if Path::new(SYSTEMD).exists() {
+            let properties = "--property=ActiveState,MainPID,FragmentPath,ExecStart,ExecStop";
+            let output = Command::new("systemctl").args(["show", properties, UNIT]).output()?;
+            if !output.status.success() {
+                return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_string()));
+            }
+            return Ok(Self::from_properties(&String::from_utf8_lossy(&output.stdout)));
+        }
+        if !Path::new(RC_SCRIPT).exists() {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            start: "service hastmon start",
+            restart: &["service", "hastmon", "restart"],
+            log: "/var/log/messages",
+            program: RC_PROGRAM.into(),
+            defined_in: RC_SCRIPT.into(),
+            pid: None,
+            is_active: Command::new("service").args(["hastmon", "status"]).output()?.status.success(),
+            leaves: std::fs::read_to_string(RC_SCRIPT)?.contains(LEAVE_COMMAND),
+        }))
+    }
+
+    /// Parses the output of `systemctl show`. A unit that does not exist has no file, which gives `None`.
+    fn from_properties(text: &str) -> Option<Self> {
+        let property = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+        let program = property("ExecStart")?.split_once("path=")?.1;
+        Some(Self {
+            start: "systemctl start hastmon",
+            restart: &["systemctl", "restart", UNIT],
+            log: "journalctl -eu hastmon",
+            program: program.split(" ;").next()?.into(),
+            defined_in: property("FragmentPath").filter(|path| !path.is_empty())?.into(),
+            pid: property("MainPID").and_then(|pid| pid.parse().ok()).filter(|pid| *pid != 0),
+            is_active: matches!(property("ActiveState"), Some("active" | "reloading")),
+            leaves: property("ExecStop").is_some_and(|stop| stop.contains(LEAVE_COMMAND)),
+        })
+    }
+
+    /// Whether the running process is the program that would be started now, and has not been replaced since. `None` if
+    /// unknown.
+    pub(super) fn runs_installed(&self) -> Option<bool> {
+        // The kernel changes the link target if the file has been replaced or removed.
+        let runs = std::fs::read_link(format!("/proc/{}/exe", self.pid?)).ok()?;
+        Some(runs == std::fs::canonicalize(&self.program).ok()?)
+    }
+
+    /// Restarts the service and waits until it is ready.
+    ///
+    /// # Errors
+    /// If the restart command fails.
+    pub(super) fn restart(&self) -> io::Result<()> {
+        let Some((program, args)) = self.restart.split_first() else { return Ok(()) };
+        let status = Command::new(program).args(args).status()?;
+        if status.success() { Ok(()) } else { Err(io::Error::other(format!("{} failed", self.restart.join(" ")))) }
+    }
+}
+
+/// The version of a `hastmon` executable.
+///
+/// # Errors
+/// If the program cannot be run or does not print a version.
+pub(super) fn version_of(program: &Path) -> io::Result<String> {
+    let output = Command::new(program).arg("--version").output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.trim().strip_prefix("hastmon ").map(str::to_string).ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+/// The command that starts the daemon here. The service is preferred, because the service manager would not know a
+/// daemon started by hand; it is queried only once. `options`: the options needed if this is not the service's daemon.
+/// `control`: the control socket, next to which the last daemon saved its other options.
+pub(crate) fn how_to_start(options: &str, control: &Path) -> String {
+    static FOUND: OnceLock<Option<&str>> = OnceLock::new();
+    let service = options.is_empty().then(|| *FOUND.get_or_init(|| Some(Service::find().ok()??.start))).flatten();
+    let (saved, _) = note::read(&beside(control, "options")).unwrap_or_default();
+    service.map_or_else(|| format!("hastmon{options}{saved}"), str::to_string)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn systemctl_show_output_is_parsed() {
+        let text = "ExecStart={ path=/usr/sbin/hastmon ; argv[]=/usr/sbin/hastmon -F ; ignore_errors=no ; pid=17 ; status=0/0 }\n\
+                    ActiveState=active\nMainPID=17\nFragmentPath=/lib/systemd/system/hastmon.service\n";
+        let service = Service::from_properties(text).unwrap();
+        assert_eq!(
+            (service.program.to_str(), service.pid, service.is_active),
+            (Some("/usr/sbin/hastmon"), Some(17), true)
+        );
+        assert_eq!(service.start, "systemctl start hastmon");
+        assert_eq!(service.defined_in.to_str(), Some("/lib/systemd/system/hastmon.service"));
+        assert_eq!(Service::from_properties("ActiveState=inactive\nMainPID=0\nFragmentPath=\n"), None);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn replaced_program_is_distinguished_from_the_installed_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let program = directory.path().join("sleep");
+        let sleep = ["/usr/bin/sleep", "/bin/sleep"].into_iter().find(|path| Path::new(path).exists()).unwrap();
+        // Copy in another process: otherwise a concurrent test's child could hold the file open for writing, and it
+        // could not be executed.
+        assert!(Command::new("cp").arg(sleep).arg(&program).status().unwrap().success());
+        let mut child = Command::new(&program).arg("1000").spawn().unwrap();
+        let service = Service {
+            pid: Some(child.id()),
+            program: program.clone(),
+            ..Service::from_properties("ExecStart={ path=/x ; }\nFragmentPath=/y\n").unwrap()
+        };
+        assert_eq!(service.runs_installed(), Some(true));
+        let new = directory.path().join("new");
+        std::fs::copy(sleep, &new).unwrap();
+        std::fs::rename(&new, &program).unwrap();
+        assert_eq!(service.runs_installed(), Some(false));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(service.runs_installed(), None);
+    }
+}

@@ -1,0 +1,59 @@
+//! Waits for the verdict that ends a command. `hastmon_core::rollout::verdict` decides it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use hastmon_core::rollout::verdict::{self, Before, Verdict};
+use hastmon_host::os::clock;
+use hastmon_host::script::printable;
+
+use super::forward::detail_of;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A longer wait is announced, and polled less often.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the local daemon may fail to answer, as during its restart.
+const DAEMON_TIME: Duration = Duration::from_secs(10);
+
+/// Looks until there is a result. `least` is the operator's limit for a wait, where it is longer than the usual one.
+pub(super) fn wait(name: &str, least: Duration, mut look: impl FnMut() -> Verdict) -> Result<(), String> {
+    let (began, mut is_announced) = (clock::now(), false);
+    // The time is added up for each limit, so that a long start does not use up the time of a short wait after it.
+    let (mut lasted, mut looked_at) = (BTreeMap::<Duration, Duration>::new(), began);
+    loop {
+        let (limit, text) = match look() {
+            Verdict::Passed => return Ok(()),
+            Verdict::Failed(why) => return Err(printable::line(&why)),
+            Verdict::AwaitsOperator(why) => {
+                log::warn!("{name} does not run, because {why}. Next: hastmonctl explain {name}");
+                return Ok(());
+            }
+            Verdict::Pending(limit, text) => (limit, printable::line(&text)),
+        };
+        let sum = lasted.entry(limit).or_default();
+        *sum += clock::now().since(std::mem::replace(&mut looked_at, clock::now()));
+        if *sum >= limit.max(least) {
+            return Err(format!("{text} (for {} s)", clock::now().since(began).as_secs()));
+        }
+        let is_slow = clock::now().since(began) >= QUIET_TIME;
+        if is_slow && !std::mem::replace(&mut is_announced, true) {
+            eprintln!("  waiting: {name}: {text}");
+        }
+        super::sleep(if is_slow { SLOW_POLL_INTERVAL } else { POLL_INTERVAL });
+    }
+}
+
+/// The findings about a resource's servers, for [`of_primary`] after the command. `None` if it has no servers.
+pub(super) fn before(control: &Path, name: &str) -> Option<Before> {
+    detail_of(control, name).filter(|detail| detail.replication.is_some()).as_ref().map(Before::of)
+}
+
+/// Fails if the running server does worse in its checks than `before`.
+pub(super) fn of_primary(control: &Path, name: &str, before: &Before) -> Result<(), String> {
+    wait(name, Duration::ZERO, || match detail_of(control, name) {
+        Some(detail) => verdict::of_primary(before, &detail),
+        None => Verdict::Pending(DAEMON_TIME, "the daemon does not answer".into()),
+    })
+}

@@ -1,0 +1,139 @@
+//! The task that watches an open trial: stores each phase, asks the other nodes, and performs the undo.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::event::Event;
+use hastmon_core::rollout::guard::Act;
+use hastmon_core::rollout::{Order, Phase, Report, Standing, Standings, Step};
+use hastmon_core::wire::request::{Request, Via};
+use hastmon_host::cluster::apply::request;
+use hastmon_host::cluster::call::{CallError, json_of};
+use hastmon_host::cluster::trial::{self, TIMEOUT};
+use hastmon_host::config_file::snapshot::Snapshot;
+use hastmon_host::os::clock;
+use hastmon_host::script::printable;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::journal::Sets;
+use super::{BY, Nodes, Trial};
+use crate::daemon::LoopEvent;
+use crate::daemon::apply::disk::Disk;
+
+/// The time for a request that reads files and checks parts.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pause after a failed action, each of which leaves a line in the history.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Watcher {
+    pub(super) trial: Rc<Trial>,
+    pub(super) nodes: Nodes,
+    pub(super) disk: Disk,
+    pub(super) me: String,
+}
+
+impl Watcher {
+    pub(super) async fn run(self) {
+        let (guard, mut was_undoing, mut last_error) = (&self.trial.guard, false, String::new());
+        loop {
+            if !self.trial.is_open() && guard.borrow().is_stored() {
+                self.trial.sets.replace(Sets::default());
+                last_error.clear();
+                self.trial.changed.notified().await;
+            }
+            let order = guard.borrow_mut().poll(clock::now());
+            if let (Some(Order::Undo(_, why)), false) = (&order, was_undoing) {
+                self.emit(Event::ApplyFailed { why: printable::line(why) }).await;
+            }
+            was_undoing = matches!(order, Some(Order::Undo(..)));
+            let outcome = self.advance(order).await;
+            if was_undoing && guard.borrow().record().phase == Phase::Undone && guard.borrow().has_new() {
+                self.emit(Event::UndoFailed { why: printable::line(&last_error) }).await;
+            }
+            let pause = if outcome.is_ok() { guard.borrow().record().terms.poll_interval() } else { RETRY_INTERVAL };
+            if let Some(why) = outcome.err().filter(|why| *why != last_error) {
+                log::warn!("cannot end the apply yet: {why}");
+                last_error = why;
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn emit(&self, event: Event) {
+        let _ = self.nodes.0.send(LoopEvent::Event(None, Box::new(event))).await;
+    }
+
+    async fn advance(&self, order: Option<Order>) -> Result<(), String> {
+        let guard = &self.trial.guard;
+        let (is_stored, id) = (guard.borrow().is_stored(), guard.borrow().record().terms.id);
+        // The other nodes learn of an undo even if this disk hangs.
+        let store = async { if is_stored { Ok(()) } else { self.trial.store(&self.disk, |saved, _, _| saved).await } };
+        let Some(order) = order else { return store.await };
+        let (stored, all) = tokio::join!(store, self.ask_all(&order));
+        // The replies are of no use if the trial has moved on meanwhile.
+        let is_current = guard.borrow().record().terms.id == id && guard.borrow_mut().poll(clock::now()) == Some(order);
+        let act = if is_current { guard.borrow_mut().step(clock::now(), &self.me, &all) } else { None };
+        let (node, request) = match act {
+            None => return guard.borrow().postponed().map_or(stored, |why| Err(format!("{} {why}", self.me))),
+            Some(Act::Restore) => return self.restore().await,
+            Some(Act::RestoreOther(node)) => return self.restore_other(&node).await,
+            Some(Act::Switchover(from, resource, to)) => (from, Request::Switchover { resource, to: Some(to) }),
+            Some(Act::Operate(resources, operation)) => {
+                (self.me.clone(), Request::Operate { resources, operation, by: BY.into() })
+            }
+        };
+        // The next look shows the result.
+        let _ = self.nodes.send(&node, request.encode(Via::ControlSocket), TIMEOUT).await;
+        stored
+    }
+
+    async fn ask_all(&self, order: &Order) -> Standings {
+        let mut calls = JoinSet::new();
+        for node in self.trial.guard.borrow().record().terms.nodes.iter().cloned() {
+            let (nodes, order, new) = (self.nodes.clone(), order.clone(), self.trial.sets.borrow().new.clone());
+            calls.spawn_local(
+                async move { standing(&nodes, &node, &order, &new).await.map(|standing| (node, standing)) },
+            );
+        }
+        calls.join_all().await.into_iter().flatten().collect()
+    }
+
+    async fn restore(&self) -> Result<(), String> {
+        let is_origin = self.trial.guard.borrow().record().terms.origin == self.me;
+        // A full state directory must not keep the service down.
+        self.trial.store(&self.disk, move |_, disk, sets| disk.restore(&sets.old, &sets.new, is_origin)).await?;
+        if self.trial.guard.borrow().has_new() {
+            self.nodes.ask(&self.me, Request::Reload.encode(Via::ControlSocket), RELOAD_TIMEOUT).await?;
+        }
+        self.trial.guard.borrow_mut().on_restored();
+        Ok(())
+    }
+
+    /// Applies the previous files, as hastmonctl of that node's release would.
+    async fn restore_other(&self, node: &str) -> Result<(), String> {
+        let old = self.trial.sets.borrow().old.clone();
+        let ask = async |message| {
+            self.nodes.ask(node, message, RELOAD_TIMEOUT).await.map_err(|why| format!("node {node}: {why}"))
+        };
+        let report = ask(request(Step::Validate { salt: 0 }, Some(&old))).await?;
+        let Report { generation, .. } = json_of(&report).map_err(|error| error.to_string())?;
+        ask(request(Step::Lock { generation }, None)).await?;
+        ask(request(Step::Write, Some(&old))).await?;
+        ask(Request::Reload.encode(Via::ControlSocket)).await?;
+        ask(request(Step::Unlock, None)).await.map(drop)
+    }
+}
+
+async fn standing(nodes: &Nodes, node: &str, order: &Order, new: &Snapshot) -> Result<Standing, CallError> {
+    match nodes.send(node, trial::request(order), TIMEOUT).await {
+        Err(CallError::TooOld(_)) => {
+            let mut replies = Vec::new();
+            for request in trial::earlier_requests(order, new) {
+                replies.push(nodes.send(node, request, RELOAD_TIMEOUT).await?);
+            }
+            trial::earlier_standing(replies)
+        }
+        reply => json_of(&reply?),
+    }
+}

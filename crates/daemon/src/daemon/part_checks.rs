@@ -1,0 +1,231 @@
+//! Checks whether the parts of each resource could work on this node. A standby without the disk, unit or program of
+//! its resource cannot take over, and the operator should know in advance. Also checks that programs running here have
+//! space for their output. Each check is a separate process, so a hanging one blocks nothing.
+
+mod schedule;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::{Output, Stdio};
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::config::{Config, Part, Program, Resource};
+use hastmon_core::event::{Event, GiveUpReason, RoleReason};
+use hastmon_core::node::{Daemon, Input};
+use hastmon_core::types::Role;
+use hastmon_host::helper::parts::{CHECK, NEW, RESERVE_SPACE};
+use hastmon_host::os::clock;
+use hastmon_host::os::realtime::Starter;
+use hastmon_host::script::{group_of, prepare, printable};
+use hastmon_parts::address;
+use hastmon_parts::watch::IsUnchanged;
+use rustix::process::{Signal, kill_process_group};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::process::Command;
+use tokio::sync::{Notify, mpsc, oneshot};
+
+use self::schedule::{CHECK_INTERVAL, CHECK_TIMEOUT, RECHECK_INTERVAL, Schedule};
+pub(super) use self::schedule::{CheckTarget, next_limit};
+use super::LoopEvent;
+use crate::ipc::watched;
+
+/// The roles are read again before a check if they are older than this. The list is long with a thousand resources.
+const LIST_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The interval for reserving space for program output. One process does it for all programs, and the space must last
+/// until its next run.
+const RESERVE_INTERVAL: Duration = Duration::from_secs(20);
+/// The delay between workers that recheck, when the file system that all programs write to is full.
+const BETWEEN_WORKERS: Duration = Duration::from_millis(50);
+
+/// Watches this host's network links. A cable can be pulled at any moment, and a switchover must not stop a service for
+/// a standby without one.
+struct LinkWatch(AsyncFd<OwnedFd>, IsUnchanged);
+
+impl LinkWatch {
+    fn watch() -> Option<Self> {
+        let (descriptor, _, holds) = address::watch_links()?.into_parts();
+        Some(Self(watched(descriptor, Interest::READABLE).ok()?, holds))
+    }
+
+    /// Waits until a link has changed. Returns `None` if links cannot be watched.
+    async fn change(&self) -> Option<()> {
+        while self.1(self.0.get_ref()) {
+            self.0.readable().await.ok()?.clear_ready();
+        }
+        Some(())
+    }
+}
+
+/// All resources that have parts, except those for which this node is a witness.
+pub(super) fn check_targets(daemon: &Daemon) -> Vec<CheckTarget> {
+    daemon.resources().iter().filter_map(|of| check_target(of.settings(), &daemon.config().node, of.role())).collect()
+}
+
+fn check_target(settings: &Resource, node: &str, role: Role) -> Option<CheckTarget> {
+    let is_checked = matches!(settings.exec, Program::Parts(_)) && role != Role::Witness;
+    is_checked.then(|| CheckTarget {
+        resource: settings.name.clone(),
+        exec: settings.exec.clone(),
+        node: settings.own_name(node).to_string(),
+        role,
+    })
+}
+
+/// Whether a faulty part may have caused this event. The parts are then checked at once, so that a later fix is noticed
+/// and ends the hold-off.
+pub(super) const fn may_be_part_fault(event: &Event) -> bool {
+    matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUpReason::StartsFailed(_)), .. })
+}
+
+/// Asks the main loop for the current [`check_targets`]. Returns `None` when the daemon exits.
+async fn request_targets(to_loop: &mpsc::Sender<LoopEvent>) -> Option<Vec<CheckTarget>> {
+    let (asks, answer) = oneshot::channel();
+    to_loop.send(LoopEvent::ListCheckTargets(asks)).await.ok()?;
+    answer.await.ok()
+}
+
+/// Checks the parts for the life of the process: all resources until their parts work, and then standbys periodically.
+/// `changed` signals a new configuration or failed starts.
+pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>, changed: Rc<Notify>) {
+    let (mut schedule, mut links, mut list_at) = (Schedule::default(), None, clock::now());
+    loop {
+        if clock::now() >= list_at {
+            let Some(targets) = request_targets(&to_loop).await else { return };
+            for resource in schedule.set_targets(clock::now(), targets) {
+                let _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result: Ok(()) })).await;
+            }
+            links = if schedule.has_address() { links.or_else(LinkWatch::watch) } else { None };
+            list_at = clock::now() + LIST_INTERVAL;
+        }
+        if let Some((target, limit)) = schedule.due(clock::now()) {
+            let began = clock::now();
+            let checked = check_parts(&starter, &target, false, limit).await;
+            schedule.on_checked(
+                clock::now(),
+                &target.resource,
+                clock::now().since(began),
+                matches!(checked, Ok(Ok(()))),
+            );
+            let resource = target.resource;
+            match checked {
+                Ok(result) => _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result })).await,
+                // The system cannot start processes right now, which says nothing about the parts.
+                Err(error) => log::debug!(target: &resource, "the parts were not checked: {error}"),
+            }
+        }
+        let wait = schedule.next_at().map_or(CHECK_INTERVAL, |at| at.since(clock::now()));
+        tokio::select! {
+            biased;
+            () = changed.notified() => {
+                schedule.on_change(clock::now());
+                list_at = clock::now();
+            }
+            () = tokio::time::sleep(wait) => {}
+            Some(()) = async { links.as_ref()?.change().await } => schedule.on_link_change(clock::now()),
+        }
+    }
+}
+
+/// Reserves space for the output of this node's programs, for the life of the process. When space runs out or returns,
+/// the affected workers recheck and report it.
+pub(super) async fn reserve_output_space(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>) {
+    let mut lacking = BTreeSet::new();
+    loop {
+        tokio::time::sleep(if lacking.is_empty() { RESERVE_INTERVAL } else { RECHECK_INTERVAL }).await;
+        let Some(targets) = request_targets(&to_loop).await else { return };
+        let lack = match lacking_output_space(&starter, &targets).await {
+            Ok(lack) => lack,
+            Err(error) => {
+                log::debug!("no disk space was reserved for program output: {error}");
+                continue;
+            }
+        };
+        for resource in lack.symmetric_difference(&lacking) {
+            let _ = to_loop.send(LoopEvent::Recheck(resource.clone())).await;
+            tokio::time::sleep(BETWEEN_WORKERS).await;
+        }
+        lacking = lack;
+    }
+}
+
+/// The resources with a program running here that has no space for its output, or soon will not.
+async fn lacking_output_space(starter: &Starter, targets: &[CheckTarget]) -> io::Result<BTreeSet<String>> {
+    let programs = |target: &CheckTarget| match &target.exec {
+        Program::Parts(parts) => parts.iter().filter(|part| matches!(part, Part::Process(_))).count(),
+        Program::Script(_) => 0,
+    };
+    let here = targets.iter().filter(|target| target.role == Role::Primary);
+    let here = here.map(|target| (target.resource.clone(), programs(target))).filter(|(_, programs)| *programs > 0);
+    let args: Vec<String> = here.flat_map(|(resource, programs)| [resource, programs.to_string()]).collect();
+    if args.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let reason = "hastmon keeps room for what programs print";
+    let mut command =
+        prepare((&Program::Parts([].into()), "", false), "", Role::Primary, (RESERVE_SPACE, CHECK_TIMEOUT), reason)?;
+    command.arg(RESERVE_SPACE).args(args);
+    let output = run(starter, command, CHECK_TIMEOUT).await?.ok_or(io::ErrorKind::TimedOut)?;
+    Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
+}
+
+/// The faults in the new parts of a configuration that is not yet in effect. With such a fault, the daemon would stop
+/// the resource and be unable to start it. All checks together take at most [`CHECK_TIMEOUT`].
+pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &[CheckTarget]) -> Vec<String> {
+    let is_new = |new: &CheckTarget| current.iter().all(|old| (&old.resource, &old.exec) != (&new.resource, &new.exec));
+    let of_config = config.resources.iter().filter_map(|of| check_target(of, &config.node, of.role_on_start));
+    let mut faults = Vec::new();
+    let check_all = async {
+        for new in of_config.filter(is_new) {
+            if let Ok(Err(why)) = check_parts(starter, &new, true, CHECK_TIMEOUT).await {
+                faults.push(format!("{}: {why}", new.resource));
+            }
+        }
+    };
+    if tokio::time::timeout(CHECK_TIMEOUT, check_all).await.is_err() {
+        log::warn!("checking whether the new parts can work here takes too long: some were not checked");
+    }
+    faults
+}
+
+/// Checks the parts of one resource. The inner error lists why they cannot work.
+///
+/// # Errors
+/// Fails if the check itself could not be run.
+async fn check_parts(
+    starter: &Starter,
+    target: &CheckTarget,
+    is_new: bool,
+    limit: Duration,
+) -> io::Result<Result<(), String>> {
+    let CheckTarget { resource, exec, node, role } = target;
+    let reason = "hastmon looks whether its parts could work on this node";
+    let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
+    command.args([CHECK, resource]).args(is_new.then_some(NEW));
+    let Some(output) = run(starter, command, limit).await? else {
+        let seconds = limit.as_secs();
+        return Ok(Err(format!("the check of the parts has not finished after {seconds}s: does a disk hang?")));
+    };
+    let printed = printable::lines(&output.stdout).join("; ");
+    match output.status.code() {
+        Some(0) => Ok(Ok(())),
+        Some(1) if !printed.is_empty() => Ok(Err(printed)),
+        _ => Err(io::Error::other(format!("{}: {printed}", output.status))),
+    }
+}
+
+/// Runs a check and returns its output; `None` if it timed out and was killed.
+pub(super) async fn run(starter: &Starter, mut command: Command, limit: Duration) -> io::Result<Option<Output>> {
+    command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+    let child = starter.start(command).await?;
+    let group = group_of(&child);
+    let Ok(output) = tokio::time::timeout(limit, child.wait_with_output()).await else {
+        // Fails only if the group is already gone.
+        group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::KILL));
+        return Ok(None);
+    };
+    output.map(Some)
+}

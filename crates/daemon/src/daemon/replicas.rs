@@ -1,0 +1,238 @@
+//! The daemon's side of the replica helpers, one for each replicated resource: passes goals and reports, and replaces a
+//! helper that dies, hangs or has outdated settings.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hastmon_core::config::{Address, Host, Part, Program, ReplicationMode, Resource};
+use hastmon_core::node::Input;
+use hastmon_core::replication::CopyOrder;
+use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::{clock, process};
+use hastmon_host::script::group_of;
+use hastmon_host::store::file_name::file_name;
+use hastmon_replica::Report;
+use hkdf::Hkdf;
+use rustix::process::Signal;
+use serde::Serialize;
+use sha2::Sha256;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::{Child, ChildStderr, ChildStdin};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::LoopEvent;
+use crate::helper::replica::{self, HelperOrder, HelperSetup};
+
+/// The least time between the starts of two helpers, so that one that cannot run does not keep the host busy.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// A helper that sends nothing for this time hangs. A step should take about a second at most.
+const HUNG_AFTER: Duration = Duration::from_secs(15);
+/// The copy counts as failed when so many helpers in a row have exited without a report.
+const MAX_SILENT_EXITS: u32 = 3;
+/// Separates the replication password from the other keys that are derived from the secret. It must never change.
+const PASSWORD_SALT: &[u8] = b"hastmon replication password";
+
+#[derive(Clone)]
+struct Order {
+    setup: HelperSetup,
+    line: HelperOrder,
+}
+
+/// Passes the core's goals to the tasks that own the helpers. It never blocks, because only the latest goal counts.
+pub(super) struct ReplicaHelpers {
+    to_loop: mpsc::Sender<LoopEvent>,
+    starter: Rc<Starter>,
+    tasks: BTreeMap<String, (watch::Sender<Order>, JoinHandle<()>)>,
+    /// The tasks whose helpers are finishing their last goal.
+    ending: BTreeMap<String, JoinHandle<()>>,
+}
+
+impl ReplicaHelpers {
+    pub(super) const fn new(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>) -> Self {
+        Self { to_loop, starter, tasks: BTreeMap::new(), ending: BTreeMap::new() }
+    }
+
+    pub(super) fn set_goal(&mut self, statedir: &str, CopyOrder { id, goal, evidence, settings, node }: CopyOrder) {
+        let Some(setup) = helper_setup(&settings, node, statedir) else { return };
+        let order = Order { setup, line: HelperOrder(id, goal, evidence) };
+        if let Some((task, _)) = self.tasks.get(&settings.name) {
+            task.send_replace(order);
+            return;
+        }
+        let (sender, orders) = watch::channel(order);
+        let task = HelperTask { resource: settings.name.clone(), orders, to_loop: self.to_loop.clone(), failures: 0 };
+        let task = tokio::task::spawn_local(task.run(Rc::clone(&self.starter), self.ending.remove(&settings.name)));
+        self.tasks.insert(settings.name, (sender, task));
+    }
+
+    /// Lets the helper exit. It first finishes its last goal if that is `Goal::Stop`.
+    pub(super) fn end(&mut self, resource: &str) {
+        self.ending.retain(|_, task| !task.is_finished());
+        self.ending.extend(self.tasks.remove_entry(resource).map(|(name, (_, task))| (name, task)));
+    }
+}
+
+fn helper_setup(resource: &Resource, node: String, statedir: &str) -> Option<HelperSetup> {
+    let replication = resource.replication.as_ref()?;
+    let peers = resource.peer_names.iter().filter(|(_, name)| replication.data_nodes.contains(name));
+    Some(HelperSetup {
+        part: resource.replica_part()?,
+        resource: resource.name.clone(),
+        node,
+        peers: peers.map(|(address, name)| (name.clone(), hosts(address))).collect(),
+        own_hosts: resource.own_addresses.iter().flat_map(hosts).collect(),
+        addresses: server_addresses(resource),
+        state_dir: Path::new(statedir).join(format!("replica-{}", file_name(&resource.name))),
+        synchronous: replication.mode != ReplicationMode::Async,
+        password: password(resource),
+        heartbeat: resource.heartbeat_interval,
+        inherit_locale: resource.inherit_locale,
+    })
+}
+
+/// The floating addresses, unless they may be meant for another program of the resource. A link-local one needs an
+/// interface, which a server's access rules cannot name.
+fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
+    let Program::Parts(parts) = &resource.exec else { return Vec::new() };
+    let mut addresses = Vec::new();
+    for part in parts {
+        match part {
+            Part::Address { address: IpAddr::V6(address), .. } if address.is_unicast_link_local() => {}
+            Part::Address { address, .. } => addresses.push(*address),
+            Part::Replicated { .. } if part.properties().start_only_promotes => {}
+            Part::Filesystem { .. } => {}
+            Part::Unit(_)
+            | Part::Process(_)
+            | Part::Ocf { .. }
+            | Part::Exec(_)
+            | Part::Replicated { .. }
+            | Part::ReplicatedExec(_) => return Vec::new(),
+        }
+    }
+    addresses
+}
+
+fn hosts(address: &Address) -> Vec<String> {
+    let host = |path: &Address| match &path.host {
+        Host::Ip(ip) => ip.to_string(),
+        Host::Name(name) => name.clone(),
+    };
+    address.paths().map(host).collect()
+}
+
+fn password(resource: &Resource) -> Option<String> {
+    let mut bytes = [0; 32];
+    let keys = Hkdf::<Sha256>::new(Some(PASSWORD_SALT), resource.key.as_ref()?.secret.as_bytes());
+    keys.expand(resource.name.as_bytes(), &mut bytes).ok()?;
+    let mut text = String::new();
+    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
+    Some(text)
+}
+
+struct HelperTask {
+    resource: String,
+    orders: watch::Receiver<Order>,
+    to_loop: mpsc::Sender<LoopEvent>,
+    /// The number of helpers that have failed since the last report.
+    failures: u32,
+}
+
+impl HelperTask {
+    async fn run(mut self, starter: Rc<Starter>, previous: Option<JoinHandle<()>>) {
+        if let Some(previous) = previous {
+            let _ = previous.await;
+        }
+        loop {
+            let began = clock::now();
+            if let Err(error) = self.run_helper(&starter).await {
+                let why = format!("the process that looks after the replica has failed: {error}");
+                if self.failures == 0 {
+                    log::warn!(target: &self.resource, "{why}; starting a new one");
+                }
+                self.failures = self.failures.saturating_add(1);
+                if error.kind() == io::ErrorKind::TimedOut || self.failures >= MAX_SILENT_EXITS {
+                    let id = self.orders.borrow().line.0;
+                    self.forward((id, replica::failed(why))).await;
+                }
+                tokio::time::sleep((began + RESTART_PAUSE).since(clock::now())).await;
+            }
+            if self.orders.has_changed().is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Runs one helper until it fails or is no longer wanted. In the second case it exits because its input is closed.
+    async fn run_helper(&mut self, starter: &Starter) -> io::Result<()> {
+        let command = replica::command(&self.orders.borrow().setup)?;
+        let mut child = starter.start(command.into()).await?;
+        if let Some(messages) = child.stderr.take() {
+            tokio::task::spawn_local(log_messages(self.resource.clone(), messages));
+        }
+        let result = self.converse(&mut child).await;
+        if let Some(group) = group_of(&child).filter(|_| result.is_err()) {
+            process::signal_group(group, Signal::KILL);
+        }
+        let exit = tokio::task::spawn_local(async move { child.wait().await });
+        if self.orders.has_changed().is_err() {
+            let _ = timeout(replica::LAST_STOP_TIMEOUT, exit).await;
+        }
+        result
+    }
+
+    async fn converse(&mut self, child: &mut Child) -> io::Result<()> {
+        let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+        let mut reports = BufReader::new(output).lines();
+        let Order { setup, line } = self.orders.borrow_and_update().clone();
+        send(&mut input, &setup).await?;
+        send(&mut input, &line).await?;
+        let mut due = clock::now() + HUNG_AFTER;
+        loop {
+            tokio::select! {
+                biased;
+                changed = self.orders.changed() => {
+                    let order = self.orders.borrow_and_update().clone();
+                    if changed.is_err() || order.setup != setup {
+                        return Ok(());
+                    }
+                    send(&mut input, &order.line).await?;
+                }
+                line = reports.next_line() => {
+                    self.forward(serde_json::from_str(&line?.ok_or_else(|| io::Error::other("it has exited"))?)?).await;
+                    (due, self.failures) = (clock::now() + HUNG_AFTER, 0);
+                }
+                () = tokio::time::sleep(due.since(clock::now())) => return Err(hung()),
+            }
+        }
+    }
+
+    async fn forward(&self, (id, report): (u64, Report)) {
+        let input = Input::CopyReport { resource: self.resource.clone(), id, report: Box::new(report) };
+        // This fails only when the daemon is exiting.
+        let _ = self.to_loop.send(LoopEvent::Input(input)).await;
+    }
+}
+
+/// Logs a helper's messages, such as the removal of kept data. A daemon in the background has no error output to share.
+async fn log_messages(resource: String, messages: ChildStderr) {
+    let mut lines = BufReader::new(messages).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        log::warn!(target: &resource, "{}", String::from_utf8_lossy(&line));
+    }
+}
+
+fn hung() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "it does not respond")
+}
+
+async fn send(input: &mut ChildStdin, message: &impl Serialize) -> io::Result<()> {
+    let line = serde_json::to_string(message)? + "\n";
+    timeout(HUNG_AFTER, input.write_all(line.as_bytes())).await.map_err(|_| hung())?
+}

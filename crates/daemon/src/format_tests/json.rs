@@ -1,0 +1,113 @@
+//! JSON between the daemon, its workers and its helper processes, in calls between nodes, and in the history. The
+//! samples have every variant and every field.
+
+use hastmon_core::config::{ClientProxy, Config, FenceAgent, Part, ReplicatedKind};
+use hastmon_core::event::Event;
+use hastmon_core::reload_plan::Definitions;
+use hastmon_core::{client_hold, rollout, route};
+use hastmon_host::cluster::apply;
+use hastmon_host::cluster::call::CallError;
+use hastmon_host::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
+use hastmon_host::cluster::report::NodeFacts;
+use hastmon_host::cluster::view::ClusterView;
+use hastmon_host::history;
+use hastmon_testing::golden::assert_rewritten;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::helper::{fork_server, replica, status_runner, watchdog_feeder};
+use crate::ipc;
+
+fn read<T: DeserializeOwned>(old: &Value) -> Result<T, String> {
+    serde_json::from_str(&old.to_string()).map_err(|error| error.to_string())
+}
+
+fn rewrite<T: Serialize + DeserializeOwned>(old: &Value) -> Result<Value, String> {
+    Ok(serde_json::to_value(read::<T>(old)?).unwrap())
+}
+
+/// The text of the event is free, so the sample supplies it.
+fn rewrite_history(old: &Value) -> Result<Value, String> {
+    let bytes = old.to_string().into_bytes();
+    let line = history::HistoryLine::parse(&bytes).ok_or("not a line of the history")?;
+    let seq = old["seq"].as_u64().unwrap();
+    let record =
+        history::HistoryRecord::new(line.unix_ms, seq, &line.node, line.resource.as_deref(), line.epoch, read(old)?);
+    let record = history::HistoryRecord { text: line.text.to_string(), ..record };
+    Ok(serde_json::from_slice(&record.to_line()).unwrap())
+}
+
+#[test]
+fn released_json_is_read_and_written() {
+    assert_rewritten("json.txt", |name, old| match name {
+        "parts" => rewrite::<Vec<Part>>(old),
+        "config" => rewrite::<Config>(old),
+        "event" => rewrite::<Event>(old),
+        "history" => rewrite_history(old),
+        "greeting" => rewrite::<ipc::Greeting>(old),
+        "to_worker" => rewrite::<ipc::ToWorker>(old),
+        "from_worker" => rewrite::<ipc::FromWorker>(old),
+        "to_fork_server" => rewrite::<fork_server::ForkRequest>(old),
+        "fork_started" => rewrite::<fork_server::ForkReply>(old),
+        "fork_ended" => rewrite::<fork_server::ExitReply>(old),
+        "to_status_runner" => rewrite::<Vec<status_runner::StatusRequest>>(old),
+        "status_ended" => rewrite::<Vec<status_runner::RunResult>>(old),
+        "watchdog_setup" => rewrite::<watchdog_feeder::FeederSetup>(old),
+        "watchdog_armed" => rewrite::<watchdog_feeder::Armed>(old),
+        "to_watchdog_feeder" => rewrite::<watchdog_feeder::FeederMessage>(old),
+        "replica_setup" => rewrite::<replica::HelperSetup>(old),
+        "replica_goal" => rewrite::<hastmon_replica::Goal>(old),
+        "replica_order" => rewrite::<replica::HelperOrder>(old),
+        "replica_report" => rewrite::<hastmon_replica::Report>(old),
+        "to_probes" => rewrite::<hastmon_probes::Request>(old),
+        "from_probes" => rewrite::<hastmon_probes::Report>(old),
+        "fence_agent" => rewrite::<FenceAgent>(old),
+        "apply_step" => rewrite::<apply::Step>(old),
+        "apply_report" => rewrite::<apply::Report>(old),
+        "trial_terms" => rewrite::<rollout::Terms>(old),
+        "trial_order" => rewrite::<rollout::Order>(old),
+        "trial_standing" => rewrite::<rollout::Standing>(old),
+        "lineage" => rewrite::<rollout::Lineage>(old),
+        "reload_plan" => rewrite::<Definitions>(old),
+        "client_proxy" => rewrite::<ClientProxy>(old),
+        "hold_record" => rewrite::<client_hold::Record>(old),
+        "hold_notice" => rewrite::<client_hold::Notice>(old),
+        "route_call" => rewrite::<route::Call>(old),
+        "route_result" => rewrite::<Result<route::Answer, route::Fault>>(old),
+        "call_error" => rewrite::<CallError>(old),
+        "history_query" => rewrite::<HistoryQuery>(old),
+        "history_excerpt" => rewrite::<Excerpt>(old),
+        "merged_history" => rewrite::<MergedHistory>(old),
+        "node_facts" => rewrite::<NodeFacts>(old),
+        "cluster_view" => rewrite::<ClusterView>(old),
+        _ => Err("unknown kind of sample".to_owned()),
+    });
+}
+
+/// The kind is derived twice: by serde for JSON, and by strum for metrics and `HASTMON_EVENT`.
+#[test]
+fn each_released_event_has_the_same_kind_everywhere() {
+    for (_, old) in hastmon_testing::golden::samples("json.txt").iter().filter(|(name, _)| name == "event") {
+        // A repeated event has the kind of the event within it.
+        let kind = old.pointer("/detail/last/kind").unwrap_or(&old["kind"]);
+        assert_eq!(read::<Event>(old).unwrap().kind(), *kind);
+    }
+}
+
+#[test]
+fn replicated_parts_have_exactly_the_released_json() {
+    for &kind in ReplicatedKind::ALL {
+        let json = match kind {
+            ReplicatedKind::Postgresql => r#"{"Postgresql":{"directory":"/a","options":[["b","c"]]}}"#,
+            ReplicatedKind::Redis => r#"{"Redis":{"config":"/a","options":[["b","c"]]}}"#,
+            ReplicatedKind::Drbd => r#"{"Drbd":{"disk":"/a","options":[["b","c"]]}}"#,
+        };
+        let part = Part::Replicated { kind, path: "/a".into(), options: vec![("b".into(), "c".into())] };
+        assert_eq!(serde_json::to_string(&part).unwrap(), json);
+        assert_eq!(serde_json::from_str::<Part>(json).unwrap(), part);
+    }
+    for json in ["{}", r#"{"Unknown":{"path":"/a","options":[]}}"#, r#"{"Redis":{"options":[]}}"#] {
+        assert!(serde_json::from_str::<Part>(json).is_err(), "{json}");
+    }
+}

@@ -1,0 +1,234 @@
+//! The helper process that keeps this node's copy of a replicated resource at the daemon's goal. Its input is a
+//! `HelperSetup` and then goals, and its output is reports, each as a line of JSON with the goal's ID. The daemon
+//! logs its error output.
+//!
+//! It is separate from the worker, which is replaced at each role change. Servers run in their own sessions and outlive
+//! it. Its other children are killed with it.
+
+mod outbox;
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, BufRead as _, BufReader, Lines};
+use std::net::IpAddr;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::Duration;
+
+use hastmon_core::config::Part;
+use hastmon_host::helper::parts;
+use hastmon_host::os::process::self_program;
+use hastmon_host::os::{clock, file, sysexits, thread, title};
+use hastmon_parts::disk::DiskWatch;
+use hastmon_parts::plugin_of;
+use hastmon_parts::replica::ReplicaSetup;
+use hastmon_parts::replicated_script::ScriptReplica;
+use hastmon_replica::{CopyState, Evidence, Goal, Refusal, Replica, Report};
+use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
+use rustix::process::{FlockType, Signal, fcntl_getlk, getpid, kill_process_group};
+use serde::{Deserialize, Serialize};
+
+use self::outbox::Outbox;
+
+/// The title of this process, which selects it.
+pub const TITLE: &str = "hastmon replica";
+/// The usual time between two steps of a built-in part.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two steps shortly after a change, when clients may be waiting for the next one.
+const FAST_INTERVAL: Duration = Duration::from_millis(20);
+/// The time between two steps of a script shortly after a change. Each step starts an interpreter.
+const FAST_SCRIPT_INTERVAL: Duration = Duration::from_millis(250);
+/// How long steps stay fast. It covers a switchover.
+const FAST_TIME: Duration = Duration::from_secs(3);
+/// An unchanged report is repeated after this time, which shows that the helper works.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(800);
+/// How long a helper without a daemon keeps working on [`Goal::Stop`]. A large server needs that to save its data.
+pub(crate) const LAST_STOP_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Everything that a helper is built from. See [`ReplicaSetup`] for the fields.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HelperSetup {
+    pub(crate) part: Part,
+    pub(crate) resource: String,
+    pub(crate) node: String,
+    pub(crate) peers: Vec<(String, Vec<String>)>,
+    pub(crate) own_hosts: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) state_dir: PathBuf,
+    pub(crate) synchronous: bool,
+    pub(crate) password: Option<String>,
+    pub(crate) heartbeat: Duration,
+    pub(crate) inherit_locale: bool,
+}
+
+/// A goal's ID, the goal, and the evidence for the gate. A daemon of an earlier release sends no evidence.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct HelperOrder(pub(crate) u64, pub(crate) Goal, #[serde(default)] pub(crate) Evidence);
+
+/// The command that starts the helper. The resource's name is only for ps(1).
+pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {
+    let mut command = Command::new(self_program()?);
+    command.arg0(TITLE).arg(&setup.resource).envs(hastmon_host::script::locale(setup.inherit_locale));
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+    Ok(command)
+}
+
+/// Runs until the daemon closes the input.
+#[must_use]
+pub fn main() -> ExitCode {
+    title::set_short_name();
+    if let Err(error) = run() {
+        eprintln!("{TITLE}: {error}");
+        return ExitCode::from(sysexits::USAGE);
+    }
+    exit_with_children();
+    ExitCode::SUCCESS
+}
+
+fn exit_with_children() {
+    let _ = kill_process_group(getpid(), Signal::KILL);
+}
+
+fn run() -> io::Result<()> {
+    // Children must not inherit the pipes to the daemon.
+    let mut input = BufReader::new(File::from(io::stdin().as_fd().try_clone_to_owned()?)).lines();
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    rustix::stdio::dup2_stdin(&null)?;
+    rustix::stdio::dup2_stdout(&null)?;
+    let setup: HelperSetup = serde_json::from_str(&input.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
+    let (sender, goals) = mpsc::channel();
+    let outbox = Arc::new(Outbox::new(output));
+    let (for_goals, for_disk) = (Arc::clone(&outbox), Arc::clone(&outbox));
+    let part = setup.part.clone();
+    let duties = plugin_of(&part).map(|plugin| plugin.supervision()).unwrap_or_default();
+    thread::spawn("goals", move || read_goals(input, &sender, &for_goals, duties.ends_with_host))?;
+    if duties.covers_stuck_steps {
+        let is_sound_primary = move || plugin_of(&part).is_some_and(|plugin| plugin.is_sound_primary());
+        thread::spawn("stuck steps", move || for_disk.cover_stuck_steps(is_sound_primary))?;
+    }
+    serve(&setup, &goals, &outbox);
+    Ok(())
+}
+
+/// Passes goals on, and `None` at the end of the input. Then it ends the process, even in the middle of a step.
+/// A copy that `ends_with_host` is stopped if the host shuts down, because nothing else would stop it cleanly.
+fn read_goals(
+    input: Lines<BufReader<File>>,
+    sender: &Sender<Option<HelperOrder>>,
+    outbox: &Outbox,
+    ends_with_host: bool,
+) {
+    let mut is_stop = false;
+    for order in input.map_while(|line| serde_json::from_str::<HelperOrder>(&line.ok()?).ok()) {
+        is_stop = order.1 == Goal::Stop;
+        outbox.on_goal(&order.1);
+        let _ = sender.send(Some(order));
+    }
+    if ends_with_host && !is_stop && is_host_shutting_down() {
+        is_stop = sender.send(Some(HelperOrder(0, Goal::Stop, Evidence::default()))).is_ok();
+    }
+    if is_stop && sender.send(None).is_ok() {
+        let (_open, never) = mpsc::channel::<()>();
+        let _ = never.recv_timeout(LAST_STOP_TIMEOUT);
+    }
+    exit_with_children();
+}
+
+fn is_host_shutting_down() -> bool {
+    Command::new("systemctl").arg("is-system-running").output().is_ok_and(|ran| ran.stdout == b"stopping\n")
+}
+
+fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Outbox) {
+    let Ok(Some(HelperOrder(mut id, mut goal, mut evidence))) = goals.recv() else { return };
+    let is_script = matches!(setup.part, Part::ReplicatedExec(_));
+    let (fast, usual) = if is_script { (FAST_SCRIPT_INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
+    let (mut opened, mut last, mut is_ending) = (open(setup, &outbox.disk), None::<(u64, Report)>, false);
+    let [mut changed_at, mut step_at, mut send_at] = [clock::now(); 3];
+    loop {
+        let first = goals.recv_timeout(step_at.min(send_at).since(clock::now()));
+        for order in first.into_iter().chain(goals.try_iter()) {
+            let before = (id, Evidence { peer_offset: None, ..evidence.clone() });
+            match order {
+                Some(order) => HelperOrder(id, goal, evidence) = order,
+                None => is_ending = true,
+            }
+            // A counter that rises all the time is no reason to hurry.
+            if is_ending || before != (id, Evidence { peer_offset: None, ..evidence.clone() }) {
+                (changed_at, step_at) = (clock::now(), clock::now());
+            }
+        }
+        if clock::now() >= step_at {
+            opened = opened.or_else(|_| open(setup, &outbox.disk));
+            let mut report = match &mut opened {
+                Ok((_lock, replica)) => {
+                    replica.set_evidence(&evidence);
+                    replica.step(&goal)
+                }
+                Err(why) => failed(why.clone()),
+            };
+            report.detail = report.detail.map(|detail| without_secrets(setup, &detail));
+            report.warnings.iter_mut().for_each(|warning| warning.text = without_secrets(setup, &warning.text));
+            report.audit.findings.iter_mut().for_each(|finding| finding.text = without_secrets(setup, &finding.text));
+            let is_down = matches!(report.state, CopyState::Down | CopyState::Empty);
+            if is_ending && (opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_)))) {
+                return;
+            }
+            let now = clock::now();
+            if last.as_ref().is_some_and(|(_, last)| last.state != report.state) {
+                changed_at = now;
+            }
+            step_at = now + if now.since(changed_at) < FAST_TIME { fast.min(usual) } else { usual };
+            if last.replace((id, report)) != last {
+                send_at = now;
+            }
+        }
+        if clock::now() >= send_at {
+            last.iter().for_each(|(id, report)| outbox.send(*id, report));
+            send_at = clock::now() + REPEAT_INTERVAL;
+        }
+    }
+}
+
+/// The report on a copy whose state cannot be found out.
+pub(crate) fn failed(why: String) -> Report {
+    Report { state: CopyState::Failed, detail: Some(why), ..Report::default() }
+}
+
+fn without_secrets(setup: &HelperSetup, text: &str) -> String {
+    setup.password.iter().fold(setup.part.without_secrets(text), |text, password| text.replace(password, "********"))
+}
+
+fn open(setup: &HelperSetup, disk: &DiskWatch) -> Result<(File, Box<dyn Replica>), String> {
+    let lock = take_lock(&setup.state_dir).map_err(|error| format!("{}: {error}", setup.state_dir.display()))?;
+    Ok((lock, build(setup.clone(), disk.clone())?))
+}
+
+/// Kills an earlier helper of this resource, and waits until it is gone.
+fn take_lock(directory: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let lock = file::open_trusted(&directory.join("helper.lock"), OFlags::CREATE | OFlags::RDWR)?;
+    if let Some(holder) = fcntl_getlk(&lock, &FlockType::WriteLock.into())?.and_then(|held| held.pid) {
+        // The holder may just have exited.
+        let _ = kill_process_group(holder, Signal::KILL);
+    }
+    fcntl_lock(&lock, FlockOperation::LockExclusive)?;
+    Ok(lock)
+}
+
+fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String> {
+    let HelperSetup { part, resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, .. } = setup;
+    let launcher = parts::launcher;
+    let setup =
+        ReplicaSetup { resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, launcher };
+    if let Part::ReplicatedExec(path) = part {
+        return Ok(Box::new(ScriptReplica::new(path, setup)));
+    }
+    let plugin = plugin_of(&part).ok_or_else(|| format!("{part} does not replicate"))?;
+    plugin.replica(setup, disk)
+}

@@ -1,0 +1,5 @@
+//! Tests of the command lines and released names, which need the libraries of both programs and start neither.
+#![cfg(test)]
+
+mod command_line;
+mod names;

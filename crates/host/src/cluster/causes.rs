@@ -1,0 +1,212 @@
+//! Sorts problems under their causes, so that one fault is shown as one problem. `cluster`, the status page, the
+//! probe and the first line of `status` all use this.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use hastmon_core::wire::detail::{StatusDetail, TroubleKind};
+
+use super::view::{Cause, Problem, Severity, some_of};
+
+/// A problem, with what is known about its place among the others.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "a comment would only repeat the name")]
+pub struct Finding {
+    pub problem: Problem,
+    pub kind: TroubleKind,
+    /// The text for a headline. `None` if the problem only says that the resource does not run.
+    pub brief: Option<String>,
+}
+
+/// The nodes that are not heard.
+#[derive(Debug, Default)]
+#[expect(missing_docs, reason = "a comment would only repeat the name")]
+pub struct Absence<'a> {
+    pub nodes: Vec<&'a str>,
+    /// The hosts of all these nodes refuse connections, so they are up.
+    pub(crate) are_hosts_up: bool,
+    pub silent_for: Option<Duration>,
+    /// The remaining nodes are too few for some resource.
+    pub(crate) ends_quorum: bool,
+    /// Two nodes that are both up, but do not hear each other. `None` unless `nodes` is empty.
+    pub(crate) cut_link: Option<[&'a str; 2]>,
+}
+
+/// Formats a duration in a single coarse unit.
+pub fn roughly(span: Duration) -> String {
+    let s = span.as_secs();
+    match s {
+        0..60 => format!("{s} s"),
+        60..3600 => format!("{} min", s / 60),
+        3600..172_800 => format!("{} h", s / 3600),
+        _ => format!("{} d", s / 86_400),
+    }
+}
+
+impl<'a> Absence<'a> {
+    /// Finds the `unreached` nodes that no report hears for any resource. `resources` has the reports about each
+    /// resource, the best-informed one first.
+    pub fn of(mut unreached: Vec<&'a str>, resources: &[Vec<&StatusDetail>]) -> Self {
+        let reports = || resources.iter().flatten();
+        unreached.retain(|node| !reports().flat_map(|of| &of.nodes).any(|on| on.node == *node && on.role.is_some()));
+        let is_host_up = |node: &&str| reports().flat_map(|of| &of.not_listening).any(|name| name == node);
+        Self {
+            are_hosts_up: unreached.iter().all(is_host_up),
+            ends_quorum: resources.iter().filter_map(|reports| reports.first()).any(|best| best.lacks_quorum()),
+            nodes: unreached,
+            ..Self::default()
+        }
+    }
+
+    /// Whether a node of this resource is not heard by some other.
+    pub(crate) fn concerns(&self, nodes: &[String]) -> bool {
+        let has = |node: &&str| nodes.iter().any(|own| own == node);
+        self.nodes.iter().any(has) || self.cut_link.is_some_and(|ends| ends.iter().all(has))
+    }
+
+    /// The cause for all that follows from the absence. `worst` is the first of those problems.
+    fn cause(&self, worst: &Problem) -> Cause {
+        let nodes = some_of(&self.nodes);
+        let time = self.silent_for.map_or(String::new(), |time| format!(" for {}", roughly(time)));
+        let (text, advice) = if let Some([one, other]) = self.cut_link {
+            (format!("{one} and {other} cannot reach each other"), "check the network and the firewalls between them")
+        } else if self.are_hosts_up {
+            (format!("hastmon does not run on {nodes}"), "start hastmon there")
+        } else {
+            let verb = if self.nodes.len() == 1 { "is" } else { "are" };
+            (format!("{nodes} {verb} unreachable{time}"), "check the power, the network and hastmon there")
+        };
+        let text = if self.ends_quorum { text + ", so there is no quorum" } else { text };
+        // While the services run, only the host needs attention.
+        let command = worst.command.clone().filter(|_| worst.level == Severity::Critical);
+        let advice = command.is_none().then(|| advice.to_owned());
+        let problem = Problem { level: worst.level, resources: Vec::new(), text: text.clone(), command };
+        Cause { problem, advice, consequences: Vec::new(), brief: Some(text) }
+    }
+}
+
+/// Lists a text that several resources share once, and puts the most severe problems first.
+pub fn sorted(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
+    let mut distinct: Vec<Finding> = Vec::new();
+    for finding in findings {
+        match distinct.iter_mut().map(|known| &mut known.problem).find(|known| known.text == finding.problem.text) {
+            Some(known) if known.resources.ends_with(&finding.problem.resources) => {}
+            Some(known) => {
+                known.level = known.level.max(finding.problem.level);
+                known.resources.extend(finding.problem.resources);
+            }
+            None => distinct.push(finding),
+        }
+    }
+    distinct.sort_by_key(|finding| Reverse(finding.problem.level));
+    distinct
+}
+
+/// The index of the finding that explains the effect at `index`: the nearest earlier one, or else the next one. It
+/// must concern all of the effect's resources, and be as severe.
+fn explanation_of(findings: &[Finding], index: usize) -> Option<usize> {
+    let effect = &findings.get(index).filter(|finding| finding.kind == TroubleKind::Effect)?.problem;
+    let explains = |other: &usize| {
+        findings.get(*other).is_some_and(|Finding { problem, kind, .. }| {
+            *kind != TroubleKind::Effect
+                && problem.level >= effect.level
+                && effect.resources.iter().all(|name| problem.resources.contains(name))
+        })
+    };
+    (0..index).rev().chain(index..findings.len()).find(explains)
+}
+
+/// Groups `findings`, which are [`sorted`]. An effect whose cause is not known is listed as a cause.
+pub fn group(findings: &[Finding], absence: &Absence<'_>) -> Vec<Cause> {
+    let has_cause = !absence.nodes.is_empty() || absence.cut_link.is_some();
+    let is_of_absence = |finding: &Finding| finding.kind == TroubleKind::Absence && has_cause;
+    let first_of_absence = findings.iter().position(is_of_absence);
+    let mut causes: Vec<Option<Cause>> = Vec::new();
+    let mut consequences = Vec::new();
+    for (index, finding) in findings.iter().enumerate() {
+        let parent = explanation_of(findings, index);
+        let joins_absence = findings.get(parent.unwrap_or(index)).is_some_and(is_of_absence);
+        let parent = if joins_absence { first_of_absence } else { parent };
+        consequences.extend(parent.map(|parent| (parent, finding.problem.to_string())));
+        causes.push(match parent {
+            None => Some(Cause { problem: finding.problem.clone(), brief: finding.brief.clone(), ..Cause::default() }),
+            Some(parent) => (parent == index).then(|| absence.cause(&finding.problem)),
+        });
+    }
+    for (parent, text) in consequences {
+        if let Some(Some(cause)) = causes.get_mut(parent) {
+            cause.consequences.push(text);
+        }
+    }
+    causes.into_iter().flatten().collect()
+}
+
+/// Counts the problems that a headline leaves out.
+pub fn and_more(count: usize) -> String {
+    match count {
+        0 => String::new(),
+        1 => " (and 1 more problem)".to_owned(),
+        many => format!(" (and {many} more problems)"),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use hastmon_core::wire::detail::NodeDetail;
+
+    use super::*;
+    use Severity::{Critical, Warning};
+    use TroubleKind::{Effect, Other};
+
+    pub(in crate::cluster) fn finding(level: Severity, kind: TroubleKind, resource: &str, text: &str) -> Finding {
+        let problem = Problem { level, resources: vec![resource.into()], text: text.into(), command: None };
+        Finding { problem, kind, brief: Some(text.into()) }
+    }
+
+    fn shown<const N: usize>(findings: [Finding; N], absent: &[&str]) -> Vec<String> {
+        let causes = group(&sorted(findings), &Absence { nodes: absent.to_vec(), ..Absence::default() });
+        causes.iter().map(|cause| format!("{} {:?}", cause.problem, cause.consequences)).collect()
+    }
+
+    #[test]
+    fn effect_stands_under_the_nearest_cause_of_its_resource() {
+        let findings = [
+            finding(Warning, Other, "db", "archive"),
+            finding(Warning, Other, "db", "firewall"),
+            finding(Warning, Effect, "db", "only copy"),
+            finding(Warning, Effect, "cache", "not streaming"),
+        ];
+        let expected = ["db: archive []", r#"db: firewall ["db: only copy"]"#, "cache: not streaming []"];
+        assert_eq!(shown(findings, &[]), expected);
+    }
+
+    #[test]
+    fn outage_is_not_blamed_on_a_mere_warning() {
+        let (down, votes) = (finding(Critical, Effect, "db", "down"), TroubleKind::Absence);
+        let findings = [down.clone(), finding(Warning, votes, "db", "2 votes")];
+        assert_eq!(shown(findings, &["w"]), ["db: down []", r#"w is unreachable ["db: 2 votes"]"#]);
+        let findings = [down, finding(Critical, votes, "db", "1 vote")];
+        assert_eq!(shown(findings, &["b", "w"]), [r#"b, w are unreachable ["db: down", "db: 1 vote"]"#]);
+    }
+
+    #[test]
+    fn node_is_absent_only_if_no_resource_hears_it_and_the_best_report_counts_the_votes() {
+        let role = Some(hastmon_core::types::Role::Secondary);
+        let b =
+            NodeDetail { node: "b".into(), role, state: None, priority: None, connected_for: None, last_report: None };
+        let alone = StatusDetail { voters: 3, needed: 2, reachable: Some(1), ..StatusDetail::default() };
+        let hears_b = StatusDetail { nodes: vec![b], reachable: Some(2), ..alone.clone() };
+        let found = |resources: &[Vec<&StatusDetail>]| {
+            let absence = Absence::of(vec!["b", "w"], resources);
+            (absence.nodes, absence.ends_quorum)
+        };
+        assert_eq!(found(&[vec![&alone]]), (vec!["b", "w"], true));
+        assert_eq!(found(&[vec![&hears_b, &alone]]), (vec!["w"], false));
+        assert_eq!(found(&[vec![&hears_b], vec![&alone]]), (vec!["w"], true));
+    }
+
+    #[test]
+    fn missing_vote_is_its_own_cause_if_all_nodes_are_heard() {
+        assert_eq!(shown([finding(Warning, TroubleKind::Absence, "db", "2 votes")], &[]), ["db: 2 votes []"]);
+    }
+}

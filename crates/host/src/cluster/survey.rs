@@ -1,0 +1,69 @@
+//! Collects the reports of all nodes for the cluster view.
+
+use std::time::Duration;
+
+use hastmon_core::node::Daemon;
+use hastmon_core::rollout::Lineage;
+use hastmon_core::wire::nv::List;
+
+use super::call::{self, CallError};
+use super::merge::{Unasked, merge};
+use super::peer::{Peer, ask_all};
+use super::report::NodeReport;
+use super::status;
+use super::view::ClusterView;
+use crate::net::resolver::Resolver;
+use crate::os::clock;
+
+/// This node's report and its peers, detached from the daemon's state.
+#[derive(Debug)]
+pub struct Survey {
+    own: NodeReport,
+    peers: Vec<Peer>,
+}
+
+/// The replies to a survey. Merging them takes time with many resources, so it is a separate step.
+#[derive(Debug)]
+pub struct Replies {
+    own: NodeReport,
+    others: Vec<(Peer, Result<List, CallError>)>,
+}
+
+impl Survey {
+    /// Copies what the requests need, so that they do not borrow the daemon.
+    pub fn new(daemon: &Daemon, lineage: Option<Lineage>) -> Self {
+        Self { own: NodeReport::of(clock::now(), daemon, lineage), peers: Peer::of_daemon(daemon) }
+    }
+
+    /// Asks all nodes. `wait` is the time within which a node must accept the connection.
+    pub async fn ask(self, resolver: &Resolver, wait: Duration) -> Replies {
+        Replies { own: self.own, others: ask_all(self.peers, resolver, call::op(call::REPORT), wait).await }
+    }
+}
+
+impl Replies {
+    /// The view for an operator.
+    pub fn view(self) -> ClusterView {
+        self.merged(|_| {})
+    }
+
+    /// The view that may be served without authentication.
+    pub fn public_view(self) -> ClusterView {
+        self.merged(|report| status::hide(&mut report.statuses))
+    }
+
+    fn merged(mut self, prepare: fn(&mut NodeReport)) -> ClusterView {
+        let (mut reports, mut unasked) = (Vec::new(), Vec::new());
+        for (peer, reply) in self.others {
+            match reply.and_then(|reply| NodeReport::decode(&reply)) {
+                Ok(report) => reports.push(report),
+                Err(error) => {
+                    let addresses = peer.addresses.iter().map(ToString::to_string).collect();
+                    unasked.push(Unasked { name: peer.name, addresses, error });
+                }
+            }
+        }
+        reports.iter_mut().chain([&mut self.own]).for_each(prepare);
+        merge(clock::unix_time_ms(clock::now()), &self.own, &reports, &unasked)
+    }
+}

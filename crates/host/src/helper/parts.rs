@@ -1,0 +1,491 @@
+//! The helper process that applies a hook to the parts of a resource. It takes the place of a user's script, with the
+//! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
+
+pub mod addresses;
+mod options;
+mod order;
+pub mod restart;
+mod stopping;
+
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+use hastmon_core::config::{Part, ProcessLine, Program, Resource};
+use hastmon_core::hooks::Hook;
+use hastmon_core::types::Role;
+use hastmon_core::worker::CutOff;
+use hastmon_parts::ending::{self, Ending, end};
+use hastmon_parts::filesystem::Filesystem;
+use hastmon_parts::journal::Journal;
+use hastmon_parts::ocf::Pace;
+use hastmon_parts::process::{self, Owner};
+use hastmon_parts::sequence::{self, Named};
+use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState, plugin_of};
+use sha2::{Digest as _, Sha256};
+
+pub use self::options::has_many_addresses;
+pub use self::stopping::StopOptions;
+use crate::os::{process::self_program, title};
+use crate::script::file::why_not_started;
+
+/// The exact title of this process, which no other process has.
+pub const TITLE: &str = "hastmon parts";
+/// The environment variable with the hook's timeout in seconds. Scripts get it too.
+pub const TIMEOUT: &str = "HASTMON_TIMEOUT";
+/// The environment variable with this node's name. Scripts get it too.
+pub const NODE: &str = "HASTMON_NODE";
+/// The timeout if none is given.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The percentage of the timeout that the parts may use. The rest is for reporting errors before the hook is killed.
+const TIMEOUT_PERCENT: u32 = 90;
+
+/// A pseudo-event: replace this process with the program named by the other arguments.
+const LAUNCH: &str = "launch";
+/// The exit code if the program cannot be launched, as in a shell.
+const NOT_LAUNCHED: u8 = 127;
+/// The variables that concern only the hook run, and are removed for a launched program. Its messages may be in any
+/// language.
+const HOOK_VARIABLES: [&str; 5] = [PARTS_VARIABLE, TIMEOUT, "HASTMON_EVENT", "HASTMON_REASON", "LC_ALL"];
+
+/// The event that checks whether the parts could work on this node. Scripts never receive it.
+pub const CHECK: &str = "check";
+/// Follows the resource's name in a [`CHECK`] of parts that are not in use yet. Likely mistakes count as faults then.
+pub const NEW: &str = "new";
+/// The event that follows a test run. Scripts never receive it.
+pub const AFTER_TEST_RUN: &str = "after-trial";
+/// A pseudo-event: reserve space for program output. The arguments are resources, each with its number of programs.
+/// Resources that lack space are printed.
+pub const RESERVE_SPACE: &str = "room";
+/// The event of a role change. Its last argument is the new role.
+const ROLE: &str = "role";
+/// The exit code of `status` if the resource runs only in part, or its state is unknown.
+const STATUS_UNKNOWN: u8 = 2;
+
+/// The command that takes the place of a script. The caller appends the event and its arguments. The parts are passed
+/// in the environment, because they may contain secrets and ps(1) shows arguments.
+///
+/// # Errors
+/// Fails if this program's executable cannot be found.
+pub fn command(parts: &[Part]) -> io::Result<Command> {
+    let mut command = Command::new(self_program()?);
+    command.arg0(TITLE).env(PARTS_VARIABLE, serde_json::to_string(parts)?);
+    Ok(command)
+}
+
+/// The command that launches a program of a resource.
+pub fn launcher() -> io::Result<Command> {
+    let mut command = Command::new(self_program()?);
+    command.arg0(TITLE).arg(LAUNCH);
+    HOOK_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
+    Ok(command)
+}
+
+/// The main function of the helper. Handles the event in the arguments, and exits as a script would.
+#[must_use]
+pub fn main() -> ExitCode {
+    title::set_short_name();
+    let mut args = std::env::args().skip(1).peekable();
+    if args.next_if(|arg| arg == LAUNCH).is_some() {
+        eprintln!("hastmon: {}", process::launch(args));
+        return ExitCode::from(NOT_LAUNCHED);
+    }
+    let parts = std::env::var(PARTS_VARIABLE).ok().and_then(|text| serde_json::from_str::<Vec<Part>>(&text).ok());
+    let (Some(event), Some(parts)) = (args.next(), parts) else {
+        eprintln!("this is an internal process of hastmon; do not start it by hand");
+        return ExitCode::from(crate::os::sysexits::USAGE);
+    };
+    let args: Vec<String> = args.collect();
+    if event == RESERVE_SPACE {
+        lacking_space(&args).for_each(|resource| println!("{resource}"));
+        return ExitCode::SUCCESS;
+    }
+    let limit = std::env::var(TIMEOUT).ok().and_then(|text| text.parse().ok());
+    let limit = limit.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(DEFAULT_TIMEOUT);
+    if event == CHECK {
+        let faults = match named(&parts, "", args.get(..1).unwrap_or_default()) {
+            Ok(named) if args.get(1).is_some_and(|arg| arg == NEW) => faults(&parts, &named),
+            Ok(named) => faults_by(&parts, &named, |part| part.check_can_start()),
+            Err(why) => {
+                Vec::from([PartFault { part: args.first().cloned().unwrap_or_default(), why, may_resolve: false }])
+            }
+        };
+        let certain: Vec<&PartFault> = faults.iter().filter(|fault| !fault.may_resolve).collect();
+        certain.iter().for_each(|fault| println!("{}: {}", fault.part, fault.why));
+        return ExitCode::from(u8::from(!certain.is_empty()));
+    }
+    let restart = restart::requested().filter(|_| event == Hook::Start.name());
+    let options = StopOptions::from_environment();
+    let options = StopOptions { is_planned: options.is_planned || restart.is_some(), ..options };
+    match named_with(&parts, &std::env::var(NODE).unwrap_or_default(), &args, options) {
+        Ok(named) => {
+            if let Some(restart) = restart {
+                let failure = restart::run(restart, &named, limit).err();
+                failure.iter().for_each(|why| println!("{}", without_secrets(&parts, why)));
+                return ExitCode::from(u8::from(failure.is_some()));
+            }
+            let named = order::arrange(&event, &parts, options::merge_addresses(&parts, named));
+            let role = args.last().map(String::as_str).filter(|_| event == ROLE);
+            ExitCode::from(act(&event, (&parts, &named), role, limit * TIMEOUT_PERCENT / 100, options))
+        }
+        Err(why) => {
+            println!("{}", without_secrets(&parts, &why));
+            ExitCode::from(STATUS_UNKNOWN)
+        }
+    }
+}
+
+/// Ends what can be ended in the calling process, without a program or a disk.
+pub fn cut_off(exec: &Program, node: &str, resource: &str, how: CutOff) {
+    let Program::Parts(parts) = exec else { return };
+    // The hook reports a part that cannot be built, and such a part has never been started.
+    let Ok(named) = named(parts, node, &[resource.to_owned()]) else { return };
+    ending::cut_off(&options::merge_addresses(parts, named), how >= CutOff::AsKill, how == CutOff::Everything);
+}
+
+/// The resources in `args` with a program that has no space for its output, or soon will not.
+fn lacking_space(args: &[String]) -> impl Iterator<Item = &String> {
+    let pairs = args.chunks_exact(2).filter_map(|pair| Some((pair.first()?, pair.last()?.parse::<usize>().ok()?)));
+    let has_room = |resource: &str, number| process::maintain_log(Owner { resource, node: "", number }).is_ok();
+    pairs
+        .filter(move |(resource, programs)| !(1..=*programs).all(|number| has_room(resource, number)))
+        .map(|pair| pair.0)
+}
+
+/// Builds the runnable parts for this node. `args` are the arguments after the event, starting with the resource name.
+///
+/// # Errors
+/// Fails if a part can never be used.
+pub fn named(parts: &[Part], node: &str, args: &[String]) -> Result<Vec<Named>, String> {
+    named_with(parts, node, args, StopOptions::default())
+}
+
+fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
+    let resource = args.first().cloned().unwrap_or_default();
+    if parts.is_empty() {
+        let part = Box::new(hastmon_parts::marker::Marker::new(&resource, node));
+        return Ok(vec![Named { name: resource, part, journal: Journal::default() }]);
+    }
+    let unit_name = |part: &Part| if let Part::Unit(name) = part { Some(name.clone()) } else { None };
+    let units: Vec<String> = parts.iter().filter_map(unit_name).collect();
+    let (mut programs, mut agents) = (0, 0);
+    let mut mount_points = Vec::new();
+    let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
+        Ok(match part.clone() {
+            Part::Address { address, prefix, interface, label } => {
+                Box::new(hastmon_parts::address::Address::new(address, prefix, interface).with_label(label))
+            }
+            Part::Filesystem { device, directory, kind, options } => {
+                let directory = PathBuf::from(directory);
+                let earlier = mount_points.clone();
+                mount_points.push(directory.clone());
+                let is_provided = part.mounts_drbd() && parts.iter().any(|part| part.drbd().is_some());
+                let filesystem = Filesystem::new(device, directory, kind, options);
+                Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
+            }
+            Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
+            Part::Ocf { agent, parameters, interval } => {
+                agents += 1;
+                let pace =
+                    interval.map(|time| Pace::new(time, &resource, node, &journal_key(agents, &part.to_string())));
+                Box::new(
+                    hastmon_parts::ocf::Ocf::new(agent, parameters, &resource, agents)?
+                        .with_pace(pace)
+                        .with_planned_stop(options.is_planned),
+                )
+            }
+            Part::Process(program) => {
+                programs += 1;
+                let owner = Owner { resource: &resource, node, number: programs };
+                Box::new(options::process(&program, owner, launcher))
+            }
+            Part::Replicated { .. } => {
+                plugin_of(part).ok_or("the part does not replicate")?.hooks(&resource, node, launcher)?
+            }
+            Part::Exec(path) | Part::ReplicatedExec(path) => {
+                let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started);
+                let script = if part.is_replicated() { script.replicating() } else { script };
+                Box::new(script.with_kill_support(options.defaults.kill.is_none()))
+            }
+        })
+    };
+    let named = |(at, one): (usize, &Part)| {
+        let name = one.to_string();
+        let journal = one.properties().needs_journal.then(|| Journal::new(&resource, node, &journal_key(at, &name)));
+        Ok(Named { name, part: part(one)?, journal: journal.unwrap_or_default() })
+    };
+    parts.iter().enumerate().map(named).collect()
+}
+
+/// Identifies a part by its position and its line, so that a part from a changed file does not inherit the journal of
+/// another.
+fn journal_key(at: usize, line: &str) -> String {
+    let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(line));
+    format!("{}-{:08x}", at + 1, u32::from_be_bytes([a, b, c, d]))
+}
+
+/// Why a part cannot work on this node.
+pub struct PartFault {
+    /// The part, as written in the configuration.
+    pub part: String,
+    /// The reason, with advice.
+    pub why: String,
+    /// An earlier part may fix this fault when it is started.
+    pub may_resolve: bool,
+}
+
+/// Checks each part without changing anything. `named` are the same parts in runnable form.
+pub fn faults(parts: &[Part], named: &[Named]) -> Vec<PartFault> {
+    faults_by(parts, named, |part| part.check())
+}
+
+fn faults_by(
+    parts: &[Part],
+    named: &[Named],
+    check: fn(&dyn hastmon_parts::Part) -> Result<(), String>,
+) -> Vec<PartFault> {
+    let (mut found, mut may_come) = (Vec::new(), false);
+    for (at, (part, named)) in parts.iter().zip(named).enumerate() {
+        let before = parts.get(..at).unwrap_or_default();
+        // An agent also checks the files of its service, which may be on a disk that an earlier part mounts.
+        let may_resolve = may_come || (at > 0 && matches!(part, Part::Ocf { .. }));
+        let fault = match part {
+            Part::Process(words) => {
+                let args = ProcessLine::of(words).command;
+                let may_resolve = may_resolve || args.first().is_some_and(|path| is_on_any(parts, path));
+                let unknown_user = check(&*named.part).err().map(|why| (why, false));
+                unknown_user.or_else(|| program_fault(args).map(|why| (why, may_resolve)))
+            }
+            _ if may_resolve => check(&*named.part).err().map(|why| (why, true)),
+            _ => check(&*named.part).err().map(|why| fault_without_earlier_parts(part, &*named.part, before, why)),
+        };
+        found.extend(fault.map(|(why, may_resolve)| PartFault {
+            part: named.name.clone(),
+            why: part.without_secrets(&why),
+            may_resolve,
+        }));
+        // A script or an agent may provide what later parts need, such as a volume group or a replicated disk.
+        may_come |= matches!(part, Part::Exec(_) | Part::ReplicatedExec(_) | Part::Ocf { .. });
+    }
+    found
+}
+
+/// The fault of a part on a node where the earlier parts are not running, and whether they may fix it.
+fn fault_without_earlier_parts(
+    part: &Part,
+    as_it_is: &dyn hastmon_parts::Part,
+    before: &[Part],
+    why: String,
+) -> (String, bool) {
+    // A unit may provide a tunnel interface or an encrypted disk, but not what a package or an administrator must
+    // install.
+    let has_unit = before.iter().any(|part| matches!(part, Part::Unit(_)));
+    let Part::Filesystem { device, directory, kind, options } = part else {
+        return (why, has_unit && matches!(part, Part::Address { .. }));
+    };
+    // This checks only fstab(5), which no part changes.
+    if let Err(why) = as_it_is.take_control() {
+        return (why, false);
+    }
+    let device_may_come = (has_unit || is_on_any(before, device)) && !Path::new(device).exists();
+    if Path::new(directory).is_dir() {
+        return (why, device_may_come);
+    }
+    let Some(around) = before.iter().find_map(|part| mount_point_around(part, directory)) else {
+        let mounts = |part: &Part| matches!(part, Part::Unit(name) if name.ends_with(".mount"));
+        return (why, before.iter().any(mounts));
+    };
+    // The directory is on an earlier file system. Check for other faults as if this one were mounted at that mount
+    // point.
+    let elsewhere = Filesystem::new(device.clone(), around.into(), kind.clone(), options.clone());
+    elsewhere.check().map_or_else(|why| (why, device_may_come), |()| (why, true))
+}
+
+/// Why a program cannot be started.
+fn program_fault(args: &[String]) -> Option<String> {
+    let path = args.first()?;
+    match std::fs::metadata(path) {
+        Err(error) => Some(match path.split_once(' ') {
+            Some((program, _)) if Path::new(program).is_file() => {
+                format!("{error}; there is {program}: write its arguments outside of the quotes")
+            }
+            _ => error.to_string(),
+        }),
+        Ok(file) if !file.is_file() => Some("it is not a file".to_string()),
+        Ok(file) if file.permissions().mode() & 0o111 == 0 => Some(format!("it is not executable: chmod +x {path}")),
+        Ok(_) => None,
+    }
+}
+
+/// Whether a path is on a file system of the resource, which may not be mounted yet.
+pub fn is_on_any(parts: &[Part], path: &str) -> bool {
+    parts.iter().any(|part| mount_point_around(part, path).is_some())
+}
+
+/// The mount point of `part`, if it is a file system that contains `path`.
+fn mount_point_around<'p>(part: &'p Part, path: &str) -> Option<&'p str> {
+    match part {
+        Part::Filesystem { directory, .. } if Path::new(path).starts_with(directory) => Some(directory),
+        _ => None,
+    }
+}
+
+/// Masks the passwords of all parts in a message, since mount(8) and agents repeat their arguments in errors. The name
+/// of a part at its start is masked already, and stays as it is so that the worker recognizes it.
+pub fn without_secrets(parts: &[Part], message: &str) -> String {
+    let name = parts.iter().map(Part::to_string).find(|name| message.starts_with(name)).unwrap_or_default();
+    let rest = message.strip_prefix(&name).unwrap_or(message).to_string();
+    name + &parts.iter().fold(rest, |rest, part| part.without_secrets(&rest))
+}
+
+/// Applies an event to the parts, and returns an exit code as a script would. `role` is the new role, for a role
+/// change.
+fn act(
+    event: &str,
+    (written, parts): (&[Part], &[Named]),
+    role: Option<&str>,
+    within: Duration,
+    options: StopOptions,
+) -> u8 {
+    let print = |line: &String| println!("{}", without_secrets(written, line));
+    let failed: Vec<String> = if event == Hook::Start.name() {
+        let changed = addresses::requested().map(|change| addresses::change(&change, parts, within));
+        changed.unwrap_or_else(|| sequence::start(parts, within)).err().into_iter().collect()
+    } else if event == Hook::Stop.name() {
+        stopping::stop(parts, within, options).err().unwrap_or_default()
+    } else if event == Hook::Kill.name() {
+        end(parts, within, Ending::Kill).err().unwrap_or_default()
+    } else if event == Hook::Status.name() {
+        let (state, lines) = sequence::status(parts);
+        lines.iter().for_each(print);
+        return match state {
+            PartState::Running | PartState::Degraded(_) => 0,
+            PartState::Stopped => 1,
+            PartState::Unclear(_) => STATUS_UNKNOWN,
+        };
+    } else if event == AFTER_TEST_RUN {
+        parts.iter().filter_map(|named| named.tell(named.part.clean_up_test_run()).err()).collect()
+    } else {
+        let charge = |part: &dyn hastmon_parts::Part| match role {
+            None => Ok(()),
+            // In the role init hastmon does nothing by itself, so administrators may control the part.
+            Some(role) if role == Role::Init.as_str() => part.release(),
+            Some(_) => part.take_control(),
+        };
+        let charged = parts.iter().filter_map(|named| named.tell(charge(&*named.part)).err());
+        charged.chain(parts.iter().filter_map(|named| named.tell(named.part.notify(event)).err())).collect()
+    };
+    failed.iter().for_each(print);
+    u8::from(!failed.is_empty())
+}
+
+/// Why this node's server would not accept the resource's `pg_setting` and `pg_hba` lines. Runs programs.
+pub fn server_lines_fault(resource: &Resource) -> Option<String> {
+    let has_server = resource.role_on_start != Role::Witness && !resource.server_lines().is_empty();
+    let part = resource.replica_part().filter(|_| has_server)?;
+    let why = plugin_of(&part)?.check_settings().err()?;
+    Some(format!("{}: {why}", resource.name))
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn arguments_inside_the_quotes_of_a_program_are_diagnosed() {
+        let fault = |arg: &str| program_fault(&[arg.to_string()]);
+        assert!(
+            fault("/bin/sh -c true").unwrap().ends_with("there is /bin/sh: write its arguments outside of the quotes")
+        );
+        assert!(fault("/nonexistent/sh -c").unwrap().ends_with("(os error 2)"));
+        assert_eq!(fault("/bin/sh"), None);
+    }
+
+    #[test]
+    fn agents_of_one_resource_use_separate_files() {
+        let dummy = "/usr/lib/ocf/resource.d/heartbeat/Dummy";
+        if !Path::new(dummy).exists() || !rustix::process::geteuid().is_root() {
+            hastmon_testing::skip("agents side by side: this needs root and the package resource-agents");
+            return;
+        }
+        let resource = format!("test-agents-{}", std::process::id());
+        let agent = Part::Ocf { agent: "heartbeat:Dummy".to_owned(), parameters: Vec::new(), interval: None };
+        let agents = named(&[agent.clone(), agent], "a", std::slice::from_ref(&resource)).unwrap();
+        let states = || agents.iter().map(|agent| agent.part.status()).collect::<Vec<_>>();
+        let first = &agents.first().unwrap().part;
+        first.start().unwrap();
+        let with_one = states();
+        let stopped = sequence::stop(&agents[1..], DEFAULT_TIMEOUT);
+        let after = states();
+        first.stop(DEFAULT_TIMEOUT).unwrap();
+        assert_eq!(stopped, Ok(()));
+        assert_eq!(
+            [with_one, after],
+            [[PartState::Running, PartState::Stopped], [PartState::Running, PartState::Stopped]]
+        );
+    }
+
+    /// For each faulty part, whether an earlier part may fix it.
+    fn may_go(parts: &[Part]) -> Vec<(String, bool)> {
+        let named = named(parts, "", &["res".to_owned()]).unwrap();
+        faults(parts, &named).into_iter().map(|fault| (fault.part, fault.may_resolve)).collect()
+    }
+
+    fn filesystem(device: &str, directory: &str, kind: Option<&str>) -> Part {
+        let [device, directory] = [device, directory].map(str::to_owned);
+        let options = kind.filter(|kind| *kind == "none").map(|_| "bind".to_owned());
+        Part::Filesystem { device, directory, kind: kind.map(str::to_owned), options }
+    }
+
+    #[test]
+    fn path_on_an_earlier_unmounted_file_system_is_not_a_certain_fault() {
+        let lab = tempfile::tempdir().unwrap();
+        let [srv, other] = ["srv", "other"].map(|name| lab.path().join(name).to_str().unwrap().to_owned());
+        [&srv, &other].into_iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
+        let disk = lab.path().join("disk").to_str().unwrap().to_owned();
+        std::fs::write(&disk, "").unwrap();
+        let first = filesystem(&disk, &srv, None);
+        let below = format!("{srv}/db");
+        for (second, expected) in [
+            (filesystem(&disk, &below, None), Some(true)),
+            (filesystem(&below, &other, Some("none")), Some(true)),
+            (filesystem(&disk, &other, None), None),
+            // Real mistakes, which no earlier part can fix.
+            (filesystem("/dev/none", &below, None), Some(false)),
+            (filesystem("/dev/none", &other, None), Some(false)),
+            (filesystem(&disk, &format!("{other}/db"), None), Some(false)),
+            (filesystem(&below, &format!("{other}/db"), Some("none")), Some(false)),
+        ] {
+            let expected: Vec<_> = expected.map(|may_resolve| (second.to_string(), may_resolve)).into_iter().collect();
+            assert_eq!(may_go(&[first.clone(), second.clone()]), expected);
+            // A file system that is mounted later does not help.
+            let alone = expected.iter().map(|(part, _)| (part.clone(), false)).collect::<Vec<_>>();
+            assert_eq!(may_go(&[second, first.clone()]), alone);
+        }
+    }
+
+    #[test]
+    fn unit_may_provide_an_interface_or_disk_but_no_installed_file() {
+        let unit = Part::Unit("hastmon-test-none".to_owned());
+        let address = Part::Address {
+            address: [192, 0, 2, 10].into(),
+            prefix: 24,
+            interface: Some("none0".to_owned()),
+            label: None,
+        };
+        let disk = filesystem("/dev/mapper/none", "/etc", None);
+        let directory = filesystem("/dev/mapper/none", "/etc/none", None);
+        let program = Part::Process(vec!["/none".to_owned()]);
+        for (part, with_unit) in [(address, true), (disk, true), (directory, false), (program, false)] {
+            let lines = |may_resolve| Some((part.to_string(), may_resolve));
+            assert_eq!(may_go(std::slice::from_ref(&part)).pop(), lines(false));
+            assert_eq!(may_go(&[unit.clone(), part.clone()]).pop(), lines(with_unit));
+        }
+        let other = Part::Unit("hastmon-test-other".to_owned());
+        assert_eq!(may_go(&[unit, other.clone()]).pop(), Some((other.to_string(), false)));
+    }
+}

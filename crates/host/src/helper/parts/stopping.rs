@@ -1,0 +1,64 @@
+//! How the parts process stops a resource: the options that the worker passes to it, and the time that each part gets.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use hastmon_core::config::StopDefaults;
+use hastmon_parts::ending::{Ending, end};
+use hastmon_parts::sequence::{self, Named};
+use rustix::process::{Signal, kill_current_process_group};
+use serde::{Deserialize, Serialize};
+
+/// The environment variable with the [`StopOptions`] of a call.
+const VARIABLE: &str = "HASTMON_STOP_OPTIONS";
+/// Time beyond the limits of all parts, in which a part can still report why it failed.
+const REPORT_TIME: Duration = Duration::from_secs(5);
+
+/// What the parts process needs to know beside the event and its time limit.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "a comment would only repeat the name")]
+pub struct StopOptions {
+    /// No other node is about to start the resource, and this is not a retry.
+    pub is_planned: bool,
+    pub defaults: StopDefaults,
+}
+
+impl StopOptions {
+    /// The name and value of the environment variable.
+    pub fn variable(self) -> (&'static str, String) {
+        (VARIABLE, serde_json::to_string(&self).unwrap_or_default())
+    }
+
+    /// The options of this process. Only workers pass any.
+    pub(super) fn from_environment() -> Self {
+        std::env::var(VARIABLE).ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+    }
+}
+
+/// Stops all parts, which share `within`. If agents set their own limits, each other part gets `within` for itself.
+pub(super) fn stop(parts: &[Named], within: Duration, options: StopOptions) -> Result<(), Vec<String>> {
+    let Some(least) = options.defaults.least_for_agent else {
+        // A stop without options is a test run, or comes from a worker of an earlier release.
+        let is_urgent = !options.is_planned && std::env::var_os(VARIABLE).is_some();
+        return end(parts, within, if is_urgent { Ending::Urgent } else { Ending::Planned });
+    };
+    let limit = |named: &Named| named.part.advised_stop().map_or(within, |advised| advised.max(least));
+    let limits: Vec<Duration> = parts.iter().map(limit).collect();
+    abort_after(limits.iter().fold(REPORT_TIME, |sum, limit| sum.saturating_add(*limit)));
+    sequence::stop_each(parts, &limits)
+}
+
+/// Kills this call and its children after `limit`. The worker does not know what the agents advise, and would wait much
+/// longer for a part that hangs.
+fn abort_after(limit: Duration) {
+    let abort = move || {
+        // Nothing is ever sent, so this waits for the whole limit.
+        let (_sender, receiver) = mpsc::channel::<()>();
+        let _ = receiver.recv_timeout(limit);
+        println!("the parts have not stopped within {} s: set stop_timeout if they need longer", limit.as_secs());
+        let _ = kill_current_process_group(Signal::KILL);
+    };
+    // Without the thread, the worker's limit still applies.
+    let _ = crate::os::thread::spawn("stop limit", abort);
+}

@@ -1,0 +1,77 @@
+//! One run of a script: its command and environment, its output, and its exit. The caller decides when it runs and for
+//! how long.
+
+pub mod adopted;
+pub mod fence;
+pub mod file;
+pub mod one_shot;
+pub mod output;
+pub mod printable;
+
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use hastmon_core::config::Program;
+use hastmon_core::hooks::Exit;
+use hastmon_core::types::Role;
+use rustix::process::Pid;
+use tokio::process::{Child, Command};
+
+pub use self::file::why_not_started;
+use crate::helper::parts;
+
+/// The command for a resource's script with its environment, without arguments. It gets its own process group and no
+/// input.
+///
+/// # Errors
+/// Fails if the resource has parts and this program's executable cannot be found.
+pub fn prepare(
+    (exec, name, inherit_locale): (&Program, &str, bool),
+    node: &str,
+    role: Role,
+    (event, limit): (&str, Duration),
+    reason: &str,
+) -> io::Result<Command> {
+    let mut command = match exec {
+        Program::Script(path) => Command::new(path),
+        Program::Parts(parts) => parts::command(parts)?.into(),
+    };
+    command
+        .env("HASTMON_RESOURCE", name)
+        .env("HASTMON_ROLE", role.as_str())
+        .env(parts::NODE, node)
+        .env("HASTMON_EVENT", event)
+        .env("HASTMON_REASON", reason)
+        .envs(locale(inherit_locale))
+        .env(parts::TIMEOUT, limit.as_secs_f64().to_string())
+        .stdin(Stdio::null())
+        .process_group(0);
+    Ok(command)
+}
+
+/// The variable that sets the locale of a script, unless it inherits the daemon's. Scripts parse the output of other
+/// programs.
+pub fn locale(inherit: bool) -> Option<(&'static str, &'static str)> {
+    (!inherit).then_some(("LC_ALL", "C"))
+}
+
+/// Converts the result of waiting for a process.
+pub fn exit_of_wait(seen: io::Result<ExitStatus>) -> Exit {
+    seen.map_or_else(|error| Exit::NotStarted(format!("its end cannot be seen: {error}")), exit_of)
+}
+
+/// Converts an exit status.
+pub fn exit_of(status: ExitStatus) -> Exit {
+    use std::os::unix::process::ExitStatusExt;
+    match (status.code(), status.signal()) {
+        (Some(code), _) => Exit::Code(code),
+        (None, Some(signal)) => Exit::Signal(signal),
+        (None, None) => Exit::NotStarted(format!("it ended in an unknown way: {status}")),
+    }
+}
+
+/// The process group of a child that has not been reaped.
+pub fn group_of(child: &Child) -> Option<Pid> {
+    Pid::from_raw(child.id()?.cast_signed())
+}
