@@ -88,7 +88,11 @@ impl Account {
         if geteuid().as_raw() == self.uid {
             return work();
         }
-        self.switch(work).map_err(|error| format!("cannot act as the user {}: {error}", self.name))?
+        // With the box and without a result, `switch` is compiled once instead of for each caller.
+        let mut result = Err(String::new());
+        let work: Box<dyn FnOnce() + Send> = Box::new(|| result = work());
+        self.switch(work).map_err(|error| format!("cannot act as the user {}: {error}", self.name))?;
+        result
     }
 
     #[cfg(target_os = "linux")]

@@ -11,7 +11,9 @@ impl<T: Send + 'static> Job<T> {
     /// Begins the work, or fails if no thread can be started.
     pub(crate) fn try_start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<Self, String> {
         let (sender, receiver) = channel();
-        match thread::Builder::new().spawn(move || _ = sender.send(work())) {
+        // With the box, the code that starts a thread is compiled only once.
+        let work: Box<dyn FnOnce() + Send> = Box::new(move || _ = sender.send(work()));
+        match thread::Builder::new().spawn(work) {
             Ok(_) => Ok(Self(receiver)),
             Err(error) => Err(format!("cannot start a thread: {error}")),
         }

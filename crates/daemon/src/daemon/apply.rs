@@ -21,6 +21,7 @@ use hastmon_host::cluster::apply_key::Verifier;
 use hastmon_host::cluster::call::{Call, Caller, failure, json_of, with_json};
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError, expiry};
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use tokio::sync::oneshot;
 
@@ -220,7 +221,7 @@ impl Shell {
         let lineage = self.apply.revision.lineage();
         let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
         let (starter, is_locked) = (Rc::clone(&self.starter), self.apply.lock.is_held(clock::now()));
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             // New sockets are closed again at once.
             match read
                 .await
@@ -280,7 +281,7 @@ fn in_thread(
 
 fn in_task(counter: &Rc<()>, reply: oneshot::Sender<List>, work: impl Future<Output = Result<List, String>> + 'static) {
     let counted = Rc::clone(counter);
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         let outcome = work.await;
         drop(counted);
         answer(reply, outcome);

@@ -10,6 +10,7 @@ use hastmon_host::cluster::peer::Peer;
 use hastmon_host::cluster::report::NodeReport;
 use hastmon_host::cluster::survey::Survey;
 use hastmon_host::cluster::transfer::CONTROL;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use tokio::sync::oneshot;
 
@@ -130,5 +131,5 @@ impl Shell {
 
 /// Sends the result of `work` as the reply. The client may be gone by then.
 fn answer(reply: oneshot::Sender<List>, work: impl Future<Output = Result<List, CallError>> + 'static) {
-    tokio::task::spawn_local(async move { reply.send(work.await.unwrap_or_else(|error| error.encode())) });
+    spawn_local(async move { reply.send(work.await.unwrap_or_else(|error| error.encode())) });
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::rc::{Rc, Weak};
 
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
 use hastmon_parts::account::find_group;
 use tokio::net::UnixStream;
@@ -48,7 +49,7 @@ impl GroupAccess {
         }
         if let Some(group) = group.filter(|_| !self.is_handled.replace(true)) {
             self.was_shared.set(true);
-            tokio::task::spawn_local(Rc::clone(self).grant(group.clone(), socket));
+            spawn_local(Rc::clone(self).grant(group.clone(), socket));
         }
     }
 

@@ -12,6 +12,7 @@ use hastmon_core::types::State;
 use hastmon_host::history::HistoryRecord;
 use hastmon_host::history::writer::{HistoryWriter, WriteStatus};
 use hastmon_host::os::clock;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::store::Store;
 use tokio::sync::mpsc;
 
@@ -35,7 +36,7 @@ pub(super) fn start_history(to_loop: mpsc::Sender<LoopEvent>, store: &Store, lim
     let (sender, mut troubles) = mpsc::channel(MAX_TROUBLES);
     let report = move |trouble| sender.try_send(trouble).is_ok();
     let writer = HistoryWriter::start(store.directory().to_path_buf(), limit, report)?;
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         while let Some(trouble) = troubles.recv().await {
             let event = match trouble {
                 WriteStatus::Failing(why) => Event::HistoryFailed { why },

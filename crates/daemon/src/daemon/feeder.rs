@@ -11,6 +11,7 @@ use hastmon_core::fence::hardware_watchdog::timeout;
 use hastmon_core::node::Input;
 use hastmon_host::cli::DaemonArgs;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -67,11 +68,11 @@ impl FeederManager {
             let _ = send_to_feeder(&self.socket, &FeederMessage::Disarm);
             if had_one {
                 let to_loop = self.to_loop.clone();
-                tokio::task::spawn_local(async move { report(&to_loop, None).await });
+                spawn_local(async move { report(&to_loop, None).await });
             }
             return;
         };
-        let task = tokio::task::spawn_local(supervise(setup.clone(), self.to_loop.clone(), Rc::clone(&self.starter)));
+        let task = spawn_local(supervise(setup.clone(), self.to_loop.clone(), Rc::clone(&self.starter)));
         self.running = Some((setup, task.abort_handle()));
     }
 }

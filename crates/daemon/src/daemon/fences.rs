@@ -9,6 +9,7 @@ use hastmon_core::node::{Daemon, Input};
 use hastmon_core::resource::Supervisor;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
 use hastmon_host::script::fence;
 use hastmon_parts::address::Address;
@@ -43,7 +44,7 @@ impl FenceRunner {
             let (agent, starter, to_loop) = (agent.clone(), Rc::clone(&self.starter), self.to_loop.clone());
             let (mut wanted, handle) = oneshot::channel();
             self.monitors.push(handle);
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 loop {
                     let fault =
                         fence::monitor_result(starter.start(fence::monitor_command(&agent)).await, limit).await.err();
@@ -75,7 +76,7 @@ impl FenceRunner {
         let paths: Vec<_> = paths.cloned().collect();
         let (stops, stop) = oneshot::channel();
         self.aborts.insert((resource.name.clone(), node.clone()), stops);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let cut_off = match fence::why_cut_off(&paths, &resolver).await {
                 None => why_no_link(&resource).await,
                 why => why,

@@ -13,6 +13,7 @@ use std::time::Duration;
 use hastmon_core::hooks::Exit;
 use hastmon_core::time::Instant;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{heap, title};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
@@ -107,7 +108,7 @@ impl WorkerSpawner {
     /// Starts the fork server if it should supervise this daemon and is not running.
     pub(super) fn ensure_running(self: Rc<Self>) {
         if self.is_supervised {
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 if let Err(error) = self.live_server().await {
                     log::debug!("this daemon will not be restarted if it dies: {error}");
                 }
@@ -147,7 +148,7 @@ impl WorkerSpawner {
             is_dismissed: Cell::new(false),
             kill: Notify::new(),
         });
-        tokio::task::spawn_local(Rc::clone(&new).reap(process, Rc::downgrade(self)));
+        spawn_local(Rc::clone(&new).reap(process, Rc::downgrade(self)));
         *server = Some(Rc::clone(&new));
         Ok(new)
     }

@@ -25,6 +25,7 @@ use hastmon_host::net::outbox::{OutboxError, outbox};
 use hastmon_host::net::secure::{Session, refuse};
 use hastmon_host::net::{NetError, configure_stream};
 use hastmon_host::os::clock;
+use hastmon_host::os::task::spawn_local;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
@@ -133,7 +134,7 @@ impl InboundConnections {
             Err(why) => return group.address().map(|address| Input::Refused(address, why)),
         };
         let to_loop = self.to_loop.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             to_loop.send(LoopEvent::FirstMessage(read_first_message(stream, slot, conn).await)).await
         });
         None
@@ -179,7 +180,7 @@ impl InboundConnections {
     fn serve_metrics(&self, stream: TcpStream) {
         let Some(collector) = self.limits.for_collector() else { return };
         let to_loop = self.to_loop.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             metrics_port::serve(stream, async || {
                 let (collector, text) = oneshot::channel();
                 let _ = to_loop.send(LoopEvent::Scrape(collector)).await;
@@ -237,7 +238,7 @@ impl InboundConnections {
             return;
         }
         let to_loop = self.to_loop.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             if let (ClientStream::Network(stream), true) = (&mut stream, hello.is_some()) {
                 let _ = tokio::time::timeout(CLIENT_TIMEOUT, refuse(stream, message)).await;
                 return;
@@ -281,7 +282,7 @@ impl InboundConnections {
                 Ok(PeerLink::Single(session))
             }),
         };
-        let task = tokio::task::spawn_local(async move {
+        let task = spawn_local(async move {
             let _slot = slot;
             let why = match tokio::time::timeout(CLIENT_TIMEOUT, opened).await {
                 Ok(Ok(line)) => {

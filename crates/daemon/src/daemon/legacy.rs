@@ -21,6 +21,7 @@ use hastmon_host::net::multipath::LinkTask;
 use hastmon_host::net::outbox::{OutboxError, OutboxReceiver, outbox};
 use hastmon_host::net::secure::SessionError;
 use hastmon_host::net::{Dialer, MessageReader, NetError, send, send_request};
+use hastmon_host::os::task::spawn_local;
 use rustix::net::{Shutdown, shutdown};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -163,7 +164,7 @@ impl LegacySessions {
         work: impl AsyncFnOnce(OutboxReceiver<List>, &LegacyReporter) -> LegacyInput + 'static,
     ) {
         let ((outbox, unsent), to_loop) = (outbox(MAX_UNSENT), self.reporter.clone());
-        let task = tokio::task::spawn_local(async move { to_loop.report(work(unsent, &to_loop).await).await });
+        let task = spawn_local(async move { to_loop.report(work(unsent, &to_loop).await).await });
         self.open.retain(|_, open| !open.is_finished());
         self.open.insert(link, LinkTask::new(task, outbox));
     }
@@ -181,7 +182,7 @@ impl LegacySessions {
             return;
         }
         let counted = Rc::clone(&self.complaints);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             if let Err(error) = client.complain().await {
                 log::warn!(target: &client.resource, "cannot complain to {}: {error}", client.address);
             }

@@ -54,6 +54,7 @@ use hastmon_host::net::resolver::{REFRESH_INTERVAL, Resolver};
 use hastmon_host::os::alarm::Alarm;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::service::ServiceManager;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, log};
 use hastmon_host::store::writer::WriteContent;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -310,7 +311,7 @@ impl Shell {
         let load = move || Ok(source.load_with_files()?);
         let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
         let to_loop = self.to_loop.clone();
-        tokio::task::spawn_local(async move { to_loop.send(LoopEvent::Loaded(read.await)).await });
+        spawn_local(async move { to_loop.send(LoopEvent::Loaded(read.await)).await });
     }
 
     /// Passes this node's name and source address to the components that need them.
@@ -446,7 +447,7 @@ impl Shell {
         log::retry();
         for name in daemon.names_to_resolve() {
             let (resolver, to_loop) = (self.resolver.clone(), self.to_loop.clone());
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 if let Some(found) = resolver.refresh(&name).await {
                     let _ = to_loop.send(LoopEvent::Input(Input::Resolved(name, found))).await;
                 }
@@ -469,7 +470,7 @@ impl Shell {
     /// Queues an input for the core's next step, such as the result of an action.
     fn queue_input(&self, input: Input) {
         let to_loop = self.to_loop.clone();
-        tokio::task::spawn_local(async move { to_loop.send(LoopEvent::Input(input)).await });
+        spawn_local(async move { to_loop.send(LoopEvent::Input(input)).await });
     }
 
     /// Executes the actions. Returns `true` if the daemon must exit.

@@ -13,6 +13,7 @@ use hastmon_host::history::HistoryRecord;
 use hastmon_host::os::alarm::sleep_until;
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::{one_shot, why_not_started};
 use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
@@ -71,7 +72,7 @@ impl Notifier {
         let (jobs, waiting) = mpsc::channel(MAX_WAITING);
         let counts = Rc::new(NotifyCounts::default());
         let runner = NotifyTask { to_loop, starter, counts: Rc::clone(&counts), reported_drops: Cell::new(0) };
-        Self { jobs, task: tokio::task::spawn_local(runner.work(waiting)), counts }
+        Self { jobs, task: spawn_local(runner.work(waiting)), counts }
     }
 
     /// Queues an event for the script at `path`.

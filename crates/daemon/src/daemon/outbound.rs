@@ -15,6 +15,7 @@ use hastmon_host::net::outbox::{OutboxError, outbox};
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::net::secure::{SessionError, refusal_text};
 use hastmon_host::net::{Dialer, literal_ips};
+use hastmon_host::os::task::spawn_local;
 use tokio::sync::mpsc;
 
 use super::LoopEvent;
@@ -71,7 +72,7 @@ impl OutboundConnections {
             })
             .open(),
         );
-        let task = tokio::task::spawn_local(async move {
+        let task = spawn_local(async move {
             let report = async |input| _ = to_loop.send(LoopEvent::Input(input)).await;
             let (line, welcome) = match opened.await {
                 Ok(opened) => opened,

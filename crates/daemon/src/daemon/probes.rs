@@ -11,6 +11,7 @@ use hastmon_core::node::{Daemon, Input};
 use hastmon_host::helper::probes;
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use hastmon_probes::{Outcome, Probe, Report, Request};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Child;
@@ -38,7 +39,7 @@ pub(super) struct ProbeRunner(mpsc::UnboundedSender<Order>);
 impl ProbeRunner {
     pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>) -> Self {
         let (sender, orders) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(HelperTask { orders, to_loop, running: BTreeMap::new() }.run(starter));
+        spawn_local(HelperTask { orders, to_loop, running: BTreeMap::new() }.run(starter));
         Self(sender)
     }
 

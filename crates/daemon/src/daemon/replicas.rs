@@ -13,6 +13,7 @@ use hastmon_core::config::{Address, Host, Part, Program, ReplicationMode, Resour
 use hastmon_core::node::Input;
 use hastmon_core::replication::CopyOrder;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, process};
 use hastmon_host::script::group_of;
 use hastmon_host::store::file_name::file_name;
@@ -68,7 +69,7 @@ impl ReplicaHelpers {
         }
         let (sender, orders) = watch::channel(order);
         let task = HelperTask { resource: settings.name.clone(), orders, to_loop: self.to_loop.clone(), failures: 0 };
-        let task = tokio::task::spawn_local(task.run(Rc::clone(&self.starter), self.ending.remove(&settings.name)));
+        let task = spawn_local(task.run(Rc::clone(&self.starter), self.ending.remove(&settings.name)));
         self.tasks.insert(settings.name, (sender, task));
     }
 
@@ -174,13 +175,13 @@ impl HelperTask {
         let command = replica::command(&self.orders.borrow().setup)?;
         let mut child = starter.start(command.into()).await?;
         if let Some(messages) = child.stderr.take() {
-            tokio::task::spawn_local(log_messages(self.resource.clone(), messages));
+            spawn_local(log_messages(self.resource.clone(), messages));
         }
         let result = self.converse(&mut child).await;
         if let Some(group) = group_of(&child).filter(|_| result.is_err()) {
             process::signal_group(group, Signal::KILL);
         }
-        let exit = tokio::task::spawn_local(async move { child.wait().await });
+        let exit = spawn_local(async move { child.wait().await });
         if self.orders.has_changed().is_err() {
             let _ = timeout(replica::LAST_STOP_TIMEOUT, exit).await;
         }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use hastmon_core::node::Input;
 use hastmon_core::route::Call;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use tokio::sync::{mpsc, oneshot};
 
 use super::LoopEvent;
@@ -28,7 +29,7 @@ impl RouteCaller {
         self.handles.retain(|_, handle| !handle.is_closed());
         self.handles.insert(call.id, handle);
         let (starter, to_loop) = (Rc::clone(&self.starter), self.to_loop.clone());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let result = route::result(starter.start(route::command(&call)).await, cancelled).await;
             // The core ignores the result of a cancelled call.
             let input = Input::RouteResult { resource: call.resource, id: call.id, result };

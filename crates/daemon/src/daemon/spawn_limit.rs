@@ -8,6 +8,7 @@ use std::time::Duration;
 use hastmon_core::time::Instant;
 use hastmon_host::os::clock;
 use hastmon_host::os::load::Load;
+use hastmon_host::os::task::spawn_local;
 use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of urgent workers that start at once, and likewise of other workers. A host with fewer CPUs
@@ -67,7 +68,7 @@ impl SpawnSlot {
     /// at least half of the CPUs to running workers.
     pub(super) fn end(self) {
         let rest = clock::now().since(self.began).min(START_TIME);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             tokio::time::sleep(rest).await;
             drop(self.permit);
         });

@@ -20,6 +20,7 @@ use hastmon_host::os::background::{Readiness, detach_parent};
 use hastmon_host::os::pidfile::{Pidfile, PidfileError};
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::service::ServiceManager;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, log, process, realtime, sysexits, title};
 use hastmon_host::store::{Store, StoreError};
 use tokio::sync::{Notify, mpsc};
@@ -252,11 +253,11 @@ fn start_tasks(
     args: &DaemonArgs,
 ) -> (Rc<Notify>, Rc<Notify>) {
     let (parts_changed, reloaded) = (Rc::new(Notify::new()), Rc::new(Notify::new()));
-    tokio::task::spawn_local(part_checks::watch(to_loop.clone(), Rc::clone(starter), Rc::clone(&parts_changed)));
-    tokio::task::spawn_local(part_checks::reserve_output_space(to_loop.clone(), Rc::clone(starter)));
-    tokio::task::spawn_local(super::next_start::watch(to_loop.clone(), source.clone(), args.legacy_peers));
+    spawn_local(part_checks::watch(to_loop.clone(), Rc::clone(starter), Rc::clone(&parts_changed)));
+    spawn_local(part_checks::reserve_output_space(to_loop.clone(), Rc::clone(starter)));
+    spawn_local(super::next_start::watch(to_loop.clone(), source.clone(), args.legacy_peers));
     let pidfile = args.pidfile.display().to_string();
-    tokio::task::spawn_local(super::units::keep_up(to_loop.clone(), Rc::clone(starter), Rc::clone(&reloaded), pidfile));
+    spawn_local(super::units::keep_up(to_loop.clone(), Rc::clone(starter), Rc::clone(&reloaded), pidfile));
     (parts_changed, reloaded)
 }
 

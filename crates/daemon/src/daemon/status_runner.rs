@@ -14,6 +14,7 @@ use hastmon_core::node::{Input, StatusProbe, StatusResult};
 use hastmon_core::time::Instant;
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use tokio::sync::mpsc;
 
 use super::LoopEvent;
@@ -121,7 +122,7 @@ impl StatusClient {
             {
                 self.known.clear();
                 let (failed, to_loop) = (run_ids(&packet).collect(), self.to_loop.clone());
-                tokio::task::spawn_local(async move {
+                spawn_local(async move {
                     send_results(&to_loop, not_started(failed, "the status runner does not accept requests")).await;
                 });
             }
@@ -137,7 +138,7 @@ impl StatusClient {
         self.runner = Some(requests);
         self.known.clear();
         let (to_loop, starter) = (self.to_loop.clone(), Rc::clone(&self.starter));
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             tokio::time::sleep(pause).await;
             let mut task = RunnerTask { unsent, running: BTreeSet::new() };
             let why = match task.run(&to_loop, &starter).await {

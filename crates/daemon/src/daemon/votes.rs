@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hastmon_core::lease::record::{RecordLoadError, VoteRecord};
 use hastmon_core::node::Input;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
 use hastmon_host::store::writer::{WriteContent, WriteJob, Writer, Written};
 use hastmon_host::store::{Store, StoreError};
@@ -43,9 +44,9 @@ impl VoteStore {
     pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>, store: Store) -> io::Result<Self> {
         let store = Arc::new(store);
         let (writer, written) = Writer::start(&store)?;
-        tokio::task::spawn_local(forward_results(written, to_loop.clone()));
-        tokio::task::spawn_local(watch_free_space(Arc::clone(&store), to_loop.clone()));
-        tokio::task::spawn_local(watch_speed(Arc::clone(&store), to_loop.clone()));
+        spawn_local(forward_results(written, to_loop.clone()));
+        spawn_local(watch_free_space(Arc::clone(&store), to_loop.clone()));
+        spawn_local(watch_speed(Arc::clone(&store), to_loop.clone()));
         Ok(Self { to_loop, store, writer, readers: Arc::new(Semaphore::new(MAX_READERS)), wanted: Vec::new() })
     }
 
@@ -62,7 +63,7 @@ impl VoteStore {
             let (store, to_loop, in_flight) =
                 (Arc::clone(&self.store), self.to_loop.clone(), Arc::clone(&self.readers));
             let (resources, names) = (some.to_vec(), some.to_vec());
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 let _permit = in_flight.acquire_owned().await;
                 let all = thread::run("votes", move || names.iter().map(|name| read(&store, name)).collect()).await;
                 let all = all
@@ -78,9 +79,7 @@ impl VoteStore {
     pub(super) fn write(&self, id: u64, resource: String, content: WriteContent) {
         if let Some(job) = self.writer.write(WriteJob { id, resource, content }) {
             let to_loop = self.to_loop.clone();
-            tokio::task::spawn_local(async move {
-                to_loop.send(LoopEvent::Input(input((job, Err(StoreError::Busy))))).await
-            });
+            spawn_local(async move { to_loop.send(LoopEvent::Input(input((job, Err(StoreError::Busy))))).await });
         }
     }
 }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use hastmon_core::config::Host;
 use hastmon_core::node::{Action, Daemon};
 use hastmon_core::time::Instant;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, realtime, thread};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
@@ -109,7 +110,7 @@ fn start(to_loop: mpsc::Sender<LoopEvent>) -> io::Result<mpsc::UnboundedSender<S
     spawn("status page", move || collector::run(jobs, to_daemon))?;
     spawn("http", move || server::run(sites, to_collector))?;
     // A `LoopEvent` cannot cross threads.
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         while let Some(query) = queries.recv().await {
             let _ = to_loop.send(LoopEvent::Web(query)).await;
         }

@@ -23,6 +23,7 @@ use hastmon_core::types::Role;
 use hastmon_core::worker::CutOff;
 use hastmon_core::worker::{WaitingWorker, WorkerRequest, WorkerSetup};
 use hastmon_host::os::pidfile::{self, Pidfile};
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, lease_timer};
 use hastmon_host::store::file_name::{lock_path, locks_beside};
 use hastmon_host::store::leftover;
@@ -187,7 +188,7 @@ impl Workers {
             if config.resource(&waiting.resource).is_none() {
                 let (to_loop, event) =
                     (self.to_loop.clone(), LoopEvent::Event(Some(waiting.resource.clone()), Event::Removed.into()));
-                tokio::task::spawn_local(async move { to_loop.send(event).await });
+                spawn_local(async move { to_loop.send(event).await });
             }
             self.waiting.insert(waiting.resource.clone(), met);
             found.waiting.extend(has_leases.then(|| (waiting.resource.clone(), waiting)));
@@ -254,21 +255,21 @@ impl Workers {
         handle.channel.send(ToWorker::WorkerLaunch(Box::new(setup)), timer);
         self.running.insert(id, handle);
         self.keepalive.send_soon();
-        tokio::task::spawn_local(task.run_new(title, Rc::clone(&self.spawn_limiter), Rc::clone(&self.spawner)));
+        spawn_local(task.run_new(title, Rc::clone(&self.spawn_limiter), Rc::clone(&self.spawner)));
     }
 
     /// Adopts the worker that was found waiting.
     pub(super) fn adopt(&mut self, id: WorkerId, resource: &str) {
         let (handle, task, timer) = self.prepare(id, resource, true);
         let Some(FoundWorker { channel, pid }) = self.waiting.remove(resource) else {
-            tokio::task::spawn_local(async move { task.end(WorkerExit::NotStarted("none waits".to_string())).await });
+            spawn_local(async move { task.end(WorkerExit::NotStarted("none waits".to_string())).await });
             return;
         };
         self.held_locks.remove(&handle.lock);
         handle.channel.connect(channel);
         handle.channel.send(ToWorker::Adopt { feeder: self.feeder.clone(), verbosity: self.options.verbosity }, timer);
         self.running.insert(id, handle);
-        tokio::task::spawn_local(task.run_adopted(pid));
+        spawn_local(task.run_adopted(pid));
     }
 
     /// Creates the loop's handle for a worker, its task, and the worker's copy of the timer.

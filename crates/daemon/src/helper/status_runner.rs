@@ -14,6 +14,7 @@ use std::time::Duration;
 use hastmon_core::hooks::{Exit, Hook};
 use hastmon_core::node::StatusProbe;
 use hastmon_core::time::Instant;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, log, title};
 use hastmon_host::script::output::HookOutput;
 use hastmon_host::script::{exit_of, prepare, why_not_started};
@@ -221,7 +222,7 @@ impl StatusRunner {
             let tail = output.tail();
             if !output.is_over() {
                 let open = Rc::clone(&self.open);
-                tokio::task::spawn_local(async move {
+                spawn_local(async move {
                     output.log().await;
                     drop(open);
                 });

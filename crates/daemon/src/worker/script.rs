@@ -15,6 +15,7 @@ use hastmon_core::types::Role;
 use hastmon_core::worker::{Input, Worker};
 use hastmon_host::helper::parts::{StopOptions, addresses};
 use hastmon_host::os::realtime::{self, Starter};
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{heap, process, reboot, thread};
 use hastmon_host::script::fence;
 use hastmon_host::script::output::HookOutput;
@@ -138,7 +139,7 @@ impl HookProcesses {
                 let output = reader.map(|reader| {
                     let output = Rc::new(HookOutput::new(reader, &resource.name, call.hook).of(&resource.exec));
                     let (logged, open) = (Rc::clone(&output), Rc::clone(&self.outputs));
-                    let task = tokio::task::spawn_local(async move {
+                    let task = spawn_local(async move {
                         logged.log().await;
                         drop(open);
                     });
@@ -151,7 +152,7 @@ impl HookProcesses {
         let (exec, name, hook) = (resource.exec.clone(), resource.name.clone(), call.hook);
         let (to_loop, running, run_file) = (self.to_loop.clone(), Rc::clone(&self.running), self.run_file.clone());
         let aborted = Rc::clone(&self.aborted_starts);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let started = async { begun?.child().await }.await;
             if let Ok(child) = &started {
                 note_start(&running, id, child);
@@ -238,7 +239,7 @@ impl HookProcesses {
         let Some(path) = resource.fence.clone() else { return };
         let begun = self.spawn(fence::command(&path, resource, &self.node, resource.own_name(&self.node)), false);
         let (resource, to_loop) = (resource.clone(), self.to_loop.clone());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let (exit, output) = fence::wait(&path, &resource, begun.child().await, oneshot::channel().1).await;
             let _ = to_loop.send(Input::FenceExited(exit, output).into()).await;
         });

@@ -11,6 +11,7 @@ use hastmon_core::time::Instant;
 use hastmon_core::transport::dns_cache::DnsCache;
 use tokio::sync::{Semaphore, watch};
 
+use crate::os::task::spawn_local;
 use crate::os::{clock, thread};
 
 /// How long a result stays fresh. It is short, so that a moved name takes effect soon.
@@ -156,7 +157,7 @@ impl Resolver {
         let (sender, pending) = watch::channel(None);
         entry.pending = Some(pending.clone());
         let (this, name) = (self.clone(), name.to_string());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             // The semaphore is never closed.
             let permit = this.slots.acquire().await;
             let answer = look_up(&name).await;

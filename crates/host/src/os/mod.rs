@@ -21,6 +21,7 @@ pub mod realtime;
 pub mod reboot;
 pub mod service;
 pub mod sysexits;
+pub mod task;
 pub mod thread;
 pub mod title;
 pub mod watchdog;

@@ -27,6 +27,8 @@ pub async fn run<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T
 /// # Errors
 /// Fails if no thread can be started.
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    // With the box, the code that starts a thread is compiled only once.
+    let work: Box<dyn FnOnce() + Send> = Box::new(work);
     std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }
 

@@ -28,7 +28,8 @@ pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
     }
     let mut value = serde_json::from_slice(json).ok()?;
     sanitize(&mut value);
-    serde_json::from_value(value).ok()
+    // `from_value` would compile a second parser for all events, of several hundred kB.
+    serde_json::from_slice(&serde_json::to_vec(&value).ok()?).ok()
 }
 
 fn sanitize(value: &mut Value) {

@@ -14,6 +14,7 @@ use hastmon_host::cluster::call::{self, json_of, with_json};
 use hastmon_host::cluster::peer::{Peer, ask_all};
 use hastmon_host::config_file::text_file;
 use hastmon_host::net::resolver::Resolver;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use hastmon_parts::files::{Replace, replace_file};
 
@@ -86,7 +87,7 @@ impl Revision {
         }
         let (path, lineage, saved) = (self.path.clone(), self.lineage.clone(), Rc::clone(&self.saved));
         let text = serde_json::to_string(&lineage).unwrap_or_default();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             match thread::run("configuration", move || replace_file(&path, text, Replace::DURABLE)).await {
                 Ok(Ok(())) => _ = saved.replace(lineage),
                 Ok(Err(error)) | Err(error) => log::debug!("cannot write {FILE}: {error}"),
@@ -101,7 +102,7 @@ impl Revision {
         self.next_comparison = Some(clock::now() + self.interval);
         let (me, peers, resolver) = (daemon.own_name().to_owned(), Peer::of_daemon(daemon), resolver.clone());
         let outdated = Rc::downgrade(&self.outdated);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let replies = ask_all(peers, &resolver, call::op(call::LINEAGE), CONNECT_WAIT).await.into_iter();
             let others = replies.filter_map(|(peer, reply)| Some((peer.name, json_of(&reply.ok()?).ok()?)));
             let all: Vec<(String, Lineage)> = others.chain([(me.clone(), own)]).collect();

@@ -18,9 +18,10 @@ use hastmon_host::cluster::trial::{self, TERMS, TIMEOUT};
 use hastmon_host::config_file::install::Installation;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError};
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use tokio::sync::{Mutex, Notify, mpsc, oneshot};
-use tokio::task::{JoinSet, spawn_local};
+use tokio::task::JoinSet;
 
 use self::journal::Sets;
 use super::disk::Disk;

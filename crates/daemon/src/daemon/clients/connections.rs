@@ -15,11 +15,12 @@ use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::call::{self, CallError, json_of, with_json};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, realtime, thread};
 use hastmon_parts::address::connections::{self, ConnectionList, entry_len};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Mutex, Notify, mpsc, oneshot};
-use tokio::task::{JoinSet, spawn_local};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::daemon::LoopEvent;

@@ -13,9 +13,9 @@ use hastmon_core::resource::Supervisor;
 use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::call::{self, checked, failure, with_json};
 use hastmon_host::cluster::peer::Peer;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
-use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::record::{self, DISK_TIMEOUT};
@@ -124,7 +124,7 @@ impl HoldDriver {
     fn step(self: &Rc<Self>, input: HoldInput) {
         let actions = self.holds.borrow_mut().step(clock::now(), input);
         for action in actions {
-            spawn_local(Box::pin(Rc::clone(self).perform(action)));
+            spawn_local(Rc::clone(self).perform(action));
         }
         self.has_stepped.notify_waiters();
     }

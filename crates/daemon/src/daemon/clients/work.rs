@@ -11,7 +11,7 @@ use hastmon_host::client_proxy::{SEVERAL_PROCESSES, in_console, run_script};
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
-use tokio::task::spawn_local;
+use hastmon_host::os::task::spawn_local;
 use tokio::time::sleep;
 
 use super::record;

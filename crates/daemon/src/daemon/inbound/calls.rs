@@ -11,6 +11,7 @@ use hastmon_host::cluster::call::{Call, Caller};
 use hastmon_host::cluster::transfer::{self, CONTROL, KEEPALIVE, PIECE};
 use hastmon_host::net::multipath::PeerLink;
 use hastmon_host::net::secure::Session;
+use hastmon_host::os::task::spawn_local;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -26,7 +27,7 @@ impl InboundConnections {
     pub(in crate::daemon) fn reply_later(&mut self, conn: ConnId) -> Option<oneshot::Sender<List>> {
         let PendingRequest { mut stream, slot, .. } = self.open.remove(&conn)?;
         let (sender, reply) = oneshot::channel();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             if let Ok(reply) = reply.await {
                 let _ = timeout(CLIENT_TIMEOUT, stream.send(&reply)).await;
             }
@@ -51,7 +52,7 @@ impl InboundConnections {
             return;
         };
         let (answer, to_loop) = (List::new().with_flag(CONTROL, true).with_str("node", me), self.to_loop.clone());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             match (timeout(CLIENT_TIMEOUT, Session::answer(stream, &hello, answer, key.as_ref())).await, slot.address) {
                 (Ok(Ok(session)), _) => _ = serve(PeerLink::Single(session), from, &to_loop).await,
                 (Ok(Err(error)), Some(address)) if error.secrets_differ() => {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::nv::List;
 use hastmon_host::os::clock;
+use hastmon_host::os::task::spawn_local;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
@@ -99,7 +100,7 @@ where
 {
     let (open, mut closed) = oneshot::channel();
     let inside = Rc::clone(&socket);
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         let mut logged_at = None;
         loop {
             let accepted = tokio::select! {

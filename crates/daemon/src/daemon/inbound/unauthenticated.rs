@@ -9,6 +9,7 @@ use hastmon_core::node::Input;
 use hastmon_core::wire::frame::Version;
 use hastmon_core::wire::nv::List;
 use hastmon_host::net::MessageReader;
+use hastmon_host::os::task::spawn_local;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
@@ -67,7 +68,7 @@ impl Unauthenticated {
         let (address, to_loop) = (peer.ip().to_canonical(), self.to_loop.clone());
         let (slot, mut lost) = oneshot::channel();
         self.waiting.push((address, slot));
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let message = tokio::select! {
                 biased;
                 message = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, reader.next(&mut stream)) => message.ok().and_then(Result::ok),
@@ -111,7 +112,7 @@ impl Unauthenticated {
         let (cancel, mut has_come) = oneshot::channel();
         self.expected.insert(address, cancel);
         let to_loop = self.to_loop.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             if tokio::time::timeout(RETRY_TIMEOUT, &mut has_come).await.is_err() {
                 let _ = to_loop.send(LoopEvent::Input(Input::UnknownClient(address))).await;
             }

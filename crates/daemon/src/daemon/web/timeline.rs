@@ -72,7 +72,7 @@ impl Timeline {
 impl Entry {
     fn parse(text: &str) -> Option<Self> {
         let line = HistoryLine::parse(text.as_bytes())?;
-        let event: Event = serde_json::from_str(text).ok()?;
+        let event: Event = serde_json::from_slice(text.as_bytes()).ok()?;
         let (node, resource) = (line.node.into_owned(), line.resource?.into_owned());
         Some(Self { unix_ms: line.unix_ms, node, resource, kind: event.kind(), detail: Detail::of(event)? })
     }

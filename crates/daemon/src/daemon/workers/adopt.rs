@@ -10,6 +10,7 @@ use hastmon_core::lease::FOREVER;
 use hastmon_core::worker::WaitingWorker;
 use hastmon_host::os::clock;
 use hastmon_host::os::pidfile::Pidfile;
+use hastmon_host::os::task::spawn_local;
 use rustix::process::Pid;
 use tokio::sync::mpsc;
 
@@ -85,7 +86,7 @@ pub(super) async fn search(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let late = silent.into_iter().filter_map(|(lock, worker)| Some((holder_of(&lock)?, lock, worker)));
-    tokio::task::spawn_local(await_late(late.collect(), to_loop.clone()));
+    spawn_local(await_late(late.collect(), to_loop.clone()));
     found
 }
 

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use super::{DialError, PathEvent, PathEventSender, PathSet};
 use crate::net::NetError;
 use crate::net::secure::{Session, refuse};
+use crate::os::task::spawn_local;
 
 /// The accepted multipath links, by the random number that each client chose.
 #[derive(Debug)]
@@ -62,14 +63,14 @@ impl MultipathAcceptor {
         let Some(link) = self.links.get(&path.link).filter(is_same) else {
             // The name shows a client whose link goes to another node that it has the wrong address.
             let why = List::new().with_str("errmsg", "this link is over: begin a new one").with_str("node", &self.node);
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 let _ = tokio::time::timeout(limit, refuse(stream, why)).await;
                 drop(held);
             });
             return;
         };
         let (events, answer, key) = (link.events.clone(), link.answer.clone(), link.key.clone());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let answered = Session::answer(stream, &hello, answer, key.as_ref());
             let answered = match tokio::time::timeout(limit, Box::pin(answered)).await {
                 Ok(answered) => answered.map_err(DialError::from),

@@ -52,7 +52,7 @@ pub(super) fn read(statedir: &Path) -> Option<(Record, Sets)> {
 
 fn parse(text: &str) -> Option<(Record, Sets)> {
     let (header, files) = text.split_once('\n')?;
-    let Header { record, lengths } = serde_json::from_str(header).ok()?;
+    let Header { record, lengths } = serde_json::from_slice(header.as_bytes()).ok()?;
     let (old, new) = files.split_at_checked(lengths.0).filter(|(_, new)| new.len() == lengths.1)?;
     Some((record, Sets { old: Snapshot::from_text(old), new: Snapshot::from_text(new) }))
 }
