@@ -1,6 +1,6 @@
 //! The providers of `route` lines. Each says where a route points, and points it here. The core decides when.
 //!
-//! All functions block, so the daemon calls them in a helper process. To add a provider, implement [`Api`].
+//! All functions block, so the daemon calls them in a helper process. To add a provider, implement `Api`.
 
 mod aws;
 mod client;
