@@ -94,16 +94,25 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The [`public_name`] of the part that a line of output comes from.
-pub(crate) fn part_of_line(program: &Program, line: &str) -> Option<String> {
+fn part_of_line<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
     let Program::Parts(parts) = program else { return None };
-    parts.iter().find(|part| line.starts_with(&format!("{part}: "))).map(public_name)
+    parts.iter().find(|part| line.starts_with(&format!("{part}: ")))
+}
+
+/// Identifies the part that a line of output comes from. An address or a mount stays the same when its options change.
+/// `None` if the part is no longer configured.
+pub(crate) fn subject_of_line(program: &Program, line: &str) -> Option<String> {
+    Some(match part_of_line(program, line)? {
+        Part::Address { address, .. } => format!("address {address}"),
+        part @ (Part::Filesystem { .. } | Part::Replicated { .. }) => public_name(part),
+        part => part.to_string(),
+    })
 }
 
 /// A line of output as a message. Its public form has only the name of the part that the line comes from.
 pub(crate) fn part_message(program: &Program, line: &str) -> Message {
     match part_of_line(program, line) {
-        Some(name) => Message::new(line, format!("{name}: {HIDDEN}")),
+        Some(part) => Message::new(line, format!("{}: {HIDDEN}", public_name(part))),
         None => line.to_string().into(),
     }
 }
@@ -293,6 +302,17 @@ mod tests {
 
     fn reported(failures: &Failures) -> Vec<String> {
         failures.current(false).map(|failure| format!("{failure} [{}]", failure.output.join("/"))).collect()
+    }
+
+    #[test]
+    fn subject_tells_parts_of_one_kind_apart_and_ignores_the_prefix_of_an_address() {
+        let subject = |line: &str| {
+            let text = format!("node a 192.0.2.1\nresource r {{\n{line}\n}}");
+            let config = crate::config::load(&text, &crate::config::NodeName::new("a").unwrap()).config.unwrap();
+            subject_of_line(&config.resources[0].exec, &format!("{line}: fails")).unwrap()
+        };
+        assert_ne!(subject("process /bin/one"), subject("process /bin/other"));
+        assert_eq!(subject("address 192.0.2.9/24"), subject("address 192.0.2.9/25"));
     }
 
     #[test]

@@ -124,13 +124,14 @@ pub(crate) fn add_hardware_watchdog(detail: &mut StatusDetail, armed: Option<&Re
 
 /// Returns the problems that parts report while the resource is running, on this node or on a peer. Each comes with
 /// its subject.
-pub(crate) fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<(String, Message)> {
+pub(crate) fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<(Option<String>, Message)> {
     let quorum = supervisor.quorum();
     let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
-    let others = others
-        .filter_map(|(node, readiness)| Some((format!("node {node}"), public!("on {node}: ") + readiness.trouble?)));
+    let others = others.filter_map(|(node, readiness)| {
+        Some((Some(format!("node {node}")), public!("on {node}: ") + readiness.trouble?))
+    });
     let network = supervisor.network_fault().filter(|_| supervisor.role() == Role::Primary);
-    let network = network.map(|text| ("network".into(), Message::public(text)));
+    let network = network.map(|text| (Some("network".into()), Message::public(text)));
     supervisor.part_problems(now).chain(network).chain(others).collect()
 }
 

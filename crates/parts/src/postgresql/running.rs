@@ -212,7 +212,15 @@ fn await_promotion(connection: &mut Connection) -> Result<bool, QueryError> {
 /// The report for a server that gave no new answer. It proves nothing, because the goal may have changed.
 pub(super) fn repeat(last: &Report, detail: String) -> Report {
     let state = if last.state.is_promotable() { last.state } else { CopyState::Preparing };
-    Report { state, detail: Some(detail), leader: None, approved: None, refused: None, ..last.clone() }
+    Report {
+        state,
+        detail: Some(detail),
+        warnings: Vec::new(),
+        leader: None,
+        approved: None,
+        refused: None,
+        ..last.clone()
+    }
 }
 
 fn hang_message() -> String {

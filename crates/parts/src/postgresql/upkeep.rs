@@ -90,7 +90,7 @@ impl Upkeep {
             (self.error, self.why_unfit) = (None, None);
             match result {
                 Ok(Finding::Fit(warnings)) => (self.warnings, self.has_succeeded) = (warnings, true),
-                Ok(Finding::Unfit(why)) => self.why_unfit = Some(why),
+                Ok(Finding::Unfit(why)) => (self.warnings, self.why_unfit) = (Vec::new(), Some(why)),
                 Err(why) => self.error = Some(why),
             }
         }

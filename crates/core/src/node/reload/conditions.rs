@@ -1,11 +1,12 @@
 //! Reports the state of each resource to `apply`.
 
 use alloc::format;
+use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
 use crate::config::DEFAULT_START_TIMEOUT;
 use crate::hooks::Hook;
-use crate::hooks::failures::part_of_line;
+use crate::hooks::failures::subject_of_line;
 use crate::node::Daemon;
 use crate::report::status::{detail, part_problems};
 use crate::resource::Supervisor;
@@ -43,19 +44,21 @@ fn faults(now: Instant, of: &Supervisor, detail: &StatusDetail) -> Vec<Fault> {
     let (me, mut faults) = (&detail.node, Vec::new());
     for failure in of.failures(now) {
         if failure.is_unexpected_exit || (failure.hook != Hook::Status && !failure.outcome.is_success()) {
-            let part = failure.parts.first().and_then(|line| part_of_line(of.program(), line)).unwrap_or_default();
-            faults.push(Fault::new(
-                FaultKind::Hook,
-                format!("{} {part}", failure.hook),
-                &failure.with_last_line(of.program()),
-            ));
+            let (hook, text) = (failure.hook, failure.with_last_line(of.program()));
+            if failure.parts.is_empty() {
+                faults.push(Fault::new(FaultKind::Hook, format!("{hook} {}", failure.outcome), &text));
+            }
+            for line in &failure.parts {
+                let subject = subject_of_line(of.program(), line).map(|part| format!("{hook} {part}"));
+                faults.push(Fault { kind: FaultKind::Hook, subject, text: text.to_string() });
+            }
         }
     }
     for (_, probe) in detail.probes.iter().filter(|(node, probe)| node == me && probe.has_failed()) {
         faults.push(Fault::new(FaultKind::Probe, format!("{} {}", probe.kind, probe.name), probe));
     }
     for (subject, text) in part_problems(now, of) {
-        faults.push(Fault::new(FaultKind::Part, subject, &text));
+        faults.push(Fault { kind: FaultKind::Part, subject, text: text.to_string() });
     }
     for (_, route) in detail.routes.iter().filter(|(node, route)| node == me && route.is_primary) {
         faults.extend(route.why_not_arrived(me).map(|why| Fault::new(FaultKind::Part, route.name.clone(), &why)));
