@@ -177,6 +177,13 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     successors += u32::from(matches!(standby, Some(TakeoverOutlook::TakesOver(_) | TakeoverOutlook::Fencing(..))));
     let mut obstacles =
         Vec::from_iter(standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| (peers.me(), why)));
+    // A standby without a worker answers heartbeats, but sends none. A rejected one is listed already.
+    for (node, _) in quorum.replies() {
+        let sends = statuses.get(node).is_some_and(|status| status.silent_for.is_none());
+        if !sends && peers.why_rejected(node).is_none() {
+            obstacles.extend(quorum.why_no_takeover(node).map(|why| (node, why)));
+        }
+    }
     for (node, status) in statuses {
         match (status.role, quorum.why_no_takeover(node)) {
             _ if status.silent_for.is_some() => {}

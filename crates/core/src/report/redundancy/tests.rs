@@ -80,6 +80,14 @@ fn standby_in_role_init_is_named_although_it_opens_no_session() {
 }
 
 #[test]
+fn standby_without_a_worker_is_a_problem_although_it_opens_no_session() {
+    let mut bench = cluster(None, &[]);
+    bench.on("b", |b| b.reply.readiness.takeover = Some("no worker".into()));
+    let problems = bench.detail().problems;
+    assert!(problems.iter().any(|problem| problem.text == "b would not take over: no worker"), "{problems:?}");
+}
+
+#[test]
 fn reachable_node_that_does_not_vote_adds_no_redundancy() {
     let readiness = Readiness { vote: Some("it cannot write its vote to disk".into()), ..Readiness::default() };
     let mut bench = cluster(Some(Role::Secondary), &[]);
