@@ -104,10 +104,10 @@ fn status_shows_a_slot_a_pending_restart_and_a_subscription_together() {
     for statement in [
         "SELECT pg_create_physical_replication_slot('unread', true)",
         "ALTER SYSTEM SET max_files_per_process = 999",
-        "ALTER SYSTEM SET max_wal_size = '32MB'",
         "SELECT pg_reload_conf()",
         // hastmon cannot correct a subscription in a database that it cannot open.
-        "CREATE SUBSCRIPTION orders CONNECTION '' PUBLICATION p WITH (connect = false, synchronous_commit = on)",
+        "SET client_min_messages = error;
+         CREATE SUBSCRIPTION orders CONNECTION '' PUBLICATION p WITH (connect = false, synchronous_commit = on)",
         "UPDATE pg_subscription SET subsynccommit = 'off', subdbid = (SELECT oid FROM pg_database WHERE datname = 'template0')",
     ] {
         sql(&db, "a", statement);
