@@ -92,8 +92,20 @@ pub(crate) fn used_by(pids: &[i32], while_this: impl FnOnce()) -> CpuTime {
 
 /// Proportional set size in kB: a process's own memory and its share of what it shares.
 pub(crate) fn pss_kb(pid: i32) -> f64 {
+    memory_kb(pid, "Pss:")
+}
+
+/// The memory that these processes of one program would need on a host of their own. PSS would divide the program's
+/// pages among all nodes of the lab, so those count once, as in the process that has the most of them.
+pub(crate) fn host_memory_kb(pids: &[i32]) -> f64 {
+    let data: f64 = pids.iter().map(|pid| memory_kb(*pid, "Pss_Anon:")).sum();
+    let code = pids.iter().map(|pid| memory_kb(*pid, "Rss:") - memory_kb(*pid, "Anonymous:")).fold(0.0, f64::max);
+    data + code
+}
+
+fn memory_kb(pid: i32, field: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:"));
+    let line = text.lines().find_map(|line| line.strip_prefix(field));
     line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
 }
 

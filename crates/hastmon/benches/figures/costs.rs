@@ -5,7 +5,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::cluster::{
-    hosts, median, ms_since, own_processes, plan, pss_kb, running, status_is_answered, used_by, with_cheap_script,
+    host_memory_kb, hosts, median, ms_since, own_processes, plan, pss_kb, running, status_is_answered, used_by,
+    with_cheap_script,
 };
 use crate::figure::{Figure, ManyOptions, Measurement, Peer};
 use crate::idle::{OBSERVE_TIME, SETTLE_TIME, START_TIMEOUT, idle};
@@ -38,6 +39,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "1 resource: bytes per heartbeat", unit: "B", goal: None },
             Figure { name: "1 resource: memory of the daemon", unit: "kB", goal: Some(2000.0) },
             Figure { name: "1 resource: memory of the worker", unit: "kB", goal: None },
+            Figure { name: "1 resource: memory of all processes on a host", unit: "kB", goal: None },
             Figure { name: "1 resource: status over the control socket", unit: "ms", goal: None },
             Figure { name: "1 resource: hastmonctl status", unit: "ms", goal: None },
         ],
@@ -129,7 +131,7 @@ fn one(plan: Plan) -> Vec<f64> {
     // The hooks of one resource use less CPU time than can be counted in ticks.
     let [own, _, packets, bytes] = idle(&lab, &own_processes(&lab, "a"), 1.0);
     let worker = lab.worker("a", "hastmon: res (primary)").expect("a worker");
-    let memory = [pss_kb(lab.pid("a")), pss_kb(worker)];
+    let memory = [pss_kb(lab.pid("a")), pss_kb(worker), host_memory_kb(&own_processes(&lab, "a"))];
     [[own, packets, bytes].as_slice(), &memory, &status(&lab)].concat()
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{await_moment, hosts, plan, pss_kb, with_cheap_script};
+use crate::cluster::{await_moment, host_memory_kb, hosts, plan, pss_kb, with_cheap_script};
 use crate::idle::{SETTLE_TIME, START_TIMEOUT, idle};
 use crate::support::events::overlaps;
 use crate::support::lab::Lab;
@@ -159,7 +159,7 @@ pub(crate) fn one() -> Vec<f64> {
     pause(SETTLE_TIME);
     let pids = processes(&lab, "a");
     let [own, _, packets, bytes] = idle(&lab, &pids, 1.0);
-    vec![own, packets, bytes, pss_kb(pids[0]), pss_kb(pids[1]), f64::NAN, f64::NAN]
+    vec![own, packets, bytes, pss_kb(pids[0]), pss_kb(pids[1]), host_memory_kb(&pids), f64::NAN, f64::NAN]
 }
 
 /// The figures for many resources; empty if keepalived cannot have that many.
