@@ -106,7 +106,7 @@ fn seeds() -> Seeds {
         assert!(known.is_none(), "{target} {name}");
     };
     for name in ["nokey", "key-SHA256"] {
-        add("config", name, fs::read(core_file(&format!("src/config/recorded/{name}.conf"))).unwrap());
+        add("config", name, fs::read(core_file(&format!("../config/src/recorded/{name}.conf"))).unwrap());
     }
     add("config", "everything", EVERYTHING.into());
     for Message { name, kind, body } in messages() {
