@@ -51,6 +51,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         let (resource, old, new) = scene.random.pick(&[web, db]);
         apply(order, scene, resource, |text| text.replacen(old, &new, 1));
     }),
+    // Nothing listens on this port. A standby's requirement is not tested before the change.
+    command("apply-failing-probe", 2, 5000, |order, scene| {
+        let standby = scene.standby("web");
+        let line = format!("on {standby} {{\nrequire http://127.0.0.1:1/{MISTAKE}\n}}\ncheck http");
+        apply(order, scene, "web", |text| text.replacen("check http", &line, 1));
+    }),
     // The server accepts this setting at a reload, and then ends every login.
     command("apply-no-logins", 3, 7000, |order, scene| {
         let line = format!("pg_setting session_preload_libraries {MISTAKE}\npg_setting");
