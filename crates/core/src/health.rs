@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::config::{Probe, ProbeTarget};
 use crate::reason::message::{Message, public};
@@ -273,6 +274,18 @@ impl ProbeTracker {
             ProbeState::Pending => self.report.last_attempt_failed,
             ProbeState::Passing => false,
         }
+    }
+
+    /// Identifies the probe across a reload. Its name does not, because it has no arguments and is numbered by position.
+    /// Arguments may be secret, so only two bytes of their digest are used.
+    pub(crate) fn subject(&self) -> String {
+        let arguments = match &self.probe.target {
+            ProbeTarget::Command(words) => words.join("\n"),
+            ProbeTarget::Http(http) => format!("{} {:?}", http.url, http.host),
+            _ => String::new(),
+        };
+        let [high, low, ..]: [u8; 32] = Sha256::digest(arguments).into();
+        format!("{} {} {high:02x}{low:02x}", self.report.kind, self.probe.target)
     }
 
     /// Whether the first result is still worth waiting for.

@@ -153,6 +153,10 @@ impl Supervisor {
         self.health.all().map(|tracker| (tracker.report(), tracker.failures))
     }
 
+    pub(crate) fn failed_probes(&self) -> impl Iterator<Item = &ProbeTracker> {
+        self.health.all().filter(|tracker| tracker.report().has_failed())
+    }
+
     /// The reports that other nodes get.
     pub(super) fn shared_probes(&self) -> Vec<ProbeReport> {
         self.health.all().map(ProbeTracker::shared_report).collect()

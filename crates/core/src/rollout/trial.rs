@@ -354,6 +354,8 @@ impl Trial {
         for ((node, ask), reply) in core::mem::take(&mut self.sent).into_iter().zip(replies) {
             match (ask, reply) {
                 (_, Ok(Answer::Standing(of))) => _ = all.insert(node, *of),
+                // Earlier releases return the terms without the fields that they do not know.
+                (_, Ok(Answer::Begun(_))) if !self.is_resumed => {}
                 (_, Ok(Answer::Begun(first))) => (self.terms.before, self.terms.stops) = (first.before, first.stops),
                 (_, Ok(Answer::Reloaded(changes))) => {
                     *shown += &format!("{node}: reloaded. Resources: {changes}\n");

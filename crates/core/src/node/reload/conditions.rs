@@ -54,9 +54,7 @@ fn faults(now: Instant, of: &Supervisor, detail: &StatusDetail) -> Vec<Fault> {
             }
         }
     }
-    for (_, probe) in detail.probes.iter().filter(|(node, probe)| node == me && probe.has_failed()) {
-        faults.push(Fault::new(FaultKind::Probe, format!("{} {}", probe.kind, probe.name), probe));
-    }
+    faults.extend(of.failed_probes().map(|probe| Fault::new(FaultKind::Probe, probe.subject(), probe.report())));
     for (subject, text) in part_problems(now, of) {
         faults.push(Fault { kind: FaultKind::Part, subject, text: text.to_string() });
     }

@@ -67,7 +67,8 @@ fn new_fault_is_undone_beside_an_old_one() {
     fs::remove_file(lab.dir().join("old")).unwrap();
     wait_for("the requirement fails", || ctl(&lab, "b", "status --probe").stdout.contains("fails"));
 
-    edit(&lab, "b", "attempts 5", "attempts 6");
+    // This probe passes, and changes the number in the name of the failing one.
+    edit(&lab, "b", &on_b, &require("."));
     apply(&lab, "b", "in effect on a, b, w");
     edit(&lab, "b", &on_b, &require("new"));
     expect(&lab, "b", "apply --yes", 1, "the previous configuration is in effect on a, b, w");
