@@ -476,7 +476,9 @@ impl Driver {
             if report.state == CopyState::Streaming {
                 report.warn(WarningKind::Record, self.on_working(LastRole::Standby, copy).err());
                 if let Goal::Follow { primary, .. } = goal {
-                    report.warn(WarningKind::Slot, self.slots.step((&self.instance, postmaster), primary));
+                    for warning in self.slots.step((&self.instance, postmaster), primary) {
+                        report.add_warning(warning);
+                    }
                 }
             }
         }

@@ -38,6 +38,8 @@ const FEEDBACK: &str = "hot_standby_feedback = on\n";
 
 /// A mirror that PostgreSQL maintains may stay behind for this long. Its worker pauses for up to 30 s.
 const SYNC_TIME: Duration = Duration::from_secs(45);
+/// The most slots that one check names. More would crowd out the other warnings.
+const MAX_SLOTS: usize = 5;
 const NOT_SYNCHRONIZED: &str =
     "PostgreSQL has not synchronized it; if this lasts, see the server's log, or turn sync_replication_slots off";
 
@@ -82,38 +84,42 @@ pub(super) struct Slots {
     due: Duration,
     next_restart: Duration,
     behind: Unchanged<Option<(String, Option<u64>)>>,
-    problem: Option<String>,
+    warnings: Vec<Warning>,
 }
 
 impl Slots {
-    /// A step of a standby that streams from `primary`. Returns why a slot would not survive a failover.
+    /// A step of a standby that streams from `primary`. Returns why slots would not survive a failover.
     pub(super) fn step(
         &mut self,
         (instance, postmaster): (&Instance, &Postmaster),
         primary: &Upstream,
-    ) -> Option<String> {
+    ) -> Vec<Warning> {
         self.task.take_if(|(source, _)| source != primary);
         if let Some(result) = self.task.as_ref().and_then(|(_, task)| task.result(Duration::ZERO)) {
             (self.task, self.due) = (None, now() + INTERVAL);
-            let problem = result.and_then(|round| {
+            let found = result.and_then(|mut round| {
                 let is_stuck = self.behind.age(round.behind.clone()) > SYNC_TIME;
-                let stuck = round.behind.filter(|_| is_stuck);
-                let stuck =
-                    stuck.map(|(name, _)| format!("the replication slot {name} falls behind: {NOT_SYNCHRONIZED}"));
-                self.install((instance, postmaster), &round.files).map(|()| round.problem.or(stuck))
+                if let Some((name, _)) = round.behind.filter(|_| is_stuck) {
+                    let text = format!("the replication slot {name} falls behind: {NOT_SYNCHRONIZED}");
+                    round.warnings.push(Warning { kind: WarningKind::Slot, subject: name, text });
+                }
+                round.warnings.truncate(MAX_SLOTS);
+                self.install((instance, postmaster), &round.files).map(|()| round.warnings)
             });
-            self.problem = problem.unwrap_or_else(|why| Some(format!("cannot mirror the replication slots: {why}")));
+            let failed =
+                |why| vec![Warning::new(WarningKind::Slot, format!("cannot mirror the replication slots: {why}"))];
+            self.warnings = found.unwrap_or_else(failed);
             // On a full disk, the report still has it.
             let _ = files::replace_unsynced(
                 &instance.path(Entry::SlotsProblem),
-                self.problem.as_deref().unwrap_or_default(),
+                self.warnings.first().map_or("", |first| first.text.as_str()),
             );
         }
         if self.task.is_none() && now() >= self.due && !are_local(instance) {
             let (instance, postmaster, source) = (instance.clone(), postmaster.clone(), primary.clone());
             self.task = Some((primary.clone(), Job::start(move || mirror::round(&instance, &postmaster, &source))));
         }
-        self.problem.clone()
+        self.warnings.clone()
     }
 
     /// The server loads slots only when it starts.
@@ -159,8 +165,6 @@ pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), Str
 
 /// Names each slot that has lost WAL, or that nobody reads although it holds more WAL than the server normally keeps.
 pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Warning>, String> {
-    /// More slots would crowd out the other warnings.
-    const MAX_SLOTS: usize = 5;
     let found = connection.query(&format!(
         "SELECT slot_name, format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
             CASE wal_status WHEN 'lost' THEN 'is invalid, perhaps because it exceeded max_slot_wal_keep_size; drop it'

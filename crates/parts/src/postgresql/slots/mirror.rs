@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hastmon_replica::Upstream;
+use hastmon_replica::{Upstream, Warning, WarningKind};
 
 use super::plan::{self, Change, Log, Slot};
 use super::{FEEDBACK, NOT_SYNCHRONIZED, of_users};
@@ -26,7 +26,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) files: Vec<SlotFile>,
-    pub(super) problem: Option<String>,
+    pub(super) warnings: Vec<Warning>,
     /// The first mirror that PostgreSQL maintains and that is behind its slot, with its position.
     pub(super) behind: Option<(String, Option<u64>)>,
 }
@@ -135,9 +135,8 @@ pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upst
             None => plan::next(source, mirror, log),
         };
         if let Err(why) = work.change(name, source, change) {
-            work.round
-                .problem
-                .get_or_insert(format!("the replication slot {name} would not survive a failover: {why}"));
+            let text = format!("the replication slot {name} would not survive a failover: {why}");
+            work.round.warnings.push(Warning { kind: WarningKind::Slot, subject: name.to_owned(), text });
         }
     }
     Ok(work.round)
