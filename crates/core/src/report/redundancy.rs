@@ -177,13 +177,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     successors += u32::from(matches!(standby, Some(TakeoverOutlook::TakesOver(_) | TakeoverOutlook::Fencing(..))));
     let mut obstacles =
         Vec::from_iter(standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| (peers.me(), why)));
-    // A standby without a worker answers heartbeats, but sends none. A rejected one is listed already.
-    for (node, _) in quorum.replies() {
-        let sends = statuses.get(node).is_some_and(|status| status.silent_for.is_none());
-        if !sends && peers.why_rejected(node).is_none() {
-            obstacles.extend(quorum.why_no_takeover(node).map(|why| (node, why)));
-        }
-    }
+    obstacles.extend(obstacles_of_silent_standbys(now, supervisor));
     for (node, status) in statuses {
         match (status.role, quorum.why_no_takeover(node)) {
             _ if status.silent_for.is_some() => {}
@@ -202,11 +196,26 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         .for_each(|node| add_problem(node, ProblemKind::RoleInit, next.clone()));
     let spare_votes =
         count_spare_votes(supervisor, quorum.reachable_after_restart().max(callers(now, supervisor)), &problems);
-    let may_fail = spare_votes.unwrap_or(0).min(successors);
     let has_rejected_peer = settings.nodes.iter().any(|node| peers.why_rejected(node).is_some());
-    let may_fail = if is_running_unpaused(now, supervisor) { may_fail } else { 0 };
+    let may_fail = if is_running_unpaused(now, supervisor) { spare_votes.unwrap_or(0).min(successors) } else { 0 };
     let missing = missing.into_iter().map(|(node, why)| (node, why.kind)).collect();
     Some(Redundancy { spare_votes, may_fail, problems, has_rejected_peer, missing })
+}
+
+/// A standby without a worker answers heartbeats, but sends none. A rejected one has its own problem.
+fn obstacles_of_silent_standbys(
+    now: Instant,
+    supervisor: &Supervisor,
+) -> Vec<(&str, &Reason<crate::readiness::NoTakeover>)> {
+    let (peers, mut obstacles) = (supervisor.inbound(), Vec::new());
+    let statuses = peers.peer_statuses(now, supervisor.settings());
+    for (node, reply) in supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies()) {
+        let sends = statuses.get(node).is_some_and(|status| status.silent_for.is_none());
+        if !sends && peers.why_rejected(node).is_none() {
+            obstacles.extend(reply.readiness.takeover.as_ref().map(|why| (node, why)));
+        }
+    }
+    obstacles
 }
 
 /// A vote that is pinned on purpose is not a problem.
