@@ -84,6 +84,6 @@ impl Plugin for DrbdPlugin<'_> {
             config::DrbdLine::Device { port, .. } => (!daemon_runs).then_some(port),
             config::DrbdLine::Existing(_) => None,
         };
-        Ok(Survey { port, contents: None })
+        Ok(Survey { port, obstacle: None, contents: None })
     }
 }

@@ -90,6 +90,8 @@ pub struct Advice {
 pub struct Survey {
     /// The TCP port to try on the other data nodes.
     pub port: Option<u16>,
+    /// Why other hosts could not replicate from this one.
+    pub obstacle: Option<String>,
     /// The data, if the deployment must choose among the hosts' copies.
     pub contents: Option<Contents>,
 }

@@ -54,7 +54,7 @@ impl Postgresql {
                 outer_config: Some(instance.config_file())
                     .filter(|path| path.is_file() && !path.starts_with(&instance.data)),
             };
-            Ok(Survey { port: port.and_then(|port| port.parse().ok()), contents: Some(contents) })
+            Ok(Survey { port: port.and_then(|port| port.parse().ok()), obstacle: None, contents: Some(contents) })
         })
     }
 

@@ -46,7 +46,10 @@ impl Plugin for RedisPlugin<'_> {
 
     fn survey(&self, _: bool) -> Result<Survey, String> {
         // `check` reports a configuration that cannot be read.
-        let loaded = self.line().and_then(|line| line.load());
-        Ok(Survey { port: loaded.ok().map(|(settings, _)| settings.port()), contents: None })
+        let Ok((settings, _)) = self.line().and_then(|line| line.load()) else {
+            return Ok(Survey { port: None, obstacle: None, contents: None });
+        };
+        let obstacle = settings.why_unreachable().map(|why| format!("{why} in {}", self.path));
+        Ok(Survey { port: Some(settings.port()), obstacle, contents: None })
     }
 }

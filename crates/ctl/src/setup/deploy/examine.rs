@@ -141,6 +141,9 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
         Part::Replicated { path, .. } => {
             let survey = plugin_of(part).ok_or("the part does not replicate")?.survey(facts.daemon.is_some())?;
             facts.errors.extend(survey.port.into_iter().flat_map(|port| blocked_data_nodes(resource, port)));
+            if resource.data_nodes().count() > 1 {
+                facts.errors.extend(survey.obstacle);
+            }
             let Some(found) = survey.contents else { return Ok(()) };
             facts.databases.push(Database {
                 resource: resource.name.clone(),
@@ -202,10 +205,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocked_port_of_redis_is_found() {
+    fn blocked_port_and_loopback_bind_of_redis_are_found() {
         let (lab, peer) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let (file, target) = (lab.path().join("redis.conf"), peer.local_addr().unwrap());
-        std::fs::write(&file, format!("dir /\nport {}\n", target.port())).unwrap();
+        std::fs::write(&file, format!("dir /\nrequirepass x\nport {}\n", target.port())).unwrap();
         let text = format!("node a 127.0.0.2\nnode b 127.0.0.1\nresource r {{\nredis {file:?} user=root\n}}");
         let resource = load(&text, &NodeName::new("a").unwrap()).config.unwrap().resources.remove(0);
         let errors = || {
@@ -218,5 +221,8 @@ mod tests {
         rustix::net::listen(&peer, 0).unwrap();
         let found = errors();
         assert!(found.starts_with(&format!("cannot reach TCP port {} of b", target.port())), "{found}");
+        drop(peer);
+        std::fs::write(&file, format!("dir /\nbind 127.0.0.1 -::1\nport {}\n", target.port())).unwrap();
+        assert!(errors().contains("listens only on loopback"));
     }
 }
