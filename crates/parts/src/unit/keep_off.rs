@@ -38,7 +38,7 @@ pub fn keep_off(unit: &str, resource: &str) -> Result<(), String> {
     systemctl(&["daemon-reload"]).map(drop)
 }
 
-/// The units among `candidates` whose start command has `argument`, each with whether it is running.
+/// The units among `candidates` whose start command names the file `argument`, each with whether it is running.
 pub(crate) fn units_with_argument(candidates: &[String], argument: &str) -> Result<Vec<(String, bool)>, String> {
     if !super::needs_upkeep() {
         return Ok(Vec::new());
@@ -47,8 +47,30 @@ pub(crate) fn units_with_argument(candidates: &[String], argument: &str) -> Resu
     args.extend(candidates.iter().map(String::as_str));
     let matching = |unit: &str| {
         let property = |name: &str| unit.lines().find_map(|line| line.strip_prefix(name));
-        property("ExecStart=")?.split(' ').find(|word| *word == argument)?;
+        property("ExecStart=")?.split(' ').find(|word| is_same_file(word, argument))?;
         Some((property("Id=")?.to_owned(), property("MainPID=")? != "0"))
     };
     Ok(systemctl(&args)?.split("\n\n").filter_map(matching).collect())
+}
+
+fn is_same_file(word: &str, path: &str) -> bool {
+    let real = |path: &str| std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
+    word.starts_with('/') && real(word) == real(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_is_recognized_under_another_spelling() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| format!("{}/{name}", directory.path().display());
+        std::fs::write(path("file"), "").unwrap();
+        std::os::unix::fs::symlink("file", path("link")).unwrap();
+        assert_eq!(
+            ["/file", "link", "other"].map(|name| is_same_file(&path("file"), &path(name))),
+            [true, true, false]
+        );
+    }
 }
