@@ -20,7 +20,7 @@ use crate::backoff::Backoff;
 
 /// The time after which the primary's next address is tried. By default it delays a full synchronization by 5 s.
 const NEXT_HOST_AFTER: Duration = Duration::from_secs(10);
-/// That time doubles after each round of addresses. A primary may delay the synchronization for longer,
+/// `NEXT_HOST_AFTER` doubles after each round of addresses. A primary may delay the synchronization for longer,
 /// for example while it rewrites a large log, and each change of the address begins that wait again.
 const PATIENCE: Backoff = Backoff { first: NEXT_HOST_AFTER, max: Duration::from_secs(160) };
 /// The interval for repeating SIGTERM. The server ignores the signal if it cannot save.

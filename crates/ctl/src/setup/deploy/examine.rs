@@ -217,7 +217,7 @@ mod tests {
             facts.errors.concat()
         };
         assert_eq!(errors(), "");
-        // That connection fills a queue of this size. Linux then drops requests, as a firewall does.
+        // The earlier connection fills a queue of this size. Linux then drops requests, as a firewall does.
         rustix::net::listen(&peer, 0).unwrap();
         let found = errors();
         assert!(found.starts_with(&format!("cannot reach TCP port {} of b", target.port())), "{found}");
