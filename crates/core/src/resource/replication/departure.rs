@@ -16,6 +16,7 @@ use crate::event::Event;
 use crate::lease::in_sync::InSyncSet;
 use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::two_node::is_pair;
+use crate::readiness::NoTakeover;
 use crate::replication::{CopyState, Goal, Member, Position, ReplicaStatus};
 use crate::resource::Context;
 use crate::role::quorum::Quorum;
@@ -178,7 +179,15 @@ impl Replicas {
     fn has_successor_to_pin(&self, facts: &Facts<'_>) -> bool {
         facts.settings.pins_only_copy()
             && !is_pair(facts.voters.len())
-            && self.standbys(facts).any(|(node, status)| facts.is_eligible_node(node) && status.cleared.is_some())
+            && self.standbys(facts).any(|(node, status)| self.may_succeed(facts, node) && status.cleared.is_some())
+    }
+
+    /// The last reply of a member that has just rejoined still says that it cannot take over. If it has no quorum
+    /// without this node, only a `stop` or `drain` rules it out.
+    fn may_succeed(&self, facts: &Facts<'_>, node: &str) -> bool {
+        let obstacle = facts.quorum().and_then(|quorum| quorum.why_no_takeover(node));
+        let is_restricted = obstacle.is_some_and(|why| why.kind == NoTakeover::Restricted);
+        facts.is_eligible_node(node) || (is_member(facts, node) && !is_restricted && !self.keeps_quorum(facts))
     }
 
     fn is_vote_needed(&self, facts: &Facts<'_>, departure: &Departure) -> bool {

@@ -52,6 +52,25 @@ fn one_of_the_last_two_voters_serves_after_the_shutdown_of_the_other() {
 }
 
 #[test]
+fn primary_votes_for_a_standby_that_has_only_just_rejoined() {
+    for delay_ms in [0, 50, 100, 200, 400, 800] {
+        let mut cluster = Cluster::without_third("witness", PINNED);
+        cluster.net.nodes.iter_mut().for_each(|node| node.write_time = ms(100));
+        cluster.shut_down(&[B], 4000);
+        cluster.power_on(B);
+        let has_rejoined = (0..200).any(|_| {
+            cluster.run(50);
+            let set = cluster.net.resource(B, RESOURCE).inbound().in_sync().newest();
+            set.is_some_and(|set| set.member_on("b").is_some())
+        });
+        assert!(has_rejoined, "{}", cluster.logs());
+        cluster.run(delay_ms);
+        cluster.shut_down(&[A], 6000);
+        assert!(cluster.run(10_000), "{delay_ms}: {}", cluster.logs());
+    }
+}
+
+#[test]
 fn last_node_serves_after_two_have_shut_down_together() {
     for (third, nodes) in [("witness", [B, C]), ("node", [B, C]), ("witness", [A, C]), ("node", [A, B])] {
         let mut cluster = Cluster::running(third, PINNED);
