@@ -128,12 +128,18 @@ fn test_exec_accepts_the_example_and_finds_mistakes() {
 }
 
 /// A copy is a state and an offset. `demote` makes a last write, which only the test delivers.
+/// `follow` is repeated when a copy joins the in-sync set, and must not deliver that write.
 const SLOW_COPY: &str = r#"n=$HASTMON_NODE; state=$(cat $n.state)
 put() { echo $2 >$1.$$ && mv $1.$$ $1; }
 case $1 in
 status) [ $state = writable ]; exit ;;
 position) echo state=$state; echo copy=$n; echo offset=$(cat $n.offset) ;;
-follow) if [ "$3" ]; then put $n.offset $(cat $3.offset); put $n.state streaming; else put $n.state standby; fi ;;
+follow)
+    if [ -z "$3" ]; then
+        put $n.state standby
+    elif [ $state != streaming ]; then
+        put $n.offset $(cat $3.offset); put $n.state streaming
+    fi ;;
 promote) put $n.state writable ;;
 kill) put $n.state standby ;;
 demote)
