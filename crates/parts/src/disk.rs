@@ -79,6 +79,12 @@ impl DiskWatch {
         }
     }
 
+    /// Whether [`complete`](Self::complete) would add no fault.
+    pub(crate) fn is_sound(&self) -> bool {
+        let state = self.state();
+        state.found.is_none() && state.pending.as_ref().is_none_or(|test| now() <= test.began + SLOW_AFTER)
+    }
+
     /// Adds the present fault to a report. Never waits for a disk.
     #[must_use]
     pub fn complete(&self, mut report: Report) -> Report {

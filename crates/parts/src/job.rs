@@ -1,8 +1,16 @@
 //! Work that may block for longer than a step, and that can be repeated if this process is killed.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
+
+static ENDED: AtomicUsize = AtomicUsize::new(0);
+
+/// The number of this process's jobs that have ended. A new result waits for a step whenever it has changed.
+pub(crate) fn ended() -> usize {
+    ENDED.load(Ordering::Acquire)
+}
 
 /// Work in a thread, which has the credentials of the thread that started it.
 pub(crate) struct Job<T>(Receiver<Result<T, String>>);
@@ -12,7 +20,10 @@ impl<T: Send + 'static> Job<T> {
     pub(crate) fn try_start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<Self, String> {
         let (sender, receiver) = channel();
         // With the box, the code that starts a thread is compiled only once.
-        let work: Box<dyn FnOnce() + Send> = Box::new(move || _ = sender.send(work()));
+        let work: Box<dyn FnOnce() + Send> = Box::new(move || {
+            let _ = sender.send(work());
+            ENDED.fetch_add(1, Ordering::Release);
+        });
         match thread::Builder::new().spawn(work) {
             Ok(_) => Ok(Self(receiver)),
             Err(error) => Err(format!("cannot start a thread: {error}")),

@@ -44,6 +44,8 @@ const FAST_INTERVAL: Duration = Duration::from_millis(20);
 const FAST_SCRIPT_INTERVAL: Duration = Duration::from_millis(250);
 /// How long steps stay fast. It covers a switchover.
 const FAST_TIME: Duration = Duration::from_secs(3);
+/// The longest time between two steps of a copy that [is idle](Replica::is_idle). Some faults show only in a step.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// An unchanged report is repeated after this time, which shows that the helper works.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(800);
 /// How long a helper without a daemon keeps working on [`Goal::Stop`]. A large server needs that to save its data.
@@ -149,7 +151,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
     let is_script = matches!(setup.part, Part::ReplicatedExec(_));
     let (fast, usual) = if is_script { (FAST_SCRIPT_INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
     let (mut opened, mut last, mut is_ending) = (open(setup, &outbox.disk), None::<(u64, Report)>, false);
-    let [mut changed_at, mut step_at, mut send_at] = [clock::now(); 3];
+    let [mut changed_at, mut step_at, mut send_at, mut stepped_at] = [clock::now(); 4];
     loop {
         let first = goals.recv_timeout(step_at.min(send_at).since(clock::now()));
         for order in first.into_iter().chain(goals.try_iter()) {
@@ -163,7 +165,15 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
                 (changed_at, step_at) = (clock::now(), clock::now());
             }
         }
-        if clock::now() >= step_at {
+        let now = clock::now();
+        if now >= step_at
+            && may_skip(now.since(changed_at), now.since(stepped_at))
+            && opened.as_mut().is_ok_and(|(_, replica)| replica.is_idle())
+        {
+            step_at = now + usual;
+        }
+        if now >= step_at {
+            stepped_at = now;
             opened = opened.or_else(|_| open(setup, &outbox.disk));
             let mut report = match &mut opened {
                 Ok((_lock, replica)) => {
@@ -193,6 +203,11 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
             send_at = clock::now() + REPEAT_INTERVAL;
         }
     }
+}
+
+/// Whether an idle copy may skip a step, this long after the last change of its goal or state, and after its last step.
+fn may_skip(since_change: Duration, since_step: Duration) -> bool {
+    since_change >= FAST_TIME && since_step < IDLE_INTERVAL
 }
 
 /// The report on a copy whose state cannot be found out.
@@ -231,4 +246,15 @@ fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String
     }
     let plugin = plugin_of(&part).ok_or_else(|| format!("{part} does not replicate"))?;
     plugin.replica(setup, disk)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_copy_takes_a_step_each_second_and_all_steps_after_a_change() {
+        let skips = |(change, step)| may_skip(Duration::from_millis(change), Duration::from_millis(step));
+        assert_eq!([(0, 100), (2900, 20), (9000, 900), (9000, 1000)].map(skips), [false, false, true, false]);
+    }
 }

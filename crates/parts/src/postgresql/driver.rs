@@ -32,6 +32,7 @@ use super::slots::{self, Slots};
 use super::takeover::{self, Takeover};
 use super::{check, control, debian, files, mounts, promotion, unlogged};
 use crate::disk::DiskWatch;
+use crate::idle::Idle;
 use crate::kept::KeptData;
 use crate::unchanged::Unchanged;
 
@@ -57,6 +58,7 @@ pub(super) struct Driver {
     takeover: Takeover,
     disk: DiskWatch,
     checkpoint: EarlyCheckpoint,
+    idle: Idle,
     /// The end of the data whose unlogged tables may be emptied. It spares a repeated start a second confirmation.
     approved_start: Option<Position>,
     /// The data that this step has found.
@@ -83,6 +85,7 @@ impl Driver {
             takeover: Takeover::default(),
             disk,
             checkpoint: EarlyCheckpoint::default(),
+            idle: Idle::default(),
             approved_start: None,
             data: None,
             last: Report::default(),
@@ -121,6 +124,9 @@ impl Driver {
         self.instance.create_directories(matches!(goal, Goal::Follow { .. }))?;
         self.data = None;
         let found = account.act(|| {
+            let Instance { data, side, .. } = &self.instance;
+            let [wal, global, slots] = ["pg_wal", "global", "pg_replslot"].map(|name| data.join(name));
+            self.idle.begin_step(&[data.clone(), side.clone(), wal, global, slots]);
             // A promotion may be announced during the step.
             let found = (!self.is_being_promoted(goal))
                 .then(|| known.and_then(|()| self.advance(goal, evidence)).unwrap_or_else(failed));
@@ -139,6 +145,11 @@ impl Driver {
     /// Whether the server has the settings, the role and the access rules that it is going to get.
     pub(super) fn is_prepared(&self) -> bool {
         self.running.as_ref().is_none_or(|running| running.upkeep.has_run || !running.gets_upkeep)
+    }
+
+    /// Whether another step would find the same as the last one.
+    pub(super) fn is_idle(&self) -> bool {
+        self.idle.lasts()
     }
 
     fn is_being_promoted(&self, goal: &Goal) -> bool {
@@ -177,6 +188,7 @@ impl Driver {
         seen.is_damaged = matches!(directory, Directory::Damaged(_));
         self.observe_clearance(goal, postmaster.as_ref(), &mut seen);
         self.observe_primary(goal, (&directory, &marks), &mut seen)?;
+        self.slots.primary_has_none = evidence.primary_has_no_slots;
         let (step, refused) = decide(goal, &seen, evidence);
         let mut report = self.act(step, goal, (&seen, &marks, &directory), postmaster.as_ref()).unwrap_or_else(failed);
         if self.data.is_some() && may_change {
@@ -187,6 +199,15 @@ impl Driver {
             let is_done = self.checkpoint.step(&self.instance, postmaster, evidence.wants_checkpoint);
             report.needs_checkpoint =
                 report.state == CopyState::Writable && (!is_done || slots::has_new(&self.instance));
+            let writer = self.data.and_then(|data| data.copy).filter(|_| report.state == CopyState::Writable);
+            report.has_no_slots = writer.is_some_and(|copy| slots::has_only_own(&self.instance, &self.cluster, copy));
+            if !evidence.wants_checkpoint
+                && let Some(running) = &self.running
+                && let Some(mut pids) = running.idle_processes(&report, self.cluster.peers.len())
+            {
+                pids.push(postmaster.pid.as_raw_pid());
+                self.idle.enter(&pids);
+            }
         }
         Ok(self.describe_obstacles(report, &directory, refused))
     }

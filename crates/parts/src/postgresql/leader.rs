@@ -16,6 +16,8 @@ use crate::unchanged::Unchanged;
 
 /// A standby replies every second. After this long without a reply it no longer counts as a follower.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A reply that is older than this may be the last one, so the primary is not idle.
+const REPLY_INTERVAL: Duration = Duration::from_secs(1);
 /// A server whose write to the WAL takes this long has a hanging disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// A change of the standby list that takes this long is reported.
@@ -43,6 +45,8 @@ pub(super) struct Leader {
     checkpoint: Option<Connection>,
     has_checkpoint: bool,
     subscriptions: Subscriptions,
+    /// The WAL senders of the standbys that had replied in time and had everything, unless the last step left work undone.
+    pub(super) idle_senders: Vec<i32>,
 }
 
 impl Leader {
@@ -79,6 +83,10 @@ impl Leader {
             self.checkpoint = None;
         }
         let followers = self.followers(connection)?;
+        let is_replicated = is_writing != "t" && followers.iter().all(|(_, flushed)| *flushed >= offset);
+        if !is_replicated || waits_since.is_none() || !self.has_checkpoint {
+            self.idle_senders.clear();
+        }
         let on_disk = |member: &Member| followers.iter().find(|(copy, _)| *copy == member.copy).map(|found| found.1);
         let reached = wait_for.and_then(|all| all.iter().try_fold(offset, |least, one| Some(least.min(on_disk(one)?))));
         let floor = reached.and_then(|reached| self.raise_floor(inserted, reached));
@@ -123,10 +131,15 @@ impl Leader {
              WHERE s.state = 'streaming' AND usesysid = to_regrole('{ROLE}')"
         ))?;
         self.replies.retain(|sender, _| rows.iter().any(|row| row.first() == Some(sender)));
+        self.idle_senders.clear();
         let follower = |row: Vec<String>| {
             let [sender, name, flushed, replied] = <[String; 4]>::try_from(row).ok()?;
-            let is_recent = self.replies.entry(sender).or_default().age(replied) < REPLY_TIMEOUT;
-            is_recent.then_some((copy_of(&name)?, parse_lsn(&flushed)?))
+            let age = self.replies.entry(sender.clone()).or_default().age(replied);
+            let found = (copy_of(&name)?, parse_lsn(&flushed)?);
+            if age < REPLY_INTERVAL {
+                self.idle_senders.extend(sender.parse::<i32>().ok());
+            }
+            (age < REPLY_TIMEOUT).then_some(found)
         };
         Ok(rows.into_iter().filter_map(follower).collect())
     }

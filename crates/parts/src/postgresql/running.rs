@@ -54,6 +54,19 @@ impl Running {
         }
     }
 
+    /// The processes that replicate, if the step that made `report` found nothing to wait for. A primary waits for any of its
+    /// `peers` that is missing, because a new connection causes no event.
+    pub(super) fn idle_processes(&self, report: &Report, peers: usize) -> Option<Vec<i32>> {
+        match (report.state, &self.leader) {
+            _ if report.detail.is_some() || report.backlog.is_some() => None,
+            (CopyState::Writable, Some(leader)) if leader.idle_senders.len() >= peers.max(1) => {
+                Some(leader.idle_senders.clone())
+            }
+            (CopyState::Streaming, _) => Some(vec![self.standby.receiver()?]),
+            _ => None,
+        }
+    }
+
     /// A step for a server whose promotion has begun. `last` is the previous report.
     pub(super) fn as_primary(
         &mut self,

@@ -7,7 +7,7 @@ use hastmon_replica::{CopyId, Member, Upstream, Warning, WarningKind};
 use rustix::process::Signal;
 
 use self::mirror::{Round, SlotFile};
-use super::cluster::{ROLE, SLOT_PREFIX, slot_name};
+use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
 use super::connection::{Connection, QueryError};
 use super::control::{Control, birth_time};
 use super::instance::Instance;
@@ -67,6 +67,12 @@ pub(super) fn has_new(instance: &Instance) -> bool {
     !are_local(instance) && births.any(|(birth, _)| birth.unsigned_abs().abs_diff(clock) < MIRRORED_AFTER)
 }
 
+/// Whether the primary is known to have no slots but those for the other nodes.
+pub(super) fn has_only_own(instance: &Instance, cluster: &Cluster, copy: CopyId) -> bool {
+    let Ok(slots) = files::list(&instance.data.join("pg_replslot")) else { return false };
+    slots.iter().all(|path| cluster.peers.iter().any(|(node, _)| slot_name(node, copy) == files::name(path)))
+}
+
 /// Makes the slots of a former primary mirrors, and keeps only a standby's settings for slots.
 pub(super) fn prepare_start(instance: &Instance) -> Result<(), String> {
     if Control::read(instance).is_some_and(Control::was_writable) {
@@ -80,6 +86,8 @@ pub(super) fn prepare_start(instance: &Instance) -> Result<(), String> {
 /// The mirroring on one node.
 #[derive(Default)]
 pub(super) struct Slots {
+    /// The primary reports that it has no slots of users.
+    pub(super) primary_has_none: bool,
     task: Option<(Upstream, Job<Round>)>,
     due: Duration,
     next_restart: Duration,
@@ -115,11 +123,20 @@ impl Slots {
                 self.warnings.first().map_or("", |first| first.text.as_str()),
             );
         }
-        if self.task.is_none() && now() >= self.due && !are_local(instance) {
+        if self.task.is_none() && now() >= self.due && !are_local(instance) && self.needs_round(instance) {
             let (instance, postmaster, source) = (instance.clone(), postmaster.clone(), primary.clone());
             self.task = Some((primary.clone(), Job::start(move || mirror::round(&instance, &postmaster, &source))));
         }
         self.warnings.clone()
+    }
+
+    /// A round starts psql and logs in to the primary, so there is none without slots or mirrors. The first round clears the
+    /// problem that an earlier helper has recorded.
+    fn needs_round(&self, instance: &Instance) -> bool {
+        if !self.primary_has_none || self.due.is_zero() || !self.warnings.is_empty() {
+            return true;
+        }
+        !files::read_text(&instance.path(Entry::Slots)).is_ok_and(|mirrors| mirrors.is_empty())
     }
 
     /// The server loads slots only when it starts.

@@ -58,6 +58,11 @@ pub(super) struct Standby {
 }
 
 impl Standby {
+    /// The WAL receiver of the last [`sample`](Self::sample).
+    pub(super) fn receiver(&self) -> Option<i32> {
+        self.last_receiver.as_ref()?.parse().ok()
+    }
+
     /// `source` is the one in the server's files.
     pub(super) fn sample_from_outside(&mut self, seen: Outside, source: Source) -> Sample {
         let age = self.stream.age((seen.is_streaming, source.clone()));
