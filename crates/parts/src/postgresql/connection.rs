@@ -1,6 +1,10 @@
 //! A superuser's connection to the local server, over its Unix socket. Every wait has a time limit, and a connection
 //! stays usable after a timeout, so that a slow server is not burdened with new connections.
 
+mod abandoned;
+mod home;
+mod overrides;
+
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -11,6 +15,9 @@ use postgres_protocol::message::backend::{DataRowBody, ErrorResponseBody, Messag
 use postgres_protocol::message::frontend;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use self::abandoned::PendingLogin;
+pub(super) use self::home::Home;
+use self::overrides::Purpose;
 use super::instance::Instance;
 use super::password::Password;
 use super::processes::Postmaster;
@@ -19,30 +26,28 @@ use crate::program::{last_lines, now};
 /// The time limit of a query that needs no disk. A step of the replica should not take much longer.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Keeps the queries of every superuser's session unambiguous, and out of the server's log.
-const COMMON: [(&str, &str); 6] = [
-    ("application_name", "hastmon"),
-    ("search_path", "pg_catalog"),
-    ("default_transaction_isolation", "read committed"),
-    ("log_statement", "none"),
-    ("log_min_duration_statement", "-1"),
-    ("log_replication_commands", "off"),
-];
-/// Makes the session independent of the administrator's defaults, so that it also works when no client can log in.
-const SESSION: [(&str, &str); 5] = [
-    ("synchronous_commit", "local"),
-    ("default_transaction_read_only", "off"),
-    ("statement_timeout", "0"),
-    ("session_preload_libraries", ""),
-    ("local_preload_libraries", ""),
-];
-/// A session that stands for a client keeps those defaults. It must end before a `DROP DATABASE` gives up, after 5 s.
-const CLIENT_SESSION: [(&str, &str); 1] = [("statement_timeout", "2s")];
+/// The database of hastmon's sessions, and their first choice while that one is locked, closed or missing.
+pub(super) const USUAL_DATABASE: &str = "postgres";
+const OTHER_DATABASE: &str = "template1";
+/// No login begins while the server still has this many abandoned ones for the same database. A check also counts those
+/// for other databases, and never adds a second one, so it cannot use up the logins that a failover needs.
+const MAX_ABANDONED: usize = 2;
 
+/// The locks that make a login wait, or whose holder waits for all sessions to leave: the database's OID, and whether the
+/// lock is on one of its catalogs. 1262 is `pg_database`. The query reads no table, so no lock delays it.
+pub(super) const DATABASE_LOCKS: &str = "SELECT coalesce(objid, database) AS id, relation IS NOT NULL AS is_catalog
+    FROM pg_lock_status() WHERE (locktype = 'object' AND classid = 1262 AND mode IN ('ShareLock', 'AccessExclusiveLock'))
+        OR (locktype = 'relation' AND relation < 16384 AND database <> 0 AND mode = 'AccessExclusiveLock')";
+/// Takes queries out of the classes that pgaudit records, if it is loaded.
+const OMIT_READS: &str = "SELECT set_config('pgaudit.log', classes || ',-read,-function,-misc', false)
+    FROM current_setting('pgaudit.log', true) classes WHERE classes <> ''";
+
+/// The SQLSTATEs of a login to a database that is missing, or that admits nobody.
+const UNUSABLE_DATABASE: [&str; 2] = ["3D000", "55000"];
 /// The SQLSTATE of a server without a free connection, and the class of a refused login.
 pub(super) const TOO_MANY_CONNECTIONS: &str = "53300";
 const NOT_AUTHORIZED: &str = "28";
-/// The SQLSTATE of a role that may not make the settings of [`COMMON`].
+/// The SQLSTATE of a role that may not make the settings of [`overrides`].
 const NOT_PRIVILEGED: &str = "42501";
 
 /// The values of one row. NULL is an empty string.
@@ -81,12 +86,79 @@ impl From<QueryError> for String {
     }
 }
 
+/// The parameters of a superuser's login.
+struct Login {
+    instance: Instance,
+    postmaster: Postmaster,
+    database: String,
+    /// Another database would do as well.
+    may_move: bool,
+    is_sender: bool,
+    purpose: Purpose,
+}
+
+impl Login {
+    /// Without a `database`, the login goes to the present [`Home`].
+    fn new(instance: &Instance, postmaster: &Postmaster, database: Option<&str>) -> Self {
+        Self {
+            instance: instance.clone(),
+            postmaster: postmaster.clone(),
+            database: database.map_or_else(|| Home::database(postmaster.pid), str::to_owned),
+            may_move: database.is_none(),
+            is_sender: false,
+            purpose: Purpose::Work,
+        }
+    }
+
+    fn begin(self) -> Result<Connection, QueryError> {
+        let (instance, postmaster, database) = (&self.instance, &self.postmaster, self.database.as_str());
+        if abandoned::targets(postmaster.pid).iter().filter(|target| *target == database).count() >= MAX_ABANDONED {
+            return Err(QueryError::Timeout);
+        }
+        let mut parameters: Vec<(&str, &str)> = overrides::of(self.purpose, instance.major());
+        parameters.extend([("user", instance.superuser()), ("database", database)]);
+        if self.is_sender {
+            parameters.extend([("replication", "database"), ("wal_sender_timeout", "60s")]);
+        }
+        let mut message = BytesMut::new();
+        frontend::startup_message(parameters, &mut message)?;
+        let password = Password::new(instance, postmaster, database);
+        let connection = Connection::begin(dial(postmaster)?, &message, password)?.counted(postmaster, database)?;
+        Ok(Connection { login: Some(self), ..connection })
+    }
+
+    /// Changes the login so that it avoids an error. Returns whether that is possible.
+    fn avoid(&mut self, code: &str) -> bool {
+        if code == TOO_MANY_CONNECTIONS && !self.is_sender && self.purpose != Purpose::Client {
+            // WAL senders have a limit of their own.
+            self.is_sender = true;
+        } else if UNUSABLE_DATABASE.contains(&code) && self.may_move {
+            (self.database, self.may_move) = (other_database(&self.database).to_owned(), false);
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+/// The database to try in place of `database`, if the server cannot be asked.
+pub(super) fn other_database(database: &str) -> &'static str {
+    if database == USUAL_DATABASE { OTHER_DATABASE } else { USUAL_DATABASE }
+}
+
+/// Whether a check may log in to a database or an address; see [`MAX_ABANDONED`].
+pub(super) fn may_try(postmaster: &Postmaster, target: &str) -> bool {
+    let waiting = abandoned::targets(postmaster.pid);
+    waiting.len() < MAX_ABANDONED && !waiting.iter().any(|other| other == target)
+}
+
 pub(super) struct Connection {
     stream: UnixStream,
     input: BytesMut,
     password: Password,
-    /// The login as a WAL sender, for when all ordinary connections are in use. Those have a limit of their own.
-    fallback: Option<(Postmaster, BytesMut)>,
+    /// `None` for an ordinary role.
+    login: Option<Login>,
+    pending: PendingLogin,
     /// The server has refused the role or its password.
     pub(super) is_denied: bool,
     /// The SQLSTATE of the last error.
@@ -101,46 +173,37 @@ pub(super) struct Connection {
 impl Connection {
     /// Begins to log in.
     pub(super) fn open(instance: &Instance, postmaster: &Postmaster) -> Result<Self, QueryError> {
-        Self::open_with(instance, postmaster, "postgres", false)
+        Login::new(instance, postmaster, None).begin()
     }
 
     /// Like [`open`](Self::open), for a session that also accepts replication commands.
     pub(super) fn open_replication(instance: &Instance, postmaster: &Postmaster) -> Result<Self, QueryError> {
-        Self::open_with(instance, postmaster, "postgres", true)
+        Login { is_sender: true, ..Login::new(instance, postmaster, None) }.begin()
     }
 
     /// Like [`open`](Self::open), for another database.
     pub(super) fn open_database(instance: &Instance, postmaster: &Postmaster, name: &str) -> Result<Self, QueryError> {
-        Self::open_with(instance, postmaster, name, false)
+        Login::new(instance, postmaster, Some(name)).begin()
     }
 
-    fn open_with(
-        instance: &Instance,
-        postmaster: &Postmaster,
-        database: &str,
+    /// Begins to log in for routine queries, which are not audited. Without a `database`, any will do.
+    pub(super) fn open_to_watch(
+        (instance, postmaster): (&Instance, &Postmaster),
+        database: Option<&str>,
         is_sender: bool,
     ) -> Result<Self, QueryError> {
-        let login = |is_sender| {
-            let (mut message, mode) = (BytesMut::new(), if is_sender { "database" } else { "false" });
-            let own = [("user", instance.superuser()), ("database", database), ("replication", mode)];
-            frontend::startup_message(own.into_iter().chain(COMMON).chain(SESSION), &mut message).map(|()| message)
-        };
-        let fallback = if is_sender { None } else { Some((postmaster.clone(), login(true)?)) };
-        let password = Password::new(instance, postmaster, database);
-        Ok(Self { fallback, ..Self::begin(dial(postmaster)?, &login(is_sender)?, password)? })
+        Login { is_sender, purpose: Purpose::Watch, ..Login::new(instance, postmaster, database) }.begin()
     }
 
     /// Like [`open_database`](Self::open_database), with the defaults that a client would get.
     pub(super) fn open_as_client(instance: &Instance, postmaster: &Postmaster, name: &str) -> Result<Self, QueryError> {
-        let (mut login, own) = (BytesMut::new(), [("user", instance.superuser()), ("database", name)]);
-        frontend::startup_message(own.into_iter().chain(COMMON).chain(CLIENT_SESSION), &mut login)?;
-        Self::begin(dial(postmaster)?, &login, Password::new(instance, postmaster, name))
+        Login { purpose: Purpose::Client, ..Login::new(instance, postmaster, Some(name)) }.begin()
     }
 
     /// Begins to log in as an ordinary role, on a non-blocking socket.
     pub(super) fn open_as(stream: UnixStream, role: &str, password: &str) -> Result<Self, QueryError> {
         let mut login = BytesMut::new();
-        frontend::startup_message([("user", role), ("database", "postgres"), COMMON[0]], &mut login)?;
+        frontend::startup_message([("user", role), ("database", USUAL_DATABASE), overrides::NAME], &mut login)?;
         Self::begin(stream, &login, Password::known(role, password))
     }
 
@@ -150,13 +213,36 @@ impl Connection {
             stream,
             input: BytesMut::new(),
             password,
-            fallback: None,
+            login: None,
+            pending: PendingLogin::default(),
             is_denied: false,
             error_code: String::new(),
             is_busy: true,
             timeout: QUERY_TIMEOUT,
             backend: 0,
         })
+    }
+
+    /// Makes [`may_try`] count this login if it is abandoned.
+    pub(super) fn counted(self, postmaster: &Postmaster, target: &str) -> Result<Self, QueryError> {
+        Ok(Self { pending: PendingLogin::new(postmaster.pid, target, &self.stream)?, ..self })
+    }
+
+    pub(super) fn database(&self) -> &str {
+        self.login.as_ref().map_or(USUAL_DATABASE, |login| login.database.as_str())
+    }
+
+    /// Keeps this session's further queries out of the audit log. Changes of rows, objects and roles are still recorded.
+    pub(super) fn omit_reads_from_audit(&mut self) -> Result<(), QueryError> {
+        self.query(OMIT_READS).map(drop)
+    }
+
+    /// The statements that make an ordinary role independent of a database's settings and login triggers.
+    pub(super) fn role_settings(&self, role: &str) -> String {
+        let settings = overrides::basic(self.login.as_ref().and_then(|login| login.instance.major()));
+        let statements: Vec<_> =
+            settings.iter().map(|(name, value)| format!("ALTER ROLE {role} SET {name} = '{value}'")).collect();
+        statements.join("; ")
     }
 
     /// Gives up the non-blocking socket, for a caller that reads the result of [`send`](Self::send) itself.
@@ -212,7 +298,10 @@ impl Connection {
         while self.is_busy {
             match Message::parse(&mut self.input)? {
                 None => self.receive(until)?,
-                Some(Message::ReadyForQuery(_)) => (self.is_busy, self.fallback) = (false, None),
+                Some(Message::ReadyForQuery(_)) => {
+                    self.is_busy = false;
+                    self.pending.note_answer();
+                }
                 Some(Message::DataRow(row)) => rows.push(values(&row)?),
                 Some(Message::BackendKeyData(key)) => self.backend = key.process_id(),
                 Some(Message::ErrorResponse(error)) => self.on_error(&error)?,
@@ -228,13 +317,15 @@ impl Connection {
     fn on_error(&mut self, error: &ErrorResponseBody) -> Result<(), QueryError> {
         let (code, text) = (error_field(error, b'C')?, error_field(error, b'M')?);
         self.error_code.clone_from(&code);
-        match self.fallback.take() {
-            Some((postmaster, login)) if code == TOO_MANY_CONNECTIONS => {
-                (self.stream, self.input) = (dial(&postmaster)?, BytesMut::new());
-                Ok(self.stream.write_all(&login)?)
+        self.pending.note_answer();
+        let is_login = self.backend == 0;
+        match self.login.take_if(|login| is_login && login.avoid(&code)) {
+            Some(login) => {
+                *self = login.begin().map_err(String::from)?.with_timeout(self.timeout);
+                Ok(())
             }
             _ if code.starts_with(NOT_AUTHORIZED) => Err(self.deny(&text)),
-            _ if self.backend == 0 && code == NOT_PRIVILEGED => {
+            _ if is_login && code == NOT_PRIVILEGED => {
                 Err(format!("hastmon's role is no superuser ({text}): set superuser=NAME").into())
             }
             _ => Err(format!("the server reports: {text}").into()),
@@ -243,6 +334,7 @@ impl Connection {
 
     fn deny(&mut self, why: &str) -> QueryError {
         self.is_denied = true;
+        self.pending.note_answer();
         self.password.explain(why).into()
     }
 

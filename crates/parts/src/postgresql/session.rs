@@ -1,10 +1,13 @@
 //! The connection to one running server in one role, and the detection of a server that hangs.
+//!
+//! The session leaves a database that a user's statement has locked. It logs in elsewhere first, so that the server is
+//! never unobserved.
 
 use std::time::Duration;
 
 use rustix::process::Pid;
 
-use super::connection::{Connection, Ping, QueryError};
+use super::connection::{Connection, DATABASE_LOCKS, Home, Ping, QueryError, USUAL_DATABASE, other_database};
 use super::instance::Instance;
 use super::processes::Postmaster;
 use crate::program::now;
@@ -14,11 +17,21 @@ use crate::program::now;
 pub(super) const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between two tests of the postmaster. Each makes it fork.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// The time between two searches for a statement that needs the session's database. Such a statement fails after 5 s.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A session without an answer for this long may be waiting for a lock, so another database is tried.
+const MOVE_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) struct Session {
     pid: Pid,
     is_promoted: bool,
     connection: Option<Connection>,
+    home: Home,
+    /// A login to another database, which replaces `connection` when it has finished.
+    successor: Option<Connection>,
+    next_lock_check: Duration,
+    /// Another database has been tried since the last answer.
+    has_tried_elsewhere: bool,
     silent_since: Option<Duration>,
     ping: Option<Ping>,
     unanswered_since: Option<Duration>,
@@ -28,7 +41,19 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn new(postmaster: &Postmaster, is_promoted: bool) -> Self {
         let (pid, next_ping) = (postmaster.pid, now() + PING_INTERVAL);
-        Self { pid, is_promoted, connection: None, silent_since: None, ping: None, unanswered_since: None, next_ping }
+        Self {
+            pid,
+            is_promoted,
+            connection: None,
+            home: Home::new(pid),
+            successor: None,
+            next_lock_check: now() + LOCK_CHECK_INTERVAL,
+            has_tried_elsewhere: false,
+            silent_since: None,
+            ping: None,
+            unanswered_since: None,
+            next_ping,
+        }
     }
 
     pub(super) fn is_for(&self, postmaster: &Postmaster, is_promoted: bool) -> bool {
@@ -41,14 +66,69 @@ impl Session {
         (instance, postmaster): (&Instance, &Postmaster),
         queries: impl FnOnce(&mut Connection) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
-        let open = if self.is_promoted { Connection::open } else { Connection::open_replication };
-        let connection = self.connection.take().map_or_else(|| open(instance, postmaster), Ok);
+        self.finish_move();
+        let is_sender = !self.is_promoted;
+        let open = |database: Option<&str>| Connection::open_to_watch((instance, postmaster), database, is_sender);
+        let connection = self.connection.take().map_or_else(|| open(None), Ok);
         let result = connection.and_then(|connection| queries(self.connection.insert(connection)));
         if matches!(result, Err(QueryError::Failed(_))) {
             self.connection = None;
         }
         self.silent_since = result.is_err().then(|| self.silent_since.unwrap_or_else(now));
+        if let Some(database) = self.better_database()
+            && self.successor.as_ref().is_none_or(|successor| successor.database() != database)
+        {
+            self.successor = open(Some(database.as_str())).ok();
+        }
         result
+    }
+
+    /// The database to move to, if there is a reason to leave the present one.
+    fn better_database(&mut self) -> Option<String> {
+        if let Some(since) = self.silent_since {
+            if now() < since + MOVE_AFTER || self.has_tried_elsewhere {
+                return None;
+            }
+            self.has_tried_elsewhere = true;
+            return Some(other_database(&Home::database(self.pid)).to_owned());
+        }
+        self.has_tried_elsewhere = false;
+        if now() < self.next_lock_check {
+            return None;
+        }
+        self.next_lock_check = now() + LOCK_CHECK_INTERVAL;
+        let connection = self.connection.as_mut()?;
+        self.home.move_to(connection.database());
+        // A failure of this query shows in the next step.
+        if connection.database() == USUAL_DATABASE && connection.query(DATABASE_LOCKS).ok()?.is_empty() {
+            return None;
+        }
+        let best = connection.query(&format!(
+            "SET LOCAL lock_timeout = '100ms';
+             SELECT datname FROM pg_database
+             WHERE datallowconn AND datconnlimit <> -2 AND oid NOT IN (SELECT id FROM ({DATABASE_LOCKS}) locks)
+             ORDER BY datname <> '{USUAL_DATABASE}', datname <> current_database(), oid LIMIT 1"
+        ));
+        match best {
+            Ok(rows) => rows.concat().pop().filter(|best| best != connection.database()),
+            Err(QueryError::Timeout) => None,
+            Err(QueryError::Failed(_)) => Some(other_database(connection.database()).to_owned()),
+        }
+    }
+
+    fn finish_move(&mut self) {
+        let Some(mut successor) = self.successor.take() else { return };
+        match successor.is_idle() {
+            Ok(true) => {
+                self.home.move_to(successor.database());
+                if let Some(old) = self.connection.replace(successor) {
+                    old.close();
+                }
+            }
+            Ok(false) => self.successor = Some(successor),
+            // The session stays where it is, and the next search for locks tries again.
+            Err(_) => {}
+        }
     }
 
     /// Whether all queries have failed for [`HANG_TIMEOUT`].

@@ -1,0 +1,72 @@
+//! The database that this process's sessions use, and the session that the server checks keep between their rounds.
+//!
+//! PostgreSQL does not drop, rename, move or copy a database that has a session. The lasting session notices such a
+//! statement, and chooses another database for all threads.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use rustix::process::Pid;
+
+use super::{Connection, USUAL_DATABASE};
+
+/// The home of each postmaster that has a lasting session.
+static HOMES: Mutex<Vec<(Pid, Weak<Shared>)>> = Mutex::new(Vec::new());
+
+type Shared = Mutex<State>;
+
+struct State {
+    database: String,
+    kept: Option<Connection>,
+}
+
+/// The lasting session owns this value. No connection is kept without it, because nothing would make that give way.
+pub(in crate::postgresql) struct Home(Arc<Shared>);
+
+impl Home {
+    pub(in crate::postgresql) fn new(server: Pid) -> Self {
+        let state = Arc::new(Mutex::new(State { database: USUAL_DATABASE.to_owned(), kept: None }));
+        let mut homes = lock(&HOMES);
+        homes.retain(|(_, home)| home.strong_count() > 0);
+        homes.push((server, Arc::downgrade(&state)));
+        Self(state)
+    }
+
+    /// Directs later logins to `database`, and ends a kept session elsewhere.
+    pub(in crate::postgresql) fn move_to(&self, database: &str) {
+        let mut state = lock(&self.0);
+        database.clone_into(&mut state.database);
+        if let Some(kept) = state.kept.take_if(|kept| kept.database() != database) {
+            kept.close();
+        }
+    }
+
+    pub(in crate::postgresql) fn database(server: Pid) -> String {
+        let Some(state) = find(server) else { return USUAL_DATABASE.to_owned() };
+        lock(&state).database.clone()
+    }
+
+    /// Keeps an idle session for [`take`](Self::take), or ends it. WAL senders are left to the standbys.
+    pub(in crate::postgresql) fn keep(server: Pid, connection: Connection) {
+        if let Some(state) = find(server) {
+            let mut state = lock(&state);
+            if connection.login.as_ref().is_some_and(|login| !login.is_sender && login.database == state.database) {
+                state.kept = Some(connection);
+                return;
+            }
+        }
+        connection.close();
+    }
+
+    pub(in crate::postgresql) fn take(server: Pid) -> Option<Connection> {
+        let state = find(server)?;
+        lock(&state).kept.take()
+    }
+}
+
+fn find(server: Pid) -> Option<Arc<Shared>> {
+    lock(&HOMES).iter().filter(|(pid, _)| *pid == server).find_map(|(_, home)| home.upgrade())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
