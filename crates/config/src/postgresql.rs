@@ -197,6 +197,7 @@ fn check_option(word: &str) -> Result<(), Problem<'_>> {
         "bin" | "config" | "passfile" | "waldir" | "sslrootcert" => (value.starts_with('/'), "an absolute path"),
         "clone" => (value.contains("PGDATA"), "a command in quotes that writes a backup to $PGDATA"),
         "superuser" => (!value.is_empty() && !value.contains('"'), "the name of a database role"),
+        "busy_timeout" => (super::value::parse_duration(value).is_some(), "a time such as 30s or 5m"),
         "slots" => (matches!(value, "failover" | "local"), "failover or local"),
         "user" => (!matches!(value, "" | "root"), "a user other than root"),
         "port" => (value.parse::<u16>().is_ok() && !value.starts_with(['0', '+']), "a number from 1 to 65535"),

@@ -361,7 +361,7 @@ pub(super) enum Problem<'a> {
     DrbdPortTwice { port: u16, other: &'a str },
     #[error("`postgresql` has no option `{}`", clip(.0))]
     #[strum(
-        message = "the options are bin, config, user, superuser, passfile, slots, port, waldir, clone, sslmode and sslrootcert; server settings belong in `pg_setting` lines"
+        message = "the options are bin, config, user, superuser, passfile, slots, port, waldir, clone, busy_timeout, sslmode and sslrootcert; server settings belong in `pg_setting` lines"
     )]
     UnknownPostgresqlOption(&'a str),
     #[error("`{name}` must be {expected}")]

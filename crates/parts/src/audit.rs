@@ -3,8 +3,9 @@
 mod address;
 mod next_start;
 mod rota;
+mod waits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
@@ -16,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 pub(crate) use self::address::{connect_through, not_listening};
 pub(crate) use self::next_start::{Inputs, NextStart, START_TIMEOUT, free_port};
 pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
+use self::waits::Waits;
 use crate::job::Job;
 use crate::program::now;
 use crate::replica::ReplicaSetup;
@@ -60,6 +62,21 @@ pub(crate) struct Memory {
     pub(crate) received: (Duration, u64),
     pub(crate) rota: Rota,
     pub(crate) next_start: NextStart,
+    /// The server's time of its last reload, as the kept session has seen it.
+    pub(crate) reloaded_at: String,
+    /// The last [`Sample::settings`], and when they are read again although no change was seen.
+    pub(crate) settings: BTreeMap<String, Option<String>>,
+    pub(crate) settings_due: Duration,
+    /// The server had no connection left for an ordinary client.
+    pub(crate) is_full: bool,
+    /// The libraries that databases have needed.
+    pub(crate) libraries: BTreeSet<String>,
+    /// The server's state at the last successful login through each address, and the time of that login.
+    pub(crate) logins: BTreeMap<String, (String, Duration)>,
+    /// The commits that wait for a standby.
+    pub(crate) commits: Waits,
+    /// The databases that are missing, or have a locked catalog.
+    pub(crate) unusable: Waits,
 }
 
 /// Work that is repeated in a thread. A round that hangs holds up the later ones.

@@ -71,7 +71,11 @@ fn checks_leave_no_trace_and_find_the_faults_of_a_primary() {
         let logs = || ["a", "b"].map(|node| fs::read(db.path(node, "disk/data.hastmon/server.log")).unwrap());
         let traces = || (sql(db, primary, &["SELECT pg_current_wal_insert_lsn()"]), logs());
         let before = traces();
-        await_visits(db, primary, "template1", 2);
+        // An idle server gets few logins. The directory's new change time makes the next round try every database.
+        db.shell(primary, "touch disk/data/global");
+        await_visits(db, primary, "template1", 1);
+        db.shell(primary, "touch disk/data/global");
+        await_visits(db, primary, "template1", 1);
         traces() == before
     });
 

@@ -13,8 +13,10 @@ pub(crate) const TRY_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUND_TIME: Duration = Duration::from_secs(2);
 /// The number of unchanged subjects that a round tries again. With 20 databases, each has its turn every 15 s.
 const REPEATED: usize = 7;
-/// The same for subjects that have passed since the server's last change. A login is most of the cost of a round.
+/// The same for addresses that have passed since the server's last change.
 const REPEATED_WHEN_IDLE: usize = 2;
+/// While the server does not change, one database is tried in this many rounds. Each login starts a process with empty caches.
+const IDLE_DATABASE_ROUNDS: u64 = 3;
 /// A subject that could not be tested rests for this many rounds, because each refused login is logged.
 const REST_ROUNDS: u64 = 12;
 
@@ -72,7 +74,11 @@ impl Rota {
         failing.sort_unstable();
         others.sort_unstable();
         let outdated = others.iter().take_while(|(round, _)| *round < self.state.1).count();
-        others.truncate(outdated.clamp(REPEATED_WHEN_IDLE, REPEATED));
+        let least = match check {
+            Check::Database => usize::from(self.round.is_multiple_of(IDLE_DATABASE_ROUNDS)),
+            _ => REPEATED_WHEN_IDLE,
+        };
+        others.truncate(outdated.clamp(least, REPEATED));
         let (until, mut missing) = (now() + ROUND_TIME, new.len());
         let chosen = failing.into_iter().take(Audit::MAX_FINDINGS).chain(new).chain(others);
         for (_, name) in chosen.take_while(|_| now() < until) {
@@ -118,6 +124,7 @@ mod tests {
         assert_eq!([round(&subjects, "500").1, round(&subjects, "500").1, round(&subjects, "").1], [1, 1, 0]);
         is_busy.set(false);
         let counts: Vec<_> = (0..200).map(|_| round(&subjects, "").0.len()).collect();
-        assert_eq!([counts[0], counts[1000 / REPEATED - 1], counts[199]], [REPEATED, REPEATED, REPEATED_WHEN_IDLE]);
+        assert_eq!([counts[0], counts[1000 / REPEATED - 1]], [REPEATED, REPEATED]);
+        assert_eq!(counts[188..].iter().sum::<usize>(), 4, "logins in an idle minute");
     }
 }

@@ -14,7 +14,7 @@ use hastmon_replica::{Check, Finding};
 
 use super::access::HBA_MARK;
 use super::cluster::Cluster;
-use super::connection::{Connection, Row};
+use super::connection::{Connection, Home, Row};
 use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
@@ -24,24 +24,32 @@ use crate::program::now;
 
 /// A smaller backlog is not reported. The last received record can stay incomplete on an idle server.
 const MIN_BACKLOG: u64 = 1 << 20;
+/// The time between two readings of the settings, without a reload or a change of a known file. Access rules can include
+/// further files.
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(60);
+
+const RELOADED_AT: &str = "SELECT pg_conf_load_time()";
 
 /// The settings that do not have their default, without paths, logging, and what is sized for the host. The files
 /// supply the values that this session overrides, and the application's own settings. Categories are translated.
-const SETTINGS: &str = "SET lc_messages = 'C';
-    WITH files AS (SELECT DISTINCT ON (1) lower(name) AS key, setting AS written
+const SETTINGS: &str = "SET LOCAL lc_messages = 'C';
+    WITH files AS (SELECT DISTINCT ON (1) lower(name) AS key, setting AS written, sourcefile AS written_in
         FROM pg_file_settings WHERE applied ORDER BY 1, seqno DESC),
     merged AS (SELECT *, CASE WHEN source IN ('configuration file', 'command line') THEN setting
             WHEN source IS NULL OR source NOT IN ('default', 'override') THEN written END AS value
         FROM (SELECT lower(name) AS key, * FROM pg_settings) loaded FULL JOIN files USING (key))
-    SELECT key, CASE WHEN key ~ '_command$' THEN 'set' ELSE value END, source = 'command line', sourcefile FROM merged
+    SELECT key, CASE WHEN key ~ '_command$' THEN 'set' ELSE value END, source = 'command line',
+        coalesce(sourcefile, written_in) FROM merged
     WHERE value <> coalesce(boot_val, '') AND value <> '(disabled)' AND coalesce(unit, '') !~ 'B$'
         AND coalesce(category, '')
             !~ 'File Loc|Resource Usage|Logging|Statistics|Cost|Checkpoints|Recovery|Standby Servers|[Vv]acuum'
         AND key !~ '^(hastmon[.]|unix_socket_)|_(file|dir|path|keyfile)(?<!search_path)$'
         AND key NOT IN ('port', 'cluster_name', 'lc_messages', 'synchronous_standby_names', 'synchronized_standby_slots')";
 
-const STATE: &str = "SELECT current_setting('listen_addresses'), current_setting('ident_file'),
-    current_setting('hastmon.may_differ', true), pg_size_bytes(current_setting('max_wal_size')),
+const SPECIAL_SETTINGS: &str = "SELECT current_setting('listen_addresses'), current_setting('ident_file'),
+    current_setting('hastmon.may_differ', true)";
+
+const STATE: &str = "SELECT pg_size_bytes(current_setting('max_wal_size')),
     current_setting('recovery_min_apply_delay'), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END";
 
@@ -53,30 +61,59 @@ pub(super) fn sample(
     mut memory: Memory,
 ) -> Result<Sample, String> {
     let postmaster = Postmaster::find(instance).ok_or("the server does not run")?;
-    let mut connection = Connection::open(instance, &postmaster)?.with_timeout(QUERY_TIMEOUT);
+    let kept = kept_session(&postmaster, &memory.reloaded_at);
+    let is_new = kept.is_none();
+    let mut connection = match kept {
+        Some(connection) => connection,
+        None => Connection::open_to_watch((instance, &postmaster), None, false)?.with_timeout(QUERY_TIMEOUT),
+    };
     match connection.finish(QUERY_TIMEOUT) {
         Err(why) if clients::is_fault(&connection) => {
             return Ok(Sample { findings: vec![Finding::new(Check::Login, "", why)], memory, ..Sample::default() });
         }
         result => result?,
     };
-    let mut sample = compared_state(instance, &mut connection, hosts, &mut memory.received)?;
+    if is_new {
+        [memory.reloaded_at] = connection.row(RELOADED_AT)?;
+    }
+    // The test of the next start watches the same files.
+    let are_settings_due = is_new || now() >= memory.settings_due || memory.next_start.is_due();
+    let mut sample = compared_state(instance, &mut connection, &mut memory.received)?;
     sample.is_pending =
-        clients::test((instance, &postmaster), cluster, &mut connection, &mut memory.rota, &mut sample.findings)?;
+        clients::test((instance, &postmaster), cluster, &mut connection, &mut memory, &mut sample.findings)?;
     sample.is_pending |= archiver::test(instance, &mut connection, &mut sample.findings)?;
     sample.findings.extend(next_start::test(instance, &mut connection, &mut memory.next_start)?);
-    connection.close();
+    if are_settings_due {
+        memory.settings = compared_settings(instance, &mut connection, hosts)?;
+        memory.settings_due = now() + SETTINGS_INTERVAL;
+    }
+    sample.settings.clone_from(&memory.settings);
+    // After a failed check, a new login shows whether the server admits anybody. A full server needs the connection.
+    if sample.findings.is_empty() && !memory.is_full {
+        Home::keep(postmaster.pid, connection);
+    } else {
+        connection.close();
+    }
     Ok(Sample { memory, ..sample })
 }
 
-/// Updates `received_before`, which is from the previous sample.
-fn compared_state(
+/// The session of the last round, unless it has ended. A reload also calls for a new login, because it may prevent one.
+fn kept_session(postmaster: &Postmaster, reloaded_at: &str) -> Option<Connection> {
+    let mut connection = Home::take(postmaster.pid)?;
+    let [latest] = connection.row(RELOADED_AT).ok()?;
+    if latest == reloaded_at {
+        return Some(connection);
+    }
+    connection.close();
+    None
+}
+
+fn compared_settings(
     instance: &Instance,
     connection: &mut Connection,
     hosts: &[String],
-    received_before: &mut (Duration, u64),
-) -> Result<Sample, String> {
-    let [listen, ident_file, exempt, max_wal, delay, received, replayed, is_paused] = connection.row(STATE)?;
+) -> Result<BTreeMap<String, Option<String>>, String> {
+    let [listen, ident_file, exempt] = connection.row(SPECIAL_SETTINGS)?;
     let mut settings = BTreeMap::new();
     for [name, value, is_forced, file] in connection.query(SETTINGS)?.into_iter().flat_map(<[String; 4]>::try_from) {
         let is_managed = is_forced == "t" || Path::new(&file).starts_with(&instance.side);
@@ -86,7 +123,16 @@ fn compared_state(
     settings.insert("pg_ident.conf".into(), Some(without_comments(&files::text(Path::new(&ident_file)))));
     settings.insert("listen_addresses".into(), Some(listens_everywhere(&listen)));
     settings.extend(exempt.split([',', ' ']).filter(|name| !name.is_empty()).map(|name| (name.to_lowercase(), None)));
+    Ok(settings)
+}
 
+/// Updates `received_before`, which is from the previous sample.
+fn compared_state(
+    instance: &Instance,
+    connection: &mut Connection,
+    received_before: &mut (Duration, u64),
+) -> Result<Sample, String> {
+    let [max_wal, delay, received, replayed, is_paused] = connection.row(STATE)?;
     let [received, replayed] = [received, replayed].map(|lsn| parse_lsn(&lsn).unwrap_or_default());
     // Rounds can follow each other quickly, and replay needs its time.
     let (noted_at, _) = *received_before;
@@ -99,7 +145,7 @@ fn compared_state(
         _ => None,
     };
     let space = space(instance, max_wal.parse().unwrap_or_default());
-    Ok(Sample { scheme: "1".to_owned(), settings, space, replay, ..Sample::default() })
+    Ok(Sample { scheme: "2".to_owned(), space, replay, ..Sample::default() })
 }
 
 /// The administrator's rules as they are in the files. A promotion includes a reload, so the files decide.

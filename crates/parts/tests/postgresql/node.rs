@@ -127,7 +127,11 @@ impl Node {
     }
 
     pub(crate) fn begin(&self, sql: &str) -> Child {
-        self.command("psql").args(["-XAtq", "postgres", "-c", sql]).spawn().unwrap()
+        self.begin_in("postgres", sql)
+    }
+
+    pub(crate) fn begin_in(&self, database: &str, sql: &str) -> Child {
+        self.command("psql").args(["-XAtq", database, "-c", sql]).spawn().unwrap()
     }
 
     #[track_caller]

@@ -1,23 +1,35 @@
 //! Tries the server as a client would: logs in through each address and to each database, and writes. A standby is tried
 //! as far as it can be.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use hastmon_config::parse_duration;
 use hastmon_replica::{Check, Finding};
 
-use crate::audit::{Rota, TRY_TIMEOUT, Tried, connect_through, not_listening};
+use crate::audit::{Memory, TRY_TIMEOUT, Tried, connect_through, not_listening};
 use crate::postgresql::cluster::{Cluster, ROLE};
-use crate::postgresql::connection::{Connection, QueryError, TOO_MANY_CONNECTIONS};
+use crate::postgresql::connection::{
+    Connection, DATABASE_LOCKS, QueryError, TOO_MANY_CONNECTIONS, USUAL_DATABASE, may_try,
+};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::Postmaster;
+use crate::program::now;
 
-/// Each database that admits clients, a stamp of its settings, and whether it or hastmon's role is read-only on purpose.
+/// The default of `busy_timeout`: how long a commit may wait for a standby, or a catalog stay locked, without a report.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between two logins through an address while the server does not change. The other rounds only connect.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Each database that admits clients, a stamp of its settings, whether it or hastmon's role is read-only on purpose, its
+/// OID, and whether it has a connection limit.
 const DATABASES: &str = "WITH own AS (SELECT setdatabase, string_agg(setconfig::text, ' ') AS config FROM pg_db_role_setting
         WHERE setrole IN (0, quote_ident(current_user)::regrole) GROUP BY 1)
     SELECT datname, concat(d.oid, ' ', d.xmin, ' ', its.config, everywhere.config),
-        concat(its.config, everywhere.config) ~ 'default_transaction_read_only='
+        concat(its.config, everywhere.config) ~ 'default_transaction_read_only=', d.oid, datconnlimit >= 0
     FROM pg_database d LEFT JOIN own its ON its.setdatabase = d.oid LEFT JOIN own everywhere ON everywhere.setdatabase = 0
     WHERE datallowconn AND datconnlimit <> -2";
 /// The server refuses this like any other write. It changes no row, so it needs no transaction ID and writes no WAL.
@@ -27,12 +39,20 @@ const LIBRARIES: &str = "SELECT DISTINCT probin FROM pg_proc WHERE oid >= 16384 
 /// The server loads this library like any other, whenever it connects to a primary.
 const WAL_RECEIVER: &str = "libpqwalreceiver";
 /// The role of the server, the places of libraries, and the obstacles that only a write of rows would meet. PostgreSQL
-/// keeps the last three million transaction IDs for the repair. The last value changes with the data and the settings.
+/// keeps the last three million transaction IDs for the repair. A procedure commits many times in one statement, so each
+/// wait names its transaction. Then a value that changes with the data and the settings, and whether no connection is free.
 const STATE: &str = "SELECT pg_is_in_recovery(), (SELECT setting FROM pg_config() WHERE name = 'PKGLIBDIR'),
     current_setting('dynamic_library_path'),
-    EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep' AND query_start < now() - interval '10 s'),
+    (SELECT string_agg(concat_ws(' ', pid, backend_xid, extract(epoch FROM query_start)), ',')
+        FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'),
     EXISTS (SELECT FROM pg_database WHERE age(datfrozenxid) >= 2147483647 - 3000000),
-    concat(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, pg_conf_load_time())";
+    concat(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, pg_conf_load_time()),
+    (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend')
+        >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+            - coalesce(current_setting('reserved_connections', true)::int, 0)";
+/// The processes that wait for a lock during their login. The statistics do not list them yet, or not with their role.
+const WAITING_LOGINS: &str = "SELECT pid FROM pg_lock_status() WHERE NOT granted
+    EXCEPT SELECT pid FROM pg_stat_get_activity(NULL) WHERE usesysid IS NOT NULL";
 /// The directory of the system's locales, and the file that has most of them.
 const LOCALES: [&str; 2] = ["/usr/lib/locale", "/usr/lib/locale/locale-archive"];
 
@@ -47,31 +67,104 @@ pub(super) fn is_fault(connection: &Connection) -> bool {
     !code.is_empty() && !connection.is_denied && !PASSING_ERRORS.iter().any(|passing| code.starts_with(passing))
 }
 
+/// A database that admits clients.
+struct Database {
+    oid: String,
+    stamp: String,
+    is_read_only: bool,
+    has_limit: bool,
+    /// A login would wait for a user's statement, such as the copying of a template.
+    is_busy: bool,
+}
+
+fn busy_timeout(instance: &Instance) -> Duration {
+    instance.option("busy_timeout").and_then(parse_duration).unwrap_or(BUSY_TIMEOUT)
+}
+
+/// Lists the databases by name, and reports the lack of the one that other nodes log in to.
+fn list_databases(
+    instance: &Instance,
+    connection: &mut Connection,
+    memory: &mut Memory,
+    findings: &mut Vec<Finding>,
+) -> Result<BTreeMap<String, Database>, String> {
+    let rows = connection.query(DATABASES)?;
+    let locks: Vec<_> = connection.query(DATABASE_LOCKS)?.into_iter().flat_map(<[String; 2]>::try_from).collect();
+    if !locks.is_empty() {
+        end_waiting_logins(connection)?;
+    }
+    let mut unusable: Vec<_> =
+        locks.iter().filter(|[_, is_catalog]| is_catalog == "t").map(|[oid, _]| oid.clone()).collect();
+    if !rows.iter().any(|row| row.first().is_some_and(|name| name == USUAL_DATABASE)) {
+        unusable.push(USUAL_DATABASE.to_owned());
+    }
+    let overdue = memory.unusable.overdue(unusable, now(), busy_timeout(instance));
+    if overdue.iter().any(|name| name == USUAL_DATABASE) {
+        let text = "the database postgres is missing or closed, and standbys need it: create it, or allow connections";
+        findings.push(Finding::new(Check::Unknown, USUAL_DATABASE, text));
+    }
+    let mut databases = BTreeMap::new();
+    for [name, stamp, is_read_only, oid, has_limit] in rows.into_iter().flat_map(<[String; 5]>::try_from) {
+        let is_busy = locks.iter().any(|[locked, _]| *locked == oid) && !overdue.contains(&oid);
+        let (is_read_only, has_limit) = (is_read_only == "t", has_limit == "t");
+        databases.insert(name, Database { oid, stamp, is_read_only, has_limit, is_busy });
+    }
+    Ok(databases)
+}
+
+/// Ends the logins of other nodes that wait for a lock. Those nodes give up and try again, but each backend would stay.
+fn end_waiting_logins(connection: &mut Connection) -> Result<(), String> {
+    for pid in connection.query(WAITING_LOGINS)?.concat() {
+        let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        if title.contains(&format!(" {ROLE} {USUAL_DATABASE} ")) {
+            connection.query(&format!("SELECT pg_terminate_backend({pid})"))?;
+        }
+    }
+    Ok(())
+}
+
+/// A value that changes with the files that a login needs.
+fn state_of_files(
+    libraries: &Libraries<'_>,
+    needed: &BTreeSet<String>,
+    databases: &BTreeMap<String, Database>,
+) -> String {
+    let changed = |path: &Path| path.metadata().ok().map(|found| (found.ctime(), found.ctime_nsec()));
+    let mut times = vec![changed(Path::new(libraries.directory)), changed(&libraries.data.join("global"))];
+    times.extend(LOCALES.map(|path| changed(Path::new(path))));
+    times.extend(databases.values().map(|database| changed(&libraries.data.join("base").join(&database.oid))));
+    let missing: Vec<_> = needed.iter().filter(|library| !libraries.has(library)).collect();
+    format!("{times:?} {missing:?}")
+}
+
 /// Adds to `findings`. Returns whether some checks have no result yet.
 pub(super) fn test(
     (instance, postmaster): (&Instance, &Postmaster),
     cluster: &Cluster,
     connection: &mut Connection,
-    rota: &mut Rota,
+    memory: &mut Memory,
     findings: &mut Vec<Finding>,
 ) -> Result<bool, String> {
-    let [is_standby, library_directory, library_path, commits_wait, lacks_ids, state] = connection.row(STATE)?;
-    let changed = |path: &str| Path::new(path).metadata().and_then(|found| found.modified()).ok();
-    rota.note_state(format!("{state} {:?} {:?}", changed(&library_directory), LOCALES.map(changed)));
+    let [is_standby, library_directory, library_path, commits, lacks_ids, state, is_full] = connection.row(STATE)?;
     let (is_primary, port) = (is_standby == "f", postmaster.port.unwrap_or_default());
-    let (mut databases, mut read_only) = (BTreeMap::new(), Vec::new());
-    for [name, stamp, is_read_only] in connection.query(DATABASES)?.into_iter().flat_map(<[String; 3]>::try_from) {
-        read_only.extend((is_read_only == "t").then(|| name.clone()));
-        databases.insert(name, stamp);
-    }
+    let databases = list_databases(instance, connection, memory, findings)?;
     let libraries = Libraries { directory: &library_directory, path: &library_path, data: &instance.data };
     if !libraries.has(WAL_RECEIVER) {
         let text = format!("a standby needs the library {WAL_RECEIVER}: add $libdir to dynamic_library_path");
         findings.push(Finding::new(Check::Start, WAL_RECEIVER, text));
     }
-    let mut is_pending = rota.run(Check::Database, &databases, |name| {
-        let writes = is_primary && !read_only.iter().any(|other| other == name);
-        try_database((instance, postmaster), name, writes, &libraries)
+    memory.is_full = is_full == "t";
+    let rota = &mut memory.rota;
+    let busy: Vec<_> = databases.values().filter(|database| database.is_busy).map(|database| &database.oid).collect();
+    rota.note_state(format!("{state} {busy:?} {}", state_of_files(&libraries, &memory.libraries, &databases)));
+    let stamps = databases.iter().map(|(name, database)| (name.clone(), database.stamp.clone())).collect();
+    let mut is_pending = rota.run(Check::Database, &stamps, |name| match databases.get(name) {
+        Some(database) if database.is_busy => Tried::Done(Vec::new()),
+        Some(database) if may_try(postmaster, name) => {
+            let writes = is_primary && !database.is_read_only;
+            try_database((instance, postmaster), name, writes, &libraries, &mut memory.libraries)
+        }
+        _ => Tried::TooEarly,
     });
     let unheard: Vec<IpAddr> = not_listening(&cluster.addresses, port).collect();
     findings.extend(unheard.iter().map(|address| {
@@ -80,18 +173,38 @@ pub(super) fn test(
     }));
     let addresses = cluster.addresses.iter().filter(|address| is_primary && !unheard.contains(address));
     let addresses = addresses.map(|address| (address.to_string(), String::new())).collect();
-    is_pending |= rota.run(Check::Address, &addresses, |address| try_address(address, port, &cluster.password));
-    for (is_found, subject, text) in [
-        (commits_wait, "commits", "commits have waited for a standby for over 10 s"),
-        (lacks_ids, "transaction IDs", "it has run out of transaction IDs: run VACUUM in every database"),
-    ] {
-        findings.extend((is_primary && is_found == "t").then(|| Finding::new(Check::Write, subject, text)));
+    // A refusal because of this database's own connection limit would say nothing about the address.
+    let usual = databases.get(USUAL_DATABASE).filter(|database| !database.is_busy);
+    is_pending |= rota.run(Check::Address, &addresses, |address| {
+        let last = memory.logins.remove(address).filter(|(seen, at)| *seen == state && now() < *at + LOGIN_INTERVAL);
+        let logs_in = usual.is_some_and(|database| is_full == "t" || (last.is_none() && !database.has_limit));
+        let tried = try_address(postmaster, address, logs_in, &cluster.password);
+        if usual.is_some() && matches!(&tried, Tried::Done(found) if found.is_empty()) {
+            memory.logins.insert(address.to_owned(), last.unwrap_or_else(|| (state.clone(), now())));
+        }
+        tried
+    });
+    let (commits, limit) = (commits.split_terminator(',').map(str::to_owned).collect(), busy_timeout(instance));
+    if !memory.commits.overdue(commits, now(), limit).is_empty() {
+        let text = format!("commits have waited for a standby for over {} s", limit.as_secs());
+        findings.push(Finding::new(Check::Write, "commits", text));
+    }
+    if is_primary && lacks_ids == "t" {
+        let text = "it has run out of transaction IDs: run VACUUM in every database";
+        findings.push(Finding::new(Check::Write, "transaction IDs", text));
     }
     findings.extend(rota.finish());
     Ok(is_pending)
 }
 
-fn try_database(server: (&Instance, &Postmaster), name: &str, writes: bool, libraries: &Libraries<'_>) -> Tried {
+/// Adds the database's libraries to `needed`.
+fn try_database(
+    server: (&Instance, &Postmaster),
+    name: &str,
+    writes: bool,
+    libraries: &Libraries<'_>,
+    needed: &mut BTreeSet<String>,
+) -> Tried {
     let Ok(connection) = Connection::open_as_client(server.0, server.1, name) else { return Tried::TooEarly };
     let mut connection = connection.with_timeout(TRY_TIMEOUT);
     let result = connection.query(&if writes { format!("{LIBRARIES}; {WRITE}") } else { LIBRARIES.to_owned() });
@@ -99,7 +212,10 @@ fn try_database(server: (&Instance, &Postmaster), name: &str, writes: bool, libr
         vec![Finding::new(check, subject, format!("database {name}: {}", String::from(why)))]
     };
     let findings = match result {
-        Ok(rows) => rows.concat().iter().filter_map(|library| libraries.missing(library, name)).collect(),
+        Ok(rows) => {
+            needed.extend(rows.concat());
+            rows.concat().iter().filter_map(|library| libraries.missing(library, name)).collect()
+        }
         Err(why) if connection.error_code == READ_ONLY => failed(Check::Write, "", why),
         Err(why) if is_fault(&connection) => failed(Check::Database, name, why),
         Err(why) if connection.is_denied => failed(Check::Unknown, name, why),
@@ -111,17 +227,23 @@ fn try_database(server: (&Instance, &Postmaster), name: &str, writes: bool, libr
     Tried::Done(findings)
 }
 
-/// Logs in as the replication role, which has no reserved connection.
-fn try_address(address: &str, port: u16, password: &str) -> Tried {
+/// Connects. If `logs_in`, also logs in as the replication role, which has no reserved connection.
+fn try_address(postmaster: &Postmaster, address: &str, logs_in: bool, password: &str) -> Tried {
     let Ok(parsed) = address.parse() else { return Tried::Done(Vec::new()) };
+    let port = postmaster.port.unwrap_or_default();
+    let log_in = |stream| -> Result<(), QueryError> {
+        let mut connection = Connection::open_as(stream, ROLE, password)?.counted(postmaster, address)?;
+        let result = connection.finish(TRY_TIMEOUT).map(drop);
+        // The upkeep puts hastmon's access rule back if somebody has removed it.
+        let is_excused = connection.is_denied;
+        connection.close();
+        if is_excused { Ok(()) } else { result }
+    };
     let error = match connect_through(parsed, port) {
         Ok(None) => return Tried::TooEarly,
-        Ok(Some(stream)) => Connection::open_as(stream, ROLE, password).map_or_else(Some, |mut connection| {
-            // The upkeep puts hastmon's access rule back if somebody has removed it.
-            let error = connection.finish(TRY_TIMEOUT).err().filter(|_| !connection.is_denied);
-            connection.close();
-            error
-        }),
+        Ok(Some(_)) if !logs_in => None,
+        Ok(Some(_)) if !may_try(postmaster, address) => return Tried::TooEarly,
+        Ok(Some(stream)) => log_in(stream).err(),
         Err(error) => Some(QueryError::Failed(format!("{error}; check the firewall"))),
     };
     let finding =
