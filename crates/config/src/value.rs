@@ -341,6 +341,11 @@ pub fn parse_size(text: &str) -> Option<u64> {
     size("", binary.or_else(|| text.strip_suffix('b')).unwrap_or(&text), 0, u64::MAX).ok()
 }
 
+/// Parses a duration such as `30`, `1.5s`, `2m` or `1h`, for an option of a part.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    duration("", text, Duration::ZERO).ok()
+}
+
 pub(super) fn count<'t>(word: &'static str, text: &'t str, min: u32, max: u32) -> Result<u32, Problem<'t>> {
     whole_number(text)?
         .and_then(|number| u32::try_from(number).ok())
