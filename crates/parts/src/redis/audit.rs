@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::instance::Instance;
 use super::settings::{CONTROL_USER, REPLICATION_USER};
 use crate::audit::{Memory, QUERY_TIMEOUT, Sample, lack_of_space, listens_everywhere};
+use crate::program::now;
 use crate::replica::ReplicaSetup;
 
 /// The settings that clients notice, or that decide whether their writes are kept.
@@ -31,6 +32,10 @@ const COMPARED: [&str; 13] = [
 const MIN_SPARE_BYTES: u64 = 1 << 30;
 
 pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memory) -> Result<Sample, String> {
+    let began = now();
+    if let Some(why) = instance.observation().and_then(|seen| seen.stall) {
+        return Err(why);
+    }
     let mut client = instance.connect(QUERY_TIMEOUT)?;
     let (info, mut settings) = (client.info()?, BTreeMap::new());
     for name in COMPARED {
@@ -56,6 +61,10 @@ pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memo
     let scheme = format!("2 {} {}", series("redis_version"), series("valkey_version"));
     let mut findings = Vec::new();
     let is_pending = clients::test((instance, setup), (client, &info), &mut memory.rota, &mut findings)?;
+    if !findings.is_empty() && instance.observation().is_some_and(|seen| seen.stalled_at > began) {
+        // A test that has timed out behind a slow command says nothing about writes or addresses.
+        return Err("the server is busy".to_owned());
+    }
     findings.extend(next_start::test(instance, setup, &mut memory.next_start));
     let writes_no_log = settings.get("appendonly").is_some_and(|value| value.as_deref() == Some("no"));
     findings.extend(writes_no_log.then(|| next_start::outdated_log(instance)).flatten());

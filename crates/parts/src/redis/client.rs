@@ -19,7 +19,7 @@ pub(super) const DETACH: &[&str] = &["REPLICAOF", "127.0.0.1", "0"];
 /// Why a command failed.
 #[derive(Debug)]
 pub(super) enum Error {
-    /// The connection failed or timed out, and must not be used again.
+    /// The connection failed or timed out, and must not be used again unless [a reply is due](Client::is_reply_due).
     Io(io::Error),
     /// The server replied with this error.
     Refused(String),
@@ -29,6 +29,16 @@ impl Error {
     /// Whether the server is running a slow script or function.
     pub(super) fn is_busy(&self) -> bool {
         matches!(self, Self::Refused(reply) if reply.starts_with("BUSY"))
+    }
+
+    /// Whether the server is busy or frozen, as opposed to gone or refusing hastmon.
+    pub(super) fn is_stall(&self) -> bool {
+        self.is_busy() || matches!(self, Self::Io(error) if error.kind() == ErrorKind::WouldBlock)
+    }
+
+    /// Whether the server is reading its data files.
+    pub(super) fn is_loading(&self) -> bool {
+        matches!(self, Self::Refused(reply) if reply.starts_with("LOADING"))
     }
 
     /// Whether the server refuses writes because it cannot save.
@@ -98,16 +108,41 @@ pub(super) struct Client {
     stream: BufReader<UnixStream>,
     /// Commands time out at this time.
     pub(super) deadline: Duration,
+    is_reply_due: bool,
+    /// The server was a replica with modules at the last `INFO`.
+    needs_all_sections: bool,
 }
 
 impl Client {
     pub(super) fn new(stream: UnixStream, deadline: Duration) -> io::Result<Self> {
         stream.set_nonblocking(false)?;
-        Ok(Self { stream: BufReader::new(stream), deadline })
+        Ok(Self { stream: BufReader::new(stream), deadline, is_reply_due: false, needs_all_sections: false })
     }
 
     pub(super) fn call(&mut self, words: &[&str]) -> Result<String, Error> {
         self.request(&encode(words))?;
+        self.await_reply()
+    }
+
+    /// Whether the last command has timed out before the first byte of its reply.
+    pub(super) const fn is_reply_due(&self) -> bool {
+        self.is_reply_due
+    }
+
+    /// Continues to wait for the reply that is due.
+    pub(super) fn receive(&mut self) -> Result<String, Error> {
+        self.apply_deadline()?;
+        self.await_reply()
+    }
+
+    fn await_reply(&mut self) -> Result<String, Error> {
+        self.is_reply_due = false;
+        if let Err(error) = self.stream.fill_buf()
+            && error.kind() != ErrorKind::Interrupted
+        {
+            self.is_reply_due = error.kind() == ErrorKind::WouldBlock;
+            return Err(error.into());
+        }
         self.read_reply(true)
     }
 
@@ -124,12 +159,16 @@ impl Client {
         result
     }
 
-    fn request(&mut self, commands: &str) -> io::Result<()> {
+    fn apply_deadline(&self) -> io::Result<()> {
         let left = self.deadline.saturating_sub(now());
         if left.is_zero() {
             return Err(ErrorKind::WouldBlock.into());
         }
-        self.stream.get_ref().set_read_timeout(Some(left))?;
+        self.stream.get_ref().set_read_timeout(Some(left))
+    }
+
+    fn request(&mut self, commands: &str) -> io::Result<()> {
+        self.apply_deadline()?;
         // A server that has closed the connection may have sent its reason, so the read decides.
         let _ = self.stream.get_mut().write_all(commands.as_bytes());
         Ok(())
@@ -165,9 +204,12 @@ impl Client {
     }
 
     pub(super) fn info(&mut self) -> Result<Info, Error> {
-        let info = Info(self.call(&["INFO"])?);
+        let has_all = self.needs_all_sections;
+        let command: &[&str] = if has_all { &["INFO", "all"] } else { &["INFO"] };
+        let info = Info(self.call(command)?);
         // `failed_module_calls` needs a further section, from the same moment as `rejections`.
-        if info.is_attached() && !info.modules().is_empty() { self.call(&["INFO", "all"]).map(Info) } else { Ok(info) }
+        self.needs_all_sections = info.is_attached() && !info.modules().is_empty();
+        if self.needs_all_sections && !has_all { self.info() } else { Ok(info) }
     }
 
     pub(super) fn detach(&mut self) -> Result<(), Error> {

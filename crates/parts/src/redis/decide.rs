@@ -70,6 +70,17 @@ pub(super) struct Silence<'a> {
     pub(super) is_own_child: bool,
     /// The time since the last answer, or since the launch.
     pub(super) lasted: Duration,
+    /// The server is running a slow command, and is not frozen.
+    pub(super) is_working: bool,
+    /// How long the silence of a working server may last.
+    pub(super) busy_timeout: Duration,
+}
+
+impl Silence<'_> {
+    /// Whether the server is only busy, and may remain so for now.
+    pub(super) fn is_excused(&self) -> bool {
+        self.is_working && self.lasted < self.busy_timeout
+    }
 }
 
 /// A server that has answered this step's query.
@@ -383,10 +394,16 @@ fn decide_while_suspended(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -
     }
 }
 
-/// A slow command cannot be told from a hang. A primary is given up only if a replica can take its place.
+/// A slow command cannot be told from an endless one, so it has a time limit. A primary is given up only if a replica can
+/// take its place.
 fn decide_while_silent(goal: &Goal, facts: &Facts<'_>, silence: &Silence<'_>, evidence: &Evidence) -> Decision {
-    let Silence { error, process, is_promoted, .. } = *silence;
-    let what = format!("{error} (process {process})");
+    let Silence { error, process, is_promoted, is_working, busy_timeout, .. } = *silence;
+    let is_excused = silence.is_excused();
+    let what = if is_working && !is_excused {
+        format!("the server (process {process}) has been busy for longer than busy_timeout={busy_timeout:?}")
+    } else {
+        format!("{error} (process {process})")
+    };
     if silence.lasted >= HUNG_AFTER
         && !is_promoted
         && let Some(decision) = discard_unasked(goal, facts, evidence)
@@ -397,6 +414,11 @@ fn decide_while_silent(goal: &Goal, facts: &Facts<'_>, silence: &Silence<'_>, ev
     let is_primary = is_promoted && facts.last.copy.is_some();
     let state = if is_primary { facts.last.state } else { CopyState::Preparing };
     let is_stop = *goal == Goal::Stop && !is_promoted;
+    if is_hung && is_excused && !is_stop {
+        let detail =
+            format!("the server is busy with a slow command; hastmon waits up to busy_timeout={busy_timeout:?}");
+        return facts.report(state, detail);
+    }
     let is_due = is_hung && is_promoted && matches!(goal, Goal::Lead { .. });
     // A server that has not answered since its launch has taken no writes.
     let is_new = silence.is_own_child && facts.last.copy.is_none();

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use super::client::{Client, Error, Info};
 use super::instance::{
-    BLOCKED, BY_HAND, DEMOTING, HUNG, HUNG_AFTER, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL,
+    BLOCKED, BY_HAND, DEMOTING, HUNG, HUNG_AFTER, Instance, Observation, PROMOTED, SUSPENDED, TRIAL,
 };
 use super::settings::RedisLine;
 use crate::process::Launcher;
@@ -17,8 +17,6 @@ use crate::{Part, PartState};
 
 /// How long `status` and `start` wait for a promoted server. The replica helper decides whether it hangs.
 const PRIMARY_TIMEOUT: Duration = Duration::from_millis(500);
-/// An older observation is from a replica helper that has ended. A running one writes one each second.
-const MAX_OBSERVATION_AGE: Duration = Duration::from_secs(3);
 /// How long `status` waits for a server that was not promoted. Only a promotion by hand would change the result.
 const STANDBY_TIMEOUT: Duration = Duration::from_millis(200);
 /// The pause after a promotion. The replica helper or a demotion ends it long before.
@@ -78,9 +76,9 @@ impl Redis {
 
     /// Needs no connection. The server sends its last writes to the replicas and saves. Returns whether it has exited.
     fn shut_down(&self, until: Duration) -> bool {
-        let Observation { at, report, has_spare } = self.0.read_json(OBSERVED).unwrap_or_default();
+        let Observation { report, has_spare, .. } = self.0.observation().unwrap_or_default();
         let facts = Facts { origin: report.ancestry.origin, ..Facts::default() };
-        let evidence = Evidence { has_spare: has_spare && now() < at + MAX_OBSERVATION_AGE, ..Evidence::default() };
+        let evidence = Evidence { has_spare, ..Evidence::default() };
         let Ok(approval) = authorize(Act::EndServer, &facts, &evidence) else { return false };
         self.0.end(Signal::TERM, approval);
         // The server's children accept no writes, and a search for them may take too long.
@@ -226,6 +224,14 @@ impl Part for Redis {
             return PartState::Unclear("a stop of the server was interrupted, and writes may be waiting".to_owned());
         }
         let may_be_writable = self.0.may_be_writable();
+        let Observation { stall, may_be_busy, .. } = self.0.observation().unwrap_or_default();
+        // The replica helper warns of a busy server. A degraded part would be critical.
+        let stalled = |why: String| if may_be_busy { PartState::Running } else { PartState::Degraded(why) };
+        match stall {
+            Some(_) if !may_be_writable => return PartState::Stopped,
+            Some(why) if self.0.has(PROMOTED) => return stalled(why),
+            _ => {}
+        }
         let limit = if may_be_writable { PRIMARY_TIMEOUT } else { STANDBY_TIMEOUT };
         match self.0.connect(limit).and_then(|mut client| client.info()) {
             Ok(info) if info.is_writable() => PartState::Running,
@@ -233,6 +239,7 @@ impl Part for Redis {
             Ok(_) => PartState::Unclear("the server was promoted, but is a replica".to_owned()),
             // A failover would only move the clients to another server with the same limit.
             Err(error) if error.is_full() => PartState::Degraded(format!("{error}; raise maxclients")),
+            Err(error) if error.is_stall() && self.0.has(PROMOTED) => stalled(error.into()),
             Err(error) if self.0.has(PROMOTED) => PartState::Degraded(error.into()),
             Err(error) => PartState::Unclear(error.into()),
         }
@@ -244,7 +251,11 @@ impl Part for Redis {
     }
 
     fn watch(&self, runs: bool) -> Watch {
-        // A hang or a promotion by hand causes no event, so every check is still needed.
-        Watch { triggers: self.0.server.exit_trigger().filter(|_| runs).into_iter().collect(), ..Watch::default() }
+        #[cfg(target_os = "linux")]
+        let mut watch = self.0.role_signal().watch(runs);
+        #[cfg(not(target_os = "linux"))]
+        let mut watch = Watch::default();
+        watch.triggers.extend(self.0.server.exit_trigger().filter(|_| runs));
+        watch
     }
 }

@@ -23,6 +23,7 @@ use crate::names::{file_name, resource_directory, run_directory};
 use crate::process::{Launcher, Owner, Server};
 use crate::program::{last_lines, now};
 use crate::replica::ReplicaSetup;
+use crate::role_signal::RoleSignal;
 use crate::unit;
 
 /// The file with the server's socket, user, password and replication port.
@@ -45,7 +46,9 @@ pub(super) const TRIAL: &str = "trial";
 pub(super) const OBSERVED: &str = "observed";
 /// The file with the server's [`Storage`].
 const STORAGE: &str = "storage";
-/// A server that does not answer for this time hangs. The server itself reports a script as busy after the same time.
+/// An older observation is from a replica helper that has ended. A running one writes one each second.
+const MAX_OBSERVATION_AGE: Duration = Duration::from_secs(3);
+/// A server that neither answers nor works for this time hangs. The server reports a script as busy after the same time.
 pub(super) const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// The children of a dead server, which write its data files, exit within this time after SIGKILL.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,6 +60,12 @@ pub(super) struct Observation {
     pub(super) at: Duration,
     pub(super) report: Report,
     pub(super) has_spare: bool,
+    /// The error of the last query, if the server is busy or frozen. Further connections would only pile up then.
+    pub(super) stall: Option<String>,
+    /// When the server was last found busy or frozen.
+    pub(super) stalled_at: Duration,
+    /// A timeout of `status` would only mean that the server is busy, and still within `busy_timeout`.
+    pub(super) may_be_busy: bool,
 }
 
 pub(super) struct Instance {
@@ -69,6 +78,10 @@ impl Instance {
     pub(super) fn new(line: RedisLine, resource: &str, node: &str, launcher: Launcher) -> Self {
         let directory = resource_directory(run_directory(), resource).join(format!("redis@{}", file_name(node)));
         Self { line, server: Server::new(Owner { resource, node, number: 1 }, launcher), directory }
+    }
+
+    pub(super) fn role_signal(&self) -> RoleSignal {
+        RoleSignal::new(&self.directory)
     }
 
     fn failed(&self, error: &io::Error) -> String {
@@ -91,6 +104,11 @@ impl Instance {
         let how = Replace { concurrent: true, ..Replace::UNSYNCED };
         let bytes = serde_json::to_vec(value).map_err(io::Error::from);
         bytes.and_then(|bytes| replace_file(&self.directory.join(file), bytes, how)).map_err(|why| self.failed(&why))
+    }
+
+    /// The observation of a replica helper that is running.
+    pub(super) fn observation(&self) -> Option<Observation> {
+        self.read_json::<Observation>(OBSERVED).filter(|seen| now() < seen.at + MAX_OBSERVATION_AGE)
     }
 
     /// The user and the files of the latest server. Earlier releases did not record them.
@@ -178,7 +196,7 @@ impl Instance {
     }
 
     /// A new connection, and the user and password for it.
-    fn open(&self, within: Duration) -> Result<(Client, [String; 2]), Error> {
+    pub(super) fn open(&self, within: Duration) -> Result<(Client, [String; 2]), Error> {
         // The socket may be on a disk that hangs.
         if within.is_zero() {
             return Err(Error::Io(ErrorKind::WouldBlock.into()));

@@ -9,19 +9,23 @@ use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Origin, Re
 use rustix::process::{Pid, Signal};
 
 use self::startup::Startup;
+use super::activity::{Activity, Usage, traffic};
 use super::audit;
 use super::client::{Client, Error, Info};
 use super::decide::{
     Answer, Decision, Facts, Server, Silence, Step, decide, has_spare, host_index, is_ordered, wants_server,
 };
 use super::history::{Duty, History};
-use super::instance::{BLOCKED, BY_HAND, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL};
+use super::instance::{BLOCKED, BY_HAND, DEMOTING, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL};
 use super::keep::Keeper;
+use super::session::Session;
 use super::settings::{REPLICATION_USER, RedisLine};
 use super::storage::Storage;
 use crate::audit::Auditor;
+use crate::idle::Idle;
 use crate::program::now;
 use crate::replica::ReplicaSetup;
+use crate::role_signal::RoleSignal;
 
 /// The time limit for the commands of one step.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,6 +33,14 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_SAVE_DELAY: u64 = 10;
 /// The interval for recording the data files and limiting the log. An append-only file is synced as often by default.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two steps while nothing happens. A promotion by hand shows only in a step.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// The most that the offset of an idle server grows between two steps: two pings of the primary.
+const IDLE_OFFSET_GROWTH: u64 = 28;
+/// The most bytes that an idle server reads and writes between two steps. It reads about 3 kB a second from /proc.
+const IDLE_TRAFFIC: u64 = 4096;
+/// The server checks have a new result this long after a slow command has ended.
+const AUDIT_RECOVERY: Duration = Duration::from_secs(15);
 /// The first version that can pause writes alone.
 const MIN_VERSION: [u32; 2] = [6, 2];
 
@@ -38,10 +50,20 @@ pub struct RedisReplica {
     setup: ReplicaSetup,
     history: History,
     auditor: Auditor,
+    has_audit_error: bool,
     evidence: Evidence,
     keeper: Option<Keeper>,
     child: Option<Child>,
-    client: Option<Client>,
+    session: Session,
+    activity: Activity,
+    /// The error of this step's query, if the server is busy or frozen.
+    stall: Option<String>,
+    /// The server was busy within its limit when it last failed to answer.
+    is_excused: bool,
+    idle: Idle,
+    /// The server's process and its traffic so far, if the last step has found it idle.
+    idle_traffic: Option<(Pid, u64)>,
+    role_signal: RoleSignal,
     /// The state of the server that is running now, as of its last answer.
     last: Report,
     /// Whether the server was a primary without a streaming replica then.
@@ -64,6 +86,11 @@ pub struct RedisReplica {
 
 impl Replica for RedisReplica {
     fn step(&mut self, goal: &Goal) -> Report {
+        self.idle.begin_step(&[]);
+        self.idle_traffic = None;
+        if self.stall.take().is_none() {
+            self.activity = Activity::default();
+        }
         let mut keeper = self.instance.storage().map(|storage| {
             self.keeper.take().filter(|keeper| keeper.storage == storage).unwrap_or_else(|| Keeper::new(storage))
         });
@@ -84,7 +111,22 @@ impl Replica for RedisReplica {
             let (line, setup) = (self.instance.line.clone(), self.setup.clone());
             move || audit::sample(&Instance::new(line, &setup.resource, &setup.node, setup.launcher), &setup, memory)
         });
+        self.has_audit_error = report.audit.error.is_some();
+        self.role_signal.update(&report);
+        if report.audit.is_pending {
+            self.idle_traffic = None;
+        }
         Report { kept, ..report }
+    }
+
+    fn is_idle(&mut self) -> bool {
+        let Some((main, before)) = self.idle_traffic else { return false };
+        now() < self.answered_at + IDLE_INTERVAL
+            && self.idle.lasts()
+            && traffic(main).is_some_and(|bytes| bytes.abs_diff(before) <= IDLE_TRAFFIC)
+            && self.instance.has(PROMOTED) == (self.last.state == CopyState::Writable)
+            && !self.instance.has(DEMOTING)
+            && !self.instance.has(BLOCKED)
     }
 
     fn set_evidence(&mut self, evidence: &Evidence) {
@@ -110,12 +152,19 @@ impl RedisReplica {
         let instance = Instance::new(line, &setup.resource, &setup.node, setup.launcher);
         let Observation { report: last, has_spare, .. } = instance.read_json(OBSERVED).unwrap_or_default();
         Self {
+            role_signal: instance.role_signal(),
             instance,
             auditor: Auditor::new(&setup),
+            has_audit_error: false,
             history: History::open(&setup.state_dir),
             setup,
             child: None,
-            client: None,
+            session: Session::default(),
+            activity: Activity::default(),
+            stall: None,
+            is_excused: false,
+            idle: Idle::default(),
+            idle_traffic: None,
             evidence: Evidence::default(),
             keeper: None,
             was_alone: last.state == CopyState::Writable && !has_spare,
@@ -139,10 +188,19 @@ impl RedisReplica {
 
     fn share_observation(&mut self, goal: &Goal) {
         let (before, has_spare) = (&self.observation, has_spare(goal, self.was_alone, &self.evidence));
+        let stalled_at = if self.stall.is_some() { now() } else { before.stalled_at };
+        // `status` may meet a slow command before this process does. A server that answers only old connections is not busy.
+        let may_be_busy = if self.stall.is_some() {
+            self.is_excused
+        } else {
+            !self.has_audit_error || now() < stalled_at + AUDIT_RECOVERY
+        };
         if now() >= before.at + UPKEEP_INTERVAL
-            || (before.report.state, before.has_spare) != (self.last.state, has_spare)
+            || (before.report.state, before.has_spare, before.may_be_busy) != (self.last.state, has_spare, may_be_busy)
+            || before.stall != self.stall
         {
-            self.observation = Observation { at: now(), report: self.last.clone(), has_spare };
+            let (report, stall) = (self.last.clone(), self.stall.clone());
+            self.observation = Observation { at: now(), report, has_spare, stall, stalled_at, may_be_busy };
             // Without the file, no other process ends the server.
             let _ = self.instance.write_json(OBSERVED, &self.observation);
         }
@@ -170,13 +228,15 @@ impl RedisReplica {
         }
         // Somebody may have sent SIGCONT.
         self.instance.server.suspend();
-        (self.client, self.answered_at) = (None, now());
+        (self.session.client, self.answered_at) = (None, now());
         let Decision { step, report } = self.decide(goal, Server::Suspended);
         step.iter().for_each(|step| self.signal(step));
         Ok(report)
     }
 
     fn step_silent(&mut self, goal: &Goal, error: &Error, main: Pid, keeper: &mut Keeper) -> Result<Report, String> {
+        self.stall = error.is_stall().then(|| error.to_string());
+        let has_run = error.is_stall() && self.activity.observe(now(), Usage::of(main));
         let silence = Silence {
             error: &error.to_string(),
             process: main.as_raw_pid(),
@@ -184,8 +244,11 @@ impl RedisReplica {
             is_locked_out: error.is_locked_out(),
             is_promoted: self.instance.has(PROMOTED),
             is_own_child: self.child.is_some(),
-            lasted: now() - self.answered_at,
+            lasted: now() - self.answered_at.max(self.session.late_reply_at),
+            is_working: has_run || error.is_busy(),
+            busy_timeout: self.instance.line.busy_timeout,
         };
+        self.is_excused = silence.is_excused();
         let Decision { step, report } = self.decide(goal, Server::Silent(silence));
         match step {
             Some(Step::Discard(approval)) => self.discard(approval, keeper)?,
@@ -196,7 +259,7 @@ impl RedisReplica {
     }
 
     fn step_running(&mut self, goal: &Goal, main: Pid, keeper: &mut Keeper) -> Result<Report, String> {
-        if now() >= self.next_login {
+        if now() >= self.next_login && self.observation.stall.is_none() {
             // The old login stays in use after a failure.
             let _ = self.instance.update_login(TIMEOUT);
             self.next_login = now() + UPKEEP_INTERVAL;
@@ -229,7 +292,7 @@ impl RedisReplica {
             self.last.disk = disk;
             self.act(goal, keeper, &mut client, &info)
         });
-        self.client = acted.is_ok().then_some(client);
+        self.session.client = acted.is_ok().then_some(client);
         let mut report = acted.unwrap_or_else(|why| self.last_with(self.last.state, why));
         if !info.is_writable() || !self.instance.has(BLOCKED) {
             report.warn(WarningKind::Record, self.history.save().err());
@@ -238,27 +301,31 @@ impl RedisReplica {
             self.instance.remove(BY_HAND);
         }
         self.upkeep(&info, &keeper.storage);
+        let works = matches!(report.state, CopyState::Streaming | CopyState::Writable) && report.detail.is_none();
+        let is_unwritten =
+            before.zip(report.position).is_some_and(|(old, new)| old.offset.abs_diff(new.offset) <= IDLE_OFFSET_GROWTH);
+        if works && is_unwritten && !info.is_saving() {
+            self.idle.enter(&[main.as_raw_pid()]);
+            self.idle_traffic = traffic(main).map(|bytes| (main, bytes));
+        }
         Ok(report)
     }
 
-    /// Asks for the server's state. The connection is kept, so that it also works when all others are in use.
     fn query(&mut self) -> Result<(Client, Info), Error> {
-        let deadline = now() + TIMEOUT;
-        if let Some(mut client) = self.client.take() {
-            client.deadline = deadline;
-            if let Ok(info) = client.info() {
-                return Ok((client, info));
+        let (instance, setup, deadline) = (&self.instance, &self.setup, now() + TIMEOUT);
+        let open = || instance.open(deadline.saturating_sub(now())).map(|(client, _)| client);
+        let log_in = |client: &mut Client| -> Result<(), Error> {
+            instance.log_in(client)?;
+            // The secret may have changed since the server was launched.
+            if let Some(password) = &setup.password
+                && instance.line.load().is_ok_and(|(settings, _)| settings.takes_users())
+            {
+                client.call_if_allowed(&["ACL", "SETUSER", REPLICATION_USER, "resetpass", &format!(">{password}")])?;
+                client.call_if_allowed(&["CONFIG", "SET", "masterauth", password])?;
             }
-        }
-        let mut client = self.instance.connect(deadline.saturating_sub(now()))?;
-        // The secret may have changed since the server was launched.
-        if let Some(password) = &self.setup.password
-            && self.instance.line.load().is_ok_and(|(settings, _)| settings.takes_users())
-        {
-            client.call_if_allowed(&["ACL", "SETUSER", REPLICATION_USER, "resetpass", &format!(">{password}")])?;
-            client.call_if_allowed(&["CONFIG", "SET", "masterauth", password])?;
-        }
-        client.info().map(|info| (client, info))
+            Ok(())
+        };
+        self.session.query(deadline, open, &log_in)
     }
 
     fn describe(&mut self, goal: &Goal, info: &Info, storage: &Storage) -> Result<Report, String> {
@@ -308,7 +375,7 @@ impl RedisReplica {
             // With `appendfsync always`, a second answer proves that the log is on disk as far as it was read. Files that
             // were read while a rewrite began or ended may be a mixture.
             let Ok((client, later)) = self.query() else { return };
-            self.client = Some(client);
+            self.session.client = Some(client);
             if ["aof_rewrite_in_progress", "aof_rewrites"].iter().all(|name| info.text(name) == later.text(name)) {
                 self.history.note_logs(files, info.is_writable());
             }

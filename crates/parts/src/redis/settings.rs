@@ -4,6 +4,9 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hastmon_config::parse_duration;
 
 use crate::account::Account;
 use crate::place::Place;
@@ -20,6 +23,8 @@ pub(super) const TEST_KEYS: &str = "~hastmon:write-test:*";
 const MAX_INCLUDE_DEPTH: usize = 8;
 /// The longest path of a Unix socket on all supported systems.
 const MAX_SOCKET_PATH: usize = 103;
+/// The default of `busy_timeout`. Replicas give up their link after the same time by default (`repl-timeout`).
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The commands that must keep their names.
 const NEEDED_COMMANDS: [&str; 4] = ["AUTH", "CLIENT", "INFO", "REPLICAOF"];
 
@@ -33,22 +38,29 @@ pub struct RedisLine {
     pub(super) config: String,
     server: Option<String>,
     user: Option<String>,
+    /// How long a server may work without answering.
+    pub(super) busy_timeout: Duration,
 }
 
 impl RedisLine {
     /// `config` is the path of the server's configuration file.
     ///
     /// # Errors
-    /// If an option is unknown.
+    /// If an option is unknown or invalid.
     pub fn new(config: String, options: Vec<(String, String)>) -> Result<Self, String> {
-        let mut line = Self { config, server: None, user: None };
+        let mut line = Self { config, server: None, user: None, busy_timeout: BUSY_TIMEOUT };
         for (name, value) in options {
             match name.as_str() {
                 "server" => line.server = Some(value),
                 "user" => line.user = Some(value),
+                "busy_timeout" => {
+                    line.busy_timeout = parse_duration(&value)
+                        .ok_or_else(|| format!("busy_timeout={value} is not valid: use a time such as 30s or 5m"))?;
+                }
                 _ => {
                     return Err(format!(
-                        "redis has no option {name}, only server=PATH and user=NAME; the server's settings belong in {}",
+                        "redis has no option {name}, only server=PATH, user=NAME and busy_timeout=TIME; \
+                         the server's settings belong in {}",
                         line.config
                     ));
                 }
@@ -417,5 +429,14 @@ mod tests {
         assert!(read("bind 127.0.0.1 -::1").unwrap().why_unreachable().unwrap().contains("loopback"));
         assert!(read("bind *").unwrap().why_unreachable().unwrap().contains("requirepass"));
         assert_eq!(read("requirepass x\nrename-command CONFIG \"\"").unwrap().why_unreachable(), None);
+    }
+
+    #[test]
+    fn busy_timeout_is_a_duration() {
+        let parse = |value: &str| {
+            let line = RedisLine::new("/r.conf".into(), vec![("busy_timeout".into(), value.into())]);
+            line.ok().map(|line| line.busy_timeout.as_secs())
+        };
+        assert_eq!(["0", "30", "5m", "-1", "long", ""].map(parse), [Some(0), Some(30), Some(300), None, None, None]);
     }
 }

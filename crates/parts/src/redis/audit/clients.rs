@@ -38,8 +38,12 @@ pub(super) fn test(
     let is_pending = rota.run(Check::Address, &addresses, |address| try_address(instance, address, port));
     findings.extend(rota.finish());
     client.deadline = now() + TRY_TIMEOUT;
-    findings
-        .extend(write(&mut client).err().map(|why| Finding::new(Check::Write, "", format!("a write fails: {why}"))));
+    match write(&mut client) {
+        Ok(()) => {}
+        // The replica helper reports both states.
+        Err(why) if why.is_busy() || why.is_loading() => return Err(why.into()),
+        Err(why) => findings.push(Finding::new(Check::Write, "", format!("a write fails: {why}"))),
+    }
     Ok(is_pending)
 }
 

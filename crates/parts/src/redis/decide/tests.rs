@@ -101,6 +101,24 @@ fn hung_primary_is_killed_only_with_a_replica_that_was_streaming() {
 }
 
 #[test]
+fn working_server_fails_only_after_busy_timeout() {
+    let (last, busy_timeout) = (report(50, Origin::Cluster), Duration::from_secs(60));
+    for (goal, is_promoted) in [(Goal::Lead { epoch: 1, wait_for: None }, true), (following(Rebuild::IfNeeded), false)]
+    {
+        for (is_working, seconds, has_failed) in
+            [(true, 5, false), (true, 59, false), (true, 60, true), (false, 4, false), (false, 5, true)]
+        {
+            let lasted = Duration::from_secs(seconds);
+            let silence = Silence { is_promoted, is_working, busy_timeout, lasted, ..Silence::default() };
+            let decision =
+                decide(&goal, &facts(Server::Silent(silence), &last), &Evidence { has_spare: true, ..evidence() });
+            assert_eq!(decision.report.state == CopyState::Failed, has_failed, "{silence:?}");
+            assert_eq!(matches!(decision.step, Some(Step::Kill(_))), has_failed && is_promoted, "{silence:?}");
+        }
+    }
+}
+
+#[test]
 fn rebuild_needs_no_answer_but_applies_only_to_the_ordered_copy() {
     let hung = Server::Silent(Silence { lasted: HUNG_AFTER, ..Silence::default() });
     let loading = Server::Answering(Answer { is_loading: true, ..Answer::default() });

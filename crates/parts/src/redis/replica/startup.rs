@@ -64,7 +64,7 @@ impl RedisReplica {
             }
         }
         let was_up = std::mem::take(&mut self.last).position.is_some() | self.terminated.take().is_some();
-        self.client = None;
+        self.session.client = None;
         let exit = self.child.take().and_then(|mut child| child.wait().ok());
         match exit {
             _ if was_up => self.startup = Startup::default(),

@@ -1,0 +1,61 @@
+//! Tests of Redis servers that work on slow commands.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+
+use crate::support::redis::{self, call};
+use crate::support::replicated::Replicated;
+use crate::support::time::{WAIT_TIMEOUT, wait_for};
+
+const PAIR: &[&str] = &["a", "b", "w"];
+/// Time limits that a busy machine keeps.
+const LEASE: &str = "lease 5\nkill_timeout 2";
+const FILL: &str = "EVAL \"for n = 1, 100 do redis.call('set', n, string.rep('x', 2000)) end\" 0";
+
+/// Runs a command that replies OK, and checks meanwhile that the resource is not critical.
+fn run_slowly(cluster: &Replicated, node: &str, command: &str) {
+    let mut stream = cluster.lab.hosts().inside(node, || TcpStream::connect("127.0.0.1:6379")).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    stream.write_all(format!("AUTH {}\r\n{command}\r\n", redis::PASSWORD).as_bytes()).unwrap();
+    let client = std::thread::spawn(move || BufReader::new(stream).lines().nth(1));
+    wait_for("the command has ended", || {
+        let probe = cluster.lab.ctl(node, &["status", "--probe"]);
+        assert!(probe.code != 2 && !probe.stdout.contains("has failed"), "{command} on {node}: {probe:?}");
+        client.is_finished()
+    });
+    assert_eq!(client.join().unwrap().expect("the server has survived").unwrap(), "+OK");
+}
+
+fn start(cluster: &Replicated) -> &str {
+    cluster.lab.start_all();
+    let primary = cluster.wait_in_sync();
+    wait_for("all is well", || cluster.ctl("w", &["status"]).contains(" is ready\n"));
+    call(cluster, primary, FILL);
+    primary
+}
+
+#[test]
+fn primary_survives_a_slow_save() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let primary = start(cluster);
+    assert!(!call(cluster, primary, "CONFIG SET rdb-key-save-delay 80000").contains("ERR"));
+    run_slowly(cluster, primary, "SAVE");
+    assert_eq!(cluster.wait_in_sync(), primary);
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn scripts_and_reloads_are_no_failure_on_either_server() {
+    let settings = "enable-debug-command yes\nrdbcompression no\nloading-process-events-interval-bytes 1024";
+    let Some(cluster) = &redis::cluster(PAIR, settings, LEASE) else { return };
+    let primary = start(cluster);
+    let script = "EVAL \"local stop = redis.call('time')[1] + 9 repeat until redis.call('time')[1] + 0 > stop \
+                  return redis.status_reply('OK')\" 0";
+    for node in [primary, cluster.other(primary)] {
+        assert!(!call(cluster, node, "CONFIG SET key-load-delay 200000").contains("ERR"));
+        for command in [script, "DEBUG RELOAD"] {
+            run_slowly(cluster, node, command);
+            assert_eq!(cluster.wait_in_sync(), primary);
+        }
+    }
+}
