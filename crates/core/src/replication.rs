@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 pub use hastmon_replica::{
     Check, CopyId, CopyState, DiskFault, Evidence, Finding, Goal, Initialization, Kept, Member, Position, Report,
-    Warning,
+    Warning, WarningKind,
 };
 
 use crate::config::Resource;

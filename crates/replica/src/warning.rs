@@ -27,9 +27,27 @@ pub enum WarningKind {
     Record,
     /// hastmon cannot keep the server or device ready for the other nodes.
     Upkeep,
+    /// The server presents a certificate that is not valid, or expires soon.
+    Certificate,
+    /// The server still runs a program or library whose file was replaced.
+    Replaced,
+    /// The primary has rows that a move or restart drops.
+    Unlogged,
     /// A kind of a later release.
     #[serde(other)]
     Unknown,
+}
+
+impl WarningKind {
+    /// Whether monitoring reports a warning of this kind. `status` shows all of them.
+    pub const fn raises_alarm(self, is_primary: bool) -> bool {
+        match self {
+            Self::Certificate | Self::Replaced => true,
+            // A cache is unlogged on purpose, so its alarm would never end. The commands that drop the rows warn instead.
+            Self::Unlogged => false,
+            _ => is_primary,
+        }
+    }
 }
 
 /// One problem of a copy. The kind and the subject identify it.

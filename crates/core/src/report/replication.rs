@@ -29,6 +29,13 @@ impl CopyDetail {
         self.detail.iter().chain(self.warnings.iter().map(|warning| &warning.text))
     }
 
+    /// The texts that count as problems although the copy works.
+    fn alarms(&self) -> impl Iterator<Item = &String> {
+        let is_primary = self.state == Some(CopyState::Writable);
+        let warnings = self.warnings.iter().filter(move |warning| warning.kind.raises_alarm(is_primary));
+        self.detail.iter().filter(move |_| is_primary).chain(warnings.map(|warning| &warning.text))
+    }
+
     /// Describes each piece of kept data, with the command that removes it.
     pub(super) fn describe_kept(&self) -> impl Iterator<Item = String> {
         self.kept.iter().map(|kept| {
@@ -209,8 +216,8 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
                 public!("the copy on {} {what}: ", copy.node) + why.to_string(),
             )
         });
-    let degraded = copies.iter().filter(|copy| copy.state == Some(CopyState::Writable)).flat_map(|copy| {
-        copy.detail_and_warnings()
+    let degraded = copies.iter().flat_map(|copy| {
+        copy.alarms()
             .map(|text| StatusProblem::new(false, public!("the copy on {} has a problem: ", copy.node) + text.clone()))
     });
     let is_idle = |copy: &&CopyDetail| {

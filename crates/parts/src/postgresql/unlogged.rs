@@ -1,9 +1,7 @@
 //! Protects the unlogged tables of a database that hastmon takes over. They survive a clean restart, but hastmon starts
 //! every server as a standby, which empties them.
 
-use std::fs;
-use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hastmon_replica::{CopyState, Refusal, Report};
 
@@ -11,6 +9,7 @@ use super::cluster::Cluster;
 use super::control::Control;
 use super::files;
 use super::instance::Instance;
+use crate::hazards::UnloggedFiles;
 
 /// Whether an unlogged table has pages, or that cannot be ruled out. The files cover all databases, without a login.
 pub(super) fn may_have_rows(instance: &Instance) -> bool {
@@ -18,6 +17,16 @@ pub(super) fn may_have_rows(instance: &Instance) -> bool {
 }
 
 fn has_rows(data: &Path, major: u32) -> Result<bool, String> {
+    Ok(!UnloggedFiles::default().with_rows(database_directories(data, major)?)?.is_empty())
+}
+
+/// The OIDs of the databases in which an unlogged table has pages.
+pub(super) fn databases_with_rows(instance: &Instance, known: &mut UnloggedFiles) -> Result<Vec<String>, String> {
+    let found = known.with_rows(database_directories(&instance.data, instance.major().unwrap_or_default())?)?;
+    Ok(found.iter().map(|directory| files::name(directory).to_owned()).collect())
+}
+
+fn database_directories(data: &Path, major: u32) -> Result<Vec<PathBuf>, String> {
     let mut databases = files::list(&data.join("base"))?;
     for tablespace in files::list(&data.join("pg_tblspc"))? {
         for version in files::list(&tablespace)? {
@@ -26,22 +35,8 @@ fn has_rows(data: &Path, major: u32) -> Result<bool, String> {
             }
         }
     }
-    let size = |path: &Path| match fs::metadata(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
-        found => found.map(|file| file.len()).map_err(files::cannot("read", path)),
-    };
-    for database in databases.iter().filter(|path| files::name(path).parse::<u32>().is_ok()) {
-        for file in files::list(database)? {
-            // Only unlogged relations have an init fork. That of a table is empty, unlike that of an index.
-            if let Some(table) = files::name(&file).strip_suffix("_init")
-                && size(&file)? == 0
-                && size(&database.join(table))? > 0
-            {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
+    databases.retain(|path| files::name(path).parse::<u32>().is_ok());
+    Ok(databases)
 }
 
 /// Whether a stopped server has rows that a start as a primary would keep. After a crash they are lost in any case.
@@ -63,6 +58,8 @@ pub(super) fn refused(refusal: Refusal, cluster: &Cluster, is_running: bool) -> 
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -1,0 +1,45 @@
+//! The warnings about certificates, replaced libraries and unlogged rows.
+
+use hastmon_replica::WarningKind;
+
+use crate::detail;
+use crate::node::{Node, until};
+
+const ISSUE: &str =
+    "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db -keyout db.key -out db.crt";
+const KINDS: [WarningKind; 3] = [WarningKind::Certificate, WarningKind::Replaced, WarningKind::Unlogged];
+
+fn shown(node: &Node) -> [bool; 3] {
+    KINDS.map(|kind| node.report.warnings.iter().any(|warning| warning.kind == kind))
+}
+
+#[test]
+fn hazards_are_reported_until_they_are_removed() {
+    let mut a = Node::with_database("a");
+    a.shell(&format!("{ISSUE} -days 2; cp \"$(pg_config --pkglibdir)/auto_explain.so\" own.so"));
+    a.configure("ssl = on\nssl_key_file = '../db.key'\nssl_cert_file = '../db.crt'");
+    a.lead_alone();
+    // Only this session has the library.
+    let library = a.data.with_file_name("own.so");
+    let session = crate::begin_until(
+        &mut a,
+        &format!("LOAD '{}'; SELECT pg_sleep(600)", library.display()),
+        "wait_event = 'PgSleep'",
+    );
+    a.shell("cp own.so new.so; mv new.so own.so");
+    a.shell("psql -X template1 -c 'CREATE UNLOGGED TABLE t AS SELECT 1'");
+    if cfg!(feature = "tls") {
+        // The new certificate does not match the key, so the server presents the old one even after a reload.
+        a.shell(&format!("mkdir new; cd new; {ISSUE} -days 90; mv db.crt .."));
+        a.restart_helper();
+    }
+    until(&mut [&mut a], |a| shown(a) == [true; 3]);
+    for text in ["certificate expires on", "/own.so", "apply --restart db", "in database template1"] {
+        assert!(detail(&a).contains(text), "{text}: {}", detail(&a));
+    }
+
+    a.shell(&format!("{ISSUE} -days 90; psql -X template1 -c 'ALTER TABLE t SET LOGGED'"));
+    a.sql("SELECT pg_reload_conf(), pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
+    assert!(crate::fails(session));
+    until(&mut [&mut a], |a| shown(a) == [false; 3]);
+}
