@@ -27,7 +27,9 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 
 use self::nodes::{Nodes, TIMEOUT};
 use super::client::{ControlError, about, call, confirm, control_in_use, done, print};
+use super::forward::detail_of;
 use super::setup::key::KeyFile;
+use super::unlogged;
 use crate::cli::{ApplyArgs, CtlArgs};
 
 const AT_ONCE: &str = "warning: with --at-once, all servers restart together, and a change that fails is not undone\n";
@@ -86,6 +88,9 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     print(
         &(summary::text(&reports, options.restart.is_empty()) + &method + &notes(&config, &nodes, &reports, &absent)),
     )?;
+    for name in trial.interrupted(&standings) {
+        unlogged::warn(&name, detail_of(&control, &name).as_ref());
+    }
     if options.dry_run {
         return print(DRY_RUN).map(|()| report_absent(&absent));
     }

@@ -11,6 +11,8 @@ use hastmon_host::history::show::format_lines;
 use hastmon_host::os::log::clean;
 
 use crate::client::{self, ControlError, done};
+use crate::forward::detail_of;
+use crate::unlogged;
 use crate::view::{Screen, roughly};
 
 /// The daemon waits for the other nodes for less than this.
@@ -36,7 +38,13 @@ pub(crate) fn cluster(control: &Path, json: bool) -> Result<u8, ControlError> {
         Some(screen) if level != Severity::Ok => screen.paint_problem(level == Severity::Critical, &text) + "\n",
         _ => text + "\n",
     };
-    done(&lines(&view).into_iter().map(paint).collect::<String>())
+    let mut text: String = lines(&view).into_iter().map(paint).collect();
+    for resource in view.resources.iter().filter(|resource| !resource.replicas.is_empty()) {
+        if let Some(line) = unlogged::describe(&resource.name, detail_of(control, &resource.name).as_ref()) {
+            text += &format!("\nnote: {line}\n");
+        }
+    }
+    done(&text)
 }
 
 pub(crate) fn history(control: &Path, query: &HistoryQuery, json: bool) -> Result<u8, ControlError> {

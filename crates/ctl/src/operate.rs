@@ -14,7 +14,7 @@ use hastmon_host::os::sysexits;
 use crate::client::{ControlError, done, operator, print};
 use crate::forward::{self, ask, detail_of, holder, remote_holder};
 use crate::replies::{show_pause_reply, steps_text};
-use crate::{cluster, procedure, verdict};
+use crate::{cluster, procedure, unlogged, verdict};
 
 pub(super) fn request(
     control: &Path,
@@ -29,12 +29,15 @@ pub(super) fn request(
 }
 
 pub(super) fn stop(control: &Path, names: &[String]) -> Result<u8, ControlError> {
-    // A forced primary runs without a quorum, and so can the only in-sync copy.
-    let lacks_quorum = |name: &&String| {
-        detail_of(control, name).is_some_and(|detail| detail.runs_on.is_some() && detail.lacks_quorum())
-    };
-    for name in names.iter().filter(lacks_quorum) {
-        log::warn!("{name} runs without a quorum. It cannot start again until more nodes are back, or you force it.");
+    for name in names {
+        let detail = detail_of(control, name);
+        unlogged::warn(name, detail.as_ref());
+        // A forced primary runs without a quorum, and so can the only in-sync copy.
+        if detail.is_some_and(|detail| detail.runs_on.is_some() && detail.lacks_quorum()) {
+            log::warn!(
+                "{name} runs without a quorum. It cannot start again until more nodes are back, or you force it."
+            );
+        }
     }
     show_pause_reply(&request(control, None, names, Operation::Restrict(Scope::Everywhere))?)
 }
@@ -46,6 +49,7 @@ pub(super) fn start(control: &Path, names: &[String]) -> Result<u8, ControlError
 pub(super) fn restart(control: &Path, name: &str, part: Option<String>) -> Result<u8, ControlError> {
     let operation = part.map_or(Operation::Restart, Operation::RestartPart);
     let detail = detail_of(control, name);
+    unlogged::warn(name, detail.as_ref());
     show_pause_reply(&request(control, detail.as_ref().and_then(remote_holder), &[name.into()], operation)?)
 }
 

@@ -149,6 +149,16 @@ impl Trial {
         self.terms_for(all).added
     }
 
+    /// The replicated resources whose primary the change moves or restarts.
+    pub fn interrupted(&self, all: &Standings) -> BTreeSet<String> {
+        let terms = self.terms_for(all);
+        let mut found = BTreeSet::new();
+        for (node, names) in &terms.restarts {
+            found.extend(names.iter().filter(|name| terms.before.get(node, name).is_some_and(|it| it.runs)).cloned());
+        }
+        found
+    }
+
     fn terms_for(&self, all: &Standings) -> Terms {
         let mut terms = Terms { before: view_of(all), restarts: self.changed.clone(), ..self.terms.clone() };
         terms.earlier.extend(all.iter().filter(|(_, of)| of.is_earlier).map(|(node, _)| node.clone()));

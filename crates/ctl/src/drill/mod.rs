@@ -26,7 +26,7 @@ use signal_hook::iterator::Signals;
 use self::report::{Direction, DrillOutcome, DrillReport, Leg, format_secs};
 use crate::cli::{CtlArgs, DrillArgs};
 use crate::client::{ControlError, confirm, control_in_use, print, status};
-use crate::{forward, verdict};
+use crate::{forward, unlogged, verdict};
 
 /// The polling interval while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -452,6 +452,7 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
             return show(&report, options);
         }
     };
+    unlogged::warn(&options.resource, forward::detail_of(&daemon.control, &options.resource).as_ref());
     let warning = || warning(options, &script_timings(args, &options.resource).unwrap_or_default());
     if !options.yes && !confirm(&warning(), "the service may be interrupted", "begin")? {
         return Ok(sysexits::USAGE);
