@@ -14,6 +14,7 @@ use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::side::Entry;
+use super::tls;
 use crate::program::{now, sleep};
 
 /// Ends each line that admits hastmon or another node.
@@ -145,8 +146,7 @@ fn peer_lines(instance: &Instance, cluster: &Cluster) -> (BTreeSet<Vec<u8>>, boo
     let hosts = cluster.peers.iter().flat_map(|(_, hosts)| hosts);
     let resolved: Vec<_> = hosts.map(|host| (host.as_str(), 0).to_socket_addrs()).collect();
     let is_complete = resolved.iter().all(Result::is_ok);
-    let needs_tls = matches!(instance.option("sslmode"), Some("require" | "verify-ca" | "verify-full"));
-    let kind = if needs_tls { "hostssl" } else { "host" };
+    let kind = if tls::is_required(instance) { "hostssl" } else { "host" };
     let line = |kind: &str, databases: &str, address: IpAddr| {
         let bits = if address.is_ipv4() { 32 } else { 128 };
         format!("{kind} {databases} {ROLE} {address}/{bits} scram-sha-256 {HBA_MARK}\n").into_bytes()

@@ -13,7 +13,7 @@ use super::instance::{Instance, OLDEST_MAJOR};
 use super::processes::{Phase, Postmaster};
 use super::side::Marks;
 use super::subscriptions::Subscription;
-use super::{debian, files, permissions, settings, slots, unlogged};
+use super::{debian, files, permissions, settings, slots, tls, unlogged};
 
 /// The programs that are needed beside `postgres`.
 const TOOLS: [&str; 4] = ["psql", "pg_basebackup", "pg_rewind", "pg_controldata"];
@@ -178,6 +178,7 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
         );
     }
     found.extend(settings::overridden(instance));
+    found.extend(tls::warning(instance));
     found.extend(is("full_page_writes", &["off"]).map(|_| "with full_page_writes = off, each rewind fails".to_owned()));
     // PostgreSQL's default is localhost too, but hastmon replaces that.
     let is_set =

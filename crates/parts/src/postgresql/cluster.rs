@@ -7,6 +7,7 @@ use hastmon_replica::{CopyId, Upstream};
 
 use super::instance::Instance;
 use super::side::Entry;
+use super::tls;
 
 /// The database role that standbys log in as.
 pub(super) const ROLE: &str = "hastmon_replication";
@@ -65,6 +66,9 @@ pub(super) fn conninfo(instance: &Instance, primary: &Upstream) -> String {
     pairs.extend(primary.port.map(|port| format!("port={port}")));
     pairs.push(pair("passfile", &instance.path(Entry::Password).to_string_lossy()));
     pairs.extend(["sslmode", "sslrootcert"].iter().filter_map(|name| Some(pair(name, instance.option(name)?))));
+    if tls::needs_channel_binding(instance) {
+        pairs.push("channel_binding=require".to_owned());
+    }
     format!("{} user={ROLE} dbname=postgres connect_timeout={} {TIMEOUTS}", pairs.join(" "), CONNECT_TIMEOUT.as_secs())
 }
 
