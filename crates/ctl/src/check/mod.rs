@@ -4,6 +4,7 @@
 mod apply;
 mod client_proxies;
 mod control;
+mod encryption;
 mod fence_agents;
 mod files;
 mod hardware;
@@ -158,6 +159,7 @@ pub(crate) fn check(
         }
         let (nodes, address_lists) = nodes.get(&resource.name).cloned().unwrap_or_default();
         network::check_outbound(&config, resource, &address_lists, own, &mut names, &mut checked.found);
+        encryption::check(resource, &mut names, &mut checked.found);
         let found = forecast(resource, &nodes);
         found.warnings.iter().for_each(|warning| checked.found.warning(format!("{}: {warning}", resource.name)));
         checked.resources.push((resource.name.clone(), found));

@@ -18,7 +18,7 @@ pub(super) struct ResolvedNames(BTreeMap<String, Vec<IpAddr>>);
 
 impl ResolvedNames {
     /// Resolves an address. A failed lookup is only a warning, because DNS may be down temporarily.
-    fn ips(&mut self, address: &Address, found: &mut Findings) -> Vec<IpAddr> {
+    pub(super) fn ips(&mut self, address: &Address, found: &mut Findings) -> Vec<IpAddr> {
         let name = match &address.host {
             Host::Ip(ip) => return vec![ip.to_canonical()],
             Host::Name(name) => name,
