@@ -1,5 +1,7 @@
 //! Keeps this node's DRBD copy at the daemon's goal: observes it, and carries out the decisions of `decide`.
 
+mod idle;
+
 use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -7,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use hastmon_replica::{Act, CopyId, CopyState, DiskFault, Evidence, Goal, Ground, Initialization, Replica, Report};
 
+use self::idle::Idle;
 use super::addresses::Lookup;
 use super::decide::{Decision, Facts, Options, Step, decide};
 use super::definition::{self, Definition, DrbdLine, Meta};
@@ -84,6 +87,7 @@ pub struct DrbdReplica {
     has_stopped: bool,
     /// The last report that rests on a complete observation.
     report: Report,
+    idle: Option<Idle>,
 }
 
 impl DrbdReplica {
@@ -114,6 +118,7 @@ impl DrbdReplica {
             job: None,
             has_stopped: false,
             report: Report::default(),
+            idle: None,
         }
     }
 
@@ -211,6 +216,13 @@ impl DrbdReplica {
         }
     }
 
+    /// Records the progress of the backing device, and returns for how long it has had requests and completed none.
+    fn stalled(&mut self, entry: Option<Entry>) -> Duration {
+        let completed = entry.filter(|entry| entry.has_local_io).map(|entry| entry.completed);
+        let age = self.progress.age(completed);
+        if completed.is_some() { age } else { Duration::ZERO }
+    }
+
     fn decide(&mut self, goal: &Goal) -> Result<(Definition, Decision), String> {
         let audit_age = self.audit_age(goal);
         let (definition, audit) = self.audit(audit_age)?;
@@ -220,8 +232,7 @@ impl DrbdReplica {
             self.on_state_changed(state);
         }
         let unchanged = self.state.age(state);
-        let completed = entry.filter(|entry| entry.has_local_io).map(|entry| entry.completed);
-        let stalled = Some(self.progress.age(completed)).filter(|_| completed.is_some()).unwrap_or_default();
+        let stalled = self.stalled(entry);
         let note = self.setup.state_dir.join("drbd-data");
         if audit.is_ok() && stalled < SETTLE_INTERVAL && state.is_some_and(|state| state.disk == Disk::UpToDate) {
             // A failure leaves the previous note, which can only keep a device from being attached.
@@ -264,6 +275,7 @@ impl DrbdReplica {
         };
         let decision = decide(goal, &facts, &self.evidence);
         self.store(&facts, &decision, definition.minor)?;
+        self.idle = Idle::after(&facts, &decision);
         Ok((definition, decision))
     }
 
@@ -400,6 +412,7 @@ impl DrbdReplica {
 
 impl Replica for DrbdReplica {
     fn step(&mut self, goal: &Goal) -> Report {
+        self.idle = None;
         if let Some(report) = self.job_report().or_else(|| self.attach_report()) {
             return report;
         }
@@ -420,6 +433,12 @@ impl Replica for DrbdReplica {
         self.has_stopped |= *goal == Goal::Stop && report.state == CopyState::Down;
         self.report.clone_from(&report);
         if self.has_stopped { self.clean_up(report) } else { report }
+    }
+
+    fn is_idle(&mut self) -> bool {
+        let (Some(idle), Some(definition)) = (self.idle, &self.definition) else { return false };
+        let Ok(Some(entry)) = kernel::entry(definition.minor) else { return false };
+        idle.continues(entry, self.stalled(Some(entry)))
     }
 
     fn set_evidence(&mut self, evidence: &Evidence) {
