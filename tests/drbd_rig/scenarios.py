@@ -732,6 +732,26 @@ def lvm_on_top():
     isolate_primary(*settle())
 
 
+def wait_until_checks_are_rare():
+    """A new address needs a check at each heartbeat for a minute. After that, ext4 needs one every 5 s."""
+    # The page faults of a worker's children rise with each hook that ends.
+    sample = "time.sleep(0.5) or open(sys.argv[1]).read().rsplit(')')[-1].split()[8]"
+    count = f"import sys, time; print(len(set({sample} for _ in range(40))) - 1)"
+    command = f"python3 -ISc \"{count}\" /proc/$(pgrep -of '^hastmon: files ')/stat"
+    for node in a, b:
+        wait_for(f"{node} runs at most 5 hooks in 20 s", lambda node=node: int(node.do(command)) <= 5)
+
+
+@scenario
+def link_cut_while_idle():
+    primary, _ = pair()
+    wait_until_checks_are_rare()
+    cut_drbd_link()
+    wait_until_alone(primary)
+    heal_drbd_link()
+    switch_over()
+
+
 def time_failovers(title, wait_until_ready):
     seconds = []
     for _ in range(3):
@@ -798,6 +818,8 @@ def figure_throughput():
     shared.clear()
     # The writer would compete in the first measurement only.
     primary.do("pkill -STOP -x writer")
+    # A new address needs a check at each heartbeat for a minute.
+    time.sleep(60)
     before = {node: processor_time(node) for node in (primary, standby)}
     time.sleep(60)
     for node, earlier in before.items():

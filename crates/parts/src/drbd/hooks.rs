@@ -1,5 +1,7 @@
 //! The hooks of a `drbd` part: promotes and demotes the copy that the replica helper keeps up.
 
+mod kernel_log;
+
 use std::time::Duration;
 
 use super::definition::{Definition, DrbdLine};
@@ -8,6 +10,7 @@ use super::frozen;
 use super::kernel::{self, Disk, Entry, tool};
 use super::notes::{Note, Notes, Stage};
 use crate::program::{now, sleep};
+use crate::watch::Watch;
 use crate::{Part, PartState};
 
 /// The time between two looks at DRBD and at the helper's note. It adds to a failover.
@@ -145,6 +148,20 @@ impl Part for Drbd {
             Ok(None) => PartState::Stopped,
             Err(why) => PartState::Unclear(why),
         }
+    }
+
+    fn watch(&self, runs: bool) -> Watch {
+        let minor = match (self.notes.stage(), &self.line) {
+            (Some((_, minor)), _) => minor,
+            // Only a program can find the minor, and the worker must not wait for one.
+            (None, _) if runs => return Watch::default(),
+            (None, DrbdLine::Existing(_)) => return kernel_log::watch(runs, || kernel::has_any_primary() == Ok(false)),
+            (None, DrbdLine::Device { minor, .. }) => u32::from(*minor),
+        };
+        kernel_log::watch(runs, move || match kernel::entry(minor) {
+            Ok(entry) => entry.is_some_and(|entry| entry.state.is_primary) == runs,
+            Err(_) => false,
+        })
     }
 
     fn has_dependents(&self) -> bool {
