@@ -43,13 +43,23 @@ fn cluster(settings: &str, lines: &str) -> Replicated {
     redis::cluster(&["a", "b", "w"], settings, lines).expect("figures need hosts of their own")
 }
 
-fn with_hastmon(lines: &str, fault: Fault) -> Vec<f64> {
+pub(crate) fn start_hastmon(lines: &str) -> Replicated {
     let cluster = cluster("", lines);
     cluster.lab.start_all();
+    cluster
+}
+
+fn with_hastmon(lines: &str, fault: Fault) -> Vec<f64> {
+    let cluster = start_hastmon(lines);
     time_without_writes(&cluster, cluster.wait_in_sync(), fault)
 }
 
 fn with_sentinel(settings: &str) -> Vec<f64> {
+    time_without_writes(&start_sentinel(settings), "a", POWER_LOSS)
+}
+
+/// Starts a primary on `a`, its replica, and a sentinel on each host.
+pub(crate) fn start_sentinel(settings: &str) -> Replicated {
     let cluster = cluster(&format!("masterauth {PASSWORD}"), "");
     let (lab, primary) = (&cluster.lab, cluster.lab.ip("a").to_string());
     redis::start_by_hand(&cluster, "a", &[]);
@@ -65,7 +75,7 @@ fn with_sentinel(settings: &str) -> Vec<f64> {
         let info = || lab.hosts().inside("w", || redis::exchange(address, "INFO"));
         wait_for("the sentinels know each other", || info().contains("slaves=1,sentinels=3"));
     }
-    time_without_writes(&cluster, "a", POWER_LOSS)
+    cluster
 }
 
 fn time_without_writes(cluster: &Replicated, primary: &str, fault: Fault) -> Vec<f64> {

@@ -20,6 +20,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
         postgresql::MEASUREMENTS,
         crate::client_view::MEASUREMENTS,
         redis::MEASUREMENTS,
+        crate::idle_host::MEASUREMENTS,
         costs::MEASUREMENTS,
         programs::MEASUREMENTS,
         overload::MEASUREMENTS,
@@ -45,7 +46,7 @@ pub(crate) struct Options {
     /// The resource counts for measurements with many resources. Each is measured.
     many: Vec<usize>,
     pub(crate) resources: usize,
-    /// How long many resources are observed; at least as long as their cost is measured.
+    /// How long many resources and idle hosts are observed; at least as long as their cost is measured.
     pub(crate) watch: Duration,
     filters: Vec<String>,
     list: bool,

@@ -1,0 +1,157 @@
+//! Measures the processor time and memory of whole database hosts without clients: the server, and everything that
+//! manages it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::clients::Clients;
+use crate::cluster::host_memory_kb;
+use crate::database::Database;
+use crate::figure::{Figure, ManyOptions, Measurement, Peer};
+use crate::idle::SETTLE_TIME;
+use crate::postgresql::{HASTMON, Manager, PATRONI, sql};
+use crate::redis;
+use crate::support::hosts::Hosts;
+use crate::support::redis::call;
+use crate::support::replicated::Replicated;
+use crate::support::time::{now_ns, pause, seconds, wait_for};
+
+/// The shortest observation. It includes the work that is done once a minute, such as autovacuum.
+const OBSERVE_TIME: Duration = Duration::from_secs(60);
+
+pub(crate) const MEASUREMENTS: &[Measurement] = &[
+    Measurement {
+        figures: &[
+            Figure { name: "idle host, PostgreSQL primary: processor", unit: "%", goal: None },
+            Figure { name: "idle host, PostgreSQL standby: processor", unit: "%", goal: None },
+            Figure { name: "idle host, PostgreSQL witness: processor", unit: "%", goal: None },
+            Figure { name: "idle host, PostgreSQL primary: memory", unit: "MB", goal: None },
+            Figure { name: "idle host, PostgreSQL standby: memory", unit: "MB", goal: None },
+            Figure { name: "idle host, PostgreSQL witness: memory", unit: "MB", goal: None },
+        ],
+        measure: |options: &ManyOptions| idle_postgresql(&HASTMON, options.watch),
+        peer: Some((Peer::Patroni, |options: &ManyOptions| idle_postgresql(&PATRONI, options.watch))),
+    },
+    Measurement {
+        figures: &[
+            Figure { name: "idle host, Redis primary: processor", unit: "%", goal: None },
+            Figure { name: "idle host, Redis standby: processor", unit: "%", goal: None },
+            Figure { name: "idle host, Redis witness: processor", unit: "%", goal: None },
+            Figure { name: "idle host, Redis primary: memory", unit: "MB", goal: None },
+            Figure { name: "idle host, Redis standby: memory", unit: "MB", goal: None },
+            Figure { name: "idle host, Redis witness: memory", unit: "MB", goal: None },
+        ],
+        measure: |options: &ManyOptions| {
+            let cluster = redis::start_hastmon("");
+            idle_redis(&cluster, cluster.wait_in_sync(), options.watch)
+        },
+        peer: Some((Peer::Sentinel, |options: &ManyOptions| {
+            idle_redis(&redis::start_sentinel(""), "a", options.watch)
+        })),
+    },
+];
+
+fn idle_postgresql(manager: &Manager, watch: Duration) -> Vec<f64> {
+    let db = Database::create(&["a", "b", "w"], "", "").expect("figures need hosts of their own");
+    let mut db = (manager.start)(db);
+    let primary = db.await_write(|_| true);
+    let standby = db.data_nodes().find(|node| *node != primary).unwrap();
+    // Dropping the clients ends their sessions.
+    db.clients = Clients::default();
+    let sender = || sql(&db, primary, "SELECT pid FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')");
+    wait_for("the standby is synchronous", || !sender().is_empty());
+    let before = sender();
+    let figures = observe(&db.hosts, [primary, standby, "w"], watch);
+    assert_eq!(sender(), before, "the replication was interrupted");
+    figures
+}
+
+fn idle_redis(cluster: &Replicated, primary: &str, watch: Duration) -> Vec<f64> {
+    let figures = observe(cluster.lab.hosts(), [primary, cluster.other(primary), "w"], watch);
+    assert!(call(cluster, primary, "INFO").contains("state=online"), "{primary} has lost its replica");
+    figures
+}
+
+/// Returns each node's percentage of one processor, and then each node's memory.
+fn observe(hosts: &Hosts, nodes: [&str; 3], watch: Duration) -> Vec<f64> {
+    let groups = nodes.map(|node| Group::gather(hosts, node));
+    pause(SETTLE_TIME);
+    let (began, before) = (now_ns(), groups.each_ref().map(Group::used_seconds));
+    pause(OBSERVE_TIME.max(watch));
+    let span = seconds(now_ns() - began);
+    let mut figures = Vec::new();
+    for (group, before) in groups.iter().zip(before) {
+        figures.push((group.used_seconds() - before) / span * 100.0);
+    }
+    for (group, node) in groups.iter().zip(nodes) {
+        // A process that ends between the two listings appears to be outside for a moment.
+        wait_for("the group still has all processes of its host", || group.outsiders(hosts, node).is_empty());
+        figures.push(memory_mb(&group.members()));
+    }
+    figures
+}
+
+fn memory_mb(pids: &[i32]) -> f64 {
+    let mut by_program: BTreeMap<PathBuf, Vec<i32>> = BTreeMap::new();
+    for pid in pids {
+        let Ok(program) = fs::read_link(format!("/proc/{pid}/exe")) else { continue };
+        // A service manager would start Patroni without runuser.
+        if !program.ends_with("runuser") {
+            by_program.entry(program).or_default().push(*pid);
+        }
+    }
+    by_program.values().map(|pids| host_memory_kb(pids)).sum::<f64>() / 1e3
+}
+
+/// A control group with all processes of a host. Its processor time includes processes that have exited.
+struct Group(PathBuf);
+
+impl Group {
+    fn gather(hosts: &Hosts, node: &str) -> Self {
+        let roots = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(Path::new);
+        let root = roots.into_iter().find(|root| root.join("cgroup.controllers").exists());
+        let root = root.expect("this figure needs control groups of version 2");
+        let group = Self(root.join(format!("hastmon-figures-{}-{node}", std::process::id())));
+        fs::create_dir(&group.0).unwrap();
+        wait_for("the group has all processes of its host", || {
+            let outsiders = group.outsiders(hosts, node);
+            move_processes(&outsiders, &group.0);
+            outsiders.is_empty()
+        });
+        group
+    }
+
+    fn members(&self) -> Vec<i32> {
+        let text = fs::read_to_string(self.0.join("cgroup.procs")).unwrap_or_default();
+        text.lines().filter_map(|line| line.parse().ok()).collect()
+    }
+
+    fn outsiders(&self, hosts: &Hosts, node: &str) -> Vec<i32> {
+        let mut pids = hosts.pids(node);
+        let members = self.members();
+        pids.retain(|pid| !members.contains(pid));
+        pids
+    }
+
+    fn used_seconds(&self) -> f64 {
+        let text = fs::read_to_string(self.0.join("cpu.stat")).unwrap();
+        let microseconds = text.lines().find_map(|line| line.strip_prefix("usage_usec ")).unwrap();
+        microseconds.parse::<f64>().unwrap() / 1e6
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        move_processes(&self.members(), &self.0.join(".."));
+        let _ = fs::remove_dir(&self.0);
+    }
+}
+
+fn move_processes(pids: &[i32], group: &Path) {
+    for pid in pids {
+        // The process may have exited.
+        let _ = fs::write(group.join("cgroup.procs"), pid.to_string());
+    }
+}
