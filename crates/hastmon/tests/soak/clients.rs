@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::protocols::{Postgresql, Redis, get_page, tcp};
+use crate::protocols::{Postgresql, Redis, client_database, get_page, tcp};
 use crate::site::{CLIENT_HOST, RESOURCES, Site, address};
 use crate::waiting::{Repeater, now};
 
@@ -98,7 +98,7 @@ pub(crate) struct Clients {
     served: [Acks; 3],
     /// The rows of all clients of db.
     pub(crate) rows: Acks,
-    _threads: Vec<Repeater>,
+    threads: Vec<Repeater>,
 }
 
 impl Clients {
@@ -108,7 +108,7 @@ impl Clients {
         let [db, cache, web] = served.clone();
         let (server, database) = match uses_pgbouncer {
             true => (tcp(address(CLIENT_HOST), PGBOUNCER_PORT), "app"),
-            false => (tcp(address("db"), 5432), "postgres"),
+            false => (tcp(address("db"), 5432), client_database()),
         };
         let open_db = move || Postgresql::open(&server, "postgres", database, COMMIT_TIMEOUT);
         let open_cache = || Redis::open(&tcp(address("cache"), 6379), TIMEOUT);
@@ -123,7 +123,11 @@ impl Clients {
             ]
         });
         threads.extend(site.nodes().map(|node| local_client(Arc::clone(site), node.name, rows.clone())));
-        Self { served, rows, _threads: threads }
+        Self { served, rows, threads }
+    }
+
+    pub(crate) fn stop(&mut self) {
+        self.threads.clear();
     }
 
     pub(crate) fn of(&self, resource: &str) -> &Acks {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::clients::{Clients, PGBOUNCER_PORT, TABLE};
 use crate::machine::{CONFIG_DIRECTORY, Job, Machine, PROGRAMS, postgresql_bin};
-use crate::protocols::{Postgresql, REDIS_SOCKET, tcp};
+use crate::protocols::{Postgresql, REDIS_SOCKET, client_database, tcp};
 use crate::settings::{Limits, Settings};
 use crate::site::{CLIENT_HOST, RESOURCES, Site, WITNESS, address};
 use crate::support::cloud::{self, Cloud};
@@ -85,6 +85,12 @@ impl Cluster {
         assert!(is_healthy, "no answer from {:?}: {}", self.clients.unserved(since), self.summary());
     }
 
+    /// Leaves the services idle. The watch ends too, because it writes to Redis.
+    pub(crate) fn stop_clients(&mut self) {
+        self.clients.stop();
+        self.watch.stop();
+    }
+
     /// Ends all faults. Returns whether a power loss has torn the append-only file of Redis.
     pub(crate) fn mend(&self) -> bool {
         let (on, off): (Vec<_>, Vec<_>) = self.site.members().partition(|member| member.is_on());
@@ -131,6 +137,12 @@ impl Cluster {
         let runs = || process::title(job.pid).is_some_and(|title| title.starts_with("hastmonctl"));
         within(WAIT_TIMEOUT, || (0..20).any(|_| job.wait(Duration::from_millis(2)).is_some() || runs()));
         job
+    }
+
+    /// Starts one shell command. It replaces the shell, so that signals reach it.
+    pub(crate) fn begin_client(&self, host: &str, line: &str) -> Job {
+        self.site.log(&format!("{host}# {line}"));
+        self.site.machine(host).begin(&["sh", "-c", &format!("exec {line}")])
     }
 
     /// Waits for a command, and logs its output. Returns its exit code, or `None` if it still runs.
@@ -229,20 +241,24 @@ fn install(member: &Machine) {
     }
 }
 
-fn configure_servers(node: &Machine) {
+pub(crate) fn configure_servers(node: &Machine) {
     node.shell("cd /var/lib; mkdir web; install -d -o nobody redis; install -d -o postgres -g postgres postgresql");
     node.save("/var/lib/web/nginx.conf", NGINX);
     let common = "bind *\nprotected-mode no\ndir /var/lib/redis\nappendonly yes\nrepl-diskless-sync-delay 0";
     node.save("/var/lib/redis/redis.conf", &format!("{common}\nunixsocket {REDIS_SOCKET}\n"));
 }
 
-fn create_database(node: &Machine) {
+pub(crate) fn create_database(node: &Machine) {
     node.shell(&format!(
         "runuser -u postgres -- initdb --no-sync --wal-segsize=1 --locale=C --auth=trust {DATA}
          echo \"{POSTGRESQL_SETTINGS}\" >>{DATA}/postgresql.conf
-         echo 'host all all samenet trust' >>{DATA}/pg_hba.conf
-         echo '{TABLE}' | runuser -u postgres -- postgres --single -D {DATA} postgres"
+         echo 'host all all samenet trust' >>{DATA}/pg_hba.conf"
     ));
+    let (single_user, database) = (format!("runuser -u postgres -- postgres --single -D {DATA}"), client_database());
+    if database != "postgres" {
+        node.shell(&format!("echo 'CREATE DATABASE {database}' | {single_user} postgres"));
+    }
+    node.shell(&format!("echo '{TABLE}' | {single_user} {database}"));
 }
 
 fn configuration(settings: &Settings) -> String {
@@ -286,7 +302,7 @@ fn configure(site: &Site, settings: &Settings) {
 
 fn start_pgbouncer(host: &Machine) {
     host.boot("pgbouncer /var/lib/pgbouncer.ini", false);
-    let databases = format!("[databases]\napp = host={} dbname=postgres user=postgres", address("db"));
+    let databases = format!("[databases]\napp = host={} dbname={} user=postgres", address("db"), client_database());
     host.save("/var/lib/pgbouncer.ini", &format!("{databases}\n{PGBOUNCER}\n"));
     host.save("/var/lib/users.txt", "\"hastmon\" \"unused\"\n\"postgres\" \"\"\n");
     host.start_service();

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::cluster::{CONFIG, Cluster};
+use crate::protocols::{REDIS_SOCKET, client_database};
 use crate::random::Random;
 use crate::support::time::pause;
 
@@ -10,6 +11,9 @@ use crate::support::time::pause;
 pub(crate) const MISTAKE: &str = "mistake";
 /// Restores a backup that is taken at that moment. The shell reads `$IFS` as a space.
 const RESTORE_COMMAND: &str = "pg_basebackup$IFS-cfast$IFS-D$PGDATA";
+/// Keeps Redis busy for 6 s. After 5 s, it answers other clients with BUSY.
+const SLOW_SCRIPT: &str = "local function now() local time = redis.call('TIME') return time[1] + time[2] / 1e6 end \
+    local last = now() + 6 repeat until now() > last";
 
 pub(crate) struct Command {
     pub(crate) name: &'static str,
@@ -80,6 +84,25 @@ pub(crate) const COMMANDS: &[Command] = &[
     }),
     command("daemon-restart", 2, 1000, |order, _| order.words = "leave".to_owned()),
     command("daemon-stop-start", 1, 1500, |_, _| {}),
+    command("bulk-load", 1, 1000, |order, scene| {
+        let load = "CREATE TABLE bulk AS SELECT n, md5(n::text) FROM generate_series(1, 200000) n";
+        psql(order, scene, &["DROP TABLE IF EXISTS bulk", load, "CREATE INDEX ON bulk (md5)"]);
+    }),
+    command("long-lock", 1, 8000, |order, scene| {
+        psql(order, scene, &["CREATE TABLE IF NOT EXISTS held ()", "LOCK held; SELECT pg_sleep(8)"]);
+    }),
+    command("drop-database", 1, 2000, |order, scene| {
+        let name = if client_database() == "postgres" { "scratch" } else { "postgres" };
+        psql(order, scene, &[&format!("DROP DATABASE IF EXISTS {name}"), &format!("CREATE DATABASE {name}")]);
+        // A fault between the statements leaves the server without postgres, which the operator must create again.
+        if name == "postgres" {
+            order.undo = Some(order.words.clone());
+        }
+    }),
+    command("slow-script", 1, 6000, |order, scene| {
+        heavy_work(order, scene, "cache", format!("redis-cli -e -s {REDIS_SOCKET} EVAL \"{SLOW_SCRIPT}\" 0"));
+        order.stops_service = true;
+    }),
 ];
 
 /// The operator's command in one round.
@@ -90,6 +113,8 @@ pub(crate) struct Order {
     pub(crate) host: &'static str,
     /// The arguments of hastmonctl. Without any, the daemon gets SIGTERM instead.
     pub(crate) words: String,
+    /// `words` and `undo` are shell commands instead, which run a client of the resource.
+    pub(crate) is_client: bool,
     /// The arguments that the operator repeats after the fault, until they succeed.
     pub(crate) undo: Option<String>,
     /// The configuration before the operator's edit.
@@ -136,6 +161,19 @@ fn lasting(order: &mut Order, command: &str, undo: &str, subject: &str) {
 fn task(order: &mut Order, scene: &Scene, words: &str) {
     let (host, words) = (scene.primary("db"), format!("postgresql --yes {words}"));
     *order = Order { resource: "db", host, words, stops_service: true, ..Order::default() };
+}
+
+/// A client's command on the primary.
+fn heavy_work(order: &mut Order, scene: &Scene, resource: &'static str, words: String) {
+    *order = Order { resource, host: scene.primary(resource), words, is_client: true, ..Order::default() };
+}
+
+fn psql(order: &mut Order, scene: &Scene, statements: &[&str]) {
+    let mut words = format!("psql -X -v ON_ERROR_STOP=1 -h /run/postgresql -U postgres -d {}", client_database());
+    for statement in statements {
+        words += &format!(" -c '{statement}'");
+    }
+    heavy_work(order, scene, "db", words);
 }
 
 fn drain(order: &mut Order, scene: &mut Scene) {

@@ -44,7 +44,7 @@ impl<'a> Operator<'a> {
     /// Acts until `cluster` says OK and all hosts have the same, correct file. Otherwise returns the reason.
     pub(crate) fn recover(&mut self, scene: &mut Scene, mended: Duration, limit: Duration) -> Result<(), String> {
         // The advice alone must lead back to OK. Only the operator knows whether a detach was meant to last.
-        if self.order.undo.is_some() && !self.is_task() && scene.random.below(2) == 0 {
+        if self.order.undo.is_some() && !self.is_task() && !self.order.is_client && scene.random.below(2) == 0 {
             self.await_ok(scene, (mended + limit).max(now() + limit / 2))?;
         }
         let end = (mended + limit).max(now() + limit / 2);
@@ -93,10 +93,19 @@ impl<'a> Operator<'a> {
         }
     }
 
+    fn run_undo(&self, scene: &mut Scene, words: &str) -> Option<i32> {
+        let cluster = scene.cluster;
+        if self.order.is_client {
+            let job = cluster.begin_client(scene.primary(self.order.resource), words);
+            return cluster.finish(&job, cluster.settings.limits.command);
+        }
+        cluster.order(self.host(scene), words)
+    }
+
     fn undo(&mut self, scene: &mut Scene, end: Duration) -> Result<(), String> {
         let Some(words) = &self.order.undo else { return Ok(()) };
         let mut failures = 0;
-        while scene.cluster.order(self.host(scene), words) != Some(0) {
+        while self.run_undo(scene, words) != Some(0) {
             if now() > end {
                 return Err(format!("`{words}` keeps failing: {}", scene.cluster.summary()));
             }

@@ -7,9 +7,15 @@ use std::time::Duration;
 use socket2::{SockAddr, Socket, Type};
 
 use crate::machine::Machine;
+use crate::settings::variable;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const REDIS_SOCKET: &str = "/run/redis/socket";
+
+/// The database that has the clients' table.
+pub(crate) fn client_database() -> &'static str {
+    if variable("HASTMON_SOAK_DROP_POSTGRES") == Some(1) { "app" } else { "postgres" }
+}
 
 pub(crate) fn tcp(address: Ipv4Addr, port: u16) -> SockAddr {
     SocketAddrV4::new(address, port).into()
@@ -42,7 +48,8 @@ impl Postgresql {
 
     /// Connects to the socket of a host's server, which needs no network.
     pub(crate) fn on(machine: &Machine, timeout: Duration) -> io::Result<Self> {
-        Self::open(&SockAddr::unix(machine.path("/run/postgresql/.s.PGSQL.5432"))?, "postgres", "postgres", timeout)
+        let socket = SockAddr::unix(machine.path("/run/postgresql/.s.PGSQL.5432"))?;
+        Self::open(&socket, "postgres", client_database(), timeout)
     }
 
     /// Returns the rows, with `|` between their columns. A warning, such as that of a cancelled wait, is an error.

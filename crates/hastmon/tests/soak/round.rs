@@ -77,6 +77,8 @@ impl Round {
         if words.is_empty() {
             cluster.site.log(&format!("{host}# SIGTERM"));
             process::signal(wait_some("the daemon runs", || cluster.daemon(host)), Signal::TERM);
+        } else if case.order.is_client {
+            case.command = Some(cluster.begin_client(host, words));
         } else {
             case.command = Some(cluster.begin(host, words));
         }

@@ -31,7 +31,7 @@ pub(crate) struct Seen {
 
 pub(crate) struct Watch {
     seen: Arc<Mutex<Seen>>,
-    _threads: [Repeater; 2],
+    threads: Vec<Repeater>,
 }
 
 impl Watch {
@@ -56,7 +56,11 @@ impl Watch {
             let sighting = confirm(Check::TwoRedis, "a writable Redis", &writable, accepts);
             seen.lock().unwrap().sightings.extend(sighting);
         });
-        Self { seen, _threads: [addresses, redis] }
+        Self { seen, threads: vec![addresses, redis] }
+    }
+
+    pub(crate) fn stop(&mut self) {
+        self.threads.clear();
     }
 
     pub(crate) fn has_seen(&self, check: Check) -> bool {
