@@ -124,7 +124,7 @@ pub use short::{ShortConfig, ShortenError, short};
 pub use stop_times::LONGEST_ADVISED_STOP;
 pub use stop_times::StopDefaults;
 pub use text::decode;
-pub use value::parse_size;
+pub use value::{parse_duration, parse_size};
 
 use crate::time::Duration;
 use crate::types::Role;

@@ -25,6 +25,7 @@ mod setup;
 mod shorten;
 mod test_exec;
 mod text;
+mod unlogged;
 mod upgrade;
 mod verdict;
 mod view;

@@ -18,6 +18,7 @@ pub(crate) use self::address::{connect_through, not_listening};
 pub(crate) use self::next_start::{Inputs, NextStart, START_TIMEOUT, free_port};
 pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
 use self::waits::Waits;
+use crate::hazards::Hazards;
 use crate::job::Job;
 use crate::program::now;
 use crate::replica::ReplicaSetup;
@@ -62,6 +63,7 @@ pub(crate) struct Memory {
     pub(crate) received: (Duration, u64),
     pub(crate) rota: Rota,
     pub(crate) next_start: NextStart,
+    pub(crate) hazards: Hazards,
     /// The server's time of its last reload, as the kept session has seen it.
     pub(crate) reloaded_at: String,
     /// The last [`Sample::settings`], and when they are read again although no change was seen.
@@ -178,6 +180,7 @@ impl Auditor {
         let error = (now() > self.sampled_at + MAX_AGE)
             .then(|| self.audit.error.clone().unwrap_or_else(|| "the server does not answer".to_owned()));
         let is_pending = report.state.is_promotable() && (self.audit.is_pending || !is_prepared) && error.is_none();
+        let report = self.memory.hazards.complete(report);
         Report { audit: Box::new(Audit { error, is_pending, ..self.audit.clone() }), ..report }
     }
 

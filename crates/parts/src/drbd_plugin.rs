@@ -71,6 +71,19 @@ impl Plugin for DrbdPlugin<'_> {
         None
     }
 
+    fn exposure(&self) -> Option<&'static str> {
+        Some(match config::DrbdLine::of(self.path, self.options) {
+            config::DrbdLine::Device { .. } => "is not encrypted: select a private network or a tunnel with network=",
+            config::DrbdLine::Existing(_) => {
+                "would not be encrypted: make sure that DRBD's own configuration uses a private network or a tunnel"
+            }
+        })
+    }
+
+    fn uses_network(&self, index: usize) -> bool {
+        index == config::DrbdOptions::of(self.options).network
+    }
+
     fn advice(&self) -> Advice {
         Advice {
             is_storage: true,

@@ -44,6 +44,15 @@ pub trait Plugin {
         Vec::new()
     }
 
+    /// For `check`: why others on the network could read the replicated data, as a phrase that follows "replication",
+    /// with the remedy. `None` also if the line is unusable, which [`Part::check`] reports.
+    fn exposure(&self) -> Option<&'static str>;
+
+    /// For `check`: whether replication may use the nodes' addresses with this index.
+    fn uses_network(&self, _index: usize) -> bool {
+        true
+    }
+
     /// For `apply`: why a copy that is in use could not continue if its line had the path `to`.
     fn move_fault(&self, to: &str) -> Option<String>;
 

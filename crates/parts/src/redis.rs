@@ -3,8 +3,10 @@
 //!
 //! - `plugin`: the interface to the rest of hastmon
 //! - `settings`: the user's configuration, and the lines that hastmon adds
-//! - `client`: the server's protocol
+//! - `client`: the server's protocol; `session` keeps one connection
+//! - `activity`: whether a silent server is busy or frozen
 //! - `instance`: the running server, and the files through which hastmon's processes share it
+//! - `tls`: whether replication uses TLS, and the primary's port for that
 //! - `hooks`: promotes and demotes
 //! - `replica`: observes the server, and takes the steps that `decide` chooses
 //! - `history`: finds out where the server's data comes from; `lineage` is the result, and `mark` ties it to files
@@ -13,6 +15,7 @@
 //! - `repair`: repairs append-only files that the server rejects; `logs` reads their format
 //! - `audit`: whether the server is ready for the primary's clients
 
+mod activity;
 mod audit;
 mod client;
 mod decide;
@@ -28,9 +31,11 @@ mod model_tests;
 mod plugin;
 mod repair;
 mod replica;
+mod session;
 mod settings;
 mod snapshot;
 mod storage;
+mod tls;
 
 pub use hooks::Redis;
 pub(crate) use plugin::RedisPlugin;

@@ -97,6 +97,9 @@ pub struct Evidence {
     /// The [`Report::size`](crate::Report::size) of the primary to be followed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_size: Option<u64>,
+    /// The [`Report::has_no_slots`](crate::Report::has_no_slots) of the primary to be followed.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub primary_has_no_slots: bool,
     /// For a store without a log: the offset of the primary to be followed, or of the copy that is streaming.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_offset: Option<u64>,

@@ -49,6 +49,12 @@ pub trait Replica {
 
     /// Sets the evidence that the following steps pass to [`authorize`].
     fn set_evidence(&mut self, evidence: &Evidence);
+
+    /// Whether the copy is at its goal, and nothing suggests a change since the last step. The caller then skips a step, but
+    /// still takes one each second. This is asked ten times a second, so it must be cheap and must not wait.
+    fn is_idle(&mut self) -> bool {
+        false
+    }
 }
 
 /// Identifies one copy of the data. It is random, is stored with the data, and changes whenever the data may have gone
@@ -248,6 +254,9 @@ pub struct Report {
     /// An operator's task keeps the server from being started. `detail` has its progress.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_held: bool,
+    /// A writable copy has no replication slots of users, so its standbys need not ask for them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_no_slots: bool,
     /// For a copy on a block device: the size of its data in bytes, or the room that it has while it is empty.
     #[serde(default, skip_serializing_if = "is_default")]
     pub size: Option<u64>,

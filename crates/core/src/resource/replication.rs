@@ -224,6 +224,7 @@ impl Replicas {
                 primary: report.ancestry.clone(),
                 acknowledged: self.acknowledged(facts, set.as_ref()),
                 primary_size: report.size,
+                primary_has_no_slots: report.has_no_slots,
                 peer_offset: report.position.filter(|_| !report.ancestry.generations.is_empty()).map(|at| at.offset),
                 ..Evidence::default()
             },

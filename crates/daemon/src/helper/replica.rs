@@ -159,28 +159,30 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
     let (fast, usual) = if is_script { (FAST_SCRIPT_INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
     let (mut opened, mut last, mut is_ending) = (open(setup, &outbox.disk), None::<(u64, Report)>, false);
     let [mut changed_at, mut step_at, mut send_at, mut stepped_at] = [clock::now(); 4];
+    let mut stepped_offset = None;
     loop {
         let first = goals.recv_timeout(step_at.min(send_at).since(clock::now()));
         for order in first.into_iter().chain(goals.try_iter()) {
-            let before = (id, Evidence { peer_offset: None, ..evidence.clone() });
+            let before = (id, without_counters(&evidence));
             match order {
                 Some(order) => HelperOrder(id, goal, evidence) = order,
                 None => is_ending = true,
             }
             // A counter that rises all the time is no reason to hurry.
-            if is_ending || before != (id, Evidence { peer_offset: None, ..evidence.clone() }) {
+            if is_ending || before != (id, without_counters(&evidence)) {
                 (changed_at, step_at) = (clock::now(), clock::now());
             }
         }
         let now = clock::now();
         if now >= step_at
+            && stepped_offset == evidence.peer_offset
             && may_skip(now.since(changed_at), now.since(stepped_at))
             && opened.as_mut().is_ok_and(|(_, replica)| replica.is_idle())
         {
             step_at = now + usual;
         }
         if now >= step_at {
-            stepped_at = now;
+            (stepped_at, stepped_offset) = (now, evidence.peer_offset);
             opened = opened.or_else(|_| open(setup, &outbox.disk));
             let mut report = match &mut opened {
                 Ok((_lock, replica)) => {
@@ -215,6 +217,15 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
 /// Whether an idle copy may skip a step, this long after the last change of its goal or state, and after its last step.
 fn may_skip(since_change: Duration, since_step: Duration) -> bool {
     since_change >= FAST_TIME && since_step < IDLE_INTERVAL
+}
+
+/// The evidence without the offsets that rise with each write, and for Redis with each ping.
+fn without_counters(evidence: &Evidence) -> Evidence {
+    let mut rest = Evidence { peer_offset: None, ..evidence.clone() };
+    if let Some(position) = &mut rest.acknowledged {
+        position.offset = 0;
+    }
+    rest
 }
 
 /// The report on a copy whose state cannot be found out.
@@ -258,6 +269,16 @@ fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_new_generation_of_acknowledged_writes_hastens_the_steps() {
+        let at = |generation, offset| {
+            let acknowledged = Some(hastmon_replica::Position { generation, offset });
+            without_counters(&Evidence { acknowledged, ..Evidence::default() })
+        };
+        assert_eq!(at(1, 14), at(1, 28));
+        assert_ne!(at(1, 14), at(2, 14));
+    }
 
     #[test]
     fn idle_copy_takes_a_step_each_second_and_all_steps_after_a_change() {

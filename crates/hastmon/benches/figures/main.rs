@@ -44,6 +44,8 @@ mod health;
 #[cfg(test)]
 mod idle;
 #[cfg(test)]
+mod idle_host;
+#[cfg(test)]
 mod keepalived;
 #[cfg(test)]
 mod network;

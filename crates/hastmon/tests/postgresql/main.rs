@@ -25,6 +25,7 @@ mod support {
     pub(crate) mod released;
     pub(crate) mod slow_starts;
     pub(crate) mod time;
+    pub(crate) mod tls_recipe;
 }
 mod applications;
 mod client_hold;
@@ -35,6 +36,7 @@ mod documented_clients;
 mod faults;
 mod from_patroni;
 mod haproxy;
+mod hazards;
 mod interruptions;
 mod mistakes;
 mod outages;
@@ -49,6 +51,7 @@ mod readiness;
 mod recovery;
 mod released;
 mod tasks;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -32,6 +32,7 @@
 //! | `HASTMON_TEST_COPIES` | 3 for three data nodes, instead of two and a witness |
 //! | `HASTMON_SOAK_PGBOUNCER` | 0 for clients without PgBouncer and its client hold |
 //! | `HASTMON_SOAK_CGROUPS` | 0 for hosts on which hastmon finds no control groups, as in a container |
+//! | `HASTMON_SOAK_DROP_POSTGRES` | 1 to give the clients another database, so that `drop-database` drops postgres |
 //! | `HASTMON_SOAK_LINE` | one more line for the resource db |
 //! | `HASTMON_TEST_PG_BIN`, `HASTMON_TEST_PROGRAMS` | the directories of PostgreSQL's and hastmon's programs |
 //! | `HASTMON_TEST_KEEP` | keeps the logs of good rounds too |
@@ -53,8 +54,10 @@ mod cluster;
 mod commands;
 mod faults;
 mod groups;
+mod heavy_work;
 mod judge;
 mod machine;
+mod memory;
 mod operator;
 mod protocols;
 #[path = "../endurance/random.rs"]

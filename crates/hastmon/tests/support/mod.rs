@@ -10,6 +10,7 @@
 //! - `web`: nginx on separate hosts, with a floating address and a client
 //! - `replicated`, `redis`: a replicated resource with a writing client; real Redis servers for it
 //! - `released`: the programs of earlier releases, and the orders that an upgrade must keep
+//! - `tls_recipe`: the commands of docs/encryption.md
 //! - `process`, `time`: `/proc`, the clock and waiting
 //!
 //! These modules use none of the daemon's code, so that a bug there is not repeated here.
@@ -29,4 +30,5 @@ pub(crate) mod replicated;
 pub(crate) mod status;
 pub(crate) mod terminal;
 pub(crate) mod time;
+pub(crate) mod tls_recipe;
 pub(crate) mod web;

@@ -76,6 +76,12 @@ mod realtime;
 #[cfg(test)]
 mod redis;
 #[cfg(test)]
+mod redis_busy;
+#[cfg(test)]
+mod redis_hazards;
+#[cfg(test)]
+mod redis_tls;
+#[cfg(test)]
 mod released;
 #[cfg(test)]
 mod reload;

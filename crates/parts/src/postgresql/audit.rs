@@ -3,6 +3,7 @@
 
 mod archiver;
 mod clients;
+mod hazards;
 mod next_start;
 
 use std::collections::BTreeMap;
@@ -81,6 +82,7 @@ pub(super) fn sample(
     let mut sample = compared_state(instance, &mut connection, &mut memory.received)?;
     sample.is_pending =
         clients::test((instance, &postmaster), cluster, &mut connection, &mut memory, &mut sample.findings)?;
+    hazards::test((instance, &postmaster), cluster, &mut connection, &mut memory.hazards)?;
     sample.is_pending |= archiver::test(instance, &mut connection, &mut sample.findings)?;
     sample.findings.extend(next_start::test(instance, &mut connection, &mut memory.next_start)?);
     if are_settings_due {

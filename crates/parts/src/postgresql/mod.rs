@@ -10,7 +10,7 @@
 //! - `leader`, `commit_wait`, `stand_in`: synchronous replication on the primary
 //! - `replay`, `checkpoint`: what would delay a move of the primary
 //! - `closed`, `records`: a standby that accepts no connections
-//! - `settings`, `limits`, `access`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
+//! - `settings`, `limits`, `access`, `tls`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
 //! - `admin`, `hold`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
@@ -33,6 +33,7 @@ use self::writer::Writer;
 use crate::audit::Auditor;
 use crate::disk::DiskWatch;
 use crate::replica::ReplicaSetup;
+use crate::role_signal::RoleSignal;
 use crate::{Part, PartState};
 
 mod access;
@@ -85,6 +86,7 @@ mod stand_in;
 mod standby;
 mod subscriptions;
 mod takeover;
+mod tls;
 mod torn_record;
 mod unlogged;
 mod unused;
@@ -188,6 +190,11 @@ impl Part for Postgresql {
         Writer::is_noted_and(&self.directory, Writer::cut_off);
     }
 
+    #[cfg(target_os = "linux")]
+    fn watch(&self, runs: bool) -> crate::watch::Watch {
+        RoleSignal::new(&self.directory).watch(runs)
+    }
+
     fn status(&self) -> PartState {
         if Writer::is_noted_and(&self.directory, Writer::is_stuck) || self.is_absent() {
             return PartState::Stopped;
@@ -213,6 +220,9 @@ pub struct PostgresqlReplica {
     auditor: Auditor,
     /// The hosts of all data nodes.
     hosts: Vec<String>,
+    role: RoleSignal,
+    /// The last report had no fault, and awaited no server check.
+    is_settled: bool,
     disk: DiskWatch,
 }
 
@@ -230,6 +240,8 @@ impl PostgresqlReplica {
             password: setup.password.unwrap_or_default(),
         };
         Self {
+            role: RoleSignal::new(&server.directory),
+            is_settled: false,
             server,
             cluster,
             driver: None,
@@ -268,7 +280,14 @@ impl Replica for PostgresqlReplica {
             let (server, cluster, hosts) = (self.server.clone(), self.cluster.clone(), self.hosts.clone());
             move || server.act(|instance| audit::sample(instance, &cluster, &hosts, memory))
         });
-        self.disk.complete(report)
+        let report = self.disk.complete(report);
+        self.role.update(&report);
+        self.is_settled = report.detail.is_none() && report.disk.is_none() && !report.audit.is_pending;
+        report
+    }
+
+    fn is_idle(&mut self) -> bool {
+        self.is_settled && self.disk.is_sound() && self.driver.as_ref().is_some_and(Driver::is_idle)
     }
 
     fn set_evidence(&mut self, evidence: &Evidence) {

@@ -62,6 +62,10 @@ impl Plugin for PostgresqlPlugin<'_> {
         Some(format!("the data is in {from}, and the new directory {to} {why}"))
     }
 
+    fn exposure(&self) -> Option<&'static str> {
+        self.server().act(|instance| Ok(super::tls::exposure(instance))).ok()?
+    }
+
     fn advice(&self) -> Advice {
         let preparation = "Keep the database on one node. On the others, stop PostgreSQL and empty its data directory";
         Advice { is_storage: false, preparation, needs_init: false }

@@ -58,7 +58,7 @@ impl Running {
     /// `peers` that is missing, because a new connection causes no event.
     pub(super) fn idle_processes(&self, report: &Report, peers: usize) -> Option<Vec<i32>> {
         match (report.state, &self.leader) {
-            _ if report.detail.is_some() || report.backlog.is_some() => None,
+            _ if report.detail.is_some() || report.backlog.is_some() || self.session.is_moving() => None,
             (CopyState::Writable, Some(leader)) if leader.idle_senders.len() >= peers.max(1) => {
                 Some(leader.idle_senders.clone())
             }

@@ -131,6 +131,11 @@ impl Session {
         }
     }
 
+    /// Whether the session is leaving its database, for which a user's statement may be waiting.
+    pub(super) const fn is_moving(&self) -> bool {
+        self.successor.is_some()
+    }
+
     /// Whether all queries have failed for [`HANG_TIMEOUT`].
     pub(super) fn is_lost(&self) -> bool {
         self.silent_since.is_some_and(|since| now() > since + HANG_TIMEOUT)

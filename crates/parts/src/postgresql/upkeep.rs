@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,7 +14,7 @@ use rustix::fs::OFlags;
 use super::access::{self, Failure};
 use super::archive::restore;
 use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
-use super::connection::Connection;
+use super::connection::{Connection, USUAL_DATABASE};
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::side::Entry;
@@ -112,6 +111,7 @@ impl Upkeep {
                 Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
                 result => result?,
             };
+            connection.omit_reads_from_audit()?;
             let slots = keep_slots(&mut connection, &cluster, copy);
             if is_promoted {
                 keep_role(
@@ -133,7 +133,7 @@ impl Upkeep {
                 connection.query(TRY_ARCHIVE)?;
             }
             let overridden = written.and_then(|_| settings::check_overrides(&instance)).err();
-            let restart = pending_restart((&instance, &postmaster), &cluster, &mut connection, is_promoted)?;
+            let restart = pending_restart(&instance, &cluster, &mut connection, is_promoted)?;
             let mut warnings = Vec::new();
             warnings.extend(rejected.map(|text| Warning::new(WarningKind::AccessRule, text)));
             warnings.extend(overridden.map(|text| Warning::new(WarningKind::Setting, text)));
@@ -146,7 +146,7 @@ impl Upkeep {
 
 /// Names the settings that wait for a restart, and says how to get one.
 fn pending_restart(
-    (instance, postmaster): (&Instance, &Postmaster),
+    instance: &Instance,
     Cluster { resource, node, .. }: &Cluster,
     connection: &mut Connection,
     is_promoted: bool,
@@ -154,9 +154,6 @@ fn pending_restart(
     let mut names = connection.query(PENDING)?.concat();
     if restore::refresh(instance, connection)? && !is_promoted {
         names.push("restore_command".to_owned());
-    }
-    if fs::metadata(format!("/proc/{}/exe", postmaster.pid)).is_ok_and(|file| file.nlink() == 0) {
-        names.push("the upgraded package".to_owned());
     }
     let mut next = format!("run on {node}: hastmonctl replica restart {resource}");
     if is_promoted {
@@ -200,6 +197,11 @@ fn keep_slots(connection: &mut Connection, cluster: &Cluster, copy: CopyId) -> R
 /// Creates the role, or sets it again unless it has the checksum `expected`. A restored dump, for example, brings the
 /// password of another cluster. The server gets only the password's verifier.
 fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<String>) -> Result<(), String> {
+    // The rights to functions belong to one database. The server checks report it if that one stays away.
+    if connection.database() != USUAL_DATABASE {
+        let why = format!("cannot set up the role {ROLE} while the database postgres is locked, closed or missing");
+        return if expected.is_some() { Ok(()) } else { Err(why) };
+    }
     let rights = REWIND_FUNCTIONS.map(|name| format!("has_function_privilege(oid, '{name}', 'EXECUTE')")).join(", ");
     let checksum = format!(
         "SELECT sha256(textsend(ROW(rolpassword, rolcanlogin, rolreplication, rolconnlimit, rolvaliduntil,
@@ -219,6 +221,7 @@ fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<
          GRANT EXECUTE ON FUNCTION {functions} TO {ROLE};
          {checksum}"
     ))?;
+    connection.query(&connection.role_settings(ROLE))?;
     if expected.replace(new).is_some() {
         let _ = writeln!(io::stderr(), "restored the role {ROLE}, which had been changed or dropped");
     }

@@ -2,6 +2,7 @@
 //! failover: the settings, users, memory and space.
 
 mod clients;
+mod hazards;
 mod next_start;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,7 @@ pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memo
     // Each series has its own defaults, and its own way to list users.
     let series = |field| info.text(field).rsplit_once('.').unwrap_or_default().0;
     let scheme = format!("2 {} {}", series("redis_version"), series("valkey_version"));
+    hazards::test(setup, &mut client, &info, &mut memory.hazards)?;
     let mut findings = Vec::new();
     let is_pending = clients::test((instance, setup), (client, &info), &mut memory.rota, &mut findings)?;
     if !findings.is_empty() && instance.observation().is_some_and(|seen| seen.stalled_at > began) {

@@ -39,6 +39,11 @@ impl Plugin for RedisPlugin<'_> {
         None
     }
 
+    fn exposure(&self) -> Option<&'static str> {
+        let (settings, _) = self.line().ok()?.load().ok()?;
+        super::tls::exposure(&settings)
+    }
+
     fn advice(&self) -> Advice {
         let preparation = "On each data node, stop and disable the server's unit, and set bind and requirepass";
         Advice { is_storage: false, preparation, needs_init: false }

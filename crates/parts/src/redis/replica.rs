@@ -21,6 +21,7 @@ use super::keep::Keeper;
 use super::session::Session;
 use super::settings::{REPLICATION_USER, RedisLine};
 use super::storage::Storage;
+use super::tls;
 use crate::audit::Auditor;
 use crate::idle::Idle;
 use crate::program::now;
@@ -86,6 +87,7 @@ pub struct RedisReplica {
 
 impl Replica for RedisReplica {
     fn step(&mut self, goal: &Goal) -> Report {
+        let goal = &tls::with_usable_port(goal, &self.instance);
         self.idle.begin_step(&[]);
         self.idle_traffic = None;
         if self.stall.take().is_none() {

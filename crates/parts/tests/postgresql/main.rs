@@ -4,11 +4,15 @@
 #![cfg(target_os = "linux")]
 
 mod archive;
+mod hazards;
+mod idle;
 mod node;
 mod production;
 mod recovery;
+mod sessions;
 mod slots;
 mod takeover;
+mod tls;
 
 use std::process::Child;
 

@@ -28,6 +28,8 @@ pub(crate) struct Node {
     replica: Option<PostgresqlReplica>,
     pub(crate) goal: Goal,
     pub(crate) report: Report,
+    /// The replica was idle right after its last step.
+    pub(crate) was_idle: bool,
     pub(crate) confirmed: Option<Act>,
 }
 
@@ -77,6 +79,7 @@ impl Node {
             replica: None,
             goal: Goal::Standby,
             report: Report::default(),
+            was_idle: false,
             confirmed: None,
         }
     }
@@ -176,6 +179,11 @@ impl Node {
             println!("{}: {:?} {:?}", self.name, report.state, report.detail);
         }
         self.report = report;
+        self.was_idle = self.is_idle();
+    }
+
+    pub(crate) fn is_idle(&mut self) -> bool {
+        self.replica.as_mut().is_some_and(PostgresqlReplica::is_idle)
     }
 
     #[track_caller]

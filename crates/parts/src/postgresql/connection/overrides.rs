@@ -25,7 +25,9 @@ const SINCE_17: &[Setting] = &[("transaction_timeout", "0"), ("event_triggers", 
 /// Keeps the queries of every superuser's session unambiguous, and out of the server's log.
 const SUPERUSER: &[Setting] = &[
     NAME,
-    // A backend that waits for a lock would otherwise stay after hastmon has closed the connection.
+    // A backend that waits for a lock would otherwise stay after hastmon has closed the connection. On other
+    // systems, PostgreSQL 14 refuses this setting.
+    #[cfg(target_os = "linux")]
     ("client_connection_check_interval", "1s"),
     // This encoding turns the conversion off.
     ("client_encoding", "SQL_ASCII"),
