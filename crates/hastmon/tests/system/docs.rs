@@ -24,8 +24,9 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 /// The pages with commands, in the order in which an administrator follows them.
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
-/// The pages that need systemd, a real power loss or Patroni. The long tier runs their commands.
-const TUTORIAL_PAGES: [&str; 8] = [
+/// The pages that need systemd, a real power loss, a database or Patroni. Other tests run their commands.
+const TUTORIAL_PAGES: [&str; 9] = [
+    "docs/encryption.md",
     "docs/recovery.md",
     "docs/drbd.md",
     "docs/tutorial.md",
