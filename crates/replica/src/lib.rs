@@ -257,6 +257,10 @@ pub struct Report {
     /// A writable copy has no replication slots of users, so its standbys need not ask for them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_no_slots: bool,
+    /// The server works on a slow command, or was suspended during one. It sends nothing meanwhile, and may have
+    /// acknowledged writes beyond `position`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_busy: bool,
     /// For a copy on a block device: the size of its data in bytes, or the room that it has while it is empty.
     #[serde(default, skip_serializing_if = "is_default")]
     pub size: Option<u64>,

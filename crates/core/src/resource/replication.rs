@@ -111,6 +111,10 @@ impl Replicas {
         self.report.as_ref().map(|(_, report)| report)
     }
 
+    fn is_busy(&self) -> bool {
+        self.report().is_some_and(|report| report.is_busy)
+    }
+
     /// The report, if it was made under the latest order.
     fn current_report(&self) -> Option<&Report> {
         let ((id, report), order) = self.report.as_ref().zip(self.order.as_ref())?;

@@ -185,7 +185,7 @@ impl RoleMachine {
             }
             true => {
                 let target = quorum.reply_of(to).and_then(|reply| reply.readiness.replica.as_ref()?.report.as_ref());
-                let prepare = || handover.preparation.step(now, (to, target), self.base.host.copy.needs_checkpoint);
+                let prepare = || handover.preparation.step(now, (to, target), &self.base.host.copy);
                 let why_not = quorum.why_not_ready(to).or_else(|| quorum.why_no_routes(to));
                 let is_prepared = match (why_not.map_or_else(prepare, Err), &mut handover.clients) {
                     (Ok(true), ClientHold::Done(result)) => result.clone().map(|()| true),

@@ -97,6 +97,7 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
         .with_flag("copy_unverified", report.is_unverified)
         .with_flag("copy_held", report.is_held)
+        .with_flag("copy_busy", report.is_busy)
         .with_flag("copy_no_slots", report.has_no_slots)
         .with_some(report.copy, |list, copy| list.with_u64("copy", copy.0))
         .with_some(report.database.as_ref(), |list, id| list.with_str("copy_database", id))
@@ -124,6 +125,7 @@ fn report(list: &List) -> Option<Report> {
         size: list.u64("copy_size"),
         is_unverified: list.flag("copy_unverified"),
         is_held: list.flag("copy_held"),
+        is_busy: list.flag("copy_busy"),
         has_no_slots: list.flag("copy_no_slots"),
         kept: kept(list.fields(), "copy_kept"),
         ..Report::default()

@@ -59,7 +59,7 @@ pub struct RedisReplica {
     activity: Activity,
     /// The error of this step's query, if the server is busy or frozen.
     stall: Option<String>,
-    /// The server was busy within its limit when it last failed to answer.
+    /// The server was busy within its limit when it last failed to answer, and has not answered since.
     is_excused: bool,
     idle: Idle,
     /// The server's process and its traffic so far, if the last step has found it idle.
@@ -118,7 +118,12 @@ impl Replica for RedisReplica {
         if report.audit.is_pending {
             self.idle_traffic = None;
         }
-        Report { kept, ..report }
+        let is_silent = match report.state {
+            CopyState::Writable => self.stall.is_some(),
+            CopyState::Standby => self.instance.has(SUSPENDED),
+            _ => false,
+        };
+        Report { kept, is_busy: is_silent && self.is_excused, ..report }
     }
 
     fn is_idle(&mut self) -> bool {
@@ -277,7 +282,7 @@ impl RedisReplica {
             Ok(answer) => answer,
             Err(error) => return self.step_silent(goal, &error, main, keeper),
         };
-        self.answered_at = now();
+        (self.answered_at, self.is_excused) = (now(), false);
         self.terminated.take_if(|_| *goal != Goal::Stop);
         if !info.is_at_least(MIN_VERSION) && *goal != Goal::Stop {
             return Err(format!("Redis {} is too old: install version 6.2 or later", info.text("redis_version")));

@@ -26,6 +26,8 @@ use crate::types::{Role, State};
 /// A member announces its departure after this time. Hosts that are shut down together thus all stay in the set, and
 /// any of them can start the resource later.
 const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(500);
+/// The limit of the wait for a slow command. It leaves room for the other stages within the unit's `TimeoutStopSec`.
+const BUSY_TIME: Duration = Duration::from_secs(60);
 /// The limit of the wait before the stop. It is for servers that send nothing once they have stopped.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 /// The limit of the wait after the stop, during which the resource runs nowhere.
@@ -38,6 +40,8 @@ const POLLS_PER_HEARTBEAT: u32 = 8;
 /// The stages, in order. A node without the lease begins with `Voting`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
+    /// The primary finishes a slow command, during which it sends nothing to its standbys.
+    Busy,
     /// The primary serves until a standby has reached this position.
     CatchUp(Option<Position>),
     Stopping,
@@ -62,8 +66,8 @@ pub(super) struct Departure {
 /// The departing node's side.
 impl Replicas {
     pub(in crate::resource) fn begin_departure(&mut self, facts: &Facts<'_>) {
-        let (now, position) = (facts.now, self.report().and_then(|report| report.position));
-        let stage = if facts.holds_lease { Stage::CatchUp(position) } else { Stage::Voting };
+        let now = facts.now;
+        let stage = if facts.holds_lease { Stage::Busy } else { Stage::Voting };
         let announce_at = if is_member(facts, facts.me) && !facts.holds_lease { now + ANNOUNCEMENT_DELAY } else { now };
         let departure = Departure { stage, since: now, announce_at, poll_at: now, elects_successor: false };
         self.departure.get_or_insert(departure);
@@ -83,7 +87,7 @@ impl Replicas {
 
     /// Whether the present role must go on for now.
     pub(in crate::resource) fn delays_shutdown(&self) -> bool {
-        matches!(self.stage(), Some(Stage::CatchUp(_) | Stage::Voting))
+        matches!(self.stage(), Some(Stage::Busy | Stage::CatchUp(_) | Stage::Voting))
     }
 
     /// Whether the lease must be kept after the stop.
@@ -122,11 +126,13 @@ impl Replicas {
         let (waited, is_asynchronous) = (facts.now.since(departure.since), !facts.settings.is_synchronous());
         match departure.stage {
             // Nothing moves during a pause.
-            Stage::CatchUp(_) | Stage::Stopping if facts.is_paused => Some(Stage::Done),
+            Stage::Busy | Stage::CatchUp(_) | Stage::Stopping if facts.is_paused => Some(Stage::Done),
+            Stage::Busy if self.is_busy() && self.lead.is_some() && waited < BUSY_TIME => None,
+            Stage::Busy => Some(Stage::CatchUp(self.report().and_then(|report| report.position))),
             Stage::CatchUp(target) => {
                 let waits = is_asynchronous
                     && self.lead.is_some()
-                    && self.awaits_standby(facts, target, CopyState::is_promotable);
+                    && (self.awaits_standby(facts, target, CopyState::is_promotable) || self.awaits_member(facts));
                 (!waits || waited >= CATCH_UP_TIME).then_some(Stage::Stopping)
             }
             Stage::Stopping | Stage::LastWrites if !facts.holds_lease => Some(Stage::Voting),
@@ -156,6 +162,14 @@ impl Replicas {
         let is_under_way =
             self.standbys(facts).any(|(_, status)| status.position() < target && status.state().is_some_and(receives));
         is_under_way && !has_arrived && !is_disabled(Rule::LastWrites)
+    }
+
+    /// Whether no standby is in the committed set, which it needs to take over, and a streaming one can still join.
+    fn awaits_member(&self, facts: &Facts<'_>) -> bool {
+        let set = self.lead.as_ref().and_then(|lead| lead.holder.settled());
+        let has_member = self.standbys(facts).any(|(node, _)| set.is_some_and(|set| set.member_on(node).is_some()));
+        let can_join = |status: &ReplicaStatus| status.state() == Some(CopyState::Streaming) && !status.is_departing;
+        !has_member && self.standbys(facts).any(|(_, status)| can_join(status))
     }
 
     fn awaits_last_writes(&self, facts: &Facts<'_>) -> bool {

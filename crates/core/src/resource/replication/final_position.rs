@@ -95,9 +95,12 @@ impl Replicas {
             if status.is_departing && waited >= FINAL_POSITION_WAIT {
                 continue;
             }
-            let has_more = report.position > own && report.state != CopyState::Failed;
+            // The final position of a server that was suspended in a slow command is unknown.
+            let may_have_more = report.is_busy && is_released && waited < RECONNECT_WAIT;
+            let has_more = (report.position > own || may_have_more) && report.state != CopyState::Failed;
             if has_more && waited >= FINAL_POSITION_WAIT && facts.is_eligible_node(node) {
-                return Err(Obstacle::Unfit(format!("{node} has writes that did not reach this node")));
+                let has = if report.position > own { "has" } else { "may have" };
+                return Err(Obstacle::Unfit(format!("{node} {has} writes that did not reach this node")));
             }
             let grace = if is_released && has_more { RECONNECT_WAIT } else { FINAL_POSITION_WAIT };
             let is_reached = waited < grace || facts.quorum().is_some_and(|quorum| quorum.is_connected(node));

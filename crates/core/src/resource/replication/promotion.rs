@@ -356,7 +356,7 @@ impl Replicas {
 
     /// The inputs of the eligibility test and of `start` that concern the data.
     pub(in crate::resource) fn copy_facts(&self, facts: &Facts<'_>) -> CopyFacts {
-        CopyFacts { members: self.members(facts), ..self.fitness(facts) }
+        CopyFacts { members: self.members(facts), is_busy: self.is_busy(), ..self.fitness(facts) }
     }
 
     fn fitness(&self, facts: &Facts<'_>) -> CopyFacts {

@@ -610,6 +610,25 @@ fn switchover_stops_nothing_before_replay_and_checkpoint() {
 }
 
 #[test]
+fn switchover_waits_for_a_slow_command_and_returns_if_the_stop_has_met_one() {
+    let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication async\nstop_timeout 6"));
+    cluster.stores[A].more.is_busy = true;
+    cluster.run(100);
+    cluster.switch_over(A, "b");
+    assert!(cluster.run(10_000));
+    cluster.assert_shows(A, "busy with a slow command");
+    assert_eq!(cluster.net.calls(A, Hook::Stop), 0);
+    cluster.stores[A].more.is_busy = false;
+    cluster.run(100);
+    cluster.net.nodes[A].host.slow = Some((Hook::Stop, ms(2000)));
+    cluster.switch_over(A, "b");
+    cluster.run(1000);
+    cluster.stores[A].more.is_busy = true;
+    assert!(cluster.run(10_000));
+    assert_eq!((cluster.net.calls(A, Hook::Start), cluster.net.calls(B, Hook::Start)), (2, 0));
+}
+
+#[test]
 fn asynchronous_switchover_returns_if_the_target_lacks_the_last_writes() {
     let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication async"));
     cluster.stores[A].offset += 5;

@@ -4,6 +4,7 @@
 use alloc::format;
 use alloc::string::String;
 
+use crate::eligibility::CopyFacts;
 use crate::replication::Report;
 use crate::time::{Duration, Instant};
 
@@ -29,11 +30,16 @@ impl Preparation {
         &mut self,
         now: Instant,
         (to, target): (&str, Option<&Report>),
-        needs_checkpoint: bool,
+        own: &CopyFacts,
     ) -> Result<bool, String> {
         match target.map_or((None, None), |report| (report.disk, report.backlog)) {
             (Some(fault), _) if fault.is_failure() => Err(format!("{to} cannot run it: {fault}")),
             _ if self.is_done => Ok(true),
+            _ if own.is_busy && now < self.deadline => Ok(false),
+            _ if own.is_busy => Err(format!(
+                "the server is busy with a slow command, and {to} may lack its last writes: nothing was stopped. \
+                 Try again when the command has ended"
+            )),
             (_, Some(_)) if now < self.deadline => Ok(false),
             (_, Some(bytes)) => Err(format!(
                 "{to} still has {} MB of its log to replay, and writes would wait for that: nothing was stopped. \
@@ -41,7 +47,7 @@ impl Preparation {
                 bytes.div_ceil(1 << 20)
             )),
             (_, None) => {
-                (self.wants_checkpoint, self.is_done) = (true, !needs_checkpoint || now >= self.deadline);
+                (self.wants_checkpoint, self.is_done) = (true, !own.needs_checkpoint || now >= self.deadline);
                 Ok(self.is_done)
             }
         }

@@ -71,6 +71,19 @@ fn primary_votes_for_a_standby_that_has_only_just_rejoined() {
 }
 
 #[test]
+fn busy_primary_finishes_its_command_and_readmits_its_standby() {
+    let mut cluster = Cluster::running("witness", SCRIPT);
+    (cluster.stores[A].more.is_busy, cluster.stores[B].is_slow) = (true, true);
+    cluster.stores[A].offset += 1 << 30;
+    cluster.run(5000);
+    assert_eq!(cluster.members(), ["a"]);
+    cluster.net.give(A, Input::Stop);
+    assert!(cluster.run(12_000) && cluster.net.calls(A, Hook::Stop) == 0);
+    (cluster.stores[A].more.is_busy, cluster.stores[B].is_slow) = (false, false);
+    assert!(cluster.run(5000) && cluster.primary() == Some(B), "{}", cluster.logs());
+}
+
+#[test]
 fn last_node_serves_after_two_have_shut_down_together() {
     for (third, nodes) in [("witness", [B, C]), ("node", [B, C]), ("witness", [A, C]), ("node", [A, B])] {
         let mut cluster = Cluster::running(third, PINNED);
