@@ -69,7 +69,7 @@ pub(crate) struct Memory {
     /// The last [`Sample::settings`], and when they are read again although no change was seen.
     pub(crate) settings: BTreeMap<String, Option<String>>,
     pub(crate) settings_due: Duration,
-    /// The server had no connection left for an ordinary client.
+    /// The server had no connection left for an ordinary client, or the database of the checks has a connection limit.
     pub(crate) is_full: bool,
     /// The libraries that databases have needed.
     pub(crate) libraries: BTreeSet<String>,

@@ -3,6 +3,7 @@
 
 mod abandoned;
 mod home;
+mod locks;
 mod overrides;
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -33,11 +34,6 @@ const OTHER_DATABASE: &str = "template1";
 /// for other databases, and never adds a second one, so it cannot use up the logins that a failover needs.
 const MAX_ABANDONED: usize = 2;
 
-/// The locks that make a login wait, or whose holder waits for all sessions to leave: the database's OID, and whether the
-/// lock is on one of its catalogs. 1262 is `pg_database`. The query reads no table, so no lock delays it.
-pub(super) const DATABASE_LOCKS: &str = "SELECT coalesce(objid, database) AS id, relation IS NOT NULL AS is_catalog
-    FROM pg_lock_status() WHERE (locktype = 'object' AND classid = 1262 AND mode IN ('ShareLock', 'AccessExclusiveLock'))
-        OR (locktype = 'relation' AND relation < 16384 AND database <> 0 AND mode = 'AccessExclusiveLock')";
 /// Takes queries out of the classes that pgaudit records, if it is loaded.
 const OMIT_READS: &str = "SELECT set_config('pgaudit.log', classes || ',-read,-function,-misc', false)
     FROM current_setting('pgaudit.log', true) classes WHERE classes <> ''";
@@ -159,6 +155,8 @@ pub(super) struct Connection {
     /// `None` for an ordinary role.
     login: Option<Login>,
     pending: PendingLogin,
+    /// The time until which [`database_locks`](Self::database_locks) avoids reading all locks.
+    locks_due: Duration,
     /// The server has refused the role or its password.
     pub(super) is_denied: bool,
     /// The SQLSTATE of the last error.
@@ -215,6 +213,7 @@ impl Connection {
             password,
             login: None,
             pending: PendingLogin::default(),
+            locks_due: Duration::ZERO,
             is_denied: false,
             error_code: String::new(),
             is_busy: true,

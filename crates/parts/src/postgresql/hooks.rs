@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use super::access::Failure;
 use super::archive::backlog;
 use super::archive::restore::{self, Reservations};
-use super::connection::{Connection, QueryError};
+use super::connection::{Connection, QueryError, USUAL_DATABASE, other_database};
 use super::control::{self, Control};
 use super::instance::Instance;
 use super::processes::{self, Phase, Postmaster};
 use super::rebuild::Mark;
 use super::replay::END_READERS;
-use super::session::HANG_TIMEOUT;
+use super::session::{HANG_TIMEOUT, MOVE_AFTER};
 use super::settings::BLOCKED;
 use super::side::Entry;
 use super::slots::{self, Consumers};
@@ -36,6 +37,9 @@ const MAKE_ROOM: &str = "WITH clients AS (SELECT * FROM pg_stat_activity WHERE b
             - current_setting('superuser_reserved_connections')::int
             - coalesce(current_setting('reserved_connections', true)::int, 0)";
 
+/// Reads the same catalogs as the statements of a promotion.
+const READ_CATALOGS: &str = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'";
+
 /// Promotes the standby. PostgreSQL first stops its WAL receiver and replays all that it has acknowledged.
 pub(super) fn promote(instance: &Instance) -> Result<(), String> {
     let gone = || format!("the server is not running; see {}", instance.log_file().display());
@@ -45,7 +49,7 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
     }
     let (is_closed, lowered) = (postmaster.phase == Phase::Starting, limits::lowered(instance));
     let _announcement = (is_closed || !lowered.is_empty()).then(|| promotion::announce(instance)).transpose()?;
-    let mut connection = (!is_closed).then(|| access::log_in(instance, &postmaster, HANG_TIMEOUT)).transpose()?;
+    let mut connection = (!is_closed).then(|| log_in_to_standby(instance, &postmaster)).transpose()?;
     // Nobody can run ALTER SYSTEM on a server that accepts no connections.
     let is_standby = connection.as_mut().map_or(Ok(true), check_standby)?;
     Mark::prove(instance)?;
@@ -68,6 +72,22 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
         }
     }
     files::create(&instance.standby_signal())
+}
+
+/// Logs in to a database whose catalogs are not locked. A standby keeps the locks of a lost primary until its promotion.
+fn log_in_to_standby(instance: &Instance, postmaster: &Postmaster) -> Result<Connection, Failure> {
+    let test = |connection: Connection| {
+        let mut connection = connection.with_timeout(MOVE_AFTER);
+        connection.query(READ_CATALOGS)?;
+        Ok(connection.with_timeout(HANG_TIMEOUT))
+    };
+    match access::log_in(instance, postmaster, MOVE_AFTER).and_then(|usual| test(usual).map_err(Failure::Other)) {
+        Err(Failure::Other(QueryError::Timeout)) => {}
+        result => return result,
+    }
+    let other = Connection::open_database(instance, postmaster, other_database(USUAL_DATABASE)).and_then(test);
+    // The server may only be slow.
+    other.or_else(|_| access::log_in(instance, postmaster, HANG_TIMEOUT))
 }
 
 /// Whether the server is a standby. Fails if its commits would not be blocked after a promotion.
@@ -104,7 +124,7 @@ fn end_recovery(
             Ok(_) => {}
             Err(_) if Postmaster::find(instance).is_none_or(|found| found.pid != postmaster.pid) => return Ok(None),
             // A conflict with replay can end this session too.
-            Err(_) => *connection = access::log_in(instance, postmaster, HANG_TIMEOUT)?,
+            Err(_) => *connection = log_in_to_standby(instance, postmaster)?,
         }
         sleep(POLL_INTERVAL);
     }

@@ -69,6 +69,10 @@ impl Instance {
         self.options.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
+    pub(super) fn busy_timeout(&self) -> Option<std::time::Duration> {
+        self.option("busy_timeout").and_then(hastmon_config::parse_duration)
+    }
+
     /// The database role that hastmon logs in as.
     pub(super) fn superuser(&self) -> &str {
         self.option("superuser").unwrap_or(&self.account.name)

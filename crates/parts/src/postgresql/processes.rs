@@ -119,6 +119,11 @@ pub(super) fn titled(instance: &Instance, kind: &str) -> Option<(Pid, String)> {
     })
 }
 
+/// Whether the title of a backend shows a wait for a lock.
+pub(super) fn waits_for_lock(pid: Pid) -> bool {
+    files::text(&proc_file(pid, "cmdline")).trim_end_matches([' ', '\0']).ends_with(" waiting")
+}
+
 /// Whether a process has a WAL file open.
 pub(super) fn reads_wal(pid: Pid) -> bool {
     let mut open = files::entries(&proc_file(pid, "fd")).flat_map(fs::read_link);

@@ -28,6 +28,9 @@ const SLOW_RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The time between two comparisons of a standby's limits with the primary's.
 const LIMITS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+const LOCKED_CATALOG: &str =
+    "a system catalog is locked, and clients may wait too: end the VACUUM FULL, REINDEX or LOCK";
+
 /// The state kept about one server process in one role.
 pub(super) struct Running {
     pub(super) session: Session,
@@ -81,6 +84,12 @@ impl Running {
             }
             self.leader.get_or_insert_default().step(server, connection, wait_for)
         });
+        let result = match result {
+            Err(QueryError::Timeout) if self.session.waits_for_lock(server.0) => {
+                Err(QueryError::Failed(LOCKED_CATALOG.to_owned()))
+            }
+            other => other,
+        };
         if self.hangs(server.1, &result) {
             return Err(hang_message());
         }

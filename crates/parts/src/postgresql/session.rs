@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 
-use super::connection::{Connection, DATABASE_LOCKS, Home, Ping, QueryError, USUAL_DATABASE, other_database};
+use super::connection::{Connection, Home, Ping, QueryError, USUAL_DATABASE, other_database};
 use super::instance::Instance;
-use super::processes::Postmaster;
+use super::processes::{self, Postmaster};
 use crate::program::now;
 
 /// A server that answers no query, or accepts no connection, for this long has failed. An overloaded server should not
@@ -20,7 +20,10 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two searches for a statement that needs the session's database. Such a statement fails after 5 s.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A session without an answer for this long may be waiting for a lock, so another database is tried.
-const MOVE_AFTER: Duration = Duration::from_secs(2);
+pub(super) const MOVE_AFTER: Duration = Duration::from_secs(2);
+/// How long a primary may let the session wait for a lock, unless `busy_timeout` is set. A failover would abort the lock's
+/// holder, such as a dump, so an operator gets time to react.
+const LOCK_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Session {
     pid: Pid,
@@ -100,13 +103,15 @@ impl Session {
         let connection = self.connection.as_mut()?;
         self.home.move_to(connection.database());
         // A failure of this query shows in the next step.
-        if connection.database() == USUAL_DATABASE && connection.query(DATABASE_LOCKS).ok()?.is_empty() {
+        let locked: Vec<String> = connection.database_locks().ok()?.into_iter().map(|lock| lock.oid).collect();
+        if connection.database() == USUAL_DATABASE && locked.is_empty() {
             return None;
         }
+        let locked = locked.join(",");
         let best = connection.query(&format!(
             "SET LOCAL lock_timeout = '100ms';
              SELECT datname FROM pg_database
-             WHERE datallowconn AND datconnlimit <> -2 AND oid NOT IN (SELECT id FROM ({DATABASE_LOCKS}) locks)
+             WHERE datallowconn AND datconnlimit <> -2 AND oid <> ALL ('{{{locked}}}')
              ORDER BY datname <> '{USUAL_DATABASE}', datname <> current_database(), oid LIMIT 1"
         ));
         match best {
@@ -139,6 +144,14 @@ impl Session {
     /// Whether all queries have failed for [`HANG_TIMEOUT`].
     pub(super) fn is_lost(&self) -> bool {
         self.silent_since.is_some_and(|since| now() > since + HANG_TIMEOUT)
+    }
+
+    /// Whether the session is silent only because it waits for a lock, and may still do so. No other database helps if
+    /// the lock is on a shared catalog.
+    pub(super) fn waits_for_lock(&self, instance: &Instance) -> bool {
+        let (Some(since), Some(connection)) = (self.silent_since, &self.connection) else { return false };
+        now() < since + instance.busy_timeout().unwrap_or(LOCK_WAIT_TIMEOUT)
+            && Pid::from_raw(connection.backend.max(0)).is_some_and(processes::waits_for_lock)
     }
 
     /// Whether the postmaster has accepted no connection for [`HANG_TIMEOUT`]. Existing ones work without it.

@@ -205,6 +205,7 @@ fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<
     let rights = REWIND_FUNCTIONS.map(|name| format!("has_function_privilege(oid, '{name}', 'EXECUTE')")).join(", ");
     let checksum = format!(
         "SELECT sha256(textsend(ROW(rolpassword, rolcanlogin, rolreplication, rolconnlimit, rolvaliduntil,
+            (SELECT setconfig FROM pg_db_role_setting WHERE setrole = pg_authid.oid AND setdatabase = 0),
             has_database_privilege(oid, 'postgres', 'CONNECT'), {rights})::text)) FROM pg_authid WHERE rolname = '{ROLE}'"
     );
     let found = connection.query(&checksum)?.concat().pop();
@@ -213,15 +214,16 @@ fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<
     }
     let (verb, functions) = (if found.is_some() { "ALTER" } else { "CREATE" }, REWIND_FUNCTIONS.join(", "));
     let verifier = escape_literal(&scram_sha_256(password.as_bytes()));
+    let settings = connection.role_settings(ROLE);
     // In one transaction, the checksum cannot be that of another change.
     let [new] = connection.row(&format!(
         "SET log_min_error_statement = panic;
          {verb} ROLE {ROLE} LOGIN REPLICATION CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD {verifier};
          GRANT CONNECT ON DATABASE postgres TO {ROLE};
          GRANT EXECUTE ON FUNCTION {functions} TO {ROLE};
+         {settings};
          {checksum}"
     ))?;
-    connection.query(&connection.role_settings(ROLE))?;
     if expected.replace(new).is_some() {
         let _ = writeln!(io::stderr(), "restored the role {ROLE}, which had been changed or dropped");
     }

@@ -1,6 +1,7 @@
 //! hastmon's sessions give way to users' statements, and work whatever a database or a role has set.
 
 use std::process::Child;
+use std::time::{Duration, SystemTime};
 
 use hastmon_parts::Part as _;
 use hastmon_replica::{Check, CopyState, Rebuild};
@@ -83,6 +84,54 @@ fn checks_do_not_wait_for_a_database_that_is_being_copied() {
     sql(&a, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
     assert!(fails(lock));
     complete(&mut a, copy);
+}
+
+#[test]
+fn standby_is_promoted_although_it_has_replayed_a_lock_on_a_catalog() {
+    let (mut a, mut b) = pair();
+    a.wait_for(&[b.member()]);
+    a.sql("CREATE DATABASE side");
+    until(&mut [&mut b], |b| b.sql("SELECT count(*) FROM pg_database WHERE datname = 'side'") == "1");
+    let lock = a.begin("BEGIN; LOCK pg_class; SELECT pg_switch_wal(), pg_sleep(300)");
+    let locks = "SELECT count(*) FROM pg_locks WHERE relation = 1259 AND mode = 'AccessExclusiveLock' AND granted";
+    until(&mut [&mut b], |b| sql(b, locks) == "1");
+    a.part.kill(LIMIT).unwrap();
+    assert!(fails(lock));
+    b.lead_alone();
+    b.sql("INSERT INTO t VALUES (2)");
+}
+
+#[test]
+fn primary_with_a_locked_shared_catalog_fails_only_after_busy_timeout() {
+    let mut a = Node::with_database("a");
+    a.set_options(&[("busy_timeout", "15s")]);
+    a.lead_alone();
+    until(&mut [&mut a], passes_checks);
+    let began = SystemTime::now();
+    // The change of the role makes the session read the catalog again. No step may do that before the lock is taken.
+    let lock = a.begin(
+        "BEGIN; ALTER ROLE hastmon_replication LOGIN; COMMIT; BEGIN; LOCK pg_authid;
+        COPY (SELECT) TO PROGRAM 'cat >locked'; SELECT pg_sleep(300)",
+    );
+    a.shell("for n in $(seq 600); do [ -e $PGDATA/locked ] && exit; sleep 0.1; done; false");
+    until(&mut [&mut a], |a| a.report.detail.as_ref().is_some_and(|detail| detail.contains("catalog is locked")));
+    assert_eq!(a.report.state, CopyState::Writable);
+    until(&mut [&mut a], |a| a.report.state == CopyState::Failed);
+    assert!(began.elapsed().unwrap() >= Duration::from_secs(15));
+    a.part.kill(LIMIT).unwrap();
+    assert!(fails(lock));
+}
+
+#[test]
+fn sessions_leave_room_in_a_limited_database_and_restore_the_settings_of_their_role() {
+    let mut a = primary();
+    let lock = begin_until(&mut a, "BEGIN; LOCK pg_largeobject; SELECT pg_sleep(300)", "wait_event = 'PgSleep'");
+    a.sql("ALTER DATABASE postgres CONNECTION LIMIT 2; ALTER ROLE hastmon_replication RESET ALL");
+    let settings = "SELECT rolconfig IS NOT NULL FROM pg_roles WHERE rolname = 'hastmon_replication'";
+    let sessions = "SELECT datname FROM pg_stat_activity WHERE application_name = 'hastmon'";
+    until(&mut [&mut a], |a| sql(a, settings) == "t" && sql(a, sessions) == "postgres");
+    a.part.kill(LIMIT).unwrap();
+    assert!(fails(lock));
 }
 
 #[test]

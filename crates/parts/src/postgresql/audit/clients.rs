@@ -7,14 +7,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_config::parse_duration;
 use hastmon_replica::{Check, Finding};
 
 use crate::audit::{Memory, TRY_TIMEOUT, Tried, connect_through, not_listening};
 use crate::postgresql::cluster::{Cluster, ROLE};
-use crate::postgresql::connection::{
-    Connection, DATABASE_LOCKS, QueryError, TOO_MANY_CONNECTIONS, USUAL_DATABASE, may_try,
-};
+use crate::postgresql::connection::{Connection, QueryError, TOO_MANY_CONNECTIONS, USUAL_DATABASE, may_try};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::Postmaster;
 use crate::program::now;
@@ -74,11 +71,13 @@ struct Database {
     is_read_only: bool,
     has_limit: bool,
     /// A login would wait for a user's statement, such as the copying of a template.
+    is_locked: bool,
+    /// The lock is no reason for a report, at least for now.
     is_busy: bool,
 }
 
 fn busy_timeout(instance: &Instance) -> Duration {
-    instance.option("busy_timeout").and_then(parse_duration).unwrap_or(BUSY_TIMEOUT)
+    instance.busy_timeout().unwrap_or(BUSY_TIMEOUT)
 }
 
 /// Lists the databases by name, and reports the lack of the one that other nodes log in to.
@@ -89,12 +88,11 @@ fn list_databases(
     findings: &mut Vec<Finding>,
 ) -> Result<BTreeMap<String, Database>, String> {
     let rows = connection.query(DATABASES)?;
-    let locks: Vec<_> = connection.query(DATABASE_LOCKS)?.into_iter().flat_map(<[String; 2]>::try_from).collect();
+    let locks = connection.database_locks()?;
     if !locks.is_empty() {
         end_waiting_logins(connection)?;
     }
-    let mut unusable: Vec<_> =
-        locks.iter().filter(|[_, is_catalog]| is_catalog == "t").map(|[oid, _]| oid.clone()).collect();
+    let mut unusable: Vec<_> = locks.iter().filter(|lock| lock.is_catalog).map(|lock| lock.oid.clone()).collect();
     if !rows.iter().any(|row| row.first().is_some_and(|name| name == USUAL_DATABASE)) {
         unusable.push(USUAL_DATABASE.to_owned());
     }
@@ -105,9 +103,10 @@ fn list_databases(
     }
     let mut databases = BTreeMap::new();
     for [name, stamp, is_read_only, oid, has_limit] in rows.into_iter().flat_map(<[String; 5]>::try_from) {
-        let is_busy = locks.iter().any(|[locked, _]| *locked == oid) && !overdue.contains(&oid);
+        let is_locked = locks.iter().any(|lock| lock.oid == oid);
+        let is_busy = is_locked && !overdue.contains(&oid);
         let (is_read_only, has_limit) = (is_read_only == "t", has_limit == "t");
-        databases.insert(name, Database { oid, stamp, is_read_only, has_limit, is_busy });
+        databases.insert(name, Database { oid, stamp, is_read_only, has_limit, is_locked, is_busy });
     }
     Ok(databases)
 }
@@ -153,7 +152,7 @@ pub(super) fn test(
         let text = format!("a standby needs the library {WAL_RECEIVER}: add $libdir to dynamic_library_path");
         findings.push(Finding::new(Check::Start, WAL_RECEIVER, text));
     }
-    memory.is_full = is_full == "t";
+    memory.is_full = is_full == "t" || databases.get(connection.database()).is_some_and(|own| own.has_limit);
     let rota = &mut memory.rota;
     let busy: Vec<_> = databases.values().filter(|database| database.is_busy).map(|database| &database.oid).collect();
     rota.note_state(format!("{state} {busy:?} {}", state_of_files(&libraries, &memory.libraries, &databases)));
@@ -174,7 +173,7 @@ pub(super) fn test(
     let addresses = cluster.addresses.iter().filter(|address| is_primary && !unheard.contains(address));
     let addresses = addresses.map(|address| (address.to_string(), String::new())).collect();
     // A refusal because of this database's own connection limit would say nothing about the address.
-    let usual = databases.get(USUAL_DATABASE).filter(|database| !database.is_busy);
+    let usual = databases.get(USUAL_DATABASE).filter(|database| !database.is_locked);
     is_pending |= rota.run(Check::Address, &addresses, |address| {
         let last = memory.logins.remove(address).filter(|(seen, at)| *seen == state && now() < *at + LOGIN_INTERVAL);
         let logs_in = usual.is_some_and(|database| is_full == "t" || (last.is_none() && !database.has_limit));

@@ -102,8 +102,8 @@ pub(super) fn round(instance: &Instance, postmaster: &Postmaster, primary: &Upst
         Err(why) if !recorded.is_empty() => return Err(why),
         _ => return Ok(Round::default()),
     };
-    let mut connection = Connection::open(instance, postmaster)?.with_timeout(STATEMENT_TIMEOUT);
-    connection.omit_reads_from_audit()?;
+    let mut connection =
+        Connection::open_to_watch((instance, postmaster), None, false)?.with_timeout(STATEMENT_TIMEOUT);
     let [mirrors, replayed, is_native, delay] = connection.row(&format!(
         "SELECT ({}), pg_last_wal_replay_lsn(), current_setting('sync_replication_slots', true),
             current_setting('recovery_min_apply_delay') WHERE pg_is_in_recovery()",
