@@ -60,7 +60,9 @@ pub(super) fn test(
             let words = value.split(',').chain(program(&value));
             let named = words.map(|path| instance.data.join(path.trim())).filter(|path| path.exists());
             paths.extend(named.chain([PathBuf::from(file)]));
-            values.insert(name, (value, is_changed == "t"));
+            if !name.is_empty() {
+                values.insert(name, (value, is_changed == "t"));
+            }
         }
     }
     paths.sort();
