@@ -113,7 +113,7 @@ fn primary_with_a_locked_shared_catalog_fails_only_after_busy_timeout() {
         "BEGIN; ALTER ROLE hastmon_replication LOGIN; COMMIT; BEGIN; LOCK pg_authid;
         COPY (SELECT) TO PROGRAM 'cat >locked'; SELECT pg_sleep(300)",
     );
-    a.shell("for n in $(seq 600); do [ -e $PGDATA/locked ] && exit; sleep 0.1; done; false");
+    a.shell("for n in $(seq 600); do [ -e \"$PGDATA/locked\" ] && exit; sleep 0.1; done; false");
     until(&mut [&mut a], |a| a.report.detail.as_ref().is_some_and(|detail| detail.contains("catalog is locked")));
     assert_eq!(a.report.state, CopyState::Writable);
     until(&mut [&mut a], |a| a.report.state == CopyState::Failed);
