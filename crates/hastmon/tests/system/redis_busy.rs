@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
+use std::thread::JoinHandle;
 
 use crate::support::redis::{self, call};
 use crate::support::replicated::Replicated;
@@ -12,18 +13,23 @@ const PAIR: &[&str] = &["a", "b", "w"];
 const LEASE: &str = "lease 5\nkill_timeout 2";
 const FILL: &str = "EVAL \"for n = 1, 100 do redis.call('set', n, string.rep('x', 2000)) end\" 0";
 
-/// Runs a command that replies OK, and checks meanwhile that the resource is not critical.
-fn run_slowly(cluster: &Replicated, node: &str, command: &str) {
+/// Sends a command. The thread returns the reply, or `None` if the connection ends.
+fn begin(cluster: &Replicated, node: &str, command: &str) -> JoinHandle<Option<String>> {
     let mut stream = cluster.lab.hosts().inside(node, || TcpStream::connect("127.0.0.1:6379")).unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(format!("AUTH {}\r\n{command}\r\n", redis::PASSWORD).as_bytes()).unwrap();
-    let client = std::thread::spawn(move || BufReader::new(stream).lines().nth(1));
+    std::thread::spawn(move || BufReader::new(stream).lines().nth(1)?.ok())
+}
+
+/// Runs a command that replies OK, and checks meanwhile that the resource is not critical.
+fn run_slowly(cluster: &Replicated, node: &str, command: &str) {
+    let client = begin(cluster, node, command);
     wait_for("the command has ended", || {
         let probe = cluster.lab.ctl(node, &["status", "--probe"]);
         assert!(probe.code != 2 && !probe.stdout.contains("has failed"), "{command} on {node}: {probe:?}");
         client.is_finished()
     });
-    assert_eq!(client.join().unwrap().expect("the server has survived").unwrap(), "+OK");
+    assert_eq!(client.join().unwrap().expect("the server has survived"), "+OK");
 }
 
 fn start(cluster: &Replicated) -> &str {
@@ -57,4 +63,17 @@ fn scripts_and_a_reload_of_the_primary_are_no_failure() {
         run_slowly(cluster, node, command);
         assert_eq!(cluster.wait_in_sync(), primary);
     }
+}
+
+#[test]
+#[ignore = "takes half a minute"]
+fn switchover_that_meets_a_slow_save_does_not_end_the_server() {
+    let Some(cluster) = &redis::cluster(PAIR, "", LEASE) else { return };
+    let primary = start(cluster);
+    assert!(!call(cluster, primary, "CONFIG SET rdb-key-save-delay 200000").contains("ERR"));
+    let client = begin(cluster, primary, "SAVE");
+    let output = cluster.lab.ctl(primary, &["switchover", cluster.name()]);
+    assert_eq!(client.join().unwrap().as_deref(), Some("+OK"), "{output:?}");
+    // If the replica helper has noticed the command in time, the switchover has waited for its end.
+    assert_eq!(cluster.wait_in_sync() == primary, output.code != 0, "{output:?}");
 }

@@ -256,6 +256,10 @@ impl RedisReplica {
             busy_timeout: self.instance.line.busy_timeout,
         };
         self.is_excused = silence.is_excused();
+        // A stop may have suspended the server during the query. Its successor acts on the next report.
+        if self.instance.has(SUSPENDED) {
+            return self.step_suspended(goal);
+        }
         let Decision { step, report } = self.decide(goal, Server::Silent(silence));
         match step {
             Some(Step::Discard(approval)) => self.discard(approval, keeper)?,
