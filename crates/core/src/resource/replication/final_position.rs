@@ -58,7 +58,7 @@ impl Replicas {
     }
 
     fn known_loss(&self, facts: &Facts<'_>, own: &Report) -> Option<Loss> {
-        let (set, own) = (facts.in_sync.newest().filter(|set| !set.is_synchronous)?, own.position?);
+        let (set, own) = (facts.in_sync.newest().filter(|set| !set.is_synchronous && !own.is_busy)?, own.position?);
         let offsets = set.members.iter().filter_map(|member| Some((self.reported_offset(facts, member)?, member)));
         let (offset, member) = offsets.max()?;
         (offset > own.offset).then(|| Loss { node: member.node.clone(), bytes: offset - own.offset })
@@ -95,8 +95,12 @@ impl Replicas {
             if status.is_departing && waited >= FINAL_POSITION_WAIT {
                 continue;
             }
-            // The final position of a server that was suspended in a slow command is unknown.
-            let may_have_more = report.is_busy && is_released && waited < RECONNECT_WAIT;
+            // A primary that was suspended in a slow command has all writes of its generation, whatever its last position.
+            let is_same_generation = report.position.map(|at| at.generation) == own.map(|at| at.generation);
+            if self.is_busy() && is_same_generation {
+                continue;
+            }
+            let may_have_more = report.is_busy && is_same_generation && is_released && waited < RECONNECT_WAIT;
             let has_more = (report.position > own || may_have_more) && report.state != CopyState::Failed;
             if has_more && waited >= FINAL_POSITION_WAIT && facts.is_eligible_node(node) {
                 let has = if report.position > own { "has" } else { "may have" };

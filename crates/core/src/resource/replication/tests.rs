@@ -623,8 +623,11 @@ fn switchover_waits_for_a_slow_command_and_returns_if_the_stop_has_met_one() {
     cluster.net.nodes[A].host.slow = Some((Hook::Stop, ms(2000)));
     cluster.switch_over(A, "b");
     cluster.run(1000);
-    cluster.stores[A].more.is_busy = true;
+    // The standby has received more than the primary could report.
+    (cluster.stores[A].more.is_busy, cluster.stores[B].is_slow) = (true, true);
+    cluster.stores[B].offset += 100;
     assert!(cluster.run(10_000));
+    assert!(!cluster.net.events(A).iter().any(|event| matches!(event, Event::WritesLost { .. })));
     assert_eq!((cluster.net.calls(A, Hook::Start), cluster.net.calls(B, Hook::Start)), (2, 0));
 }
 
