@@ -74,6 +74,6 @@ fn switchover_that_meets_a_slow_save_does_not_end_the_server() {
     let client = begin(cluster, primary, "SAVE");
     let output = cluster.lab.ctl(primary, &["switchover", cluster.name()]);
     assert_eq!(client.join().unwrap().as_deref(), Some("+OK"), "{output:?}");
-    // If the replica helper has noticed the command in time, the switchover has waited for its end.
-    assert_eq!(cluster.wait_in_sync() == primary, output.code != 0, "{output:?}");
+    // Either node may serve now: a server without a control group reads its demotion after the command.
+    wait_for("a primary has all keys", || call(cluster, cluster.wait_in_sync(), "DBSIZE").contains(":100\r"));
 }
