@@ -26,7 +26,7 @@ use crate::types::{Role, State};
 /// A member announces its departure after this time. Hosts that are shut down together thus all stay in the set, and
 /// any of them can start the resource later.
 const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(500);
-/// The limit of the wait for a slow command. It leaves room for the other stages within the unit's `TimeoutStopSec`.
+/// The limit of all waits for slow commands. It leaves room for the other stages within the unit's `TimeoutStopSec`.
 const BUSY_TIME: Duration = Duration::from_secs(60);
 /// The limit of the wait before the stop. It is for servers that send nothing once they have stopped.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
@@ -124,11 +124,13 @@ impl Replicas {
 
     fn next_stage(&self, facts: &Facts<'_>, departure: &Departure) -> Option<Stage> {
         let (waited, is_asynchronous) = (facts.now.since(departure.since), !facts.settings.is_synchronous());
+        let is_busy = self.is_busy() && self.lead.is_some() && facts.now < departure.announce_at + BUSY_TIME;
         match departure.stage {
             // Nothing moves during a pause.
             Stage::Busy | Stage::CatchUp(_) | Stage::Stopping if facts.is_paused => Some(Stage::Done),
-            Stage::Busy if self.is_busy() && self.lead.is_some() && waited < BUSY_TIME => None,
+            Stage::Busy if is_busy => None,
             Stage::Busy => Some(Stage::CatchUp(self.report().and_then(|report| report.position))),
+            Stage::CatchUp(_) if is_busy => Some(Stage::Busy),
             Stage::CatchUp(target) => {
                 let waits = is_asynchronous
                     && self.lead.is_some()
@@ -183,8 +185,12 @@ impl Replicas {
         let own = self.report()?;
         let members = self.standbys(facts).filter(|(node, _)| is_member(facts, node));
         let (best, node) = members.filter_map(|(node, status)| Some((status.position()?, node))).max()?;
-        let bytes = own.position?.offset.checked_sub(best.offset).filter(|bytes| *bytes > 0)?;
-        let what = format!("{node} has not confirmed the last {} of writes before this shutdown", human_bytes(bytes));
+        let what = if own.is_busy {
+            format!("{node} may lack the last writes, because this shutdown has interrupted a slow command")
+        } else {
+            let bytes = own.position?.offset.checked_sub(best.offset).filter(|bytes| *bytes > 0)?;
+            format!("{node} has not confirmed the last {} of writes before this shutdown", human_bytes(bytes))
+        };
         cx.event(facts.settings, Event::WritesLost { what });
         Some(())
     }

@@ -321,7 +321,9 @@ impl Replicas {
         // Synchronous members all have every acknowledged write, so serving all clients comes first. Otherwise the data does.
         let rank = |report: Option<&Report>| {
             let serves = report.is_some_and(|report| !report.audit.fails_clients());
-            (serves && facts.settings.is_synchronous(), report.and_then(|report| report.position), serves)
+            // A primary that was suspended in a slow command has all writes of its generation.
+            let data = report.and_then(|report| report.position.map(|at| (at.generation, report.is_busy, at.offset)));
+            (serves && facts.settings.is_synchronous(), data, serves)
         };
         let is_better = |node| {
             let theirs = self.recent_status(facts, node).and_then(|status| status.report.as_ref());

@@ -611,24 +611,28 @@ fn switchover_stops_nothing_before_replay_and_checkpoint() {
 
 #[test]
 fn switchover_waits_for_a_slow_command_and_returns_if_the_stop_has_met_one() {
-    let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication async\nstop_timeout 6"));
-    cluster.stores[A].more.is_busy = true;
-    cluster.run(100);
-    cluster.switch_over(A, "b");
-    assert!(cluster.run(10_000));
-    cluster.assert_shows(A, "busy with a slow command");
-    assert_eq!(cluster.net.calls(A, Hook::Stop), 0);
-    cluster.stores[A].more.is_busy = false;
-    cluster.run(100);
-    cluster.net.nodes[A].host.slow = Some((Hook::Stop, ms(2000)));
-    cluster.switch_over(A, "b");
-    cluster.run(1000);
-    // The standby has received more than the primary could report.
-    (cluster.stores[A].more.is_busy, cluster.stores[B].is_slow) = (true, true);
-    cluster.stores[B].offset += 100;
-    assert!(cluster.run(10_000));
-    assert!(!cluster.net.events(A).iter().any(|event| matches!(event, Event::WritesLost { .. })));
-    assert_eq!((cluster.net.calls(A, Hook::Start), cluster.net.calls(B, Hook::Start)), (2, 0));
+    for third in ["witness", "node"] {
+        let mut cluster = Cluster::running(third, &format!("{DATABASE}\nreplication async\nstop_timeout 6"));
+        cluster.stores[A].more.is_busy = true;
+        cluster.run(100);
+        cluster.switch_over(A, "b");
+        assert!(cluster.run(10_000));
+        cluster.assert_shows(A, "busy with a slow command");
+        assert_eq!(cluster.net.calls(A, Hook::Stop), 0);
+        cluster.stores[A].more.is_busy = false;
+        cluster.run(100);
+        cluster.net.nodes[A].host.slow = Some((Hook::Stop, ms(2000)));
+        cluster.switch_over(A, "b");
+        cluster.run(1000);
+        cluster.stores[A].more.is_busy = true;
+        // The standbys have received more than the primary could report.
+        for store in &mut cluster.stores[B..] {
+            (store.is_slow, store.offset) = (true, store.offset + 100);
+        }
+        assert!(cluster.run(10_000));
+        assert!(!cluster.net.events(A).iter().any(|event| matches!(event, Event::WritesLost { .. })));
+        assert_eq!((cluster.net.calls(A, Hook::Start), cluster.net.calls(B, Hook::Start)), (2, 0));
+    }
 }
 
 #[test]

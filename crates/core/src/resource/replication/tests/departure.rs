@@ -84,6 +84,19 @@ fn busy_primary_finishes_its_command_and_readmits_its_standby() {
 }
 
 #[test]
+fn slow_command_that_begins_during_a_shutdown_is_awaited_for_a_limited_time_and_reported() {
+    let mut cluster = Cluster::running("witness", SCRIPT);
+    cluster.stores[B].is_slow = true;
+    cluster.run(200);
+    cluster.net.give(A, Input::Stop);
+    cluster.run(1000);
+    (cluster.stores[A].more.is_busy, cluster.stores[B].is_slow) = (true, false);
+    assert!(cluster.run(55_000) && cluster.net.calls(A, Hook::Stop) == 0);
+    assert!(cluster.run(10_000) && cluster.primary() == Some(B));
+    assert!(cluster.logs().contains("b may lack the last writes"), "{}", cluster.logs());
+}
+
+#[test]
 fn last_node_serves_after_two_have_shut_down_together() {
     for (third, nodes) in [("witness", [B, C]), ("node", [B, C]), ("witness", [A, C]), ("node", [A, B])] {
         let mut cluster = Cluster::running(third, PINNED);
