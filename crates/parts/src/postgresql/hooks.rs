@@ -76,8 +76,7 @@ pub(super) fn promote(instance: &Instance) -> Result<(), String> {
 
 /// Logs in to a database whose catalogs are not locked. A standby keeps the locks of a lost primary until its promotion.
 fn log_in_to_standby(instance: &Instance, postmaster: &Postmaster) -> Result<Connection, Failure> {
-    let test = |connection: Connection| {
-        let mut connection = connection.with_timeout(MOVE_AFTER);
+    let test = |mut connection: Connection| {
         connection.query(READ_CATALOGS)?;
         Ok(connection.with_timeout(HANG_TIMEOUT))
     };
@@ -85,7 +84,8 @@ fn log_in_to_standby(instance: &Instance, postmaster: &Postmaster) -> Result<Con
         Err(Failure::Other(QueryError::Timeout)) => {}
         result => return result,
     }
-    let other = Connection::open_database(instance, postmaster, other_database(USUAL_DATABASE)).and_then(test);
+    let other = Connection::open_database(instance, postmaster, other_database(USUAL_DATABASE))
+        .and_then(|other| test(other.with_timeout(HANG_TIMEOUT)));
     // The server may only be slow.
     other.or_else(|_| access::log_in(instance, postmaster, HANG_TIMEOUT))
 }
