@@ -66,6 +66,14 @@ fn address(lab: &Lab, last: u8) -> Ipv4Addr {
 /// The lab's event log without the periodic `status` and `complain` hooks. It stays the same as long as no connection
 /// is lost, no role changes, and nothing starts or stops.
 fn history(lab: &Lab) -> Vec<String> {
+    // `status` shows a role before the script has been notified of it.
+    for node in lab.nodes() {
+        for role in ["primary", "secondary", "watchdog"] {
+            if lab.log_text(node).contains(&format!("[res] role changed from init to {role}")) {
+                lab.wait_call(node, &format!("role res init {role}"), 1);
+            }
+        }
+    }
     let events = lab.events().into_iter();
     events
         .filter(|event| !matches!(event.what.as_str(), "status" | "complain"))
