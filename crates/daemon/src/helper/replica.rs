@@ -19,10 +19,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use hastmon_core::config::{Part, ReplicatedKind};
+use hastmon_core::config::Part;
 use hastmon_host::helper::parts;
 use hastmon_host::os::process::self_program;
-use hastmon_host::os::{clock, file, sysexits, thread, title};
+use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
 use hastmon_parts::disk::DiskWatch;
 use hastmon_parts::plugin_of;
 use hastmon_parts::replica::ReplicaSetup;
@@ -48,9 +48,6 @@ const FAST_TIME: Duration = Duration::from_secs(3);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// An unchanged report is repeated after this time, which shows that the helper works.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(800);
-/// Limits glibc to one heap without caches for each thread. With many short threads, each of its heaps and caches would slowly
-/// grow to the largest need of any thread.
-const ONE_HEAP: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.arena_max=1:glibc.malloc.tcache_count=0");
 /// How long a helper without a daemon keeps working on [`Goal::Stop`]. A large server needs that to save its data.
 pub(crate) const LAST_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -80,9 +77,9 @@ pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
     command.arg0(TITLE).arg(&setup.resource).envs(hastmon_host::script::locale(setup.inherit_locale));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-    // Other parts pass their environment on to their servers.
-    if matches!(setup.part, Part::Replicated { kind: ReplicatedKind::Postgresql, .. }) {
-        command.envs([ONE_HEAP]);
+    // A script would inherit the variable, and needs no threads.
+    if matches!(setup.part, Part::Replicated { .. }) {
+        command.envs(heap::one_heap_env());
     }
     Ok(command)
 }

@@ -79,7 +79,7 @@ pub fn command(parts: &[Part]) -> io::Result<Command> {
 /// The command that launches a program of a resource.
 pub fn launcher() -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
-    command.arg0(TITLE).arg(LAUNCH);
+    crate::os::heap::with_default_heap(&mut command).arg0(TITLE).arg(LAUNCH);
     HOOK_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
     Ok(command)
 }

@@ -16,6 +16,16 @@ pub fn low_memory_env() -> Option<(&'static str, &'static str)> {
     (cfg!(target_env = "gnu") && var_os(VARIABLE).is_none()).then_some((VARIABLE, LOW_MEMORY_TUNABLES))
 }
 
+/// The tunables that disable only per-size caches and per-thread heaps.
+const ONE_HEAP_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.tcache_count=0";
+
+/// Like [`low_memory_env`], for a process with many short threads. Each of its heaps and caches would otherwise grow for
+/// hours, up to the largest need of any thread.
+#[must_use]
+pub fn one_heap_env() -> Option<(&'static str, &'static str)> {
+    low_memory_env().map(|(name, _)| (name, ONE_HEAP_TUNABLES))
+}
+
 /// glibc trims the heap only when a block of at least this size is freed.
 const LARGE_BLOCK: usize = 64 << 10;
 
@@ -26,7 +36,7 @@ pub fn trim() {
 
 /// Removes that variable from a child's environment.
 pub fn with_default_heap(command: &mut Command) -> &mut Command {
-    if var_os(VARIABLE).is_some_and(|value| value == LOW_MEMORY_TUNABLES) {
+    if var_os(VARIABLE).is_some_and(|value| value == LOW_MEMORY_TUNABLES || value == ONE_HEAP_TUNABLES) {
         command.env_remove(VARIABLE)
     } else {
         command
