@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use crate::channel::Channel;
 use crate::process::Launcher;
 
 /// The parameters of a [`Replica`](hastmon_replica::Replica). It is built again when one of them changes.
@@ -26,4 +27,6 @@ pub struct ReplicaSetup {
     pub password: Option<String>,
     /// Launches programs for a [`Server`](crate::process::Server).
     pub launcher: Launcher,
+    /// Opens and accepts encrypted streams between the data nodes.
+    pub channel: Channel,
 }

@@ -169,6 +169,7 @@ impl Node {
                 synchronous: true,
                 password: Some("pass:word".to_owned()),
                 launcher: || unreachable!(),
+                channel: hastmon_parts::channel::Channel::default(),
             };
             PostgresqlReplica::new(self.part.clone(), setup)
         });
