@@ -12,6 +12,7 @@ pub mod account;
 pub mod address;
 mod audit;
 mod backoff;
+pub mod channel;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;

@@ -253,9 +253,19 @@ fn take_lock(directory: &Path) -> io::Result<File> {
 
 fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String> {
     let HelperSetup { part, resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, .. } = setup;
-    let launcher = parts::launcher;
-    let setup =
-        ReplicaSetup { resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, launcher };
+    let (launcher, channel) = (parts::launcher, hastmon_parts::channel::Channel::default());
+    let setup = ReplicaSetup {
+        resource,
+        node,
+        peers,
+        own_hosts,
+        addresses,
+        state_dir,
+        synchronous,
+        password,
+        launcher,
+        channel,
+    };
     if let Part::ReplicatedExec(path) = part {
         return Ok(Box::new(ScriptReplica::new(path, setup)));
     }
