@@ -126,6 +126,23 @@ pub trait Part: Sync {
         Ok(())
     }
 
+    /// Makes the running part independent of hastmon, also after a boot, once the daemons have let go of its resource.
+    /// Idempotent. Returns sentences that say what is left for the operator to do.
+    ///
+    /// # Errors
+    /// If the part still depends on hastmon.
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        self.release().map(|()| vec!["it stays as it is, but nothing starts it at the next boot".to_owned()])
+    }
+
+    /// Ends the part's own start at boot, without stopping it, so that hastmon can take it over. Idempotent.
+    ///
+    /// # Errors
+    /// If a boot may still start it.
+    fn adopt(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Removes all traces of a test run, which has already stopped the part.
     ///
     /// # Errors
