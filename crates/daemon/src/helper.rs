@@ -4,4 +4,5 @@ pub mod fork_server;
 pub mod replica;
 pub mod route;
 pub mod status_runner;
+pub(crate) mod streams;
 pub mod watchdog_feeder;

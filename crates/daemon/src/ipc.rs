@@ -192,9 +192,33 @@ pub(crate) struct Channel {
 /// # Errors
 /// Fails if the system lacks descriptors or memory.
 pub(crate) fn pair() -> io::Result<(Channel, OwnedFd)> {
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
+    let (ours, theirs) = socket_pair()?;
     Ok((Channel::new(ours)?, theirs))
+}
+
+/// Like [`pair`], for a process without a runtime.
+pub(crate) fn socket_pair() -> io::Result<(OwnedFd, OwnedFd)> {
+    Ok(socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?)
+}
+
+/// Passes `descriptor` to a process whose standard streams are all in use, and returns the writing end of its input.
+/// The descriptor travels with a leading space, which a program of an earlier release skips as part of its JSON.
+pub(crate) fn attach_to_input(command: &mut std::process::Command, descriptor: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    send_bytes(&ours, b" ", &[descriptor])?;
+    command.stdin(theirs);
+    Ok(ours)
+}
+
+/// Takes the descriptor of [`attach_to_input`]. A daemon of an earlier release passes none.
+pub(crate) fn take_attached(input: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    match recvmsg(input, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC) {
+        Ok(_) => Ok(descriptors_of(&mut control).pop()),
+        Err(rustix::io::Errno::NOTSOCK) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 impl Channel {
@@ -308,7 +332,12 @@ impl BlockingChannel {
     /// # Errors
     /// As of [`Channel::try_send`].
     pub(crate) fn send(&self, message: &impl Serialize) -> io::Result<()> {
-        send_packet(&self.0, message, &[])
+        self.send_with(message, &[])
+    }
+
+    /// Like `send`, with descriptors.
+    pub(crate) fn send_with(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+        send_packet(&self.0, message, descriptors)
     }
 }
 
@@ -369,13 +398,17 @@ fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Option<(T
     }
     let message = serde_json::from_slice(packet);
     packet.zeroize();
+    Ok(Some((message?, descriptors_of(&mut control))))
+}
+
+fn descriptors_of(control: &mut RecvAncillaryBuffer<'_>) -> Vec<OwnedFd> {
     let mut descriptors = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(rights) = message {
             descriptors.extend(rights);
         }
     }
-    Ok(Some((message?, descriptors)))
+    descriptors
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ pub mod multipath;
 pub mod outbox;
 pub mod resolver;
 pub mod secure;
+pub mod stream;
 
 use std::future::poll_fn;
 use std::io;

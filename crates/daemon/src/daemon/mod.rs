@@ -28,6 +28,7 @@ mod sockets;
 mod spawn_limit;
 mod startup;
 mod status_runner;
+mod streams;
 mod units;
 mod votes;
 mod web;
@@ -95,6 +96,8 @@ enum LoopEvent {
     FirstMessage(inbound::FirstMessage),
     /// A request from another node.
     Call(Box<Call>),
+    /// An event about the streams of a replica helper.
+    Stream(streams::HelperId, streams::StreamEvent),
     /// A worker's report, with the time at which it was made.
     WorkerReport(WorkerId, Instant, WorkerReport),
     /// A worker of the previous daemon has replied after this daemon's start.
@@ -188,6 +191,7 @@ struct Shell {
     probes: ProbeRunner,
     routes: routes::RouteCaller,
     replicas: replicas::ReplicaHelpers,
+    streams: streams::Streams,
     web: Web,
     clients: clients::Clients,
     /// When to next resolve the configured host names and check the daemon's files.
@@ -402,11 +406,10 @@ impl Shell {
                 None
             }
             LoopEvent::Accepted(accepted) => {
-                self.inbound.accept(daemon, accepted).and_then(|input| self.take_call(daemon, input))
+                self.inbound.accept(daemon, accepted).and_then(|new| self.divert(daemon, new))
             }
-            LoopEvent::FirstMessage(heard) => {
-                self.inbound.input_for(heard).and_then(|input| self.take_call(daemon, input))
-            }
+            LoopEvent::FirstMessage(heard) => self.inbound.input_for(heard).and_then(|new| self.divert(daemon, new)),
+            LoopEvent::Stream(helper, event) => self.on_stream_event(daemon, helper, event),
             LoopEvent::Call(call) => self.route_call(daemon, *call),
             LoopEvent::Validated(validated) => {
                 validated.answer(daemon);
@@ -414,6 +417,12 @@ impl Shell {
             }
             LoopEvent::Loaded(outcome) => Some(self.reload_input(daemon, outcome)),
         }
+    }
+
+    /// Handles a first message that is not for the core, and returns any other input.
+    fn divert(&mut self, daemon: &Daemon, input: Input) -> Option<Input> {
+        let input = self.take_stream(daemon, input)?;
+        self.take_call(daemon, input)
     }
 
     /// Converts the result of a reload into an input for the core.

@@ -203,6 +203,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             inbound: InboundConnections::new(config.node.clone(), urgent.clone(), sockets, limit.now),
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
             replicas: super::replicas::ReplicaHelpers::new(to_loop.clone(), Rc::clone(&starter)),
+            streams: super::streams::Streams::default(),
             probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),
             routes: super::routes::RouteCaller::new(to_loop.clone(), Rc::clone(&starter)),
             clients: super::clients::Clients::new(&to_loop, &starter, &resolver, &config),

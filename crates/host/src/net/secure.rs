@@ -226,6 +226,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 }
 
+impl Session {
+    /// Ends the session but keeps its connection. The peer must have sent nothing after the last list that was
+    /// received, because the session reads ahead.
+    pub(super) fn into_connection(self) -> Result<std::net::TcpStream, SessionError> {
+        Ok(self.open.ok_or(SessionError::Ended)?.stream.into_std().map_err(NetError::from)?)
+    }
+}
+
 /// Verifies the client's first encrypted list. The cipher that opens it shows which secret the client has.
 fn verify_proof(ciphers: Vec<Cipher>, proof: &List) -> Result<(Cipher, SecretMatch), SessionError> {
     let mut refused = SessionError::Mismatch;

@@ -1,5 +1,6 @@
 //! The connections of calls: requests whose reply comes from a task, and requests of operators on other nodes.
 
+use std::any::Any;
 use std::time::Duration;
 
 use hastmon_core::config::Key;
@@ -12,6 +13,7 @@ use hastmon_host::cluster::transfer::{self, CONTROL, KEEPALIVE, PIECE};
 use hastmon_host::net::multipath::PeerLink;
 use hastmon_host::net::secure::Session;
 use hastmon_host::os::task::spawn_local;
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -42,6 +44,14 @@ impl InboundConnections {
         self.last_id += 1;
         self.calls.insert(ConnId(self.last_id), reply);
         ConnId(self.last_id)
+    }
+
+    /// Takes a peer's connection with its first message. It counts against the limits until the last value is dropped.
+    pub(in crate::daemon) fn take_connection(&mut self, conn: ConnId) -> Option<(TcpStream, List, Box<dyn Any>)> {
+        let PendingRequest { stream: ClientStream::Network(stream), slot, hello } = self.open.remove(&conn)? else {
+            return None;
+        };
+        Some((stream, hello?, Box::new(slot)))
     }
 
     /// Serves one request of another node, once that node has proved that it has the key.

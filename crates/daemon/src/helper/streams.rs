@@ -1,0 +1,76 @@
+//! A replica helper's side of its streams to other data nodes. It gets admitted connections from the daemon, over a
+//! socket that arrives with the first byte of its input.
+
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::sync::Arc;
+
+use hastmon_host::net::stream::{StreamKey, relay};
+use hastmon_host::os::thread;
+use hastmon_parts::channel::{Channel, ConnectError, Services, Stream, Transport};
+use serde::{Deserialize, Serialize};
+
+use crate::ipc::{self, BlockingChannel};
+
+/// A helper's request for a connection. Its packet carries the socket for the [`Outcome`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) peer: String,
+}
+
+/// The key of a requested connection, which the packet carries, or why there is none.
+pub(crate) type Outcome = Result<StreamKey, String>;
+
+/// A connection that a peer has opened. The packet carries it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Incoming {
+    pub(crate) peer: String,
+    pub(crate) key: StreamKey,
+}
+
+/// Creates this helper's channel. Call it before anything is read from the standard input.
+pub(super) fn channel() -> io::Result<Channel> {
+    let Some(socket) = ipc::take_attached(io::stdin().as_fd())? else { return Ok(Channel::default()) };
+    let (transport, services) = (Arc::new(ViaDaemon(BlockingChannel::new(socket))), Services::default());
+    let channel = Channel::new(transport.clone(), services.clone());
+    thread::spawn("streams", move || transport.accept_all(&services))?;
+    Ok(channel)
+}
+
+struct ViaDaemon(BlockingChannel);
+
+impl ViaDaemon {
+    fn accept_all(&self, services: &Services) {
+        while let Ok(Some((Incoming { peer, key }, mut descriptors))) = self.0.receive() {
+            let (Some(connection), services) = (descriptors.pop(), services.clone()) else { continue };
+            // After a failure the connection is closed, and the peer reports that.
+            let _ = thread::spawn("stream", move || _ = relay::serve(&connection.into(), &key, peer, &services));
+        }
+    }
+
+    fn request(&self, peer: &str) -> io::Result<(OwnedFd, StreamKey)> {
+        let (ours, theirs) = ipc::socket_pair()?;
+        let request = Request { peer: peer.to_owned() };
+        let lost = || io::Error::other("the daemon on this node has not opened the connection");
+        self.0.send_with(&request, &[theirs.as_fd()]).map_err(|_| lost())?;
+        drop(theirs);
+        let (outcome, mut descriptors) = BlockingChannel::new(ours).receive::<Outcome>()?.ok_or_else(lost)?;
+        let key = outcome.map_err(io::Error::other)?;
+        Ok((descriptors.pop().ok_or_else(lost)?, key))
+    }
+}
+
+impl Transport for ViaDaemon {
+    fn connect(&self, peer: &str, service: &str) -> Result<Stream, ConnectError> {
+        let (connection, key) = self.request(peer).map_err(|error| ConnectError::Unreachable(error.to_string()))?;
+        match relay::open(connection.into(), &key, peer, service) {
+            Ok(Some(stream)) => Ok(stream),
+            Ok(None) => Err(ConnectError::NotListening),
+            // A daemon closes an admitted connection if its helper is not running.
+            Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+                Err(ConnectError::NotListening)
+            }
+            Err(error) => Err(ConnectError::Unreachable(relay::describe(&error))),
+        }
+    }
+}
