@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::CopyId;
 use crate::ancestry::{Ancestry, Origin, Relation};
+use crate::files::FilesEvidence;
 use crate::mutations::{GateRule, holds};
 use crate::position::Position;
 
@@ -109,6 +110,9 @@ pub struct Evidence {
     /// Set while an operator's `replica init` waits for its result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initialization: Option<Initialization>,
+    /// The requests to a copy that consists of directories.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub files: FilesEvidence,
 }
 
 /// The facts about the copy that an act would change. The default of each is the one that refuses.

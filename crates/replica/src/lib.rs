@@ -21,6 +21,7 @@ extern crate alloc;
 mod ancestry;
 mod audit;
 mod disk;
+mod files;
 mod gate;
 pub mod mutations;
 mod position;
@@ -36,6 +37,7 @@ use serde::{Deserialize, Serialize};
 pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
 pub use audit::{Audit, Check, Finding};
 pub use disk::{DiskFault, human_bytes};
+pub use files::{FilesEvidence, FilesReport};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
 pub use warning::{Warning, WarningKind, summary};
@@ -268,6 +270,9 @@ pub struct Report {
     /// one continues, oldest first. It is not sent to other nodes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub predecessors: Vec<CopyId>,
+    /// Set if the copy consists of directories.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub files: Option<FilesReport>,
 }
 
 impl Report {

@@ -33,6 +33,10 @@ pub enum WarningKind {
     Replaced,
     /// The primary has rows that a move or restart drops.
     Unlogged,
+    /// Some files of a directory are not copied.
+    Files,
+    /// Files that the primary lacks were set aside.
+    SetAside,
     /// A kind of a later release.
     #[serde(other)]
     Unknown,
@@ -42,7 +46,7 @@ impl WarningKind {
     /// Whether monitoring reports a warning of this kind. `status` shows all of them.
     pub const fn raises_alarm(self, is_primary: bool) -> bool {
         match self {
-            Self::Certificate | Self::Replaced => true,
+            Self::Certificate | Self::Replaced | Self::Files | Self::SetAside => true,
             // A cache is unlogged on purpose, so its alarm would never end. The commands that drop the rows warn instead.
             Self::Unlogged => false,
             _ => is_primary,

@@ -38,7 +38,7 @@ pub(super) fn program(section: &Section, layers: &Layers<'_>) -> Program {
         let replacement = unused.iter().position(|own| own.part.replaces(&line.part)).map(|at| unused.remove(at));
         (line.keyword.start, replacement.unwrap_or(line).part.clone())
     };
-    let lines = section.parts.iter().filter(|line| !line.part.is_replicated()).chain(database);
+    let lines = section.parts.iter().filter(|line| !line.part.is_database()).chain(database);
     let mut parts: Vec<(usize, Part)> = lines.map(on_this_node).chain(script).collect();
     parts.sort_by_key(|(start, _)| *start);
     let at_start = || section.server_lines.iter().map(|(line, _)| line).filter(|line| line.needs_restart());
@@ -54,14 +54,26 @@ pub(super) fn has_only_requirements(section: &Section) -> bool {
 
 /// The lines of replicating parts in a section, then those of its `on` sections.
 fn databases(section: &Section) -> impl Iterator<Item = &PartLine> {
-    section.with_nodes().flat_map(|section| &section.parts).filter(|line| line.part.is_replicated())
+    section.with_nodes().flat_map(|section| &section.parts).filter(|line| line.part.is_database())
+}
+
+/// The first `directory` line, if no database or script replicates beside it.
+fn directory_alone(section: &Section) -> Option<&PartLine> {
+    let script_replicates = section.setting(Name::Exec).is_some() && section.setting(Name::Replication).is_some();
+    let first = section.parts.iter().find(|line| line.part.has_files());
+    first.filter(|_| databases(section).next().is_none() && !script_replicates)
+}
+
+/// The line that determines the mode of replication.
+fn main_line(section: &Section) -> Option<&PartLine> {
+    databases(section).next().or_else(|| directory_alone(section))
 }
 
 /// The replication settings, which do not depend on the node.
 pub(super) fn replication(file: &Section, section: &Section) -> Option<Replication> {
     let layers = Layers([None, Some(section), None, None]);
     let written = layers.get(Name::Replication, Value::try_as_replication);
-    let mode = match databases(section).next().map(|line| line.part.properties().replication_modes) {
+    let mode = match main_line(section).map(|line| line.part.properties().replication_modes) {
         Some(modes) => written.filter(|mode| modes.contains(mode)).or(modes.first().copied())?,
         None => written?,
     };
@@ -109,12 +121,24 @@ fn check_replica_only(file: &Section, section: &Section, problems: &mut Problems
     }
 }
 
+fn check_directories(file: &Section, section: &Section, problems: &mut Problems) {
+    let Some(first) = section.parts.iter().find(|line| line.part.has_files()) else { return };
+    if !file.has_secret() && !section.has_secret() {
+        problems.report(first.keyword.clone(), &Problem::PartNeedsSecret("directory"));
+    }
+    if let Some(lag) = section.setting(Name::MaxLag).filter(|_| directory_alone(section).is_some()) {
+        let why = "the limit for files is a time, as in `directory PATH max_lag=30s`";
+        problems.report(lag.span.clone(), &Problem::NoEffect { word: "max_lag", why });
+    }
+}
+
 /// Reports replication settings that contradict each other or the parts.
 pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) {
     if section.with_nodes().any(|section| section.damaged) {
         return;
     }
     check_replica_only(file, section, problems);
+    check_directories(file, section, problems);
     let written = section.setting(Name::Replication);
     let mode = replication(file, section).map(|replication| replication.mode);
     if let Some(lag) = section.setting(Name::MaxLag).filter(|_| mode != Some(ReplicationMode::Async)) {
@@ -132,14 +156,14 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
         problems
             .report(span.clone(), &Problem::InvalidServerLine("this line needs a `postgresql` line in its resource"));
     }
-    let Some(first) = databases(section).next() else {
+    let Some(first) = main_line(section) else {
         if let Some(setting) = written.filter(|_| section.has_parts && section.setting(Name::Exec).is_none()) {
             problems.report(setting.span.clone(), &Problem::NothingReplicates);
         }
         return;
     };
     for any in section.with_nodes() {
-        let lines = any.parts.iter().filter(|line| line.part.is_replicated()).enumerate();
+        let lines = any.parts.iter().filter(|line| line.part.is_database()).enumerate();
         for (_, line) in lines.filter(|(at, line)| *at > 0 || !line.part.replaces(&first.part)) {
             problems.report(line.keyword.clone(), &Problem::TwoReplicatingParts);
         }
@@ -150,13 +174,16 @@ pub(super) fn check(file: &Section, section: &Section, problems: &mut Problems) 
     {
         problems.report(setting.span.clone(), &Problem::UnsupportedMode { why, hint });
     }
+    if first.part.has_files() {
+        return;
+    }
     if let Some(replication) = replication(file, section) {
         drbd::check(file, section, first, &replication, problems);
     }
     if first.part.properties().needs_secret && !file.has_secret() && !section.has_secret() {
         problems.report(first.keyword.clone(), &Problem::PartNeedsSecret(kind.keyword()));
     }
-    let has_database = |any: &Section| any.parts.iter().any(|line| line.part.is_replicated());
+    let has_database = |any: &Section| any.parts.iter().any(|line| line.part.is_database());
     for node in data_nodes(file, section).iter().filter(|_| !has_database(section)) {
         if !section_of(section, node).is_some_and(has_database) {
             problems.report(first.keyword.clone(), &Problem::NoDatabaseOn { node });

@@ -1,0 +1,33 @@
+//! The additions for a copy that consists of directories. All directories of a resource form one copy.
+//!
+//! The offset of such a copy counts the batches of changes that its primaries have noticed, and stands still while
+//! nothing changes. A standby at some position has every change up to it on disk. The daemon derives the lag in seconds.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+/// The daemon's requests to a copy of files. Each number identifies one request, and is repeated in the answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FilesEvidence {
+    /// A planned move needs a full pass over the primary's trees that begins after this request.
+    pub full_pass: Option<u64>,
+    /// An operator wants the files that this node has set aside brought back to the primary.
+    pub recover: Option<u64>,
+    /// Before the first start: the nodes with other files. The report's detail names the differences.
+    pub rivals: Vec<String>,
+}
+
+/// The state of a copy of files, besides that of any copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FilesReport {
+    /// The last [`FilesEvidence::full_pass`] whose findings the position includes.
+    pub full_pass: Option<u64>,
+    /// The last [`FilesEvidence::recover`] that has ended, with the message for the operator.
+    pub recovered: Option<(u64, Result<String, String>)>,
+    /// Some directory has not been copied completely yet, so only an operator may promote this copy.
+    pub is_partial: bool,
+}
