@@ -13,6 +13,7 @@ use super::short_name;
 use super::syntax::Section;
 use super::value::{NodeLine, Value};
 
+mod directories;
 mod parts;
 mod probes;
 mod routes;
@@ -29,6 +30,7 @@ pub(super) fn check(file: &Section, problems: &mut Problems) {
     check_nodes(file, Scope::TopNode, problems);
     check_keys(file, problems);
     parts::check(file, problems);
+    directories::check(file, problems);
     routes::check(file, problems);
     let mut lines = BTreeMap::new();
     for resource in file.sections(Scope::Resource) {

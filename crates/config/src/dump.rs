@@ -155,6 +155,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         }
         Name::OnlyCopyNeedsQuorum => return resource.pins_only_copy().then(|| "off".to_owned()),
         Name::MaxLag => {
+            resource.exec.database()?;
             format_size(resource.replication.as_ref().filter(|it| it.mode == ReplicationMode::Async)?.max_lag)
         }
         Name::OnCheckFailure if resource.checks.is_empty() => return None,

@@ -40,6 +40,7 @@ mod client_proxy;
 mod cluster;
 mod control_sockets;
 mod diagnostic;
+pub mod directory;
 mod drbd;
 mod dump;
 mod fence_agent;

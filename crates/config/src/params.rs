@@ -236,6 +236,7 @@ parameters![
     (PgHba, "pg_hba", ValueKind::Part, &[Resource], "host app app 192.0.2.0/24 scram-sha-256", CONTEXTUAL),
     ([Redis], "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
     ([Drbd], "drbd", ValueKind::Part, &[Resource, ResourceNode], "/dev/vg0/files", CONTEXTUAL),
+    ([Directory], "directory", ValueKind::Part, &[Resource], "/srv/uploads", CONTEXTUAL),
     (Replication, "replication", ValueKind::Replication, &[Resource], "sync", CONTEXTUAL),
     (MaxLag, "max_lag", ValueKind::Lag, &[Resource], "1MB", CONTEXTUAL),
     (ReplicaOnly, "replica_only", ValueKind::Names, &[Resource], "c", CONTEXTUAL),

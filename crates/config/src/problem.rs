@@ -350,6 +350,8 @@ pub(super) enum Problem<'a> {
     NotADrbdDisk(&'a str),
     #[error("{0}")]
     InvalidDrbd(&'static str),
+    #[error("{0}")]
+    InvalidDirectory(&'static str),
     #[error("DRBD keeps exactly two copies, but this resource has {0} data nodes")]
     #[strum(message = "use two `node` lines and a `witness`, or choose two nodes with `nodes` in this resource")]
     DrbdNeedsTwoNodes(usize),

@@ -135,16 +135,21 @@ impl Program {
         config.resources.into_iter().next().map(|resource| resource.exec)
     }
 
-    /// The part that replicates, if there is one.
+    /// The part whose copies the in-sync set lists: the database, or else the first directory.
     pub fn replicated_part(&self) -> Option<&Part> {
+        self.database().or_else(|| self.file_parts().next())
+    }
+
+    /// The replicating part other than a `directory`, if there is one.
+    pub fn database(&self) -> Option<&Part> {
         let Self::Parts(parts) = self else { return None };
-        parts.iter().find(|part| part.is_replicated())
+        parts.iter().find(|part| part.is_database())
     }
 
     /// The same program without the paths of its replicating part, which may differ between nodes.
     pub(super) fn without_local_paths(&self) -> Self {
         let Self::Parts(mut parts) = self.clone() else { return self.clone() };
-        for part in &mut parts {
+        for part in parts.iter_mut().filter(|part| !part.has_files()) {
             match part {
                 Part::Replicated { path, options, .. } => {
                     "PATH".clone_into(path);

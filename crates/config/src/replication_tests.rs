@@ -195,7 +195,7 @@ fn each_kind_keeps_or_refuses_each_mode_and_never_replaces_another_kind() {
                 assert_eq!(config.resources[0].replication.as_ref().unwrap().mode.as_str(), mode, "{line}");
             }
         }
-        for other in ReplicatedKind::ALL {
+        for other in ReplicatedKind::ALL.iter().filter(|other| **other != ReplicatedKind::Directory) {
             let config = loaded(format!("{line}\non b {{ {} /b }}", other.keyword()));
             assert_eq!(config.is_some(), kind == other, "{line}, {other:?}");
         }

@@ -63,6 +63,7 @@ pub fn plugin_of(part: &config::Part) -> Option<Box<dyn plugin::Plugin + '_>> {
     Some(match kind {
         ReplicatedKind::Postgresql => Box::new(postgresql::PostgresqlPlugin { path, options }),
         ReplicatedKind::Redis => Box::new(redis::RedisPlugin { path, options }),
+        ReplicatedKind::Directory => return None,
         ReplicatedKind::Drbd => Box::new(drbd_plugin::DrbdPlugin { path, options }),
     })
 }

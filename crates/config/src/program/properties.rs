@@ -4,6 +4,7 @@ use alloc::borrow::Cow;
 use alloc::string::String;
 use core::net::IpAddr;
 
+use super::super::directory::{self, DirectoryOptions};
 use super::super::drbd::{self, DEVICE_PREFIX, DrbdLine, DrbdOptions};
 use super::super::limits::{CLEAN_STOP_TIMEOUT, DATABASE_STOP_TIMEOUT};
 use super::super::params::ReplicatedKind;
@@ -71,6 +72,26 @@ pub(in super::super) struct Row {
     properties: Properties,
 }
 
+const DIRECTORY: Row = Row {
+    usage: "directory PATH [NAME=VALUE ...]",
+    parse: directory::parse,
+    json_key: "path",
+    path_holds_data: true,
+    takes_server_lines: false,
+    exclusive_key: directory::exclusive_key,
+    unsupported_mode: Some((
+        "a directory replicates only asynchronously",
+        Some("remove this line, or use `drbd` if a failover must lose no write"),
+    )),
+    properties: Properties {
+        replication_modes: &[Async],
+        is_killable: true,
+        needs_secret: true,
+        needs_journal: false,
+        ..SCRIPT
+    },
+};
+
 impl ReplicatedKind {
     pub(in super::super) const fn row(self) -> Row {
         match self {
@@ -102,6 +123,7 @@ impl ReplicatedKind {
                     ..DATABASE
                 },
             },
+            Self::Directory => DIRECTORY,
             Self::Drbd => Row {
                 usage: "drbd DEVICE [NAME=VALUE ...], or drbd NAME",
                 parse: drbd::parse,
@@ -126,6 +148,26 @@ fn database_key(path: &str, _: &[(String, String)]) -> (&'static str, String) {
 }
 
 impl Program {
+    /// The `directory` parts. Together they form one copy.
+    pub fn file_parts(&self) -> impl Iterator<Item = &Part> {
+        let parts: &[Part] = if let Self::Parts(parts) = self { parts } else { &[] };
+        parts.iter().filter(|part| part.has_files())
+    }
+
+    /// Whether any part is a `directory`.
+    pub fn has_files(&self) -> bool {
+        self.file_parts().next().is_some()
+    }
+
+    /// The smallest `max_lag` of the `directory` parts.
+    pub fn max_file_lag(&self) -> Option<Duration> {
+        let max_lag = |part: &Part| match part {
+            Part::Replicated { options, .. } => Some(DirectoryOptions::of(options).max_lag),
+            _ => None,
+        };
+        self.file_parts().filter_map(max_lag).min()
+    }
+
     /// The IP addresses of the `address` parts.
     pub fn floating_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let parts: &[Part] = if let Self::Parts(parts) = self { parts } else { &[] };
@@ -134,6 +176,16 @@ impl Program {
 }
 
 impl Part {
+    /// Whether the part is a `directory`.
+    pub const fn has_files(&self) -> bool {
+        matches!(self, Self::Replicated { kind: ReplicatedKind::Directory, .. })
+    }
+
+    /// Whether the part replicates, and is no `directory`. A resource has one such part at most.
+    pub const fn is_database(&self) -> bool {
+        self.is_replicated() && !self.has_files()
+    }
+
     /// The options of a `drbd` part, with their defaults.
     pub fn drbd_options(&self) -> Option<DrbdOptions> {
         let Self::Replicated { kind: ReplicatedKind::Drbd, options, .. } = self else { return None };

@@ -67,7 +67,7 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
     if let Some(complete) = resource.replica_part()
         && let Ok(mut built) = parts::named(&[complete], node, std::slice::from_ref(name))
         && let Some(complete) = built.pop()
-        && let Some((_, server)) = parts.iter().zip(&mut named).find(|(part, _)| part.is_replicated())
+        && let Some((_, server)) = parts.iter().zip(&mut named).find(|(part, _)| part.is_database())
     {
         server.part = complete.part;
     }

@@ -81,6 +81,9 @@ pub struct SetupArgs {
     /// Where to mount /dev/drbd0
     #[arg(long, value_name = "DIR", requires = "drbd")]
     pub mount: Option<String>,
+    /// Directory whose files move with the resource
+    #[arg(long = "directory", value_name = "DIR")]
+    pub directories: Vec<String>,
     /// systemd unit to run
     #[arg(long, value_name = "NAME")]
     pub unit: Option<String>,
@@ -119,6 +122,7 @@ impl SetupArgs {
                 ReplicatedKind::Postgresql => self.postgresql.as_slice(),
                 ReplicatedKind::Redis => self.redis.as_slice(),
                 ReplicatedKind::Drbd => self.drbd.as_slice(),
+                ReplicatedKind::Directory => self.directories.as_slice(),
             };
             parts.extend(paths.iter().map(|path| Part::Replicated { kind, path: path.clone(), options: Vec::new() }));
         }

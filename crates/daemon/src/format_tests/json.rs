@@ -101,6 +101,7 @@ fn replicated_parts_have_exactly_the_released_json() {
         let json = match kind {
             ReplicatedKind::Postgresql => r#"{"Postgresql":{"directory":"/a","options":[["b","c"]]}}"#,
             ReplicatedKind::Redis => r#"{"Redis":{"config":"/a","options":[["b","c"]]}}"#,
+            ReplicatedKind::Directory => r#"{"Directory":{"path":"/a","options":[["b","c"]]}}"#,
             ReplicatedKind::Drbd => r#"{"Drbd":{"disk":"/a","options":[["b","c"]]}}"#,
         };
         let part = Part::Replicated { kind, path: "/a".into(), options: vec![("b".into(), "c".into())] };
