@@ -1,0 +1,35 @@
+# Boots hosts from tests/image, for the functions of tests/pages.sh, which must be sourced first. HASTMON_BIN is a directory with hastmon and
+# hastmonctl; without it, they are built.
+export HASTMON_HOSTS_SUITE=trixie
+# Container engines need these system calls, and the settings of the host's own network.
+export HASTMON_HOSTS_OPTIONS='--system-call-filter=bpf --system-call-filter=@keyring' SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
+
+prepare() { # NODE
+    local root=$HASTMON_HOSTS/$1/root
+    plug_in "$1"
+    cp "${HASTMON_BIN:-target/debug}"/{hastmon,hastmonctl} "$root/usr/sbin/"
+    cp packaging/systemd/* "$root/usr/lib/systemd/system/"
+    echo "127.0.1.1 $1" >>"$root/etc/hosts"
+    on "$1" systemctl enable -q --now ssh
+}
+
+boot_image_hosts() {
+    say "hosts"
+    sh tests/tools debootstrap:debootstrap systemd-nspawn:systemd-container ip:iproute2 pgrep:procps
+    [ -n "${HASTMON_BIN:-}" ] || cargo build --locked -p hastmon --bins
+    HASTMON_HOSTS_BASE=$(tests/image)
+    export HASTMON_HOSTS_BASE
+    tag=${HASTMON_HOSTS##*/}
+    trap '$hosts down >/dev/null 2>&1' EXIT
+    $hosts up
+    for_hosts prepare "$nodes"
+    let_in a
+}
+
+await() { # COMMAND...
+    local end=$((SECONDS + patience))
+    until "$@" >/dev/null 2>&1; do
+        [ $SECONDS -lt $end ] || fail "timed out waiting for: $*"
+        sleep 0.5
+    done
+}
