@@ -1,0 +1,30 @@
+//! Finds the directory of a container volume, such as `docker:shop_data`. The engine is not asked, so that copying goes
+//! on while it is down. The `compose` part checks that the engine agrees.
+
+use std::path::{Path, PathBuf};
+
+use crate::files;
+
+/// The directory that a configured path or volume stands for on this host. It need not exist.
+#[must_use]
+pub fn resolve(path: &str) -> PathBuf {
+    let (root, name) = match path.split_once(':') {
+        Some(("docker", name)) => (docker_root().unwrap_or_else(|| "/var/lib/docker".into()), name),
+        Some(("podman", name)) => (podman_root().unwrap_or_else(|| "/var/lib/containers/storage".into()), name),
+        _ => return path.into(),
+    };
+    // Administrators move an engine to another disk with a link.
+    root.canonicalize().unwrap_or(root).join("volumes").join(name).join("_data")
+}
+
+fn docker_root() -> Option<PathBuf> {
+    let text = files::read(Path::new("/etc/docker/daemon.json")).ok()?;
+    let settings: serde_json::Value = serde_json::from_slice(&text).ok()?;
+    settings.get("data-root")?.as_str().filter(|root| root.starts_with('/')).map(PathBuf::from)
+}
+
+fn podman_root() -> Option<PathBuf> {
+    let text = files::read_text(Path::new("/etc/containers/storage.conf")).ok()?;
+    let line = text.lines().find(|line| line.trim_start().starts_with("graphroot"))?;
+    line.split(['"', '\'']).nth(1).filter(|root| root.starts_with('/')).map(PathBuf::from)
+}
