@@ -50,6 +50,7 @@ mod role_signal;
 pub mod sequence;
 mod unchanged;
 pub mod unit;
+pub mod volume;
 pub mod watch;
 
 /// The environment variable that passes the parts to the helper process. It may hold secrets, so it is removed for
