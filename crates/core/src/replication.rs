@@ -1,6 +1,7 @@
 //! The values that describe replicated data outside the resource's state machine: orders for the helper process, the
 //! status that nodes exchange, and operators' requests. `resource/replication.rs` makes the decisions.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -16,6 +17,10 @@ use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize;
 use crate::time::Duration;
 
+/// The limit of a primary's last round with its directories, during which the resource runs nowhere. It leaves room for
+/// the other stages of a shutdown within the unit's `TimeoutStopSec`.
+pub(crate) const LAST_ROUND_TIME: Duration = Duration::from_secs(90);
+
 /// A goal for this node's copy.
 #[derive(Clone, Debug)]
 pub struct CopyOrder {
@@ -29,6 +34,8 @@ pub struct CopyOrder {
     pub settings: Resource,
     /// This node's name in the resource.
     pub node: String,
+    /// The order is for the helper of the directories, and not for that of the database.
+    pub is_for_files: bool,
 }
 
 /// One node's copy and in-sync set. Every heartbeat and every reply of a replicated resource carries it.
@@ -38,6 +45,10 @@ pub struct ReplicaStatus {
     pub report: Option<Report>,
     /// How many bytes the copy is behind the primary's last known position.
     pub lag: Option<u64>,
+    /// For directories: the age of the oldest change that the copy lacks.
+    pub lag_time: Option<Duration>,
+    /// The node's directories, if they stand beside a database. Only the fields about a copy are set.
+    pub files: Option<Box<Self>>,
     /// The in-sync set on the node's disk.
     pub set: Option<InSyncSet>,
     /// For each node outside `set`, how long ago it was removed, if that is known.
@@ -79,6 +90,11 @@ pub struct ReplicaStatus {
 }
 
 impl ReplicaStatus {
+    /// The status of the node's directories, with or without a database.
+    pub(crate) fn of_files(&self) -> Option<&Self> {
+        self.files.as_deref().or_else(|| self.report.as_ref()?.files.as_ref().map(|_| self))
+    }
+
     pub(crate) fn state(&self) -> Option<CopyState> {
         Some(self.report.as_ref()?.state)
     }
@@ -119,6 +135,10 @@ pub enum ReplicaCommand {
     Confirm,
     /// Prepares a block device that holds no copy yet.
     Init(Initialization),
+    /// Brings back the files that this node has set aside.
+    Recover,
+    /// For `setup --deploy`: lets the primary's files replace those that this node had before hastmon.
+    YieldFiles,
 }
 
 /// One data node's copy, as shown to the operator.
@@ -138,6 +158,10 @@ pub struct CopyDetail {
     pub is_replica_only: bool,
     /// How many bytes the copy is behind the primary.
     pub lag: Option<u64>,
+    /// The copy consists of directories.
+    pub has_files: bool,
+    /// See [`ReplicaStatus::lag_time`].
+    pub lag_time: Option<Duration>,
     /// For a copy that is not in sync: for how long it has been missing writes, if that is known.
     pub missing_for: Option<Duration>,
     /// The copy is left as it is until an operator decides. `detail` says why.
@@ -163,8 +187,17 @@ pub struct ReplicationDetail {
     pub is_synchronous: bool,
     /// The data nodes, in the order of the configuration.
     pub copies: Vec<CopyDetail>,
+    /// The directories on the same nodes, if they stand beside a database.
+    pub files: Vec<CopyDetail>,
     /// The data that `role primary --force` on this node would or might lose, in whole sentences.
     pub force_warning: String,
+}
+
+impl ReplicationDetail {
+    /// The copies of the directories, with or without a database.
+    pub fn file_copies(&self) -> impl Iterator<Item = &CopyDetail> {
+        self.copies.iter().chain(&self.files).filter(|copy| copy.has_files)
+    }
 }
 
 /// One finding about the server on `node`. Its text comes from that server, so it is not public.

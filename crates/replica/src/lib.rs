@@ -327,6 +327,11 @@ impl Report {
         self.relation_to(other) == Relation::Unknown && theirs.serial.is_some() && own.serial > theirs.serial
     }
 
+    /// Whether the copy consists of directories, and lacks the first copy of one.
+    pub fn is_partial(&self) -> bool {
+        self.files.as_ref().is_some_and(|files| files.is_partial)
+    }
+
     /// Whether anything has ever been written to the copy.
     pub fn has_history(&self) -> bool {
         self.position > Some(Position::default()) || !self.ancestry.generations.is_empty()

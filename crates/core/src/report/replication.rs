@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use hastmon_replica::Relation;
 pub use hastmon_replica::human_bytes;
 
+use super::files;
 use super::shell::shell_quote;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
@@ -25,6 +26,10 @@ impl CopyDetail {
         hastmon_replica::summary(self.detail.as_ref(), &self.warnings)
     }
 
+    const fn noun(&self) -> &'static str {
+        if self.has_files { "copy of the files" } else { "copy" }
+    }
+
     fn detail_and_warnings(&self) -> impl Iterator<Item = &String> {
         self.detail.iter().chain(self.warnings.iter().map(|warning| &warning.text))
     }
@@ -33,7 +38,8 @@ impl CopyDetail {
     fn alarms(&self) -> impl Iterator<Item = &String> {
         let is_primary = self.state == Some(CopyState::Writable);
         let warnings = self.warnings.iter().filter(move |warning| warning.kind.raises_alarm(is_primary));
-        self.detail.iter().filter(move |_| is_primary).chain(warnings.map(|warning| &warning.text))
+        let is_reported = self.has_files && self.needs_operator;
+        self.detail.iter().filter(move |_| is_primary && !is_reported).chain(warnings.map(|warning| &warning.text))
     }
 
     /// Describes each piece of kept data, with the command that removes it.
@@ -54,7 +60,11 @@ impl CopyDetail {
             (false, true) => ", NOT in sync",
             (false, false) => ", NOT within max_lag",
         };
-        let lag = self.lag.map_or(String::new(), |lag| format!(", lag {}", human_bytes(lag)));
+        let lag = match (self.lag_time, self.lag) {
+            (Some(time), _) => format!(", lag {:.1} s", time.as_secs_f64()),
+            (None, Some(bytes)) => format!(", lag {}", human_bytes(bytes)),
+            (None, None) => String::new(),
+        };
         let detail: String = self.detail_and_warnings().map(|text| format!(" ({text})")).collect();
         format!("{}: {}{membership}{lag}{detail}", self.node, self.state.map_or("not heard", CopyState::as_str))
     }
@@ -67,6 +77,8 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
     let status_of = |node: &str| if node == me { Some(&*own) } else { supervisor.shown_status(now, node) };
     let mut heard = supervisor.settings().data_nodes().filter_map(|node| Some((node, status_of(node)?)));
     let primary = heard.find(|(_, status)| status.leads.is_some());
+    let program = supervisor.program();
+    let has_only_files = program.has_files() && program.database().is_none();
     let copy = |node: &str| {
         let status = status_of(node);
         let report = status.and_then(|status| status.report.as_ref());
@@ -87,7 +99,9 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
                 _ => report.and_then(|report| report.detail.clone()),
             },
             warnings: report.map(|report| report.warnings.clone()).unwrap_or_default(),
-            is_in_sync: is_member && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
+            has_files: has_only_files,
+            lag_time: status.and_then(|status| status.lag_time),
+            is_in_sync: is_member && !(has_only_files && status.is_some_and(|status| !files::are_current(status, set))) && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
             is_replica_only: supervisor.settings().is_replica_only(node),
             needs_operator: status.is_some_and(|status| status.needs_operator),
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
@@ -101,14 +115,19 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
         }
     };
     let copies: Vec<CopyDetail> = supervisor.settings().data_nodes().map(copy).collect();
-    let force_warning = match primary {
+    let with_files = copies.iter().filter(|_| program.has_files() && !has_only_files);
+    let files: Vec<CopyDetail> = with_files.map(|copy| files::beside(copy, status_of(&copy.node), set)).collect();
+    let mut force_warning = match primary {
         Some((primary, _)) if own.is_disputed => format!(
             "{primary} is stopped first. The writes that it has taken since the two copies diverged will be LOST: the other \
              nodes replace their data with that of {me}."
         ),
         _ => force_warning(now, supervisor, &copies),
     };
-    Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, force_warning })
+    if files.iter().any(|copy| copy.node == me && !copy.is_in_sync) {
+        force_warning += &format!(" The files on {me} are NOT up to date. The other nodes set their newer files aside.");
+    }
+    Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, files, force_warning })
 }
 
 /// Says what a copy and the primary each have that the other lacks, and names the command for each choice.
@@ -122,7 +141,7 @@ fn describe_dispute(
     }
     let (own, theirs) = (status.report.as_ref()?, of_primary.report.as_ref()?);
     let sides = match (own.relation_to(theirs), own.position.zip(theirs.position)) {
-        (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends)) if fork != Position::default() => {
+        (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends)) if fork != Position::default() && own.files.is_none() => {
             let [own, theirs] = [ends.0, ends.1].map(|end| human_bytes(end.offset.saturating_sub(fork.offset)));
             format!("Since they diverged, the log has grown by {own} on {node}, and by {theirs} on {primary}")
         }
@@ -162,7 +181,7 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
         }
         (Some(own), Some(set)) => {
             let position =
-                supervisor.copy_report().filter(|own| own.ancestry.generations.is_empty()).and_then(|own| own.position);
+                supervisor.copy_report().filter(|own| own.ancestry.generations.is_empty() && own.files.is_none()).and_then(|own| own.position);
             let behind = position.map(|position| set.floor.saturating_sub(position.offset)).filter(|bytes| *bytes > 0);
             let amount = behind.map_or(String::new(), |bytes| format!(", at least {}", human_bytes(bytes)));
             let when = own.missing_for.map_or(String::new(), |span| match span.as_secs() {
@@ -202,23 +221,23 @@ pub(super) fn awaited_initialization(supervisor: &Supervisor, detail: &StatusDet
 }
 
 pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
-    let Some(ReplicationDetail { copies, .. }) = &detail.replication else { return Vec::new() };
+    let Some(ReplicationDetail { copies, files, .. }) = &detail.replication else { return Vec::new() };
     let unwritable = copies.iter().filter(|copy| detail.runs_on.as_ref() == Some(&copy.node)).filter_map(|copy| {
         let fault = copy.disk.filter(|fault| fault.is_failure())?;
         Some(StatusProblem::new(true, public!("the primary {} cannot write: {fault}", copy.node)))
     });
     let failed =
-        copies.iter().filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(|copy| {
+        copies.iter().chain(files).filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(|copy| {
             let why = copy.detail.as_deref().unwrap_or("no reason is known");
             let what = if copy.needs_operator { "needs a decision" } else { "has failed" };
             StatusProblem::new(
                 detail.runs_on.is_none(),
-                public!("the copy on {} {what}: ", copy.node) + why.to_string(),
+                public!("the {} on {} {what}: ", copy.noun(), copy.node) + why.to_string(),
             )
         });
-    let degraded = copies.iter().flat_map(|copy| {
+    let degraded = copies.iter().chain(files).flat_map(|copy| {
         copy.alarms()
-            .map(|text| StatusProblem::new(false, public!("the copy on {} has a problem: ", copy.node) + text.clone()))
+            .map(|text| StatusProblem::new(false, public!("the {} on {} has a problem: ", copy.noun(), copy.node) + text.clone()))
     });
     let is_idle = |copy: &&CopyDetail| {
         copy.is_replica_only
@@ -272,8 +291,9 @@ pub(super) fn explain_findings(detail: &StatusDetail) -> Vec<String> {
 /// The sentences of `explain`: the state of each copy, and which copies may take over. `is_brief` leaves out the rule
 /// for writes.
 pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusDetail, is_brief: bool) -> Vec<String> {
-    let Some(ReplicationDetail { copies, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
+    let Some(ReplicationDetail { copies, files, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
     let mut sentences: Vec<String> = copies.iter().map(|copy| format!("{}.", copy.describe(*is_synchronous))).collect();
+    sentences.extend(files.iter().map(|copy| format!("The files on {}.", copy.describe(false))));
     if valid_set(supervisor).is_none() {
         sentences
             .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());
@@ -285,6 +305,9 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
     }
     if is_brief && !is_strict(supervisor) {
         return sentences;
+    }
+    if !files.is_empty() {
+        sentences.push("Files are copied a moment later, so after a failover the database can name files that are missing.".into());
     }
     sentences.push(String::from(match is_synchronous {
         true if is_strict(supervisor) => {

@@ -31,6 +31,7 @@ impl Supervisor {
             role: self.role,
             since: self.since.as_ref(),
             machine: self.role_machine(),
+            any_machine: self.current.machine(),
             has_active_worker: self.active_worker().is_some(),
             is_starting_or_stopping: self.current.machine().is_some_and(RoleMachine::is_starting_or_stopping),
             is_paused: self.is_paused(),
@@ -90,6 +91,7 @@ impl Supervisor {
         if let Some(reason) = self.step_replicas(cx.now, Replicas::check_forcing)? {
             self.force_now(cx, reason);
         }
+        self.step_replicas(cx.now, Replicas::sample_files);
         let missed_member = self.replicas.as_ref()?.misses_member();
         let step = self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))?;
         if !missed_member && self.replicas.as_ref()?.misses_member() {
@@ -109,7 +111,9 @@ impl Supervisor {
         if let Some(floor) = self.step_replicas(cx.now, Replicas::next_own_floor)? {
             self.inbound.set_own_floor(floor);
         }
+        self.drive_last_round(cx);
         self.step_replicas(cx.now, |replicas, facts| replicas.update_goal(cx, facts));
+        self.step_replicas(cx.now, |replicas, facts| replicas.update_goal_beside(cx, facts));
         if self.step_replicas(cx.now, |replicas, facts| replicas.check_departure(cx, facts))? {
             self.update_role(cx, RoleMachine::poll_peers);
         }
@@ -123,6 +127,18 @@ impl Supervisor {
         }
         if change.is_unblocked {
             self.retry_free_lease(cx);
+        }
+        Some(())
+    }
+
+    /// The heartbeat with the final floor leaves before the release of the lease.
+    fn drive_last_round(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        if let Some(set) = self.step_replicas(cx.now, |replicas, facts| replicas.set_with_final_floor(facts))? {
+            self.learn_own_set(cx, &set);
+        }
+        if self.step_replicas(cx.now, |replicas, facts| replicas.check_last_round(cx, facts))? {
+            self.postpone_exit(cx.now);
+            self.update_role(cx, RoleMachine::poll_peers);
         }
         Some(())
     }
@@ -268,6 +284,11 @@ impl Supervisor {
         self.replicas.as_ref()?.report()
     }
 
+    /// The latest report about this node's directories.
+    pub(crate) fn files_report(&self) -> Option<&Report> {
+        self.replicas.as_ref()?.files_report()
+    }
+
     /// This node's status. `None` if the resource is not replicated.
     pub(crate) fn replica_status(&self, now: Instant) -> Option<Box<ReplicaStatus>> {
         Some(Box::new(self.replicas.as_ref()?.status(&self.replication_facts(now))))
@@ -293,8 +314,8 @@ impl Supervisor {
         }
         let facts = self.replication_facts(now);
         let Some(replicas) = &self.replicas else { return Replicas::default().copy_facts(&facts) };
-        let mut copy =
-            CopyFacts { hands_over_writes: replicas.hands_over_writes(&facts), ..replicas.copy_facts(&facts) };
+        let hands_over_writes = replicas.hands_over_writes(&facts) || replicas.hands_over_files(&facts);
+        let mut copy = CopyFacts { hands_over_writes, ..replicas.copy_facts(&facts) };
         if replicas.is_departing() && self.role == Role::Secondary {
             copy.bar = Some("its hastmon is shutting down".into());
         }

@@ -3,17 +3,21 @@
 //! `exchange.rs` handles the status that nodes send each other. `promotion.rs` decides whether this copy may be promoted.
 //! On the primary, `lead.rs` commits changes of the in-sync set, and `membership.rs` chooses them. `commands.rs` handles
 //! operators' requests, `forcing.rs` their forced promotions, and `departure.rs` a shutdown. `own_floor.rs` records which
-//! writes were acknowledged. The safety rules themselves are in [`crate::lease::in_sync`].
+//! writes were acknowledged. `files.rs`, `beside.rs` and `last_round.rs` add the rules for directories.
+//! The safety rules themselves are in [`crate::lease::in_sync`].
 //!
 //! [`Replicas`] reads the rest of the resource only through [`Facts`]. `drive_replication.rs` acts on its results.
 
+mod beside;
 mod commands;
 mod comparison;
 mod departure;
 mod exchange;
 mod facts;
+mod files;
 mod final_position;
 mod forcing;
+mod last_round;
 mod lead;
 mod membership;
 mod own_floor;
@@ -83,6 +87,7 @@ pub(super) struct Replicas {
     command: Option<PendingCommand>,
     /// Set once the daemon is shutting down.
     departure: Option<Departure>,
+    files: files::Files,
     check_at: Option<Instant>,
 }
 
@@ -126,7 +131,8 @@ impl Replicas {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.check_at.into_iter().chain(self.departure.map(|departure| departure.poll_at)).min()
+        let last_round = self.files.last_round.and_then(last_round::LastRound::deadline);
+        self.check_at.into_iter().chain(last_round).chain(self.departure.map(|departure| departure.poll_at)).min()
     }
 }
 
@@ -143,6 +149,51 @@ fn has_same_helper_settings(old: &Resource, new: &Resource) -> bool {
         == (&new.replication, &new.peer_names, &new.key, new.heartbeat_interval)
 }
 
+fn is_order_outdated(order: &CopyOrder, facts: &Facts<'_>, goal: &Goal) -> bool {
+    order.goal != *goal || order.settings.exec != *facts.program || !has_same_helper_settings(&order.settings, facts.settings)
+}
+
+/// An order with a new ID, so that earlier reports no longer count as current.
+fn new_order(cx: &mut Context<'_>, facts: &Facts<'_>, goal: Goal, evidence: Evidence) -> CopyOrder {
+    let settings = Resource { exec: facts.program.clone(), ..facts.settings.clone() };
+    CopyOrder { id: cx.new_id(), goal, evidence, settings, node: facts.me.into(), is_for_files: facts.has_only_files() }
+}
+
+/// Stops a copy whose part is gone, and ends its helper.
+fn end_copy(cx: &mut Context<'_>, last: CopyOrder) {
+    // The other nodes may be stopping their copies too.
+    let evidence = Evidence { is_removed: true, ..Evidence::default() };
+    let name = last.settings.name.clone();
+    let end = if last.is_for_files { Action::EndFiles(name) } else { Action::EndCopy(name) };
+    let order = CopyOrder { id: cx.new_id(), goal: Goal::Stop, evidence, ..last };
+    cx.out.extend([Action::SetCopyGoal(Box::new(order)), end]);
+}
+
+/// Logs the decisions of the gate that are new in a report. Returns the act that it has approved.
+fn log_gate(cx: &mut Context<'_>, facts: &Facts<'_>, before: Option<&Report>, report: &Report) -> Option<Act> {
+    let (approved, refused) = before.map_or((None, None), |before| (before.approved, before.refused));
+    let approved = report.approved.filter(|new| approved != Some(*new));
+    if let Some((act, ground)) = approved {
+        cx.event(facts.settings, Event::DiscardApproved { act, ground });
+    }
+    if report.refused.is_some_and(Refusal::needs_operator) && !refused.is_some_and(Refusal::needs_operator) {
+        cx.event(facts.settings, Event::DiscardRefused { why: report.detail.clone().unwrap_or_default() });
+    }
+    approved.map(|(act, _)| act)
+}
+
+/// The primary on `node`, for the followers of the copy that `report` describes.
+fn upstream(facts: &Facts<'_>, node: &str, status: &ReplicaStatus, report: &Report) -> Option<Upstream> {
+    Some(Upstream {
+        member: Member { node: node.into(), copy: report.copy? },
+        epoch: status.leads?,
+        hosts: hosts_of(facts.settings, node).collect(),
+        port: report.port,
+        database: report.database.clone(),
+        generation: report.position?.generation,
+    })
+}
+
 /// The host names or IP addresses of another node.
 fn hosts_of<'a>(settings: &'a Resource, node: &'a str) -> impl Iterator<Item = String> {
     let address = settings.peer_names.iter().find(|(_, name)| name == node).map(|(address, _)| address);
@@ -155,52 +206,49 @@ fn hosts_of<'a>(settings: &'a Resource, node: &'a str) -> impl Iterator<Item = S
 impl Replicas {
     /// Handles a report from the helper process.
     pub(super) fn on_copy_report(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>, id: u64, mut report: Report) {
-        let Some(order) = &self.order else { return };
+        report.detail = report.detail.as_deref().map(sanitize);
+        report.warnings.iter_mut().for_each(|warning| warning.text = sanitize(&warning.text));
+        report.database = report.database.as_deref().map(sanitize);
+        if report.files.is_some() {
+            let Some(screened) = self.screen_files_report(report) else { return };
+            if self.files.beside.order.is_some() {
+                return self.files.beside.on_report(cx, facts, id, screened);
+            }
+            report = screened;
+        }
+        let Some(order) = self.order.as_ref().filter(|order| order.is_for_files == report.files.is_some()) else { return };
         // The first report must answer the present order. An earlier one may describe a part that has been replaced.
         if self.report.is_none() && order.id != id {
             return;
         }
-        report.detail = report.detail.as_deref().map(sanitize);
-        report.warnings.iter_mut().for_each(|warning| warning.text = sanitize(&warning.text));
-        report.database = report.database.as_deref().map(sanitize);
         self.rebuild.take_if(|copy| report.copy.is_some_and(|new| new != *copy));
         if self.report().is_none_or(|before| before.state != report.state) {
             let detail = report.summary().cloned();
             cx.event(facts.settings, Event::CopyChanged { state: report.state, detail });
         }
-        let (approved, refused) = self.report().map_or((None, None), |before| (before.approved, before.refused));
-        if let Some((act, ground)) = report.approved.filter(|new| approved != Some(*new)) {
+        if let Some(act) = log_gate(cx, facts, self.report(), &report) {
             self.confirmed.take_if(|(confirmed, _)| *confirmed == act);
-            cx.event(facts.settings, Event::DiscardApproved { act, ground });
-        }
-        if report.refused.is_some_and(Refusal::needs_operator) && !refused.is_some_and(Refusal::needs_operator) {
-            cx.event(facts.settings, Event::DiscardRefused { why: report.detail.clone().unwrap_or_default() });
         }
         self.report = Some((id, report));
     }
 
     /// Stops a standby whose part has changed or has left the configuration.
     pub(super) fn end_outdated_copy(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<()> {
+        self.files.beside.end_if_outdated(cx, facts);
         let order = self.order.as_ref()?;
-        if order.settings.exec.replicated_part() == facts.managed_part() {
+        // Directories stay one copy when their lines change.
+        if order.settings.exec.replicated_part() == facts.managed_part() || (order.is_for_files && facts.has_only_files()) {
             return None;
         }
-        // The other nodes may be stopping their copies too.
-        let evidence = Evidence { is_removed: true, ..Evidence::default() };
-        let order = CopyOrder { id: cx.new_id(), goal: Goal::Stop, evidence, ..self.order.take()? };
         (self.report, self.lead, self.rebuild) = (None, None, None);
-        cx.out.extend([Action::SetCopyGoal(Box::new(order)), Action::EndCopy(facts.settings.name.clone())]);
+        end_copy(cx, self.order.take()?);
         Some(())
     }
 
     pub(super) fn update_goal(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<()> {
         facts.managed_part()?;
         let goal = self.lead_goal(facts).unwrap_or_else(|| self.standby_goal(facts));
-        if self.order.as_ref().is_none_or(|order| {
-            order.goal != goal
-                || order.settings.exec != *facts.program
-                || !has_same_helper_settings(&order.settings, facts.settings)
-        }) {
+        if self.order.as_ref().is_none_or(|order| is_order_outdated(order, facts, &goal)) {
             self.order_goal(cx, facts, goal);
             return Some(());
         }
@@ -234,6 +282,9 @@ impl Replicas {
             },
             _ => earlier.unwrap_or_default(),
         };
+        if facts.has_only_files() {
+            return Evidence { confirmed: self.files.confirmed, files: self.files_evidence(facts), ..of_primary };
+        }
         let wants_checkpoint = facts.machine.is_some_and(crate::role::RoleMachine::wants_checkpoint);
         let reports = self.peers.iter().filter_map(|(node, (_, status))| Some((node, status.report.as_ref()?)));
         let running = reports.filter(|(_, report)| report.state.is_promotable());
@@ -251,9 +302,8 @@ impl Replicas {
 
     /// Sends a goal under a new ID, so that earlier reports no longer count as current.
     fn order_goal(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>, goal: Goal) {
-        let settings = Resource { exec: facts.program.clone(), ..facts.settings.clone() };
         let evidence = self.evidence(facts, &goal);
-        let order = CopyOrder { id: cx.new_id(), goal, evidence, settings, node: facts.me.into() };
+        let order = new_order(cx, facts, goal, evidence);
         cx.out.push(Action::SetCopyGoal(Box::new(order.clone())));
         self.order = Some(order);
     }
@@ -262,6 +312,9 @@ impl Replicas {
     fn standby_goal(&self, facts: &Facts<'_>) -> Goal {
         // Replicas outlive the daemon, and the helper must not restart a server that the worker is stopping.
         if facts.is_paused || facts.is_leaving || facts.is_starting_or_stopping {
+            return Goal::Observe;
+        }
+        if facts.has_only_files() && self.hands_over_files(facts) {
             return Goal::Observe;
         }
         if facts.role == Role::Init {
@@ -291,6 +344,9 @@ impl Replicas {
             {
                 goal.clone()
             }
+            Some(goal @ Goal::Follow { primary, .. }) if facts.has_only_files() && self.may_get_last_files(facts, &primary.member) => {
+                goal.clone()
+            }
             _ if facts.now.since(self.began) < facts.settings.heartbeat_interval => Goal::Observe,
             _ => Goal::Standby,
         }
@@ -308,15 +364,7 @@ impl Replicas {
 
     fn follow_goal(&self, facts: &Facts<'_>) -> Option<Goal> {
         let (node, status) = self.leader(facts)?;
-        let report = status.report.as_ref()?;
-        let primary = Upstream {
-            member: Member { node: node.into(), copy: report.copy? },
-            epoch: status.leads?,
-            hosts: hosts_of(facts.settings, node).collect(),
-            port: report.port,
-            database: report.database.clone(),
-            generation: report.position?.generation,
-        };
+        let primary = upstream(facts, node, status, status.report.as_ref()?)?;
         let own = self.report()?.copy;
         let is_excluded = [status.set.as_ref(), facts.in_sync.newest()]
             .into_iter()

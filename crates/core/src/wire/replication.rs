@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, Kept, MAX_BRANCHES, Origin};
+use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, FilesReport, Kept, MAX_BRANCHES, Origin};
 
 use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
@@ -30,6 +30,8 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_some(status.report.as_ref(), with_report)
         .with_some(status.set.as_ref(), with_set)
         .with_some(status.lag, |list, lag| list.with_u64("copy_lag", lag))
+        .with_some(status.lag_time, |list, lag| list.with_u64("copy_lag_ms", millis(lag)))
+        .with_some(status.files.as_deref(), |list, files| list.with_u8s("files", &with_status(List::new(), files).encode()))
         .with_some(status.leads, |list, epoch| list.with_u64("copy_leads", epoch))
         .with_some(status.votes_for.as_ref(), |list, node| list.with_str("sync_vote", node))
         .with_some(status.promoted, |list, (epoch, offset)| list.with_u64s("copy_promoted", &[epoch, offset]))
@@ -55,6 +57,12 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
 }
 
 pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
+    let mut status = status_without_files(list)?;
+    status.files = list.u8s("files").and_then(|bytes| status_without_files(&List::decode(bytes).ok()?));
+    Some(status)
+}
+
+fn status_without_files(list: &List) -> Option<Box<ReplicaStatus>> {
     let removed = |at| {
         let age = Duration::from_millis(list.u64(&nth("sync_removed_ms", at))?);
         Some((node(list, &nth("sync_removed", at))?, age))
@@ -64,6 +72,8 @@ pub(super) fn status(list: &List) -> Option<Box<ReplicaStatus>> {
         Box::new(ReplicaStatus {
             report: report(list),
             lag: list.u64("copy_lag"),
+            lag_time: list.u64("copy_lag_ms").map(Duration::from_millis),
+            files: None,
             set: set(list),
             removed: (0..MAX_NODES).map_while(removed).collect(),
             votes_for: node(list, "sync_vote"),
@@ -96,6 +106,8 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
         .with_flag("copy_unverified", report.is_unverified)
+        .with_flag("copy_files", report.files.is_some())
+        .with_flag("copy_partial", report.is_partial())
         .with_flag("copy_held", report.is_held)
         .with_flag("copy_busy", report.is_busy)
         .with_flag("copy_no_slots", report.has_no_slots)
@@ -124,6 +136,7 @@ fn report(list: &List) -> Option<Report> {
         backlog: list.u64("copy_backlog"),
         size: list.u64("copy_size"),
         is_unverified: list.flag("copy_unverified"),
+        files: list.flag("copy_files").then(|| FilesReport { is_partial: list.flag("copy_partial"), ..FilesReport::default() }),
         is_held: list.flag("copy_held"),
         is_busy: list.flag("copy_busy"),
         has_no_slots: list.flag("copy_no_slots"),
@@ -194,6 +207,9 @@ fn with_set(list: List, set: &InSyncSet) -> List {
         .with_u64("sync_epoch", set.epoch)
         .with_u64("sync_version", set.version)
         .with_u64("sync_floor", set.floor)
+        .with_some(Some(set.files_floor).filter(|at| *at != Position::default()), |list, at| {
+            list.with_u64s("sync_files", &[at.generation, at.offset])
+        })
         .with_some(Some(set.coverage.since).filter(|at| *at != Position::default()), |list, at| {
             list.with_u64s("sync_covered", &[at.generation, at.offset])
         })
@@ -219,6 +235,7 @@ fn set(list: &List) -> Option<InSyncSet> {
         members: (0..MAX_NODES).map_while(member).collect(),
         is_synchronous: list.flag("sync_waits"),
         floor: list.u64("sync_floor")?,
+        files_floor: position(list, "sync_files").unwrap_or_default(),
         coverage: Coverage {
             since: position(list, "sync_covered").unwrap_or_default(),
             lossless_since: position(list, "sync_lossless"),
@@ -245,8 +262,12 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
     let list = list
         .with_str(&nth("force_warning", i), &detail.force_warning)
         .with_flag(&nth("synchronous", i), detail.is_synchronous);
-    detail.copies.iter().enumerate().fold(list, |list, (j, copy)| {
-        let name = |field: &str| format!("copy_{field}{i}.{j}");
+    with_copies(with_copies(list, "copy", i, &detail.copies), "files", i, &detail.files)
+}
+
+fn with_copies(list: List, prefix: &str, i: usize, copies: &[CopyDetail]) -> List {
+    copies.iter().enumerate().fold(list, |list, (j, copy)| {
+        let name = |field: &str| format!("{prefix}_{field}{i}.{j}");
         let list = warnings::append(list, &name("detail"), copy.detail.as_ref(), &copy.warnings);
         with_kept(with_findings(list, &name("audit"), &copy.findings), &name("kept"), &copy.kept)
             .with_flag(&name("pending"), copy.is_pending)
@@ -259,13 +280,15 @@ pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> L
             .with_some(copy.disk, |list, fault| list.with_str(&name("disk"), fault.as_str()))
             .with_some(copy.size, |list, bytes| list.with_u64(&name("size"), bytes))
             .with_some(copy.lag, |list, lag| list.with_u64(&name("lag"), lag))
+            .with_flag(&name("files"), copy.has_files)
+            .with_some(copy.lag_time, |list, lag| list.with_u64(&name("lag_ms"), millis(lag)))
             .with_some(copy.missing_for, |list, span| list.with_u64(&name("missing_ms"), millis(span)))
     })
 }
 
 pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> {
-    let copy = |j: usize| {
-        let name = |field: &str| format!("copy_{field}{i}.{j}");
+    let copy = |prefix: &str, j: usize| {
+        let name = |field: &str| format!("{prefix}_{field}{i}.{j}");
         let (detail, warnings) = warnings::decode(fields, &name("detail"));
         Some(CopyDetail {
             node: fields.str(&name("on"))?.to_owned(),
@@ -282,13 +305,16 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             is_pending: fields.flag(&name("pending")),
             is_held: fields.flag(&name("held")),
             lag: fields.u64(&name("lag")),
+            has_files: fields.flag(&name("files")),
+            lag_time: fields.u64(&name("lag_ms")).map(Duration::from_millis),
             missing_for: fields.u64(&name("missing_ms")).map(Duration::from_millis),
         })
     };
     Some(ReplicationDetail {
         force_warning: fields.str(&nth("force_warning", i))?.to_owned(),
         is_synchronous: fields.flag(&nth("synchronous", i)),
-        copies: (0..MAX_NODES).map_while(copy).collect(),
+        copies: (0..MAX_NODES).map_while(|j| copy("copy", j)).collect(),
+        files: (0..MAX_NODES).map_while(|j| copy("files", j)).collect(),
     })
 }
 

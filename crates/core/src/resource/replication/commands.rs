@@ -46,6 +46,11 @@ impl PendingCommand {
         self.command == ReplicaCommand::Restart
     }
 
+    /// The number of a request to bring back files.
+    pub(super) fn recovery(&self) -> Option<u64> {
+        (self.command == ReplicaCommand::Recover).then(|| self.began.as_nanos())
+    }
+
     pub(super) fn initialization(&self) -> Option<Initialization> {
         if let ReplicaCommand::Init(order) = &self.command { Some(order.clone()) } else { None }
     }
@@ -87,9 +92,11 @@ impl Replicas {
             return Err(format!("this node manages no replicated data for {name}"));
         }
         let ReplicaCommand::InSync(nodes) = command else {
+            let is_for_files = matches!(command, ReplicaCommand::Recover | ReplicaCommand::YieldFiles);
             return match facts.role {
                 _ if facts.is_paused => Err(format!("{name} is paused; first run: hastmonctl resume {name}")),
-                _ if *command == ReplicaCommand::Confirm => Ok(()),
+                _ if is_for_files && !facts.program.has_files() => Err(format!("{name} has no `directory` line")),
+                _ if is_for_files || *command == ReplicaCommand::Confirm => Ok(()),
                 Role::Secondary => Ok(()),
                 // A node with the role primary may be waiting for the choice between two copies.
                 Role::Primary if *command != ReplicaCommand::Restart && !facts.holds_lease => Ok(()),
@@ -129,6 +136,9 @@ impl Replicas {
                 ControlFlow::Break(outcome) => outcome,
                 ControlFlow::Continue(wanted) => return self.propose_set(facts, facts.in_sync.newest(), wanted),
             },
+            (_, ReplicaCommand::Recover) => self.check_recovery()?,
+            (_, ReplicaCommand::YieldFiles) => self.yield_files(facts)?,
+            (_, ReplicaCommand::Rebuild) if self.is_rebuild_for_files(facts) => self.rebuild_files(facts),
             (_, ReplicaCommand::Rebuild) => self.check_rebuild(facts)?,
             (_, ReplicaCommand::Confirm) => self.confirm_loss(facts),
             (_, ReplicaCommand::Init(_)) => self.check_init(facts, waited)?,
@@ -162,7 +172,46 @@ impl Replicas {
         }
     }
 
+    fn check_recovery(&self) -> Option<Outcome> {
+        let (number, outcome) = self.files_report()?.files.as_ref()?.recovered.as_ref()?;
+        (self.command.as_ref()?.recovery() == Some(*number)).then(|| outcome.clone())
+    }
+
+    /// Whether `replica rebuild` means the files beside a database, because only they wait for a decision.
+    fn is_rebuild_for_files(&self, facts: &Facts<'_>) -> bool {
+        let is_stuck = |copy: &Report| copy.refused.is_some() || copy.state == CopyState::Failed;
+        let Some(files) = self.files.beside.report() else { return false };
+        (is_stuck(files) || !self.file_rivals(facts).is_empty())
+            && self.rebuild.is_none()
+            && !self.report().is_some_and(is_stuck)
+    }
+
+    fn rebuild_files(&mut self, facts: &Facts<'_>) -> Outcome {
+        if self.leader(facts).is_none() && self.file_rivals(facts).is_empty() {
+            return Err("no primary is running, so there is nothing to copy from".into());
+        }
+        let copy = self.files_report().and_then(|own| own.copy);
+        self.files.beside.rebuild = Some(copy.ok_or("the files cannot be examined; hastmonctl status shows why")?);
+        Ok("the files will be replaced with those of the primary, and the database stays; hastmonctl status shows the progress".into())
+    }
+
+    fn yield_files(&mut self, facts: &Facts<'_>) -> Option<Outcome> {
+        let own = self.files_report()?;
+        let (copy, position) = own.copy.zip(own.position)?;
+        if position.generation > 0 || facts.holds_lease {
+            return Some(Ok("the files belong to the cluster already".into()));
+        }
+        let rebuild = if facts.has_only_files() { &mut self.rebuild } else { &mut self.files.beside.rebuild };
+        *rebuild = Some(copy);
+        Some(Ok("the files will be replaced with those of the primary".into()))
+    }
+
     fn confirm_loss(&mut self, facts: &Facts<'_>) -> Outcome {
+        let waits_itself = matches!(self.report(), Some(Report { refused: Some(Refusal::OnlyCopy(_)), files: None, .. }));
+        if let Some(Refusal::OnlyCopy(act)) = self.files_report().and_then(|own| own.refused).filter(|_| !waits_itself) {
+            self.files.confirmed = Some(act);
+            return Ok("confirmed: the directories on this node are accepted as they are now".into());
+        }
         match self.report().and_then(|report| report.refused) {
             Some(Refusal::OnlyCopy(act)) => {
                 self.confirmed = Some((act, facts.now + CONFIRMATION_TIME));

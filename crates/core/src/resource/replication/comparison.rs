@@ -11,6 +11,20 @@ use crate::lease::rules::{Rule, is_disabled};
 /// A node's name and its copy.
 pub(super) type NodeCopy<'a> = (&'a str, &'a Report);
 
+/// Whether both copies are directories with files that no primary has had yet.
+fn are_new_files(copies: [&Report; 2]) -> bool {
+    let is_new = |copy: &Report| copy.position.is_some_and(|position| position.generation == 0);
+    copies.into_iter().all(|copy| copy.files.is_some() && copy.has_history() && is_new(copy))
+}
+
+/// Whether an operator must choose between two copies of directories.
+pub(super) fn have_different_files(own: &Report, other: &Report) -> bool {
+    if are_new_files([own, other]) {
+        return own.ancestry.checksum.zip(other.ancestry.checksum).is_some_and(|(own, other)| own != other);
+    }
+    own.has_history() && other.has_history() && !own.contains(other) && !other.contains(own)
+}
+
 /// Checks that promoting the first copy gives up nothing of the second. With `accepts_loss`, it may give up writes that
 /// an earlier asynchronous failover has already left behind.
 pub(super) fn check_contains(
@@ -21,6 +35,13 @@ pub(super) fn check_contains(
 ) -> Result<(), String> {
     let choose =
         format!("both are kept. On the node with the UNWANTED data, run: hastmonctl replica rebuild {resource}");
+    if are_new_files([own, other]) {
+        return match own.ancestry.checksum.zip(other.ancestry.checksum) {
+            None => Err(format!("the files on {me} and on {node} are being compared")),
+            Some((ours, theirs)) if ours == theirs => Ok(()),
+            Some(_) => Err(format!("{me} and {node} have different files (see hastmonctl status); {choose}")),
+        };
+    }
     if let Some((ours, theirs)) = own.database.as_ref().zip(other.database.as_ref()).filter(|(a, b)| a != b) {
         return Err(format!("{me} and {node} hold different databases ({ours} and {theirs}); {choose}"));
     }

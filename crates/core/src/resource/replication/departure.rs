@@ -109,7 +109,7 @@ impl Replicas {
                 (_, Stage::Stopping) => departure.elects_successor = self.has_successor_to_pin(facts),
                 // Only a report from after the stop has the final position.
                 (_, Stage::LastWrites) => self.order_goal(cx, facts, Goal::Observe),
-                (Stage::LastWrites, _) => _ = self.log_unsent_writes(cx, facts),
+                (Stage::LastWrites, _) if !facts.has_only_files() => _ = self.log_unsent_writes(cx, facts),
                 _ => {}
             }
             (departure.stage, departure.since) = (next, facts.now);
@@ -141,7 +141,7 @@ impl Replicas {
             Stage::Stopping => {
                 let has_stopped =
                     !facts.has_active_worker && !facts.is_starting_or_stopping && facts.state() != Some(State::Failed);
-                (is_asynchronous && has_stopped).then_some(Stage::LastWrites)
+                (is_asynchronous && has_stopped && !self.hands_over_files(facts)).then_some(Stage::LastWrites)
             }
             Stage::LastWrites => {
                 (!self.awaits_last_writes(facts) || waited >= LAST_WRITES_TIME).then_some(Stage::Voting)

@@ -14,6 +14,20 @@ use crate::types::Role;
 /// from each peer at every heartbeat.
 const RECENT_BEATS: u32 = 2;
 
+/// Removes the values that change all the time.
+fn clear_counters(status: &mut ReplicaStatus) {
+    (status.lag, status.lag_time, status.forced_for, status.removed) = (None, None, None, Vec::new());
+    status.set.iter_mut().for_each(|set| (set.floor, set.files_floor, set.own_floor) = Default::default());
+    if let Some(report) = &mut status.report {
+        (report.detail, report.backlog, report.kept, report.ancestry.checksum) = Default::default();
+        (report.ancestry.serial, report.warnings) = Default::default();
+        report.position.take_if(|_| !matches!(report.state, CopyState::Standby | CopyState::Down));
+    }
+    if let Some(files) = &mut status.files {
+        clear_counters(files);
+    }
+}
+
 impl Replicas {
     /// This node's status.
     pub(in crate::resource) fn status(&self, facts: &Facts<'_>) -> ReplicaStatus {
@@ -32,6 +46,8 @@ impl Replicas {
                 ..report.clone()
             }),
             lag: self.lag(facts),
+            lag_time: self.files_lag(facts).filter(|_| facts.has_only_files()),
+            files: self.status_beside(facts),
             set: facts.in_sync.published().cloned(),
             removed: removed.collect(),
             votes_for: facts.votes_for.map(Into::into),
@@ -58,13 +74,7 @@ impl Replicas {
     /// Whether the status has changed since the last call, in a way that other nodes act on.
     pub(in crate::resource) fn take_announcement(&mut self, facts: &Facts<'_>) -> bool {
         let mut status = self.status(facts);
-        (status.lag, status.forced_for, status.removed) = (None, None, Vec::new());
-        status.set.iter_mut().for_each(|set| (set.floor, set.own_floor) = (0, None));
-        if let Some(report) = &mut status.report {
-            (report.detail, report.backlog, report.kept, report.ancestry.checksum) = Default::default();
-            (report.ancestry.serial, report.warnings) = Default::default();
-            report.position.take_if(|_| !matches!(report.state, CopyState::Standby | CopyState::Down));
-        }
+        clear_counters(&mut status);
         core::mem::replace(&mut self.announced, status) != self.announced
     }
 
@@ -128,7 +138,7 @@ impl Replicas {
 
     fn lag(&self, facts: &Facts<'_>) -> Option<u64> {
         // A store without a log knows its lag only while it has none.
-        let (own, primary) = (self.report()?, self.leader(facts)?.1.position()?);
+        let (own, primary) = (self.report().filter(|own| own.files.is_none())?, self.leader(facts)?.1.position()?);
         if !own.ancestry.generations.is_empty() {
             return (own.state == CopyState::Streaming).then_some(0);
         }

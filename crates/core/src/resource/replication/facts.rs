@@ -23,6 +23,8 @@ pub(in crate::resource) struct Facts<'a> {
     /// When and why the role was taken.
     pub since: Option<&'a (Instant, RoleReason)>,
     pub machine: Option<&'a RoleMachine>,
+    /// Like `machine`, but also that of the previous role on the way to the role init.
+    pub any_machine: Option<&'a RoleMachine>,
     pub has_active_worker: bool,
     pub is_starting_or_stopping: bool,
     pub is_paused: bool,
@@ -75,6 +77,16 @@ impl<'a> Facts<'a> {
     pub(super) fn managed_part(&self) -> Option<&'a Part> {
         let has_copy = crate::reload_plan::has_copy(self.role, self.settings.role_on_start);
         self.program.replicated_part().filter(|_| has_copy && !self.is_removed && self.settings.replication.is_some())
+    }
+
+    /// Whether this node has directories and no database.
+    pub(super) fn has_only_files(&self) -> bool {
+        self.managed_part().is_some_and(Part::has_files)
+    }
+
+    /// Whether this node has directories beside a database.
+    pub(super) fn has_files_beside(&self) -> bool {
+        self.managed_part().is_some_and(Part::is_database) && self.program.has_files()
     }
 
     /// The voters that commit a change of the set. A forced primary has only itself.

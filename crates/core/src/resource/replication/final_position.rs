@@ -25,12 +25,16 @@ const MORE_DATA_WAIT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Loss {
     node: String,
-    bytes: u64,
+    /// Unknown for directories.
+    bytes: Option<u64>,
 }
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (node, amount) = (&self.node, human_bytes(self.bytes));
+        let node = &self.node;
+        let Some(amount) = self.bytes.map(human_bytes) else {
+            return write!(f, "the last changes of files on {node} have not arrived; they are set aside there when {node} returns");
+        };
         write!(
             f,
             "at least {amount} of writes on {node} were lost in the takeover; to recover them, copy the data on {node} before it rejoins"
@@ -52,7 +56,7 @@ impl Replicas {
         } else if own.state == CopyState::Writable {
             cx.event(facts.settings, Event::WritesLost { what: lead.loss.as_ref()?.to_string() });
         } else if !facts.is_starting_or_stopping {
-            self.lead.as_mut()?.loss = self.known_loss(facts, own);
+            self.lead.as_mut()?.loss = self.known_loss(facts, own).or_else(|| self.known_loss_beside(facts));
         }
         Some(())
     }
@@ -61,7 +65,13 @@ impl Replicas {
         let (set, own) = (facts.in_sync.newest().filter(|set| !set.is_synchronous && !own.is_busy)?, own.position?);
         let offsets = set.members.iter().filter_map(|member| Some((self.reported_offset(facts, member)?, member)));
         let (offset, member) = offsets.max()?;
-        (offset > own.offset).then(|| Loss { node: member.node.clone(), bytes: offset - own.offset })
+        (offset > own.offset).then(|| Loss { node: member.node.clone(), bytes: (!facts.has_only_files()).then_some(offset - own.offset) })
+    }
+
+    fn known_loss_beside(&self, facts: &Facts<'_>) -> Option<Loss> {
+        let (own, (_, node)) = (self.files.beside.report()?, self.last_leader.as_ref()?);
+        let theirs = self.status_within(facts, node, Duration::MAX)?.of_files()?;
+        (theirs.position() > own.position).then(|| Loss { node: node.clone(), bytes: None })
     }
 
     /// The detail of this node's copy for `status`, where that of a writable copy is a warning.

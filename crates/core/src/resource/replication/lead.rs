@@ -302,6 +302,7 @@ impl Replicas {
         known.overrides = (facts.runs_by_force && !is_disabled(Rule::Provisional)).then_some(overridden);
         known.coverage.lossless_since = known.coverage.lossless_since.or(Some(position)).filter(|_| is_synchronous);
         known.is_synchronous = is_synchronous;
+        known.files_floor = self.next_files_floor(facts, known.files_floor);
         let set = self.lead.as_mut()?.holder.propose(&known, epoch, replicas)?;
         let removed = &mut self.removed;
         removed.extend(known.members.into_iter().map(|member| (member.node, (facts.now, Duration::ZERO))));

@@ -56,6 +56,12 @@ fn is_restored(copy: &Report, other: &Report) -> bool {
 impl Replicas {
     /// Checks whether this node's copy may be promoted now.
     pub(super) fn check_copy(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
+        self.check_member(facts)?;
+        self.check_files(facts)
+    }
+
+    /// Checks the copy that the in-sync set lists.
+    fn check_member(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
         let report = self.report().filter(|_| facts.has_read_record);
         let report =
             report.ok_or_else(|| Obstacle::Pending("its copy of the data has not been examined yet".into()))?;
@@ -65,7 +71,9 @@ impl Replicas {
         let ready = report.copy.zip(report.position).filter(|_| report.state.is_promotable());
         let (copy, position) =
             ready.ok_or_else(|| Obstacle::Unready(format!("its copy of the data is not ready ({})", report.state)))?;
-        let is_running = facts.holds_lease && report.state == CopyState::Writable;
+        // A directory can be added to a resource while that runs.
+        let uses_files = facts.has_only_files() && facts.state() == Some(State::Run);
+        let is_running = facts.holds_lease && (report.state == CopyState::Writable || uses_files);
         if let Some(node) = self.chosen_node(facts).filter(|_| !is_running && !facts.runs_by_force) {
             return Err(Obstacle::Unfit(format!("an operator has chosen the copy on {node}")));
         }
@@ -326,8 +334,11 @@ impl Replicas {
             (serves && facts.settings.is_synchronous(), data, serves)
         };
         let is_better = |node| {
-            let theirs = self.recent_status(facts, node).and_then(|status| status.report.as_ref());
-            theirs.is_some_and(|report| report.position.is_some()) && rank(theirs) > rank(self.report())
+            let status = self.recent_status(facts, node);
+            let theirs = status.and_then(|status| status.report.as_ref());
+            let their_files = status.and_then(|status| status.of_files()?.position());
+            let own_files = self.files_report().and_then(|own| own.position);
+            theirs.is_some_and(|report| report.position.is_some()) && (rank(theirs), their_files) > (rank(self.report()), own_files)
         };
         let mut rivals = facts.settings.data_nodes().filter(|node| facts.is_eligible_node(node));
         rivals.any(|node| {
@@ -358,7 +369,7 @@ impl Replicas {
 
     /// The inputs of the eligibility test and of `start` that concern the data.
     pub(in crate::resource) fn copy_facts(&self, facts: &Facts<'_>) -> CopyFacts {
-        CopyFacts { members: self.members(facts), is_busy: self.is_busy(), ..self.fitness(facts) }
+        CopyFacts { members: self.members(facts), is_busy: self.is_busy(), files_delays: self.files_delays(facts), ..self.fitness(facts) }
     }
 
     fn fitness(&self, facts: &Facts<'_>) -> CopyFacts {
@@ -371,6 +382,7 @@ impl Replicas {
         if let Some(lead) = &self.lead {
             // When `status` finds a part down, the last report may be from before the server died.
             let is_confirmed = !lead.was_running
+                && !self.files.beside.may_still_receive()
                 && facts.state() != Some(State::Run)
                 && self.current_report().is_some_and(|report| lead.is_intact(report));
             return if is_confirmed { CopyFacts::default() } else { checking() };

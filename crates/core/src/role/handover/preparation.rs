@@ -4,16 +4,19 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::eligibility::CopyFacts;
+use crate::eligibility::{CopyFacts, FilesDelay};
 use crate::replication::Report;
 use crate::time::{Duration, Instant};
 
 /// The longest preparation. Health checks do not move the resource meanwhile.
 const MAX_TIME: Duration = Duration::from_secs(120);
+/// The longest wait for the files of the target. Files that change all the time never catch up before the stop.
+const FILES_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Preparation {
     deadline: Instant,
+    files_deadline: Instant,
     /// The target has caught up once. An earlier checkpoint would be outdated by then.
     pub(super) wants_checkpoint: bool,
     is_done: bool,
@@ -22,7 +25,7 @@ pub(super) struct Preparation {
 impl Preparation {
     /// The requester's time limit has room for a part of `stop_time`.
     pub(super) fn new(now: Instant, stop_time: Duration) -> Self {
-        Self { deadline: now + MAX_TIME.min(stop_time / 2), wants_checkpoint: false, is_done: false }
+        Self { deadline: now + MAX_TIME.min(stop_time / 2), files_deadline: now + FILES_TIME, wants_checkpoint: false, is_done: false }
     }
 
     /// Returns whether the primary may stop now, or why the switchover to the node `to` is refused.
@@ -32,9 +35,14 @@ impl Preparation {
         (to, target): (&str, Option<&Report>),
         own: &CopyFacts,
     ) -> Result<bool, String> {
+        let files = own.files_delays.iter().find(|(node, _)| node == to).map(|(_, delay)| *delay);
         match target.map_or((None, None), |report| (report.disk, report.backlog)) {
             (Some(fault), _) if fault.is_failure() => Err(format!("{to} cannot run it: {fault}")),
             _ if self.is_done => Ok(true),
+            _ if files.is_some() && now < self.files_deadline => Ok(false),
+            _ if files == Some(FilesDelay::Detached) => {
+                Err(format!("{to} does not receive the files: nothing was stopped. hastmonctl status shows why"))
+            }
             _ if own.is_busy && now < self.deadline => Ok(false),
             _ if own.is_busy => Err(format!(
                 "the server is busy with a slow command, and {to} may lack its last writes: nothing was stopped. \

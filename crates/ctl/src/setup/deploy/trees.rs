@@ -1,0 +1,114 @@
+//! Chooses the host whose directories `setup --deploy` keeps. The others usually have only the files of a package.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use hastmon_core::report::replication::human_bytes;
+
+use super::protocol::{Facts, Tree};
+
+/// Counting stops here, because the plan only has to show which host is in use.
+const MAX_COUNTED: u64 = 10_000;
+
+/// A directory whose files give way to those of another host.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Replacement {
+    pub(super) host: String,
+    pub(super) resource: String,
+    /// The line of the plan.
+    pub(super) text: String,
+}
+
+/// Counts the files of a `directory` part on this host. It follows no link below the directory.
+pub(super) fn survey(resource: &str, directory: &str) -> Tree {
+    let mut tree = Tree { resource: resource.into(), directory: directory.into(), files: 0, bytes: 0 };
+    let mut pending: Vec<PathBuf> = vec![hastmon_parts::volume::resolve(directory)];
+    while let Some(path) = pending.pop() {
+        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+            match entry.metadata() {
+                _ if tree.files == MAX_COUNTED => return tree,
+                Ok(found) if found.is_dir() => pending.push(entry.path()),
+                found => {
+                    tree.files += 1;
+                    tree.bytes = tree.bytes.saturating_add(found.map_or(0, |found| found.len()));
+                }
+            }
+        }
+    }
+    tree
+}
+
+fn amount(tree: &Tree) -> String {
+    match tree.files {
+        MAX_COUNTED => format!("at least {MAX_COUNTED} files"),
+        1 => format!("1 file, {}", human_bytes(tree.bytes)),
+        files => format!("{files} files, {}", human_bytes(tree.bytes)),
+    }
+}
+
+fn trees_of<'a>(facts: &'a Facts, resource: &'a str) -> impl Iterator<Item = &'a Tree> {
+    facts.trees.iter().filter(move |tree| tree.resource == resource)
+}
+
+/// Keeps the files of the host with the resource's database, or else of the first host that has any. `databases` are
+/// the hosts and the directories of the databases that are kept.
+pub(super) fn choose(hosts: &[(&str, &Facts)], databases: &[(String, String)]) -> Result<Vec<Replacement>, String> {
+    let trees = hosts.iter().flat_map(|(_, facts)| &facts.trees);
+    let mut replacements = Vec::new();
+    for resource in trees.map(|tree| tree.resource.as_str()).collect::<BTreeSet<_>>() {
+        let rank = |(name, facts): &(&str, &Facts)| {
+            let mut own = facts.databases.iter().filter(|database| database.resource == resource);
+            let has_database = own.any(|it| databases.contains(&(name.to_string(), it.directory.clone())));
+            (!has_database, trees_of(facts, resource).all(|tree| tree.files == 0))
+        };
+        // A host that joins a running cluster gives way to it, wherever it is listed.
+        let data_nodes = hosts.iter().copied().filter(|(_, facts)| trees_of(facts, resource).next().is_some());
+        let Some((keeper, kept)) = data_nodes.min_by_key(|host| (!host.1.has_served, rank(host))) else { continue };
+        for (name, facts) in hosts.iter().filter(|(name, facts)| *name != keeper && !facts.has_served) {
+            for (tree, wanted) in trees_of(facts, resource).zip(trees_of(kept, resource)).filter(|it| it.0.files > 0) {
+                let (directory, own) = (&tree.directory, amount(tree));
+                if wanted.files == 0 && !kept.has_served {
+                    return Err(format!(
+                        "{resource} would start on {keeper}, where {directory} is empty, but {name} has files there \
+                         ({own}). Copy them to {keeper}, or move them away"
+                    ));
+                }
+                let text = format!(
+                    "{name}: REPLACE {directory} ({own}) with that of {keeper} ({}), and set aside the files that differ",
+                    amount(wanted)
+                );
+                replacements.push(Replacement { host: name.to_string(), resource: resource.into(), text });
+            }
+        }
+    }
+    Ok(replacements)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::protocol::Database;
+    use super::*;
+
+    #[test]
+    fn files_of_the_cluster_or_the_database_or_the_first_host_are_kept() {
+        let host = |files, has_served| Facts {
+            trees: vec![Tree { resource: "r".into(), directory: "/d".into(), files, bytes: 0 }],
+            databases: vec![Database { resource: "r".into(), directory: "/db".into(), ..Database::default() }],
+            has_served,
+            ..Facts::default()
+        };
+        for (a, b, database, replaced) in [
+            (host(9, false), host(2, false), "", Some("b")),
+            (host(0, false), host(2, false), "", Some("")),
+            (host(2, false), host(9, false), "b", Some("a")),
+            (host(2, false), host(0, true), "", Some("a")),
+            (host(9, true), host(9, true), "a", Some("")),
+            (host(0, false), host(9, false), "a", None),
+        ] {
+            let found = choose(&[("a", &a), ("b", &b)], &[(database.into(), "/db".into())]).ok();
+            let hosts: Option<String> = found.map(|all| all.into_iter().map(|one| one.host).collect());
+            assert_eq!(hosts.as_deref(), replaced, "{a:?} {b:?}");
+        }
+    }
+}
