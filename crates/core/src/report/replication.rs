@@ -101,7 +101,9 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             warnings: report.map(|report| report.warnings.clone()).unwrap_or_default(),
             has_files: has_only_files,
             lag_time: status.and_then(|status| status.lag_time),
-            is_in_sync: is_member && !(has_only_files && status.is_some_and(|status| !files::are_current(status, set))) && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
+            is_in_sync: is_member
+                && !(has_only_files && status.is_some_and(|status| !files::are_current(status, set)))
+                && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
             is_replica_only: supervisor.settings().is_replica_only(node),
             needs_operator: status.is_some_and(|status| status.needs_operator),
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
@@ -125,7 +127,8 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
         _ => force_warning(now, supervisor, &copies),
     };
     if files.iter().any(|copy| copy.node == me && !copy.is_in_sync) {
-        force_warning += &format!(" The files on {me} are NOT up to date. The other nodes set their newer files aside.");
+        force_warning +=
+            &format!(" The files on {me} are NOT up to date. The other nodes set their newer files aside.");
     }
     Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, files, force_warning })
 }
@@ -141,7 +144,9 @@ fn describe_dispute(
     }
     let (own, theirs) = (status.report.as_ref()?, of_primary.report.as_ref()?);
     let sides = match (own.relation_to(theirs), own.position.zip(theirs.position)) {
-        (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends)) if fork != Position::default() && own.files.is_none() => {
+        (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends))
+            if fork != Position::default() && own.files.is_none() =>
+        {
             let [own, theirs] = [ends.0, ends.1].map(|end| human_bytes(end.offset.saturating_sub(fork.offset)));
             format!("Since they diverged, the log has grown by {own} on {node}, and by {theirs} on {primary}")
         }
@@ -180,8 +185,10 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
             format!("{me} was in sync when it last heard the other nodes. It lacks any writes made without it since.")
         }
         (Some(own), Some(set)) => {
-            let position =
-                supervisor.copy_report().filter(|own| own.ancestry.generations.is_empty() && own.files.is_none()).and_then(|own| own.position);
+            let position = supervisor
+                .copy_report()
+                .filter(|own| own.ancestry.generations.is_empty() && own.files.is_none())
+                .and_then(|own| own.position);
             let behind = position.map(|position| set.floor.saturating_sub(position.offset)).filter(|bytes| *bytes > 0);
             let amount = behind.map_or(String::new(), |bytes| format!(", at least {}", human_bytes(bytes)));
             let when = own.missing_for.map_or(String::new(), |span| match span.as_secs() {
@@ -227,17 +234,20 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
         Some(StatusProblem::new(true, public!("the primary {} cannot write: {fault}", copy.node)))
     });
     let failed =
-        copies.iter().chain(files).filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(|copy| {
-            let why = copy.detail.as_deref().unwrap_or("no reason is known");
-            let what = if copy.needs_operator { "needs a decision" } else { "has failed" };
-            StatusProblem::new(
-                detail.runs_on.is_none(),
-                public!("the {} on {} {what}: ", copy.noun(), copy.node) + why.to_string(),
-            )
-        });
+        copies.iter().chain(files).filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(
+            |copy| {
+                let why = copy.detail.as_deref().unwrap_or("no reason is known");
+                let what = if copy.needs_operator { "needs a decision" } else { "has failed" };
+                StatusProblem::new(
+                    detail.runs_on.is_none(),
+                    public!("the {} on {} {what}: ", copy.noun(), copy.node) + why.to_string(),
+                )
+            },
+        );
     let degraded = copies.iter().chain(files).flat_map(|copy| {
-        copy.alarms()
-            .map(|text| StatusProblem::new(false, public!("the {} on {} has a problem: ", copy.noun(), copy.node) + text.clone()))
+        copy.alarms().map(|text| {
+            StatusProblem::new(false, public!("the {} on {} has a problem: ", copy.noun(), copy.node) + text.clone())
+        })
     });
     let is_idle = |copy: &&CopyDetail| {
         copy.is_replica_only
@@ -307,7 +317,9 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
         return sentences;
     }
     if !files.is_empty() {
-        sentences.push("Files are copied a moment later, so after a failover the database can name files that are missing.".into());
+        sentences.push(
+            "Files are copied a moment later, so after a failover the database can name files that are missing.".into(),
+        );
     }
     sentences.push(String::from(match is_synchronous {
         true if is_strict(supervisor) => {

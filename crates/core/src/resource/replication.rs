@@ -150,7 +150,9 @@ fn has_same_helper_settings(old: &Resource, new: &Resource) -> bool {
 }
 
 fn is_order_outdated(order: &CopyOrder, facts: &Facts<'_>, goal: &Goal) -> bool {
-    order.goal != *goal || order.settings.exec != *facts.program || !has_same_helper_settings(&order.settings, facts.settings)
+    order.goal != *goal
+        || order.settings.exec != *facts.program
+        || !has_same_helper_settings(&order.settings, facts.settings)
 }
 
 /// An order with a new ID, so that earlier reports no longer count as current.
@@ -216,7 +218,9 @@ impl Replicas {
             }
             report = screened;
         }
-        let Some(order) = self.order.as_ref().filter(|order| order.is_for_files == report.files.is_some()) else { return };
+        let Some(order) = self.order.as_ref().filter(|order| order.is_for_files == report.files.is_some()) else {
+            return;
+        };
         // The first report must answer the present order. An earlier one may describe a part that has been replaced.
         if self.report.is_none() && order.id != id {
             return;
@@ -237,7 +241,9 @@ impl Replicas {
         self.files.beside.end_if_outdated(cx, facts);
         let order = self.order.as_ref()?;
         // Directories stay one copy when their lines change.
-        if order.settings.exec.replicated_part() == facts.managed_part() || (order.is_for_files && facts.has_only_files()) {
+        if order.settings.exec.replicated_part() == facts.managed_part()
+            || (order.is_for_files && facts.has_only_files())
+        {
             return None;
         }
         (self.report, self.lead, self.rebuild) = (None, None, None);
@@ -344,7 +350,9 @@ impl Replicas {
             {
                 goal.clone()
             }
-            Some(goal @ Goal::Follow { primary, .. }) if facts.has_only_files() && self.may_get_last_files(facts, &primary.member) => {
+            Some(goal @ Goal::Follow { primary, .. })
+                if facts.has_only_files() && self.may_get_last_files(facts, &primary.member) =>
+            {
                 goal.clone()
             }
             _ if facts.now.since(self.began) < facts.settings.heartbeat_interval => Goal::Observe,

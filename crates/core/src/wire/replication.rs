@@ -31,7 +31,9 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_some(status.set.as_ref(), with_set)
         .with_some(status.lag, |list, lag| list.with_u64("copy_lag", lag))
         .with_some(status.lag_time, |list, lag| list.with_u64("copy_lag_ms", millis(lag)))
-        .with_some(status.files.as_deref(), |list, files| list.with_u8s("files", &with_status(List::new(), files).encode()))
+        .with_some(status.files.as_deref(), |list, files| {
+            list.with_u8s("files", &with_status(List::new(), files).encode())
+        })
         .with_some(status.leads, |list, epoch| list.with_u64("copy_leads", epoch))
         .with_some(status.votes_for.as_ref(), |list, node| list.with_str("sync_vote", node))
         .with_some(status.promoted, |list, (epoch, offset)| list.with_u64s("copy_promoted", &[epoch, offset]))
@@ -136,7 +138,9 @@ fn report(list: &List) -> Option<Report> {
         backlog: list.u64("copy_backlog"),
         size: list.u64("copy_size"),
         is_unverified: list.flag("copy_unverified"),
-        files: list.flag("copy_files").then(|| FilesReport { is_partial: list.flag("copy_partial"), ..FilesReport::default() }),
+        files: list
+            .flag("copy_files")
+            .then(|| FilesReport { is_partial: list.flag("copy_partial"), ..FilesReport::default() }),
         is_held: list.flag("copy_held"),
         is_busy: list.flag("copy_busy"),
         has_no_slots: list.flag("copy_no_slots"),

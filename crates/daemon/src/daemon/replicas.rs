@@ -1,5 +1,5 @@
-//! The daemon's side of the replica helpers, one for each replicated resource: passes goals and reports, and replaces a
-//! helper that dies, hangs or has outdated settings.
+//! The daemon's side of the replica helpers, one for a resource's database and one for its directories: passes goals
+//! and reports, and replaces a helper that dies, hangs or has outdated settings.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -40,6 +40,9 @@ const MAX_SILENT_EXITS: u32 = 3;
 /// Separates the replication password from the other keys that are derived from the secret. It must never change.
 const PASSWORD_SALT: &[u8] = b"hastmon replication password";
 
+/// The name of a resource, and whether the helper is that of its directories.
+type HelperKey = (String, bool);
+
 #[derive(Clone)]
 struct Order {
     setup: HelperSetup,
@@ -50,9 +53,9 @@ struct Order {
 pub(super) struct ReplicaHelpers {
     to_loop: mpsc::Sender<LoopEvent>,
     starter: Rc<Starter>,
-    tasks: BTreeMap<String, (watch::Sender<Order>, JoinHandle<()>)>,
+    tasks: BTreeMap<HelperKey, (watch::Sender<Order>, JoinHandle<()>)>,
     /// The tasks whose helpers are finishing their last goal.
-    ending: BTreeMap<String, JoinHandle<()>>,
+    ending: BTreeMap<HelperKey, JoinHandle<()>>,
 }
 
 impl ReplicaHelpers {
@@ -60,38 +63,43 @@ impl ReplicaHelpers {
         Self { to_loop, starter, tasks: BTreeMap::new(), ending: BTreeMap::new() }
     }
 
-    pub(super) fn set_goal(&mut self, statedir: &str, CopyOrder { id, goal, evidence, settings, node }: CopyOrder) {
-        let Some(setup) = helper_setup(&settings, node, statedir) else { return };
+    pub(super) fn set_goal(&mut self, statedir: &str, order: CopyOrder) {
+        let CopyOrder { id, goal, evidence, settings, node, is_for_files } = order;
+        let Some(setup) = helper_setup(&settings, node, statedir, is_for_files) else { return };
+        let key = (settings.name.clone(), is_for_files);
         let order = Order { setup, line: HelperOrder(id, goal, evidence) };
-        if let Some((task, _)) = self.tasks.get(&settings.name) {
+        if let Some((task, _)) = self.tasks.get(&key) {
             task.send_replace(order);
             return;
         }
         let (sender, orders) = watch::channel(order);
-        let task = HelperTask { resource: settings.name.clone(), orders, to_loop: self.to_loop.clone(), failures: 0 };
-        let task = spawn_local(task.run(Rc::clone(&self.starter), self.ending.remove(&settings.name)));
-        self.tasks.insert(settings.name, (sender, task));
+        let task = HelperTask { resource: settings.name, orders, to_loop: self.to_loop.clone(), failures: 0 };
+        let task = spawn_local(task.run(Rc::clone(&self.starter), self.ending.remove(&key)));
+        self.tasks.insert(key, (sender, task));
     }
 
     /// Lets the helper exit. It first finishes its last goal if that is `Goal::Stop`.
-    pub(super) fn end(&mut self, resource: &str) {
+    pub(super) fn end(&mut self, resource: String, is_for_files: bool) {
         self.ending.retain(|_, task| !task.is_finished());
-        self.ending.extend(self.tasks.remove_entry(resource).map(|(name, (_, task))| (name, task)));
+        self.ending.extend(self.tasks.remove_entry(&(resource, is_for_files)).map(|(name, (_, task))| (name, task)));
     }
 }
 
-fn helper_setup(resource: &Resource, node: String, statedir: &str) -> Option<HelperSetup> {
+fn helper_setup(resource: &Resource, node: String, statedir: &str, is_for_files: bool) -> Option<HelperSetup> {
     let replication = resource.replication.as_ref()?;
     let peers = resource.peer_names.iter().filter(|(_, name)| replication.data_nodes.contains(name));
+    let directories: Vec<Part> = resource.exec.file_parts().filter(|_| is_for_files).cloned().collect();
+    let prefix = if is_for_files { "files" } else { "replica" };
     Some(HelperSetup {
-        part: resource.replica_part()?,
+        part: directories.first().cloned().or_else(|| resource.replica_part())?,
+        directories,
         resource: resource.name.clone(),
         node,
         peers: peers.map(|(address, name)| (name.clone(), hosts(address))).collect(),
         own_hosts: resource.own_addresses.iter().flat_map(hosts).collect(),
-        addresses: server_addresses(resource),
-        state_dir: Path::new(statedir).join(format!("replica-{}", file_name(&resource.name))),
-        synchronous: replication.mode != ReplicationMode::Async,
+        addresses: if is_for_files { Vec::new() } else { server_addresses(resource) },
+        state_dir: Path::new(statedir).join(format!("{prefix}-{}", file_name(&resource.name))),
+        synchronous: !is_for_files && replication.mode != ReplicationMode::Async,
         password: password(resource),
         heartbeat: resource.heartbeat_interval,
         inherit_locale: resource.inherit_locale,
@@ -107,7 +115,7 @@ fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
         match part {
             Part::Address { address: IpAddr::V6(address), .. } if address.is_unicast_link_local() => {}
             Part::Address { address, .. } => addresses.push(*address),
-            Part::Replicated { .. } if part.properties().start_only_promotes => {}
+            Part::Replicated { .. } if part.properties().start_only_promotes || part.has_files() => {}
             Part::Filesystem { .. } => {}
             Part::Unit(_)
             | Part::Process(_)
@@ -172,8 +180,12 @@ impl HelperTask {
 
     /// Runs one helper until it fails or is no longer wanted. In the second case it exits because its input is closed.
     async fn run_helper(&mut self, starter: &Starter) -> io::Result<()> {
-        let command = replica::command(&self.orders.borrow().setup)?;
+        let mut command = replica::command(&self.orders.borrow().setup)?;
+        // Other nodes ask for the helper by this name.
+        let name = if self.is_for_files() { "files" } else { "database" };
+        let input = super::streams::attach(&mut command, &self.resource, name, &self.to_loop).await?;
         let mut child = starter.start(command.into()).await?;
+        child.stdin = Some(input);
         if let Some(messages) = child.stderr.take() {
             spawn_local(log_messages(self.resource.clone(), messages));
         }
@@ -214,7 +226,15 @@ impl HelperTask {
         }
     }
 
-    async fn forward(&self, (id, report): (u64, Report)) {
+    fn is_for_files(&self) -> bool {
+        self.orders.borrow().setup.part.has_files()
+    }
+
+    async fn forward(&self, (id, mut report): (u64, Report)) {
+        // The core tells the two helpers apart by this field, also in the report of a failure.
+        if self.is_for_files() {
+            report.files.get_or_insert_default();
+        }
         let input = Input::CopyReport { resource: self.resource.clone(), id, report: Box::new(report) };
         // This fails only when the daemon is exiting.
         let _ = self.to_loop.send(LoopEvent::Input(input)).await;

@@ -23,6 +23,7 @@ use hastmon_core::config::Part;
 use hastmon_host::helper::parts;
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
+use hastmon_parts::channel::Channel;
 use hastmon_parts::disk::DiskWatch;
 use hastmon_parts::plugin_of;
 use hastmon_parts::replica::ReplicaSetup;
@@ -55,6 +56,9 @@ pub(crate) const LAST_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HelperSetup {
     pub(crate) part: Part,
+    /// All `directory` parts, if `part` is one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) directories: Vec<Part>,
     pub(crate) resource: String,
     pub(crate) node: String,
     pub(crate) peers: Vec<(String, Vec<String>)>,
@@ -76,7 +80,7 @@ pub(crate) struct HelperOrder(pub(crate) u64, pub(crate) Goal, #[serde(default)]
 pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
     command.arg0(TITLE).arg(&setup.resource).envs(hastmon_host::script::locale(setup.inherit_locale));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     // A script would inherit the variable, and needs no threads.
     if matches!(setup.part, Part::Replicated { .. }) {
         command.envs(heap::one_heap_env());
@@ -101,6 +105,7 @@ fn exit_with_children() {
 }
 
 fn run() -> io::Result<()> {
+    let channel = super::streams::channel()?;
     // Children must not inherit the pipes to the daemon.
     let mut input = BufReader::new(File::from(io::stdin().as_fd().try_clone_to_owned()?)).lines();
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
@@ -118,7 +123,7 @@ fn run() -> io::Result<()> {
         let is_sound_primary = move || plugin_of(&part).is_some_and(|plugin| plugin.is_sound_primary());
         thread::spawn("stuck steps", move || for_disk.cover_stuck_steps(is_sound_primary))?;
     }
-    serve(&setup, &goals, &outbox);
+    serve(&setup, &goals, &outbox, &channel);
     Ok(())
 }
 
@@ -150,11 +155,11 @@ fn is_host_shutting_down() -> bool {
     Command::new("systemctl").arg("is-system-running").output().is_ok_and(|ran| ran.stdout == b"stopping\n")
 }
 
-fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Outbox) {
+fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Outbox, channel: &Channel) {
     let Ok(Some(HelperOrder(mut id, mut goal, mut evidence))) = goals.recv() else { return };
     let is_script = matches!(setup.part, Part::ReplicatedExec(_));
     let (fast, usual) = if is_script { (FAST_SCRIPT_INTERVAL, setup.heartbeat) } else { (FAST_INTERVAL, INTERVAL) };
-    let (mut opened, mut last, mut is_ending) = (open(setup, &outbox.disk), None::<(u64, Report)>, false);
+    let (mut opened, mut last, mut is_ending) = (open(setup, &outbox.disk, channel), None::<(u64, Report)>, false);
     let [mut changed_at, mut step_at, mut send_at, mut stepped_at] = [clock::now(); 4];
     let mut stepped_offset = None;
     loop {
@@ -180,7 +185,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
         }
         if now >= step_at {
             (stepped_at, stepped_offset) = (now, evidence.peer_offset);
-            opened = opened.or_else(|_| open(setup, &outbox.disk));
+            opened = opened.or_else(|_| open(setup, &outbox.disk, channel));
             let mut report = match &mut opened {
                 Ok((_lock, replica)) => {
                     replica.set_evidence(&evidence);
@@ -234,9 +239,9 @@ fn without_secrets(setup: &HelperSetup, text: &str) -> String {
     setup.password.iter().fold(setup.part.without_secrets(text), |text, password| text.replace(password, "********"))
 }
 
-fn open(setup: &HelperSetup, disk: &DiskWatch) -> Result<(File, Box<dyn Replica>), String> {
+fn open(setup: &HelperSetup, disk: &DiskWatch, channel: &Channel) -> Result<(File, Box<dyn Replica>), String> {
     let lock = take_lock(&setup.state_dir).map_err(|error| format!("{}: {error}", setup.state_dir.display()))?;
-    Ok((lock, build(setup.clone(), disk.clone())?))
+    Ok((lock, build(setup.clone(), disk.clone(), channel.clone())?))
 }
 
 /// Kills an earlier helper of this resource, and waits until it is gone.
@@ -251,9 +256,9 @@ fn take_lock(directory: &Path) -> io::Result<File> {
     Ok(lock)
 }
 
-fn build(setup: HelperSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String> {
+fn build(setup: HelperSetup, disk: DiskWatch, channel: Channel) -> Result<Box<dyn Replica>, String> {
     let HelperSetup { part, resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, .. } = setup;
-    let (launcher, channel) = (parts::launcher, hastmon_parts::channel::Channel::default());
+    let launcher = parts::launcher;
     let setup = ReplicaSetup {
         resource,
         node,

@@ -92,7 +92,9 @@ impl Replicas {
             return Goal::Follow { primary, rebuild: beside.rebuild.map_or(Rebuild::IfNeeded, Rebuild::Replace) };
         }
         match beside.order.as_ref().map(|order| &order.goal) {
-            Some(goal @ Goal::Follow { primary, .. }) if self.may_get_last_files(facts, &primary.member) => goal.clone(),
+            Some(goal @ Goal::Follow { primary, .. }) if self.may_get_last_files(facts, &primary.member) => {
+                goal.clone()
+            }
             _ => Goal::Standby,
         }
     }

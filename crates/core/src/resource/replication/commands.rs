@@ -207,8 +207,10 @@ impl Replicas {
     }
 
     fn confirm_loss(&mut self, facts: &Facts<'_>) -> Outcome {
-        let waits_itself = matches!(self.report(), Some(Report { refused: Some(Refusal::OnlyCopy(_)), files: None, .. }));
-        if let Some(Refusal::OnlyCopy(act)) = self.files_report().and_then(|own| own.refused).filter(|_| !waits_itself) {
+        let waits_itself =
+            matches!(self.report(), Some(Report { refused: Some(Refusal::OnlyCopy(_)), files: None, .. }));
+        if let Some(Refusal::OnlyCopy(act)) = self.files_report().and_then(|own| own.refused).filter(|_| !waits_itself)
+        {
             self.files.confirmed = Some(act);
             return Ok("confirmed: the directories on this node are accepted as they are now".into());
         }

@@ -140,7 +140,8 @@ impl Replicas {
         if !facts.program.has_files() || is_running || facts.runs_by_force {
             return Ok(());
         }
-        let own = self.files_report().ok_or_else(|| Obstacle::Pending("its files have not been examined yet".into()))?;
+        let own =
+            self.files_report().ok_or_else(|| Obstacle::Pending("its files have not been examined yet".into()))?;
         let is_new = own.position.is_none_or(|position| position.generation == 0);
         let why = match facts.files_floor() {
             _ if !own.state.is_promotable() => {

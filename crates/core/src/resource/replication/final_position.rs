@@ -33,7 +33,10 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node = &self.node;
         let Some(amount) = self.bytes.map(human_bytes) else {
-            return write!(f, "the last changes of files on {node} have not arrived; they are set aside there when {node} returns");
+            return write!(
+                f,
+                "the last changes of files on {node} have not arrived; they are set aside there when {node} returns"
+            );
         };
         write!(
             f,
@@ -65,7 +68,10 @@ impl Replicas {
         let (set, own) = (facts.in_sync.newest().filter(|set| !set.is_synchronous && !own.is_busy)?, own.position?);
         let offsets = set.members.iter().filter_map(|member| Some((self.reported_offset(facts, member)?, member)));
         let (offset, member) = offsets.max()?;
-        (offset > own.offset).then(|| Loss { node: member.node.clone(), bytes: (!facts.has_only_files()).then_some(offset - own.offset) })
+        (offset > own.offset).then(|| Loss {
+            node: member.node.clone(),
+            bytes: (!facts.has_only_files()).then_some(offset - own.offset),
+        })
     }
 
     fn known_loss_beside(&self, facts: &Facts<'_>) -> Option<Loss> {

@@ -23,7 +23,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) enum LastRound {
     /// The service may have written files under the present lease.
     Owed,
-    Running { full_pass: u64, began: Instant, poll_at: Instant },
+    Running {
+        full_pass: u64,
+        began: Instant,
+        poll_at: Instant,
+    },
 }
 
 impl LastRound {

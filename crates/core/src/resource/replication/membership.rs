@@ -95,7 +95,8 @@ impl Replicas {
         if files_floor < set.files_floor && self.hears_quorum(facts) {
             return self.propose_set(facts, Some(&set), members);
         }
-        let floor = if facts.has_only_files() { Some(files_floor.offset) } else { self.next_floor(facts, &members, report) };
+        let floor =
+            if facts.has_only_files() { Some(files_floor.offset) } else { self.next_floor(facts, &members, report) };
         let set = InSyncSet { floor: floor.unwrap_or(0).max(set.floor), files_floor, ..set };
         let mut wanted: Vec<Member> =
             members.iter().filter(|member| !self.must_leave(facts, &set, member)).cloned().collect();

@@ -338,7 +338,8 @@ impl Replicas {
             let theirs = status.and_then(|status| status.report.as_ref());
             let their_files = status.and_then(|status| status.of_files()?.position());
             let own_files = self.files_report().and_then(|own| own.position);
-            theirs.is_some_and(|report| report.position.is_some()) && (rank(theirs), their_files) > (rank(self.report()), own_files)
+            theirs.is_some_and(|report| report.position.is_some())
+                && (rank(theirs), their_files) > (rank(self.report()), own_files)
         };
         let mut rivals = facts.settings.data_nodes().filter(|node| facts.is_eligible_node(node));
         rivals.any(|node| {
@@ -369,7 +370,12 @@ impl Replicas {
 
     /// The inputs of the eligibility test and of `start` that concern the data.
     pub(in crate::resource) fn copy_facts(&self, facts: &Facts<'_>) -> CopyFacts {
-        CopyFacts { members: self.members(facts), is_busy: self.is_busy(), files_delays: self.files_delays(facts), ..self.fitness(facts) }
+        CopyFacts {
+            members: self.members(facts),
+            is_busy: self.is_busy(),
+            files_delays: self.files_delays(facts),
+            ..self.fitness(facts)
+        }
     }
 
     fn fitness(&self, facts: &Facts<'_>) -> CopyFacts {

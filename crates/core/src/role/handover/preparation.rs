@@ -25,7 +25,12 @@ pub(super) struct Preparation {
 impl Preparation {
     /// The requester's time limit has room for a part of `stop_time`.
     pub(super) fn new(now: Instant, stop_time: Duration) -> Self {
-        Self { deadline: now + MAX_TIME.min(stop_time / 2), files_deadline: now + FILES_TIME, wants_checkpoint: false, is_done: false }
+        Self {
+            deadline: now + MAX_TIME.min(stop_time / 2),
+            files_deadline: now + FILES_TIME,
+            wants_checkpoint: false,
+            is_done: false,
+        }
     }
 
     /// Returns whether the primary may stop now, or why the switchover to the node `to` is refused.
