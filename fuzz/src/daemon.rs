@@ -517,6 +517,7 @@ impl LegacyDaemonHarness {
                 | Action::StopProbe(_)
                 | Action::SetCopyGoal(_)
                 | Action::EndCopy(_)
+                | Action::EndFiles(_)
                 | Action::Clients(..)
                 | Action::CallRoute(_)
                 | Action::CancelRouteCall(_)

@@ -14,6 +14,7 @@
 //! Only `role --force primary` skips the test. A primary that restarts its own resource is not tested again.
 
 use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
 
 use crate::config::Program;
 use crate::hooks::failures::Failure;
@@ -62,7 +63,17 @@ pub(crate) struct CopyFacts {
     pub(crate) is_busy: bool,
     /// A primary that has stopped must keep the lease, because a standby may still receive its last writes.
     pub(crate) hands_over_writes: bool,
+    /// The standbys for whose files a switchover must wait.
+    pub(crate) files_delays: Vec<(String, FilesDelay)>,
     pub(crate) members: Members,
+}
+
+/// Why a standby would not get the last changes of files at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FilesDelay {
+    Lagging,
+    /// The standby receives nothing.
+    Detached,
 }
 
 /// The members of the newest in-sync set, as far as they decide whether this node's votes are pinned.

@@ -173,6 +173,14 @@ pub enum Event {
         /// The number of such restarts since the resource was last healthy for a longer time.
         restarts: u32,
     },
+    /// The state of this node's directories beside a database has changed.
+    #[error("the files on this node are now {state}{detail}")]
+    FilesChanged {
+        /// The new state.
+        state: CopyState,
+        /// Progress or the problem, after a colon.
+        detail: String,
+    },
     /// The state of this node's copy of replicated data has changed.
     #[error("the copy of the data on this node is now {state}{}", .detail.as_ref().map_or_else(String::new, |text| [": ", text].concat()))]
     CopyChanged {

@@ -174,7 +174,8 @@ fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
     (level, [resource.name.clone(), runs_on.to_string(), since, health.to_string(), takeover, lags])
 }
 
-fn lag(ReplicaView { node, state, in_sync, lag_bytes }: &ReplicaView) -> String {
-    let lag = lag_bytes.map_or_else(|| state.clone(), human_bytes);
+fn lag(ReplicaView { node, state, in_sync, lag_bytes, files_lag_seconds }: &ReplicaView) -> String {
+    let mut lag = lag_bytes.map_or_else(|| state.clone(), human_bytes);
+    lag.extend(files_lag_seconds.map(|seconds| format!(" (files {seconds} s)")));
     format!("{node} {lag}{}", if *in_sync { "" } else { " (not in sync)" })
 }

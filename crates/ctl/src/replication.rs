@@ -17,12 +17,14 @@ pub(super) fn in_sync(args: &CtlArgs, resource: &str, nodes: &[String]) -> Resul
 pub(super) fn replica(args: &CtlArgs, action: ReplicaAction, resource: &str, yes: bool) -> Result<u8, ControlError> {
     let (command, warning, deed) = match action {
         ReplicaAction::Restart => return send(args, resource, ReplicaCommand::Restart),
+        ReplicaAction::Recover => return send(args, resource, ReplicaCommand::Recover),
         ReplicaAction::Init => return super::replica_init::run(args, resource, yes),
         ReplicaAction::Rebuild => (
             ReplicaCommand::Rebuild,
             format!(
                 "The data of {resource} on this node is replaced with that of the primary. This node cannot take over \
-                 meanwhile. The old data is set aside only if there is room, and never with DRBD.\n"
+                 meanwhile. The old data is set aside only if there is room, and never with DRBD. If only its \
+                 directories need a decision, only they are replaced.\n"
             ),
             "replace the data on this node",
         ),

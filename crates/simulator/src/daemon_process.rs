@@ -351,6 +351,7 @@ impl DaemonProcess {
             Action::SetCopyGoal(order) => kernel.set_copy_goal(self.host, self.pid, order),
             Action::Clients(resource, order) => kernel.client_orders.push((self.host, resource, order)),
             Action::EndCopy(resource) => kernel.end_helper(self.host, ResourceId::of(&resource)),
+            Action::EndFiles(_) => {}
             Action::StartProbe(run) => self.probes.start(kernel, self.pid, *run),
             Action::StopProbe(id) => self.probes.stop(id),
             Action::CallRoute(call) => self.call_provider(kernel, *call),

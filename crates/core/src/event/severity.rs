@@ -48,6 +48,7 @@ impl Event {
                 | Self::CheckRestart { .. }
                 | Self::MoveDelayed { .. }
                 | Self::CopyChanged { state: CopyState::Failed, .. }
+                | Self::FilesChanged { state: CopyState::Failed, .. }
                 | Self::CopyRestart { .. }
                 | Self::DiscardRefused { .. }
                 | Self::WritesLost { .. }
@@ -108,7 +109,8 @@ impl Event {
             Self::HostDismissed { .. } | Self::CopyChanged { state: CopyState::Failed, .. } => Level::Error,
             Self::DiscardApproved { ground, .. } if ground.is_lossless() => Level::Info,
             Self::CopyRestart { .. } | Self::OnlyCopy { .. } | Self::DiscardApproved { .. } => Level::Warning,
-            Self::CopyChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
+            Self::FilesChanged { state: CopyState::Failed, .. } => Level::Error,
+            Self::CopyChanged { .. } | Self::FilesChanged { .. } | Self::InSyncChanged { .. } => Level::Info,
             Self::VotesRefused { is_expected: true, .. } | Self::Unreachable { is_expected: true, .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced | Self::WritesLost { .. } => Level::Warning,

@@ -110,6 +110,8 @@ pub enum Action {
     SetCopyGoal(Box<CopyOrder>),
     /// Ends the helper process of this resource once it has stopped the standby.
     EndCopy(String),
+    /// Like `EndCopy`, for the helper of the directories.
+    EndFiles(String),
     /// Hold, release or wake the clients of this resource.
     Clients(String, super::clients::ClientOrder),
     /// Starts a worker process.

@@ -27,6 +27,8 @@ pub struct InSyncSet {
     pub is_synchronous: bool,
     /// A log offset that every member has reached. It rises without a new version.
     pub floor: u64,
+    /// The position that the directories of a new primary must have reached, or zero. It rises like `floor`.
+    pub files_floor: Position,
     /// The part of the members' history for which this version and those before it account.
     pub coverage: Coverage,
     /// The resource has been out of this node's configuration, so the data may have taken writes under another name or

@@ -156,7 +156,7 @@ impl VoteRecord {
 
 /// Formats `in_sync EPOCH VERSION FLOOR sync|async`, a line `copy ID NODE` for each member, and the optional lines
 /// `covered GENERATION OFFSET`, `lossless GENERATION OFFSET`, `forced EPOCH`, `overrides EPOCH VERSION`,
-/// `acknowledged ID EPOCH GENERATION OFFSET` and `retired yes`.
+/// `files GENERATION OFFSET`, `acknowledged ID EPOCH GENERATION OFFSET` and `retired yes`.
 fn format_set(set: &InSyncSet) -> String {
     let mode = if set.is_synchronous { "sync" } else { "async" };
     let mut text = format!("in_sync {} {} {} {mode}\n", set.epoch, set.version, set.floor);
@@ -164,6 +164,9 @@ fn format_set(set: &InSyncSet) -> String {
     let Coverage { since, lossless_since } = set.coverage;
     for (name, at) in [("covered", Some(since).filter(|at| *at != Position::default())), ("lossless", lossless_since)] {
         text.extend(at.map(|at| format!("{name} {} {}\n", at.generation, at.offset)));
+    }
+    if set.files_floor != Position::default() {
+        let _ = writeln!(text, "files {} {}", set.files_floor.generation, set.files_floor.offset);
     }
     if set.forced_epoch > 0 {
         let _ = writeln!(text, "forced {}", set.forced_epoch);
@@ -193,6 +196,7 @@ fn parse_set(text: &str) -> Option<InSyncSet> {
             }
             ["covered", generation, offset] => set.coverage.since = at(generation, offset)?,
             ["lossless", generation, offset] => set.coverage.lossless_since = Some(at(generation, offset)?),
+            ["files", generation, offset] => set.files_floor = at(generation, offset)?,
             ["forced", epoch] => set.forced_epoch = epoch.parse().ok()?,
             ["overrides", epoch, version] => set.overrides = Some((epoch.parse().ok()?, version.parse().ok()?)),
             ["acknowledged", id, rest] => {

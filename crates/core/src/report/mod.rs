@@ -3,7 +3,8 @@
 //! never modifies them.
 
 pub(crate) mod explain;
-pub(crate) mod findings;
+pub(crate) mod files;
+mod findings;
 pub mod forecast;
 pub mod headline;
 mod location;

@@ -27,6 +27,7 @@ struct Node<'a> {
     role: Role,
     readiness: Readiness,
     copy: Option<&'a Report>,
+    files: Option<&'a Report>,
 }
 
 fn heard_nodes(now: Instant, supervisor: &Supervisor) -> Vec<Node<'_>> {
@@ -35,12 +36,13 @@ fn heard_nodes(now: Instant, supervisor: &Supervisor) -> Vec<Node<'_>> {
     let nodes = settings.nodes.iter().map(String::as_str).filter_map(|name| {
         if name == peers.me() {
             let readiness = outlook::readiness(now, supervisor);
-            return Some(Node { name, role: supervisor.role(), readiness, copy: supervisor.copy_report() });
+            return Some(Node { name, role: supervisor.role(), readiness, copy: supervisor.copy_report(), files: supervisor.files_report() });
         }
         let is_silent = statuses.get(name).is_some_and(|status| status.silent_for.is_some());
         let reply = supervisor.quorum()?.reply_of(name).filter(|_| !is_silent)?;
         let copy = supervisor.shown_status(now, name).and_then(|status| status.report.as_ref());
-        Some(Node { name, role: reply.role, readiness: reply.readiness.clone(), copy })
+        let files = supervisor.shown_status(now, name).and_then(|status| status.of_files()?.report.as_ref());
+        Some(Node { name, role: reply.role, readiness: reply.readiness.clone(), copy, files })
     });
     nodes.collect()
 }
@@ -83,7 +85,9 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
         let mut copies = nodes.iter().filter_map(|other| Some((other.name, other.copy?)));
         let primary = copies.find(|(name, other)| *name != node.name && other.state == CopyState::Writable);
         causes.extend(closed_ports(node, nodes).map(|text| (Cause::Port, text)));
-        causes.extend(faults(copy, primary.is_some()));
+        causes.extend(faults(copy, primary.is_some() && copy.files.is_none()));
+        let files = node.files.filter(|_| primary.is_some());
+        causes.extend(files.and_then(super::files::why_detached).map(|text| (Cause::Replication, text)));
         causes.extend(findings::of_clients(node.name, false, &copy.audit.findings).map(|text| (Cause::Clients, text)));
         let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
         causes.extend(difference.map(|text| (Cause::Settings, text)));
@@ -191,7 +195,7 @@ pub(super) fn next_starts(now: Instant, supervisor: &Supervisor) -> impl Iterato
 pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let mut problems = Vec::new();
     for Verdict { node, causes } in &detail.standbys {
-        let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
+        let mut copies = detail.replication.iter().flat_map(|data| data.copies.iter().chain(&data.files));
         let has_failed =
             copies.any(|copy| copy.node == *node && (copy.needs_operator || copy.state == Some(CopyState::Failed)));
         let new = causes.iter().filter(|(cause, _)| match cause {

@@ -611,7 +611,8 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
     }
     if let Some(data) = &detail.replication {
         data.copies.iter().for_each(|copy| line("copy", copy.describe(data.is_synchronous)));
-        data.copies.iter().flat_map(|copy| copy.describe_kept()).for_each(|kept| line("kept", kept));
+        data.files.iter().for_each(|copy| line("files", copy.describe(false)));
+        data.copies.iter().chain(&data.files).flat_map(|copy| copy.describe_kept()).for_each(|kept| line("kept", kept));
     }
     detail.probes.iter().for_each(|(node, report)| line(report.kind.into(), report.describe(node)));
     routes::states(detail).iter().for_each(|route| line("route", route.describe()));

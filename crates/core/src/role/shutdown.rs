@@ -158,6 +158,21 @@ impl RoleMachine {
         self.await_connects_until.is_some()
     }
 
+    /// The node for which the lease will be reserved.
+    pub(crate) fn successor(&self) -> Option<&str> {
+        self.base.successor.as_deref()
+    }
+
+    /// Whether the shutdown leaves the resource running, or leaves the lease to this node's next worker.
+    pub(crate) fn keeps_resource_here(&self) -> bool {
+        self.base.leaves_running || self.successor() == Some(self.base.node.as_str())
+    }
+
+    /// Whether the shutdown has stopped the resource.
+    pub(crate) fn has_stopped_for_good(&self) -> bool {
+        self.base.shutdown.is_some() && !self.is_starting_or_stopping() && self.base.state != State::Failed
+    }
+
     /// Whether the release waits for a standby to receive the last writes. The supervisor limits that wait.
     pub(super) fn hands_over_writes(&self) -> bool {
         self.base.host.copy.hands_over_writes

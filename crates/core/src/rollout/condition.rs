@@ -62,6 +62,9 @@ pub struct Condition {
     /// The copy waits for a command.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) needs_operator: bool,
+    /// The copy consists of directories, and makes a first copy or waits for a decision, as after a new `directory` line.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) awaits_files: bool,
     pub(crate) heartbeat: Duration,
     /// The `start_timeout`, if the file sets its own.
     pub(crate) start_time: Option<Duration>,
@@ -87,6 +90,7 @@ impl Condition {
             findings: copy.map(|copy| copy.findings.clone()).unwrap_or_default(),
             is_pending: copy.is_some_and(|copy| copy.is_pending),
             needs_operator: copy.is_some_and(|copy| copy.needs_operator),
+            awaits_files: copy.is_some_and(|copy| copy.has_files && (copy.needs_operator || copy.state == Some(CopyState::Preparing))),
             misses_copy: copies().any(|copy| detail.nodes.iter().any(|of| of.node == copy.node && of.role.is_none())),
             is_primary: role == Some(Role::Primary),
             runs: detail.runs_on.as_ref() == Some(me),

@@ -60,7 +60,7 @@ pub(super) fn find(
                 found.push(Trouble::new(name, WORK_TIME, &format!("on {node}: a probe has not passed yet")));
             }
             let was_in_sync = before.copy.is_some() && terms.before.is_in_sync(node, name);
-            found.extend(replica(view, node, name).filter(|_| was_in_sync));
+            found.extend(replica(view, node, name).filter(|_| was_in_sync && !it.awaits_files));
             found.extend(checks(terms, view, node, name));
         }
         if !view.of(name).any(|(_, it)| it.runs) {

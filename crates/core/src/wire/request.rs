@@ -38,6 +38,8 @@ const CMD_REBUILD_REPLICA: u8 = 42;
 const CMD_CONFIRM_LOSS: u8 = 43;
 const CMD_INIT_REPLICA: u8 = 44;
 const CMD_INIT_SOURCE: u8 = 45;
+const CMD_RECOVER_FILES: u8 = 46;
+const CMD_YIELD_FILES: u8 = 47;
 const CMD_OPERATE: u8 = 50;
 
 /// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
@@ -212,6 +214,8 @@ impl Request {
                     ReplicaCommand::InSync(nodes) => (CMD_IN_SYNC, nodes),
                     ReplicaCommand::Restart => (CMD_RESTART_REPLICA, &[]),
                     ReplicaCommand::Rebuild => (CMD_REBUILD_REPLICA, &[]),
+                    ReplicaCommand::Recover => (CMD_RECOVER_FILES, &[]),
+                    ReplicaCommand::YieldFiles => (CMD_YIELD_FILES, &[]),
                     ReplicaCommand::Confirm => (CMD_CONFIRM_LOSS, &[]),
                     ReplicaCommand::Init(Initialization::Replica) => (CMD_INIT_REPLICA, &[]),
                     ReplicaCommand::Init(_) => (CMD_INIT_SOURCE, &[]),
@@ -299,6 +303,8 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
             Request::Replica { resource: resource()?, command: ReplicaCommand::InSync(nodes) }
         }
         CMD_RESTART_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Restart },
+        CMD_RECOVER_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::Recover },
+        CMD_YIELD_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::YieldFiles },
         CMD_CONFIRM_LOSS => Request::Replica { resource: resource()?, command: ReplicaCommand::Confirm },
         CMD_REBUILD_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Rebuild },
         cmd @ (CMD_INIT_REPLICA | CMD_INIT_SOURCE) => {

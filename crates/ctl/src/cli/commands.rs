@@ -133,7 +133,7 @@ pub enum CtlCommand {
         /// Do not ask
         #[arg(long)]
         yes: bool,
-        /// restart, rebuild, confirm or init
+        /// restart, rebuild, confirm, recover or init
         #[arg(hide_possible_values = true)]
         action: ReplicaAction,
         /// The resource

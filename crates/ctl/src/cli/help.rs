@@ -98,6 +98,10 @@ node with the unwanted one. confirm asks, and then accepts the loss of unsaved
 or unreplicated data. init shows what the new DRBD devices of all nodes hold,
 asks, and then prepares them. Follow the progress with: hastmonctl status
 
+With directories, recover brings back the files that this node has set aside,
+unless they conflict. If only the files need a decision, rebuild leaves the
+database alone.
+
 restart and rebuild are refused on the primary.
 First run: hastmonctl switchover RESOURCE";
 
@@ -212,7 +216,7 @@ pub(super) const SETUP_USAGE: &str = "\
 hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--postgresql DIR]
                [--redis FILE] [--drbd DEVICE [--mount DIR]] [--resource NAME]
-               [--witness NAME=ADDR] [--fence PATH]
+               [--directory DIR] [--witness NAME=ADDR] [--fence PATH]
                [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\

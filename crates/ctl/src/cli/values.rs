@@ -279,6 +279,8 @@ pub enum ReplicaAction {
     Rebuild,
     /// Accept the loss of data that `status` names
     Confirm,
+    /// Bring back the files that this node has set aside
+    Recover,
     /// Prepare new devices for DRBD
     Init,
 }

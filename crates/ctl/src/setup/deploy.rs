@@ -7,6 +7,7 @@ mod plan;
 mod protocol;
 mod ssh;
 pub(crate) mod step;
+mod trees;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
@@ -221,6 +222,10 @@ fn ask_consent(plan: &Plan, hosts: &[Host], wanted: &SetupArgs) -> Result<Option
         log::error!("Nothing was changed. If the unused database may be renamed, add --yes --set-aside.");
         return Ok(Some(sysexits::USAGE));
     }
+    if !plan.replacements.is_empty() && !options.set_aside && (options.yes || !io::stdin().is_terminal()) {
+        log::error!("Nothing was changed. If those files may be set aside, add --yes --set-aside.");
+        return Ok(Some(sysexits::USAGE));
+    }
     let agrees = text.is_empty() || options.yes || confirm("", "you agree with the plan", "carry out this plan")?;
     Ok((!agrees).then_some(sysexits::USAGE))
 }
@@ -259,10 +264,17 @@ fn carry_out(
             })
         })?;
     }
+    let running = hosts.iter().filter(|host| host.facts.daemon.is_some()).map(Host::name);
+    for name in running.filter(|name| !plan.yielded_by(name).is_empty()) {
+        on(name, "giving way with its files", &|_, login| login.ask(Step::YieldFiles(plan.yielded_by(name))))?;
+    }
     for name in &plan.start {
         on(name, "starting", &|host, login| {
             login.ask(Step::Start { files: files.clone(), stop: host.facts.active.clone() })
         })?;
+        if !plan.yielded_by(name).is_empty() {
+            on(name, "giving way with its files", &|_, login| login.ask(Step::YieldFiles(plan.yielded_by(name))))?;
+        }
     }
     if let Some(name) = &plan.apply_on {
         on(name, "applying", &|_, login| {

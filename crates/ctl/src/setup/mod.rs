@@ -263,7 +263,8 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
     let members: Vec<&HostSpec> = wanted.nodes.iter().chain(own_witnesses).collect();
     let mut text = format!("{path} is written.\n");
     let mut add = |line: String| text += &(line + "\n");
-    let preparations: Vec<&str> = advice(wanted).iter().map(|advice| advice.preparation).collect();
+    let mut preparations: Vec<&str> = advice(wanted).iter().map(|advice| advice.preparation).collect();
+    preparations.dedup();
     add(match (&wanted.exec, &wanted.unit) {
         _ if !preparations.is_empty() => {
             let mkdir =

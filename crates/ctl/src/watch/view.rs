@@ -367,10 +367,11 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -
 /// Draws each node's copy of replicated data, and marks those that cannot be promoted.
 fn copies(page: &mut Page<'_>, detail: &StatusDetail, theme: &Theme) {
     let Some(replication) = &detail.replication else { return };
-    for copy in &replication.copies {
+    for copy in replication.copies.iter().chain(&replication.files) {
+        let (label, is_synchronous) = if copy.has_files { ("files", false) } else { ("copy", replication.is_synchronous) };
         let is_well = copy.is_in_sync && copy.state.is_some_and(|state| state.is_promotable());
         let (marker, style) = if is_well { (' ', PLAIN) } else { ('!', theme.problem_style(false).bold()) };
-        page.line(&format!("{marker} copy: {}", clean(&copy.describe(replication.is_synchronous))), style);
+        page.line(&format!("{marker} {label}: {}", clean(&copy.describe(is_synchronous))), style);
     }
 }
 

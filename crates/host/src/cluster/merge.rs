@@ -324,10 +324,12 @@ impl<'a> Reports<'a> {
 
     fn replicas(&self) -> Vec<ReplicaView> {
         let copies = self.best().into_iter().flat_map(|best| &best.replication).flat_map(|of| &of.copies);
+        let files_on = |node: &str| self.best()?.replication.as_ref()?.file_copies().find(|files| files.node == node);
         let replicas = copies.filter(|copy| copy.state != Some(CopyState::Writable)).map(|copy| ReplicaView {
             node: copy.node.clone(),
             state: copy.state.map_or_else(|| "unknown".to_string(), |state| state.to_string()),
-            in_sync: copy.is_in_sync,
+            in_sync: copy.is_in_sync && files_on(&copy.node).is_none_or(|files| files.is_in_sync),
+            files_lag_seconds: files_on(&copy.node).and_then(|files| files.lag_time).map(|lag| lag.as_secs()),
             lag_bytes: copy.lag,
         });
         replicas.collect()

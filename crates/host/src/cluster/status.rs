@@ -42,7 +42,7 @@ pub fn hide(entries: &mut [Entry<ResourceStatus>]) {
             .chain(&mut detail.waiting_for)
             .for_each(Message::hide);
         let values = detail.differences.iter_mut().flat_map(|other| [&mut other.here, &mut other.there]);
-        let copies = detail.replication.iter_mut().flat_map(|data| &mut data.copies);
+        let copies = detail.replication.iter_mut().flat_map(|data| data.copies.iter_mut().chain(&mut data.files));
         let of_copies = copies.flat_map(|copy| {
             let warnings = copy.warnings.iter_mut().flat_map(|warning| [&mut warning.subject, &mut warning.text]);
             copy.kept
@@ -171,7 +171,7 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
 }
 
 fn replication_json(detail: &ReplicationDetail) -> Value {
-    let copies = detail.copies.iter().map(|copy| {
+    let copy_json = |copy: &hastmon_core::replication::CopyDetail| {
         let mut value = json!({
             "node": copy.node,
             "state": copy.state.map(CopyState::as_str),
@@ -181,14 +181,20 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
             "missing_writes_seconds": copy.missing_for.as_ref().map(Duration::as_secs_f64),
         });
         if let Some(fields) = value.as_object_mut() {
+            fields.extend(copy.has_files.then(|| ("lag_seconds".into(), json!(copy.lag_time.as_ref().map(Duration::as_secs_f64)))));
             fields.extend(copy.is_replica_only.then(|| ("replica_only".into(), true.into())));
             fields.extend(copy.needs_operator.then(|| ("needs_operator".into(), true.into())));
             fields.extend((!copy.warnings.is_empty()).then(|| ("warnings".into(), json!(copy.warnings))));
             fields.extend((!copy.kept.is_empty()).then(|| ("kept".into(), json!(copy.kept))));
         }
         value
-    });
-    json!({ "synchronous": detail.is_synchronous, "copies": copies.collect::<Value>() })
+    };
+    let copies: Value = detail.copies.iter().map(copy_json).collect();
+    let files: Vec<Value> = detail.file_copies().map(copy_json).collect();
+    if files.is_empty() {
+        return json!({ "synchronous": detail.is_synchronous, "copies": copies });
+    }
+    json!({ "synchronous": detail.is_synchronous, "copies": copies, "files": files })
 }
 
 fn routes_json(detail: &StatusDetail) -> Value {

@@ -25,6 +25,8 @@ impl Daemon {
             ReplicaCommand::Restart => step.log_command(Some(name), "replica restart", client),
             ReplicaCommand::Rebuild => step.log_command(Some(name), "replica rebuild", client),
             ReplicaCommand::Init(_) => step.log_command(Some(name), "replica init", client),
+            ReplicaCommand::Recover => step.log_command(Some(name), "replica recover", client),
+            ReplicaCommand::YieldFiles => step.log_command(Some(name), "setup --set-aside", client),
             ReplicaCommand::Confirm => step.log_command(Some(name), "replica confirm", client),
         }
         self.with_resource(step, at, |supervisor, cx| supervisor.on_replica_command(cx, conn, command));

@@ -213,6 +213,7 @@ impl Daemon {
             detail.is_location_uncertain = true;
             if let Some(data) = &mut detail.replication {
                 data.copies.clear();
+                data.files.clear();
                 data.force_warning = alloc::format!(
                     "{dismissal}. The current hosts MAY STILL BE SERVING: switch them off first. Their later writes will be LOST."
                 );

@@ -102,7 +102,8 @@ fn best_copy<'a>(heard: &Heard<'a>) -> Option<&'a str> {
     let set = sets.reduce(|best, set| if set.outranks(best) { set } else { best });
     let rank = |node: &str, status: &ReplicaStatus| {
         let member = set.and_then(|set| set.member_on(node));
-        (member.is_some_and(|member| Some(member.copy) == status.copy()), status.position())
+        let files = status.of_files().and_then(ReplicaStatus::position);
+        (member.is_some_and(|member| Some(member.copy) == status.copy()), status.position(), files)
     };
     let ready = heard.iter().filter(|(_, status)| status.state().is_some_and(CopyState::is_promotable));
     ready.max_by_key(|(node, status)| rank(node, status)).map(|(node, _)| *node)

@@ -121,6 +121,7 @@ impl Supervisor {
             awaits_requirements: self.awaits_requirements(now),
             is_checking: awaits_parts
                 || (self.settings.replication.is_some() && self.copy_report().is_none())
+                || (self.program().has_files() && self.files_report().is_none())
                 || self.carryover.network.is_in_doubt,
             is_worker_silent: self.stuck_for(now).is_some(),
             by_operator: self.is_primary_by_operator(),

@@ -82,7 +82,8 @@ pub(super) struct Progress {
 
 /// The longest that a requester waits for a switchover.
 pub(super) fn time_limit(settings: &Resource) -> Duration {
-    settings.longest_stop() + settings.start_timeout + settings.status_timeout * 2 + TIMEOUT_MARGIN
+    let last_round = if settings.exec.has_files() { crate::replication::LAST_ROUND_TIME } else { Duration::ZERO };
+    settings.longest_stop() + last_round + settings.start_timeout + settings.status_timeout * 2 + TIMEOUT_MARGIN
 }
 
 impl Progress {

@@ -49,6 +49,7 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
             resource.routes.iter().for_each(|route| examine_token(route, &mut facts));
         }
     }
+    facts.has_served = !facts.trees.is_empty() && has_served(Path::new(&control));
     // The plan copies the missing token files and disables the units, and `check` runs again after that.
     for path in &facts.missing_tokens {
         checked.excuse(&check::ErrorKind::TokenFile(path.clone()));
@@ -126,6 +127,14 @@ fn unseen_primaries(control: &Path) -> Result<Vec<(String, String)>, String> {
     Ok(all)
 }
 
+/// Whether the daemon on this host has seen a primary.
+fn has_served(control: &Path) -> bool {
+    let entries = client::status(control, &[ALL_RESOURCES.to_owned()]).unwrap_or_default();
+    entries.into_iter().filter_map(|entry| entry.outcome.ok()?.detail).any(|detail| {
+        detail.runs_on.is_some() || detail.replication.iter().flat_map(|data| &data.copies).any(|copy| copy.is_in_sync)
+    })
+}
+
 fn examine_token(route: &Route, facts: &mut Facts) {
     if let Some(path) = route.token_file().filter(|path| Path::new(path).symlink_metadata().is_err()) {
         facts.missing_tokens.insert(path.to_owned());
@@ -144,6 +153,7 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             if resource.data_nodes().count() > 1 {
                 facts.errors.extend(survey.obstacle);
             }
+            facts.trees.extend(part.has_files().then(|| super::trees::survey(&resource.name, path)));
             let Some(found) = survey.contents else { return Ok(()) };
             facts.databases.push(Database {
                 resource: resource.name.clone(),

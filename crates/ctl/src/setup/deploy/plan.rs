@@ -6,6 +6,7 @@ use hastmon_core::lease::unseen::{cannot_remove, require_off};
 
 use super::members::Member;
 use super::protocol::{Database, Facts, VERSION};
+use super::trees::{self, Replacement};
 
 /// A member with its facts. The data nodes come first, in order of preference.
 pub(super) struct Host {
@@ -37,6 +38,7 @@ pub(super) struct Plan {
     pub(super) set_aside: BTreeMap<String, Vec<String>>,
     /// The databases that the other nodes copy: the host and the directory.
     pub(super) keep: Vec<(String, String)>,
+    pub(super) replacements: Vec<Replacement>,
     /// The host that runs `apply`, after the new nodes have started.
     pub(super) apply_on: Option<String>,
     pub(super) removed: BTreeSet<String>,
@@ -54,6 +56,11 @@ pub(super) fn plan(hosts: &[Host]) -> Result<Plan, Vec<String>> {
     let resources: BTreeSet<&str> = databases(hosts).map(|(_, database)| database.resource.as_str()).collect();
     // A wrong version also causes other faults, so it comes first.
     faults.splice(..0, resources.into_iter().filter_map(|name| choose_database(hosts, name, &mut plan).err()));
+    let named: Vec<_> = hosts.iter().map(|host| (host.name(), &host.facts)).collect();
+    match trees::choose(&named, &plan.keep) {
+        Ok(replacements) => plan.replacements = replacements,
+        Err(why) => faults.push(why),
+    }
     plan.start = start_order(hosts, &plan);
     if hosts.iter().any(Host::is_outdated) {
         // A new node that an earlier run has started is not yet accepted by the others, and is not outdated.
@@ -176,6 +183,11 @@ fn start_order(hosts: &[Host], plan: &Plan) -> Vec<String> {
 }
 
 impl Plan {
+    /// The resources whose files on this host give way.
+    pub(super) fn yielded_by(&self, host: &str) -> BTreeSet<String> {
+        self.replacements.iter().filter(|it| it.host == host).map(|it| it.resource.clone()).collect()
+    }
+
     /// The plan for the user, with one line for each change.
     pub(super) fn text(&self, hosts: &[Host]) -> String {
         let mut lines = Vec::new();
@@ -208,6 +220,7 @@ impl Plan {
                     .map(|path| format!("{name}: copy the token file {path} from this host")),
             );
         }
+        lines.extend(self.replacements.iter().map(|it| it.text.clone()));
         lines.extend((!self.start.is_empty()).then(|| format!("start hastmon on {}", self.start.join(", then "))));
         if let Some(name) = &self.apply_on {
             let diff =

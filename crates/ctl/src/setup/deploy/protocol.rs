@@ -30,6 +30,8 @@ pub(super) enum Step {
     Prepare { files: Files, key: Option<Zeroizing<String>>, disable: Vec<String>, set_aside: Vec<String> },
     /// Stops these units, and starts the daemon.
     Start { files: Files, stop: Vec<String> },
+    /// Lets the primary's files replace those in the directories of these resources.
+    YieldFiles(BTreeSet<String>),
     /// Writes the files, and runs `hastmonctl apply` with the statement that these hosts are off.
     Apply { files: Files, off: Vec<String> },
     /// Returns an [`Outcome`] once a failover would work, or after this time.
@@ -78,6 +80,9 @@ pub(super) struct Facts {
     pub(super) active: Vec<String>,
     pub(super) replicates: bool,
     pub(super) databases: Vec<Database>,
+    pub(super) trees: Vec<Tree>,
+    /// Its daemon knows of files that a primary has had.
+    pub(super) has_served: bool,
 }
 
 /// A running daemon.
@@ -104,6 +109,15 @@ pub(super) struct Database {
     #[serde(default)]
     pub(super) programs: Vec<u32>,
     pub(super) outer_config: Option<std::path::PathBuf>,
+}
+
+/// The contents of a `directory` part.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Tree {
+    pub(super) resource: String,
+    pub(super) directory: String,
+    pub(super) files: u64,
+    pub(super) bytes: u64,
 }
 
 /// The end of the wait.

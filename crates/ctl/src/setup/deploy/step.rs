@@ -6,8 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, WITNESS_STATE_DIRECTORY};
-use hastmon_core::replication::CopyDetail;
-use hastmon_core::wire::request::ALL_RESOURCES;
+use hastmon_core::replication::{CopyDetail, ReplicaCommand};
+use hastmon_core::wire::reply::PauseReply;
+use hastmon_core::wire::request::{self, ALL_RESOURCES};
 use hastmon_host::cli::CommonArgs;
 use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::cluster::view::{ClusterView, Health, ResourceView, Severity};
@@ -57,6 +58,7 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         }
         Step::Start { files, stop } => json!(Target::new(&node, &files)?.start(&stop)?),
         Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
+        Step::YieldFiles(names) => json!(names.iter().try_for_each(|name| yield_files(&node, name))?),
         Step::Run(arguments) => json!(run(&node, &arguments)?),
         Step::Await(limit) => json!(await_failover(&source(&node, None)?, limit)?),
     })
@@ -161,6 +163,13 @@ impl Target {
     }
 }
 
+fn yield_files(node: &str, resource: &str) -> Result<(), String> {
+    let control = PathBuf::from(source(node, None)?.read().map_err(describe)?.0.control);
+    let request = request::Request::Replica { resource: resource.into(), command: ReplicaCommand::YieldFiles };
+    let reply = client::query_within(&control, &request, PauseReply::decode, None).map_err(|error| error.to_string())?;
+    reply.entries.into_iter().find_map(Result::err).map_or(Ok(()), Err)
+}
+
 fn write_token(path: &Path, text: &str) -> Result<(), String> {
     let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| text_file::create(path, text));
     written.map_err(|error| format!("cannot write {}: {error}", path.display()))
@@ -195,7 +204,7 @@ fn is_ready(view: &ClusterView) -> bool {
 fn copies(control: &Path) -> Vec<CopyDetail> {
     let entries = client::status(control, &[ALL_RESOURCES.to_owned()]).unwrap_or_default();
     let replicated = entries.into_iter().filter_map(|entry| entry.outcome.ok()?.detail?.replication);
-    replicated.flat_map(|replication| replication.copies).collect()
+    replicated.flat_map(|replication| replication.copies.into_iter().chain(replication.files)).collect()
 }
 
 fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {

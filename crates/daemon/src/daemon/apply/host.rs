@@ -167,7 +167,7 @@ fn peer_fault(peer: &Address, config: &Config) -> Option<String> {
 
 /// Why a database could not continue in its new directory. In the role init, the operator manages the data.
 fn directory_fault(old: &ResourceInUse, new: &Resource) -> Option<String> {
-    let (part, new_part) = (old.settings.exec.replicated_part()?, new.exec.replicated_part()?);
+    let (part, new_part) = (old.settings.exec.database()?, new.exec.database()?);
     let Part::Replicated { path, .. } = new_part else { return None };
     let keeps_copy = matches!(old.role, Role::Primary | Role::Secondary) && new.role_on_start != Role::Witness;
     if !keeps_copy || !part.is_same_kind(new_part) {

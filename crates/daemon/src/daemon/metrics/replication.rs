@@ -23,4 +23,18 @@ pub(super) fn write(text: &mut MetricsText, now: Instant, daemon: &Daemon) {
         Some(matches!(copy.state, Some(CopyState::Writable | CopyState::Streaming)).into())
     });
     gauge("hastmon_copy_lag_bytes", "How far a replica is behind the primary's last heartbeat.", |copy| copy.lag);
+    let mut of_files = |name, help, value: fn(&CopyDetail) -> Option<f64>| {
+        text.family(name, MetricType::Gauge, help);
+        for (resource, detail) in &resources {
+            for (copy, value) in detail.file_copies().filter_map(|copy| Some((copy, value(copy)?))) {
+                text.sample(&[("resource", resource), ("copy", &copy.node)], value);
+            }
+        }
+    };
+    of_files("hastmon_files_in_sync", "1 if the directories are complete, and within max_lag.", |copy| {
+        Some(u8::from(copy.is_in_sync).into())
+    });
+    of_files("hastmon_files_lag_seconds", "The age of the oldest change of files that a standby lacks.", |copy| {
+        Some(copy.lag_time?.as_secs_f64())
+    });
 }
