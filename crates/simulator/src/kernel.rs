@@ -165,6 +165,8 @@ pub(crate) struct Kernel {
     /// The latest time for which a node has announced a delayed move.
     pub(crate) moves_delayed_until: Time,
     pub(crate) database: Database,
+    /// The latest order for the directories of each host, and the daemon that sent it.
+    pub(crate) file_orders: BTreeMap<HostId, (Pid, Box<hastmon_core::replication::CopyOrder>)>,
     /// Tracks where the first resource runs.
     pub(crate) exclusion: ExclusionChecker,
     /// Tracks where the other resources run.
@@ -205,6 +207,7 @@ impl Kernel {
             fences: Fences::default(),
             provider: provider::Provider::default(),
             database: Database::default(),
+            file_orders: BTreeMap::new(),
             exclusion: ExclusionChecker::default(),
             lease: false,
             uses_tags: false,

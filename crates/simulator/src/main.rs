@@ -68,6 +68,8 @@ mod world;
 #[cfg(test)]
 mod blackout_tests;
 #[cfg(test)]
+mod directory_tests;
+#[cfg(test)]
 mod failed_stop_tests;
 #[cfg(test)]
 mod failover_tests;
