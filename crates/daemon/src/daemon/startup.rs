@@ -191,7 +191,6 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         let starter = Rc::new(Starter::new()?);
         enable_realtime(config.realtime);
         let events = EventSink::new(history, &previous.workers, Notifier::new(to_loop.clone(), Rc::clone(&starter)));
-        let feeder = FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter));
         let options = process_options(args, limit.inherited);
         let forks =
             WorkerSpawner::new(Rc::clone(&starter), &previous.workers, again, manager.restarts(), config.realtime);
@@ -209,9 +208,9 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             clients: super::clients::Clients::new(&to_loop, &starter, &resolver, &config),
             web: super::Web::new(to_loop.clone()),
             checks: StatusClient::new(to_loop.clone(), options, Rc::clone(&starter)),
+            feeder: FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter)),
             starter,
             workers: Workers::new(to_loop.clone(), options, previous.workers.clone(), forks, config.realtime),
-            feeder,
             files: RuntimeFiles::new(Rc::clone(&pidfile), previous.workers.clone()),
             roles: None,
             legacy: LegacyConnections::new(urgent.clone()),
