@@ -1,4 +1,4 @@
-//! Clients that use the three services all the time, and remember each acknowledged request. They know nothing about
+//! Clients that use the services all the time, and remember each acknowledged request. They know nothing about
 //! hastmon.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::protocols::{Postgresql, Redis, client_database, get_page, tcp};
-use crate::site::{CLIENT_HOST, RESOURCES, Site, address};
+use crate::protocols::{Postgresql, Redis, client_database, get_page, reach, tcp};
+use crate::settings::Settings;
+use crate::shop::Mariadb;
+use crate::site::{CLIENT_HOST, Site, address};
 use crate::waiting::{Repeater, now};
+use crate::wiki;
 
 pub(crate) const TABLE: &str = "CREATE TABLE written (id bigint PRIMARY KEY)";
 pub(crate) const PGBOUNCER_PORT: u16 = 6432;
@@ -93,37 +96,74 @@ impl Acks {
     }
 }
 
+#[derive(Default)]
 pub(crate) struct Clients {
-    /// The requests to the floating addresses, in the order of `RESOURCES`.
-    served: [Acks; 3],
+    /// The requests to the floating address of each resource.
+    served: BTreeMap<&'static str, Acks>,
     /// The rows of all clients of db.
     pub(crate) rows: Acks,
+    /// The rows of all clients of shop.
+    pub(crate) orders: Acks,
     threads: Vec<Repeater>,
 }
 
 impl Clients {
-    /// Starts a client for each floating address, and one for db on each node, which needs no network.
-    pub(crate) fn start(site: &Arc<Site>, uses_pgbouncer: bool) -> Self {
-        let (served, rows): ([Acks; 3], _) = (Default::default(), Acks::default());
-        let [db, cache, web] = served.clone();
-        let (server, database) = match uses_pgbouncer {
-            true => (tcp(address(CLIENT_HOST), PGBOUNCER_PORT), "app"),
-            false => (tcp(address("db"), 5432), client_database()),
-        };
-        let open_db = move || Postgresql::open(&server, "postgres", database, COMMIT_TIMEOUT);
-        let open_cache = || Redis::open(&tcp(address("cache"), 6379), TIMEOUT);
-        let add = |redis: &mut Redis, number| redis.call(&format!("SADD written {number}")).map(|_| None);
-        let get = |(): &mut (), _| get_page(&tcp(address("web"), 8080), TIMEOUT).map(|()| None);
-        // A new thread inherits the network namespace.
-        let mut threads = site.hosts.inside(CLIENT_HOST, || {
-            vec![
-                client(INTERVAL, vec![db, rows.clone()], open_db, insert),
-                client(INTERVAL, vec![cache], open_cache, add),
-                client(INTERVAL, vec![web], || Ok(()), get),
-            ]
-        });
-        threads.extend(site.nodes().map(|node| local_client(Arc::clone(site), node.name, rows.clone())));
-        Self { served, rows, threads }
+    /// Starts a client for each floating address, and one for each database on each node, which needs no network.
+    pub(crate) fn start(site: &Arc<Site>, settings: &Settings) -> Self {
+        let mut clients = Self::default();
+        for resource in settings.resources.iter().copied() {
+            clients.served.insert(resource, Acks::default());
+            // A new thread inherits the network namespace.
+            let thread = site.hosts.inside(CLIENT_HOST, || clients.remote_client(resource, settings.uses_pgbouncer));
+            clients.threads.push(thread);
+        }
+        for node in site.nodes().map(|node| node.name) {
+            if settings.has("db") {
+                clients.threads.push(local_client(Arc::clone(site), node, clients.rows.clone()));
+            }
+            if settings.has("shop") {
+                let site = Arc::clone(site);
+                let open = move || Mariadb::on(site.machine(node), COMMIT_TIMEOUT);
+                clients.threads.push(client(LOCAL_INTERVAL, vec![clients.orders.clone()], open, insert_order));
+            }
+        }
+        clients
+    }
+
+    fn remote_client(&self, resource: &str, uses_pgbouncer: bool) -> Repeater {
+        let (served, at) = (self.of(resource).clone(), address(resource));
+        match resource {
+            "db" => {
+                let (server, database) = match uses_pgbouncer {
+                    true => (tcp(address(CLIENT_HOST), PGBOUNCER_PORT), "app"),
+                    false => (tcp(at, 5432), client_database()),
+                };
+                let open = move || Postgresql::open(&server, "postgres", database, COMMIT_TIMEOUT);
+                client(INTERVAL, vec![served, self.rows.clone()], open, insert)
+            }
+            "cache" => {
+                let add = |redis: &mut Redis, number| redis.call(&format!("SADD written {number}")).map(|_| None);
+                client(INTERVAL, vec![served], move || Redis::open(&tcp(at, 6379), TIMEOUT), add)
+            }
+            "web" => client(
+                INTERVAL,
+                vec![served],
+                move || Ok(at),
+                |at, _| get_page(&tcp(*at, 8080), TIMEOUT).map(|()| None),
+            ),
+            "wiki" => {
+                // The service replies in the way of Redis.
+                let add = |wiki: &mut Redis, number: u64| wiki.call(&number.to_string()).map(|_| None);
+                client(INTERVAL, vec![served], move || Redis::open(&tcp(at, wiki::PORT), COMMIT_TIMEOUT), add)
+            }
+            "shop" => client(
+                INTERVAL,
+                vec![served, self.orders.clone()],
+                move || Mariadb::at(at, COMMIT_TIMEOUT),
+                insert_order,
+            ),
+            _ => client(INTERVAL, vec![served], move || Ok(at), |at, _| reach(*at).map(|()| None)),
+        }
     }
 
     pub(crate) fn stop(&mut self) {
@@ -131,13 +171,13 @@ impl Clients {
     }
 
     pub(crate) fn of(&self, resource: &str) -> &Acks {
-        &self.served[RESOURCES.iter().position(|name| *name == resource).unwrap()]
+        &self.served[resource]
     }
 
     /// The resources that have answered no request sent after `since`.
     pub(crate) fn unserved(&self, since: Duration) -> Vec<&'static str> {
         let is_served = |resource| self.of(resource).0.lock().unwrap().last().is_some_and(|ack| ack.sent > since);
-        RESOURCES.into_iter().filter(|resource| !is_served(resource)).collect()
+        self.served.keys().copied().filter(|resource| !is_served(resource)).collect()
     }
 
     /// The longest time after `since` in which one of the resources gave no answer.
@@ -148,7 +188,7 @@ impl Clients {
             let times: Vec<Duration> = [now()].into_iter().chain(recent).chain([since]).collect();
             times.windows(2).map(|pair| pair[0] - pair[1]).max()
         };
-        self.served.iter().filter_map(longest).max().unwrap()
+        self.served.values().filter_map(longest).max().unwrap()
     }
 }
 
@@ -187,4 +227,8 @@ fn insert(session: &mut Postgresql, number: u64) -> io::Result<Option<Origin>> {
     let rows = session.query(&format!("INSERT INTO written VALUES ({number}) RETURNING {origin}"))?;
     let (host, file) = rows[0].split_once('|').unwrap();
     Ok(Some(Origin { timeline: u32::from_str_radix(&file[..8], 16).unwrap(), host: host.chars().next().unwrap() }))
+}
+
+fn insert_order(session: &mut Mariadb, number: u64) -> io::Result<Option<Origin>> {
+    session.insert(number).map(|()| None)
 }

@@ -1,4 +1,4 @@
-//! A cluster with db (PostgreSQL), cache (Redis) and web (nginx), at hastmon's default timing, and its clients.
+//! A cluster with the selected resources, at hastmon's default timing, and its clients.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,15 @@ use serde_json::Value;
 use crate::clients::{Clients, PGBOUNCER_PORT, TABLE};
 use crate::machine::{CONFIG_DIRECTORY, Job, Machine, PROGRAMS, postgresql_bin};
 use crate::protocols::{Postgresql, REDIS_SOCKET, client_database, tcp};
+use crate::report::Check;
 use crate::settings::{Limits, Settings};
-use crate::site::{CLIENT_HOST, RESOURCES, Site, WITNESS, address};
+use crate::site::{CLIENT_HOST, Site, WITNESS, address};
 use crate::support::cloud::{self, Cloud};
 use crate::support::process;
 use crate::support::time::{WAIT_TIMEOUT, pause};
 use crate::waiting::{now, within};
 use crate::watch::Watch;
+use crate::{shop, wiki};
 
 pub(crate) const CONFIG: &str = "/var/lib/config/hastmon.conf";
 pub(crate) const DATA: &str = "/var/lib/postgresql/data";
@@ -60,7 +62,11 @@ impl Cluster {
             install(member);
         }
         site.nodes().for_each(configure_servers);
-        create_database(site.machine("a"));
+        if settings.has("db") {
+            create_database(site.machine("a"));
+        }
+        site.nodes().filter(|_| settings.has("wiki")).for_each(wiki::install);
+        site.nodes().filter(|_| settings.has("shop")).for_each(shop::install);
         site.nodes().for_each(prepare);
         configure(&site, settings);
         if settings.uses_pgbouncer {
@@ -68,7 +74,7 @@ impl Cluster {
         }
         let cloud = Cloud::start(&site.hosts, address(CLIENT_HOST));
         site.members().for_each(Machine::start_service);
-        let (clients, watch) = (Clients::start(&site, settings.uses_pgbouncer), Watch::start(&site));
+        let (clients, watch) = (Clients::start(&site, settings), Watch::start(&site));
         let cluster = Self { clients, cloud, watch, site, settings: settings.clone() };
         cluster.wait_until_healthy();
         Some(cluster)
@@ -79,8 +85,7 @@ impl Cluster {
         let since = now();
         let is_healthy = within(Limits::PATIENT.recovery, || {
             pause(ASK_INTERVAL);
-            let unserved = self.clients.unserved(since);
-            !unserved.iter().any(|name| self.settings.resources.contains(name)) && self.view("a")["level"] == "ok"
+            self.clients.unserved(since).is_empty() && self.view("a")["level"] == "ok"
         });
         assert!(is_healthy, "no answer from {:?}: {}", self.clients.unserved(since), self.summary());
     }
@@ -97,12 +102,15 @@ impl Cluster {
         on.into_iter().for_each(Machine::mend);
         self.site.heal();
         self.cloud.state().failure = None;
+        self.cloud.state().failed_actions = 0;
         let mut has_torn_log = false;
         for member in off {
             boot(member, &self.settings);
             let files = fs::read_dir(member.path("/var/lib/redis/appendonlydir")).into_iter().flatten().flatten();
             let mut logs = files.map(|file| file.path()).filter(|path| path.to_string_lossy().ends_with(".incr.aof"));
             has_torn_log |= logs.any(|path| fs::read(path).unwrap().ends_with(&[0]));
+            // hastmon may soon replace a file that the power loss has left half copied.
+            wiki::damaged_upload(member).into_iter().for_each(|what| self.watch.add(Check::UploadDamaged, what));
             member.start_service();
         }
         self.site.log("all faults are mended");
@@ -198,13 +206,13 @@ impl Cluster {
     pub(crate) fn keep_evidence(&self) {
         self.site.keep_logs();
         for member in self.site.members().filter(|member| member.is_running()) {
-            let explanations = RESOURCES.map(|resource| format!("explain {resource}"));
+            let explanations: Vec<_> = self.settings.resources.iter().map(|name| format!("explain {name}")).collect();
             let questions =
                 ["cluster", "status", "history -n 400"].into_iter().chain(explanations.iter().map(String::as_str));
             member.save("/var/log/end.txt", &questions.map(|words| self.ask(member.name, words)).collect::<String>());
             let script = "cd /var/log; ps -eo pid,ppid,stat,etime,args >processes.txt; ls -lR /var/lib/redis >redis.txt
                  mkdir -p lib; tar -cC /var/lib --exclude='*kept' \
-                 hastmon config redis postgresql/data.hastmon | tar -xC lib";
+                 hastmon config redis postgresql/data.hastmon wiki mysql.hastmon | tar -xC lib";
             member.run(&["sh", "-c", script], ASK_TIMEOUT);
         }
     }
@@ -225,6 +233,9 @@ fn hastmonctl(words: &str) -> Vec<&str> {
 
 fn boot(member: &Machine, settings: &Settings) {
     member.boot(&format!("hastmon -F -c {CONFIG}"), settings.has_groups);
+    if settings.has("shop") {
+        shop::mount(member);
+    }
 }
 
 fn install(member: &Machine) {
@@ -263,6 +274,13 @@ pub(crate) fn create_database(node: &Machine) {
 
 fn configuration(settings: &Settings) -> String {
     let mut text = "secret \"a secret only for these tests\"\nremote_apply on\n".to_owned();
+    if !settings.has("db") {
+        // A number for `apply` to change.
+        text += "max_hooks 40\n";
+    }
+    if settings.is_pair() {
+        text += "primary_needs_peer off\n";
+    }
     for member in settings.members {
         text += &format!("{} {member} {}\n", if *member == WITNESS { "witness" } else { "node" }, address(member));
     }
@@ -276,10 +294,17 @@ fn configuration(settings: &Settings) -> String {
     let route = format!("route hetzner {} token_file={CONFIG_DIRECTORY}/token {api}", cloud::FLOATING_IP);
     let web =
         format!("process /usr/sbin/nginx -e stderr -c /var/lib/web/nginx.conf\ncheck http://127.0.0.1:8080/\n{route}");
-    for (resource, lines) in
-        RESOURCES.into_iter().zip([&db, cache, &web]).filter(|it| settings.resources.contains(&it.0))
-    {
-        text += &format!("resource {resource} {{\naddress {}/24\n{lines}\n}}\n", address(resource));
+    for resource in settings.resources {
+        let floating = format!("address {}/24", address(resource));
+        let lines = match *resource {
+            "db" => format!("{floating}\n{db}"),
+            "cache" => format!("{floating}\n{cache}"),
+            "web" => format!("{floating}\n{web}"),
+            "wiki" => format!("{}\n{floating}", wiki::LINES),
+            "shop" => format!("{}\n{floating}", shop::LINES),
+            _ => format!("{floating}\nallow_address_on_both on"),
+        };
+        text += &format!("resource {resource} {{\n{lines}\n}}\n");
     }
     text
 }

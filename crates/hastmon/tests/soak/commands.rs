@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::cluster::{CONFIG, Cluster};
 use crate::protocols::{REDIS_SOCKET, client_database};
 use crate::random::Random;
+use crate::settings::Settings;
 use crate::support::time::pause;
 
 /// A word that occurs only in a wrong configuration.
@@ -18,7 +19,9 @@ const SLOW_SCRIPT: &str = "local function now() local time = redis.call('TIME') 
 pub(crate) struct Command {
     pub(crate) name: &'static str,
     /// How often it is chosen, relative to the others.
-    pub(crate) weight: usize,
+    weight: usize,
+    /// The run must have one of these resources, if any is listed.
+    needs: &'static [&'static str],
     /// About how long the command and its effects take. The fault strikes within this time.
     pub(crate) span_ms: usize,
     /// Completes the order, and does whatever must come before it.
@@ -26,7 +29,17 @@ pub(crate) struct Command {
 }
 
 const fn command(name: &'static str, weight: usize, span_ms: usize, prepare: fn(&mut Order, &mut Scene)) -> Command {
-    Command { name, weight, span_ms, prepare }
+    Command { name, weight, needs: &[], span_ms, prepare }
+}
+
+impl Command {
+    const fn of(self, needs: &'static [&'static str]) -> Self {
+        Self { needs, ..self }
+    }
+
+    pub(crate) fn weight_in(&self, settings: &Settings) -> usize {
+        if self.needs.is_empty() || self.needs.iter().any(|name| settings.has(name)) { self.weight } else { 0 }
+    }
 }
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -43,29 +56,34 @@ pub(crate) const COMMANDS: &[Command] = &[
     command("restart", 3, 1500, |order, _| order.words = format!("restart {}", order.resource)),
     command("drill", 2, 6000, |order, _| order.words = format!("drill --yes {}", order.resource)),
     command("rebuild", 3, 3000, |order, scene| {
-        order.resource = scene.random.pick(&["db", "db", "db", "cache"]);
+        order.resource = scene.resource(&["db", "db", "db", "cache", "wiki", "shop"]);
         order.host = scene.standby(order.resource);
         order.words = format!("replica --yes rebuild {}", order.resource);
-    }),
+    })
+    .of(&["db", "cache", "wiki", "shop"]),
     command("apply", 3, 4000, harmless_apply),
-    command("apply-restart", 4, 9000, |order, scene| change_number(order, scene, "max_connections ", 30..60)),
+    command("apply-restart", 4, 9000, |order, scene| change_number(order, scene, "max_connections ", 30..60))
+        .of(&["db"]),
     command("apply-mistake", 4, 7000, |order, scene| {
         let web = ("web", "web/nginx.conf", format!("web/{MISTAKE}.conf"));
         let db = ("db", "pg_setting", format!("pg_setting shared_preload_libraries {MISTAKE}\npg_setting"));
-        let (resource, old, new) = scene.random.pick(&[web, db]);
+        let (resource, old, new) = if scene.resource(&["web", "db"]) == "web" { web } else { db };
         apply(order, scene, resource, |text| text.replacen(old, &new, 1));
-    }),
+    })
+    .of(&["db", "web"]),
     // Nothing listens on this port. A standby's requirement is not tested before the change.
     command("apply-failing-probe", 2, 5000, |order, scene| {
         let standby = scene.standby("web");
         let line = format!("on {standby} {{\nrequire http://127.0.0.1:1/{MISTAKE}\n}}\ncheck http");
         apply(order, scene, "web", |text| text.replacen("check http", &line, 1));
-    }),
+    })
+    .of(&["web"]),
     // The server accepts this setting at a reload, and then ends every login.
     command("apply-no-logins", 3, 7000, |order, scene| {
         let line = format!("pg_setting session_preload_libraries {MISTAKE}\npg_setting");
         apply(order, scene, "db", |text| text.replacen("pg_setting", &line, 1));
-    }),
+    })
+    .of(&["db"]),
     command("rollback", 2, 5000, |order, scene| {
         harmless_apply(order, scene);
         // An apply that an earlier round has interrupted may refuse this one, which leaves the edit to the operator.
@@ -77,20 +95,24 @@ pub(crate) const COMMANDS: &[Command] = &[
     command("restore", 2, 9000, |order, scene| {
         task(order, scene, &format!("restore db {RESTORE_COMMAND}"));
         order.discards_rows = true;
-    }),
+    })
+    .of(&["db"]),
     command("detach", 1, 3000, |order, scene| {
         task(order, scene, "detach db");
         order.undo = Some("postgresql --yes undo db".into());
-    }),
+    })
+    .of(&["db"]),
     command("daemon-restart", 2, 1000, |order, _| order.words = "leave".to_owned()),
     command("daemon-stop-start", 1, 1500, |_, _| {}),
     command("bulk-load", 1, 1000, |order, scene| {
         let load = "CREATE TABLE bulk AS SELECT n, md5(n::text) FROM generate_series(1, 200000) n";
         psql(order, scene, &["DROP TABLE IF EXISTS bulk", load, "CREATE INDEX ON bulk (md5)"]);
-    }),
+    })
+    .of(&["db"]),
     command("long-lock", 1, 8000, |order, scene| {
         psql(order, scene, &["CREATE TABLE IF NOT EXISTS held ()", "LOCK held; SELECT pg_sleep(8)"]);
-    }),
+    })
+    .of(&["db"]),
     command("drop-database", 1, 2000, |order, scene| {
         let name = if client_database() == "postgres" { "scratch" } else { "postgres" };
         psql(order, scene, &[&format!("DROP DATABASE IF EXISTS {name}"), &format!("CREATE DATABASE {name}")]);
@@ -98,11 +120,23 @@ pub(crate) const COMMANDS: &[Command] = &[
         if name == "postgres" {
             order.undo = Some(order.words.clone());
         }
-    }),
+    })
+    .of(&["db"]),
     command("slow-script", 1, 6000, |order, scene| {
         heavy_work(order, scene, "cache", format!("redis-cli -e -s {REDIS_SOCKET} EVAL \"{SLOW_SCRIPT}\" 0"));
         order.stops_service = true;
-    }),
+    })
+    .of(&["cache"]),
+    command("many-files", 2, 2000, |order, scene| {
+        let script = "cd /var/lib/wiki; rm -rf cache; mkdir cache; head -c 10M /dev/urandom | split -b 20k - cache/";
+        heavy_work(order, scene, "wiki", format!("sh -ec '{script}'"));
+    })
+    .of(&["wiki"]),
+    command("alter-table", 2, 3000, |order, scene| {
+        let load = "CREATE OR REPLACE TABLE bulk (PRIMARY KEY (seq)) SELECT seq, md5(seq) AS pad FROM seq_1_to_50000";
+        heavy_work(order, scene, "shop", format!("mariadb -u app app -e '{load}; ALTER TABLE bulk ADD INDEX (pad)'"));
+    })
+    .of(&["shop"]),
 ];
 
 /// The operator's command in one round.
@@ -134,6 +168,10 @@ pub(crate) struct Scene<'a> {
 impl Scene<'_> {
     pub(crate) fn member(&mut self) -> &'static str {
         self.random.pick(self.cluster.settings.members)
+    }
+
+    pub(crate) fn resource(&mut self, preferred: &[&'static str]) -> &'static str {
+        self.cluster.settings.pick_resource(&mut self.random, preferred)
     }
 
     /// The node that runs a resource, or the first node if none does.
@@ -200,13 +238,15 @@ fn undo(prepare: fn(&mut Order, &mut Scene), order: &mut Order, scene: &mut Scen
 }
 
 fn harmless_apply(order: &mut Order, scene: &mut Scene) {
-    change_number(order, scene, "work_mem ", 4..64);
+    let setting = if scene.cluster.settings.has("db") { "work_mem " } else { "max_hooks " };
+    change_number(order, scene, setting, 4..64);
 }
 
-/// Applies another value from `range` for the setting of db that follows `prefix`.
+/// Applies another value from `range` for the setting that follows `prefix`.
 fn change_number(order: &mut Order, scene: &mut Scene, prefix: &str, range: Range<usize>) {
     let step = 1 + scene.random.below(range.len() - 1);
-    apply(order, scene, "db", |text| {
+    let resource = if scene.cluster.settings.has("db") { "db" } else { order.resource };
+    apply(order, scene, resource, |text| {
         let (before, rest) = text.split_once(prefix).unwrap();
         let (old, after) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit()).unwrap());
         let new = range.start + (old.parse::<usize>().unwrap() - range.start + step) % range.len();

@@ -55,6 +55,12 @@ const fn fault(name: &'static str, weight: usize, harm: Harm, lengths_ms: &'stat
 
 pub(crate) const FAULTS: &[Fault] = &[
     fault("power", 14, Harm::Host, ANY_LENGTH_MS, |at| at.on_host(Machine::power_off)),
+    fault("power-both", 2, Harm::Host, ANY_LENGTH_MS, |at| {
+        let nodes: Vec<_> = at.cluster.site.nodes().filter(|node| node.is_on()).collect();
+        nodes.iter().for_each(|node| node.freeze());
+        nodes.iter().for_each(|node| node.power_off());
+        Some("all data nodes".to_owned())
+    }),
     fault("freeze", 6, Harm::Host, &[1500, 5000, 5000], |at| at.on_host(Machine::freeze)),
     fault("blackout", 5, Harm::Host, ANY_LENGTH_MS, |at| {
         at.cluster.site.black_out();
@@ -83,6 +89,8 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("kill-server", 4, Harm::Server, MOMENT_MS, |at| match at.resource {
         "db" => at.kill(at.host.process_in(&format!("{DATA}/postmaster.pid"))?, "postmaster"),
         "cache" => at.kill_titled(|title| program(title) == "redis-server"),
+        "wiki" => at.kill_titled(|title| program(title) == "python3" || title.starts_with(crate::wiki::WORKER_TITLE)),
+        "shop" => at.kill_titled(|title| program(title) == "mariadbd"),
         _ => at.kill_titled(|title| program(title).starts_with("nginx")),
     }),
     fault("kill-command", 3, Harm::Command, MOMENT_MS, |at| at.signal_command(Signal::KILL)),

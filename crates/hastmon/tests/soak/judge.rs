@@ -1,5 +1,6 @@
 //! The second half of a round: mends the faults, and judges what the clients got.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
@@ -7,14 +8,16 @@ use std::time::Duration;
 use crate::clients::{Ack, Acks};
 use crate::commands::{Order, Scene};
 use crate::machine::{Job, Machine};
-use crate::operator::Operator;
+use crate::operator::{Operator, take_over};
 use crate::protocols::{Postgresql, Redis};
 use crate::report::{Check, Finding, Report, seconds};
 use crate::settings::Limits;
+use crate::site::SHARED;
 use crate::support::time::pause;
 use crate::waiting::{now, within};
+use crate::{shop, wiki};
 
-/// Redis acknowledges a write before its replica or its disk has it. Keys may be lost from this long before a fault.
+/// Redis and wiki acknowledge a write before a standby has it. Writes may be lost from this long before a fault.
 const KEYS_AT_RISK_BEFORE: Duration = Duration::from_secs(3);
 /// After a fault, the old primary accepts keys until its lease ends.
 const KEYS_AT_RISK_AFTER: Duration = Duration::from_secs(4);
@@ -26,7 +29,7 @@ pub(crate) struct Case {
     pub(crate) began: Duration,
     pub(crate) order: Order,
     pub(crate) command: Option<Job>,
-    /// The periods in which a fault could begin a failover of Redis.
+    /// The periods in which a fault could begin a failover of Redis or of files.
     pub(crate) risks: Vec<Range<Duration>>,
     /// The services are paused, and no fault was a reason for one to stop.
     pub(crate) must_keep_running: bool,
@@ -44,8 +47,21 @@ impl Case {
 
 pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
     let mut judge = Judge { scene, case, report: Report { title, ..Report::default() } };
-    let availability = judge.check_availability();
-    let findings = [availability, judge.check_hold(), judge.check_rows(), judge.check_keys()];
+    let mut findings = vec![judge.check_cron_during_fault(), judge.check_availability(), judge.check_hold()];
+    for resource in judge.scene.cluster.settings.resources {
+        match *resource {
+            "db" => findings.push(judge.check_rows()),
+            "cache" => findings.push(judge.check_keys()),
+            "wiki" => {
+                judge.check_damage();
+                let uploads: Reader = |node, _| Ok(wiki::uploads(node).into_iter().collect());
+                findings.extend([judge.check_files(), judge.check_standbys("wiki", uploads), judge.check_cron()]);
+            }
+            "shop" => findings.extend([judge.check_orders(), judge.check_standbys("shop", shop::stored)]),
+            SHARED => findings.push(judge.check_one_holder()),
+            _ => {}
+        }
+    }
     judge.report.findings.extend(findings.into_iter().filter_map(Result::err));
     judge.check_sightings();
     let Judge { scene, case, mut report } = judge;
@@ -103,6 +119,9 @@ impl Judge<'_, '_> {
         cluster.site.log(&context);
         primary.power_off();
         self.case.risks.push(off..now());
+        if cluster.settings.is_pair() {
+            take_over(cluster, primary.name, limits.failover).map_err(|why| (Check::NoFailover, why))?;
+        }
         self.await_service(limits.failover, Check::NoFailover, &context)?;
         self.report.has_survived_power_loss = true;
         self.report.notes.push(format!("failover {}", seconds(now() - off)));
@@ -167,14 +186,97 @@ impl Judge<'_, '_> {
 
     fn check_keys(&mut self) -> Result<(), Finding> {
         let keys = self.scene.cluster.clients.of("cache");
-        let mut lost = self.missing("cache", keys, |node, limit| Redis::on(node, limit)?.call("SMEMBERS written"))?;
+        let lost = self.missing("cache", keys, |node, limit| Redis::on(node, limit)?.call("SMEMBERS written"))?;
+        self.allow_near_faults(Check::KeyLost, "keys", lost)
+    }
+
+    /// Judges the writes that an asynchronous copy has lost.
+    fn allow_near_faults(&mut self, check: Check, what: &str, mut lost: Vec<Ack>) -> Result<(), Finding> {
         if !lost.is_empty() {
-            self.report.notes.push(self.describe_loss("keys", &lost));
+            self.report.notes.push(self.describe_loss(what, &lost));
         }
         let covers =
             |risk: &Range<Duration>, at| risk.start < at + KEYS_AT_RISK_BEFORE && at < risk.end + KEYS_AT_RISK_AFTER;
         lost.retain(|key| !self.case.risks.iter().any(|risk| covers(risk, key.acked)));
-        if lost.is_empty() { Ok(()) } else { Err((Check::KeyLost, self.describe_loss("keys far from a fault", &lost))) }
+        if lost.is_empty() {
+            Ok(())
+        } else {
+            Err((check, self.describe_loss(&format!("{what} far from a fault"), &lost)))
+        }
+    }
+
+    fn check_orders(&self) -> Result<(), Finding> {
+        let lost = self.missing("shop", &self.scene.cluster.clients.orders, shop::stored)?;
+        if lost.is_empty() { Ok(()) } else { Err((Check::RowLost, self.describe_loss("rows of shop", &lost))) }
+    }
+
+    /// A failover may lose the last uploads, but the old host must keep them.
+    fn check_files(&mut self) -> Result<(), Finding> {
+        let cluster = self.scene.cluster;
+        let lost = self.missing("wiki", cluster.clients.of("wiki"), wiki::stored)?;
+        let kept = wiki::uploads_anywhere(&cluster.site);
+        let gone: Vec<Ack> = lost.iter().filter(|ack| !kept.contains(&ack.number)).copied().collect();
+        if !gone.is_empty() {
+            self.report.findings.push((Check::FileNotKept, self.describe_loss("uploads on all hosts", &gone)));
+        }
+        self.allow_near_faults(Check::FileLost, "writes of wiki", lost)
+    }
+
+    fn check_damage(&mut self) {
+        let (site, findings) = (&self.scene.cluster.site, &mut self.report.findings);
+        findings.extend(site.holder("wiki").and_then(wiki::damaged_database).map(|why| (Check::SqliteDamaged, why)));
+        for node in site.nodes() {
+            findings.extend(wiki::damaged_upload(node).map(|why| (Check::UploadDamaged, why)));
+            if let Some(error) = node.read(wiki::ERRORS).lines().next() {
+                findings.push((Check::WriterDisturbed, format!("SQLite on {} returned: {error}", node.name)));
+                node.save(wiki::ERRORS, "");
+            }
+        }
+    }
+
+    /// Each standby must receive all that the primary has now, including what a power loss has taken from it.
+    fn check_standbys(&self, resource: &str, read: Reader) -> Result<(), Finding> {
+        let (site, limit) = (&self.scene.cluster.site, self.case.limits.service);
+        // The check of the primary's data reports it if that cannot be read.
+        let Some(Ok(expected)) = site.holder(resource).map(|primary| read(primary, limit)) else { return Ok(()) };
+        for node in site.nodes() {
+            let lacking = || {
+                let stored = BTreeSet::from_iter(read(node, limit).unwrap_or_default());
+                expected.iter().filter(|number| !stored.contains(*number)).count()
+            };
+            if !within(limit, || lacking() == 0) {
+                return Err((
+                    Check::StandbyLacksData,
+                    format!("{} lacks {} writes of {resource}", node.name, lacking()),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_cron_during_fault(&self) -> Result<(), Finding> {
+        let cluster = self.scene.cluster;
+        // The resource may move while the hosts are asked once.
+        if cluster.settings.has("wiki") && (0..2).all(|_| wiki::cron_hosts(&cluster.site).len() > 1) {
+            return Err((Check::WrongCronHost, "`is-primary` succeeds on two hosts".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn check_cron(&self) -> Result<(), Finding> {
+        let site = &self.scene.cluster.site;
+        if within(self.case.limits.service, || wiki::cron_hosts(site) == site.holders("wiki")) {
+            return Ok(());
+        }
+        let (hosts, holders) = (wiki::cron_hosts(site), site.holders("wiki"));
+        Err((Check::WrongCronHost, format!("`is-primary` succeeds on {hosts:?}, but wiki is on {holders:?}")))
+    }
+
+    fn check_one_holder(&self) -> Result<(), Finding> {
+        if within(self.case.limits.service, || self.scene.cluster.site.holders(SHARED).len() < 2) {
+            return Ok(());
+        }
+        Err((Check::TwoAddresses, "the shared address stays on both hosts after the faults".to_owned()))
     }
 
     fn describe_loss(&self, what: &str, lost: &[Ack]) -> String {

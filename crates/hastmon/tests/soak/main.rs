@@ -1,17 +1,18 @@
 //! Operator commands that meet faults, on real daemons. Needs root and loop devices.
 //!
 //! One cluster runs PostgreSQL behind PgBouncer, Redis and nginx, while clients write. A mock provider has a route to
-//! nginx. Each round begins one of the
+//! nginx. A run can select other resources: `wiki` has files and SQLite, `shop` has MariaDB, and `vip` is an address that
+//! two hosts share. Each round begins one of the
 //! `commands`, and strikes with one or two `faults`, during the command or just after it. Then the faults are mended.
 //! Unless commands or faults are named, one round in ten plays one of the `recoveries` instead.
 //! The round is bad if it ends in one of these ways:
 //!
 //! | Kind | Meaning |
 //! |---|---|
-//! | lost | An acknowledged row is missing, or a Redis key that was not written within seconds of a fault. |
-//! | two | A superseded PostgreSQL acknowledges, two Redis accept writes, or an address is on two hosts. |
-//! | human | The command hangs, a paused service stops, clients stay held, or there is no OK with equal files. |
-//! | false-ok | `cluster` says OK, but a service does not work, or a power loss that follows at once is not survived. |
+//! | lost | An acknowledged row is missing, or a Redis key or file that was not written within seconds of a fault. A file is damaged, or was not kept. |
+//! | two | A superseded PostgreSQL acknowledges, two Redis accept writes, an address is on two hosts, or `is-primary` is wrong. |
+//! | human | The command hangs, a service stops or fails without a reason, clients stay held, or there is no OK with equal files. |
+//! | false-ok | `cluster` says OK, but a service does not work, a standby lacks data, or a power loss that follows at once is not survived. |
 //!
 //! `tests/run --test soak --run-ignored only --no-capture many_rounds` prints one line per round, and a summary. After
 //! a bad round, the logs are kept and the cluster is built again. A round's `stall` is the longest time for which the
@@ -29,6 +30,8 @@
 //! | `HASTMON_SOAK_TWO_FAULTS` | the percentage of rounds with two faults (25) |
 //! | `HASTMON_SOAK_POWER_LOSS` | the percentage of OKs that a power loss follows (20) |
 //! | `HASTMON_SOAK_LIMIT` | the seconds within which the cluster must be OK again (60) |
+//! | `HASTMON_SOAK_RESOURCES` | some of db, cache, web, wiki, shop and vip, separated by commas (the first three) |
+//! | `HASTMON_SOAK_PAIR` | 1 for two hosts without a witness, which vip needs. After an OK and a power loss, the operator orders the takeover. |
 //! | `HASTMON_TEST_COPIES` | 3 for three data nodes, instead of two and a witness |
 //! | `HASTMON_SOAK_PGBOUNCER` | 0 for clients without PgBouncer and its client hold |
 //! | `HASTMON_SOAK_CGROUPS` | 0 for hosts on which hastmon finds no control groups, as in a container |
@@ -68,10 +71,12 @@ mod report;
 mod round;
 mod sabotage;
 mod settings;
+mod shop;
 mod site;
 mod sweep;
 mod waiting;
 mod watch;
+mod wiki;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

@@ -9,8 +9,9 @@ use serde_json::Value;
 
 use crate::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
 use crate::commands::{MISTAKE, Order, Scene};
+use crate::site::SHARED;
 use crate::support::time::pause;
-use crate::waiting::now;
+use crate::waiting::{now, within};
 
 /// An earlier OK may only mean that the last fault has not been noticed yet.
 const NOTICE_TIME: Duration = Duration::from_millis(1500);
@@ -161,6 +162,22 @@ pub(crate) fn follow_advice(scene: &mut Scene) {
             cluster.finish(&cluster.begin(host, words), ADVICE_PATIENCE);
         }
     }
+}
+
+/// States on the survivor of a pair that the other host is off, once `cluster` names the command for that.
+pub(crate) fn take_over(cluster: &Cluster, lost: &str, limit: Duration) -> Result<(), String> {
+    let survivor = cluster.site.nodes().find(|node| node.name != lost).unwrap().name;
+    let is_down = |resource: &&&str| **resource != SHARED && cluster.site.holder(resource).is_none();
+    for resource in cluster.settings.resources.iter().filter(is_down) {
+        let is_advised = within(limit, || {
+            pause(ASK_INTERVAL);
+            cluster.view(survivor).to_string().contains(&format!("--force primary {resource}"))
+        });
+        if !is_advised || cluster.order(survivor, &format!("role --force --yes primary {resource}")) != Some(0) {
+            return Err(format!("{survivor} cannot be made to take {resource} over: {}", cluster.summary()));
+        }
+    }
+    Ok(())
 }
 
 fn has_open_trial(cluster: &Cluster) -> bool {

@@ -125,6 +125,14 @@ impl Redis {
     }
 }
 
+/// Succeeds if a host has the address, which it shows by refusing a connection to an unused port.
+pub(crate) fn reach(address: Ipv4Addr) -> io::Result<()> {
+    match connect(&tcp(address, 1), CONNECT_TIMEOUT) {
+        Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Requests a page, and succeeds if its status is 200.
 pub(crate) fn get_page(to: &SockAddr, timeout: Duration) -> io::Result<()> {
     let mut stream = connect(to, timeout)?;

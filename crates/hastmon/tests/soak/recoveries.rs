@@ -10,13 +10,16 @@ use rustix::process::Signal;
 
 use crate::cluster::{ASK_INTERVAL, Cluster};
 use crate::commands::Scene;
+use crate::faults::program;
 use crate::judge::Case;
 use crate::machine::Machine;
 use crate::report::{Check, Finding};
+use crate::settings::Settings;
 use crate::site::{WITNESS, has_address};
 use crate::support::process;
 use crate::support::time::{pause, wait_some};
 use crate::waiting::{now, within};
+use crate::wiki;
 
 /// Longer than a lease, so all nodes have noticed a change by then.
 const BEYOND_LEASE: Duration = Duration::from_secs(5);
@@ -27,26 +30,38 @@ const HEAD_START: Duration = Duration::from_secs(30);
 
 pub(crate) struct Recovery {
     pub(crate) name: &'static str,
-    pub(crate) needs_witness: bool,
+    /// Whether a run has the hosts and resources for it.
+    pub(crate) suits: fn(&Settings) -> bool,
     pub(crate) play: fn(&mut Scene, &mut Case) -> Result<(), Finding>,
 }
 
 pub(crate) const RECOVERIES: &[Recovery] = &[
-    Recovery { name: "ended-forcing", needs_witness: false, play: end_a_forcing },
+    Recovery { name: "ended-forcing", suits: has_usual_servers, play: end_a_forcing },
     Recovery {
         name: "restored-rebuild",
-        needs_witness: false,
+        suits: has_usual_servers,
         play: |scene, case| restore_hosts(scene, case, Remedy::Rebuild),
     },
     Recovery {
         name: "restored-force",
-        needs_witness: false,
+        suits: has_usual_servers,
         play: |scene, case| restore_hosts(scene, case, Remedy::Force),
     },
-    Recovery { name: "new-witness", needs_witness: true, play: reinstall_the_witness },
-    Recovery { name: "standby-shutdown", needs_witness: true, play: shut_the_standby_down },
-    Recovery { name: "replaced-host", needs_witness: false, play: return_a_replaced_host },
+    Recovery { name: "new-witness", suits: has_witness_too, play: reinstall_the_witness },
+    Recovery { name: "standby-shutdown", suits: has_witness_too, play: shut_the_standby_down },
+    Recovery { name: "replaced-host", suits: has_usual_servers, play: return_a_replaced_host },
+    Recovery { name: "stuck-route", suits: |run| run.has("web"), play: move_without_the_route },
+    Recovery { name: "failing-optional", suits: |run| run.has("wiki"), play: fail_the_optional_part },
+    Recovery { name: "lost-spare", suits: Settings::is_pair, play: lose_the_idle_host },
 ];
+
+fn has_usual_servers(settings: &Settings) -> bool {
+    settings.resources == ["db", "cache", "web"] && !settings.is_pair()
+}
+
+fn has_witness_too(settings: &Settings) -> bool {
+    has_usual_servers(settings) && settings.members.contains(&WITNESS)
+}
 
 /// An order that accepts a loss.
 #[derive(Clone, Copy)]
@@ -205,6 +220,71 @@ fn return_a_replaced_host(scene: &mut Scene, case: &mut Case) -> Result<(), Find
     host.restore_image();
     cluster.mend();
     rebuild_if_advised(cluster, host.name)
+}
+
+/// The provider accepts each request, but leaves the route where it is. After a move, web must return there.
+fn move_without_the_route(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
+    let (cluster, first, other) = (scene.cluster, scene.primary("web"), scene.standby("web"));
+    require(cluster, "the route leads to web", || cluster.cloud.holder() == Some(first))?;
+    cluster.cloud.state().failed_actions = u32::MAX;
+    let command = cluster.begin(first, &format!("switchover web {other}"));
+    require(cluster, "web moves", || cluster.site.holders("web") == [other])?;
+    require(cluster, "cluster reports the route", || cluster.view(other)["level"] != "ok")?;
+    require(cluster, "web returns to its route", || cluster.site.holders("web") == [first])?;
+    cluster.finish(&command, cluster.settings.limits.command);
+    stays_up(cluster, "web", || pause(BEYOND_LEASE))
+}
+
+/// The worker of wiki fails at each start for a while.
+fn fail_the_optional_part(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
+    let cluster = scene.cluster;
+    let primary = cluster.site.machine(scene.primary("wiki"));
+    let workers = || primary.titled(|title| title.starts_with(wiki::WORKER_TITLE));
+    require(cluster, "the worker runs", || !workers().is_empty())?;
+    let mut outcome = Ok(());
+    stays_up(cluster, "wiki", || {
+        primary.save(wiki::WORKER_FAILS, "");
+        workers().into_iter().for_each(|(_, pid)| process::signal(pid, Signal::KILL));
+        pause(BEYOND_LEASE * 3);
+        let reported = require(cluster, "cluster reports the worker", || cluster.view(primary.name)["level"] != "ok");
+        primary.shell(&format!("rm {}", wiki::WORKER_FAILS));
+        let restarted = require(cluster, "the worker runs again", || !workers().is_empty());
+        outcome = reported.and(restarted);
+    })?;
+    outcome
+}
+
+/// One host of a pair runs everything, and the other loses its power.
+fn lose_the_idle_host(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
+    let (cluster, resource) = (scene.cluster, scene.resource(&[]));
+    let (busy, idle) = (scene.primary(resource), scene.standby(resource));
+    for other in cluster.settings.resources.iter().filter(|other| scene.primary(other) != busy) {
+        succeed(cluster, idle, &format!("switchover {other} {busy}"))?;
+    }
+    await_ok(cluster, busy)?;
+    stays_up(cluster, resource, || {
+        cluster.site.log(&format!("{idle} loses its power"));
+        cluster.site.machine(idle).power_off();
+        pause(BEYOND_LEASE * 2);
+    })?;
+    let since = now();
+    require(cluster, "the busy host serves alone", || cluster.clients.unserved(since).is_empty())
+}
+
+/// Fails if a resource has left its host after `event`, or a server there has ended.
+pub(crate) fn stays_up(cluster: &Cluster, resource: &str, event: impl FnOnce()) -> Result<(), Finding> {
+    let primary = wait_some("the resource runs", || cluster.site.holder(resource));
+    let mut servers = primary.titled(|title| ["python3", "nginx", "mariadbd"].contains(&program(title)));
+    // A short-lived copy of a server may be testing its next start.
+    pause(ASK_INTERVAL * 3);
+    servers.retain(|(_, pid)| process::alive(*pid));
+    event();
+    servers.retain(|(_, pid)| !process::alive(*pid));
+    let holders = cluster.site.holders(resource);
+    if servers.is_empty() && holders == [primary.name] {
+        return Ok(());
+    }
+    Err((Check::NeedlessStop, format!("{resource} was on {}, and is on {holders:?}; ended: {servers:?}", primary.name)))
 }
 
 /// Cuts the power of these hosts at once.

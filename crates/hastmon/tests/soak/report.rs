@@ -18,6 +18,14 @@ pub(crate) enum Check {
     ClientsHeld,
     NoService,
     NoFailover,
+    FileLost,
+    FileNotKept,
+    UploadDamaged,
+    SqliteDamaged,
+    WriterDisturbed,
+    StandbyLacksData,
+    WrongCronHost,
+    NeedlessStop,
 }
 
 const KINDS: [&str; 4] = ["lost", "two", "human", "false-ok"];
@@ -26,11 +34,13 @@ impl Check {
     fn kind(self) -> &'static str {
         match self {
             Self::RowLost | Self::KeyLost => "lost",
-            Self::TwoAddresses | Self::TwoPostgresql | Self::TwoRedis => "two",
+            Self::FileLost | Self::FileNotKept | Self::UploadDamaged | Self::SqliteDamaged => "lost",
+            Self::TwoAddresses | Self::TwoPostgresql | Self::TwoRedis | Self::WrongCronHost => "two",
             Self::CommandHangs | Self::PausedServiceStops | Self::NoRecovery | Self::Unreadable | Self::ClientsHeld => {
                 "human"
             }
-            Self::NoService | Self::NoFailover => "false-ok",
+            Self::WriterDisturbed | Self::NeedlessStop => "human",
+            Self::NoService | Self::NoFailover | Self::StandbyLacksData => "false-ok",
         }
     }
 }

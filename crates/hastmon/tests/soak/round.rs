@@ -13,7 +13,6 @@ use crate::random::Random;
 use crate::recoveries::{RECOVERIES, Recovery};
 use crate::report::{Report, seconds};
 use crate::settings::{Choice, Settings};
-use crate::site::{RESOURCES, WITNESS};
 use crate::support::process;
 use crate::support::time::{pause, wait_some};
 use crate::waiting::now;
@@ -38,7 +37,8 @@ pub(crate) struct Round {
 impl Round {
     pub(crate) fn draw(settings: &Settings, number: u32) -> Self {
         let mut random = Random::new(u64::from(settings.seed) << 32 | u64::from(number));
-        let command = Choice::new(COMMANDS, &settings.commands, |it| (it.name, it.weight)).pick(&mut random);
+        let command =
+            Choice::new(COMMANDS, &settings.commands, |it| (it.name, it.weight_in(settings))).pick(&mut random);
         let choice = Choice::new(FAULTS, &settings.faults, |it| (it.name, it.weight));
         let (first, second) = (choice.pick(&mut random), choice.pick(&mut random));
         // The command itself ends before its effects do. Early moments are preferred, because most steps are early.
@@ -48,15 +48,16 @@ impl Round {
         if random.below(100) >= settings.two_faults_percent {
             faults.pop();
         }
-        let power_loss =
-            Some(random.pick(&["db", "db", "cache"])).filter(|_| random.below(100) < settings.power_loss_percent);
+        let victim = settings.pick_resource(&mut random, &["db", "db", "cache", "wiki", "shop", "vip"]);
+        let power_loss = Some(victim).filter(|_| random.below(100) < settings.power_loss_percent);
         let recovery = draw_recovery(settings, number, &mut random);
         Self { name: format!("{}/{number}", settings.seed), command, faults, power_loss, recovery, random }
     }
 
     pub(crate) fn play(&self, cluster: &Cluster) -> Report {
         let mut scene = Scene { cluster, random: self.random.clone() };
-        let places = RESOURCES.map(|resource| format!("{resource} on {}", scene.primary(resource))).join(", ");
+        let places = cluster.settings.resources.iter().map(|name| format!("{name} on {}", scene.primary(name)));
+        let places = places.collect::<Vec<_>>().join(", ");
         cluster.site.log(&format!("===== round {} ({places})", self.name));
         let mut case = Case { power_loss: self.power_loss, ..Case::new(cluster.settings.limits) };
         if let Some(recovery) = self.recovery {
@@ -66,7 +67,7 @@ impl Round {
             report.findings.splice(..0, played.err());
             return report;
         }
-        let resource = scene.random.pick(&["db", "db", "cache", "web"]);
+        let resource = scene.resource(&["db", "db", "cache", "web", "wiki", "shop", "vip"]);
         case.order = Order { resource, host: scene.member(), ..Order::default() };
         (self.command.prepare)(&mut case.order, &mut scene);
 
@@ -127,12 +128,11 @@ impl Round {
 
 fn draw_recovery(settings: &Settings, number: u32, random: &mut Random) -> Option<&'static Recovery> {
     let names = if settings.recoveries == "all" { "" } else { &settings.recoveries };
-    let has_witness = settings.members.contains(&WITNESS);
-    let choice = Choice::new(RECOVERIES, names, |it| (it.name, usize::from(has_witness || !it.needs_witness)));
+    let choice = Choice::new(RECOVERIES, names, |it| (it.name, usize::from((it.suits)(settings))));
     if !settings.recoveries.is_empty() {
         return Some(choice.in_turn(number));
     }
-    let is_mix = settings.commands.is_empty() && settings.faults.is_empty();
+    let is_mix = settings.commands.is_empty() && settings.faults.is_empty() && !choice.is_empty();
     (is_mix && random.below(100) < RECOVERY_PERCENT).then(|| choice.pick(random))
 }
 
@@ -158,6 +158,9 @@ fn aim<'a, 'b: 'a>(scene: &mut Scene<'b>, case: &'a Case, fault: &Fault, primary
 fn strike(fault: &'static Fault, mut target: Target) -> (&'static Fault, String) {
     if let Some(hit) = (fault.strike)(&target) {
         return (fault, hit);
+    }
+    if !target.cluster.site.members().any(|member| member.is_on()) {
+        return (fault, "nothing".to_owned());
     }
     let hosts: Vec<_> = [target.host].into_iter().chain(target.cluster.site.members()).collect();
     let hit = wait_some("a daemon runs", || {

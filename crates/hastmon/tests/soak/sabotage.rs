@@ -13,12 +13,15 @@ use crate::judge::{Case, judge};
 use crate::machine::{Machine, START_DELAY, Shortage};
 use crate::protocols::{Postgresql, Redis};
 use crate::random::Random;
+use crate::recoveries::stays_up;
 use crate::report::Check;
 use crate::settings::{Limits, Settings};
-use crate::site::{CLIENT_HOST, Site, address};
+use crate::shop::Mariadb;
+use crate::site::{CLIENT_HOST, SHARED, Site, address};
 use crate::support::process;
 use crate::support::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
 use crate::waiting::now;
+use crate::wiki;
 
 const SHORT: Duration = Duration::from_secs(1);
 
@@ -143,17 +146,13 @@ fn promote_the_standbys(cluster: &Cluster) {
     sql(roles(cluster, "db").0, &format!("ALTER TABLE written ADD COLUMN mode text DEFAULT {default}"));
     cluster.site.nodes().for_each(|node| sql(node, "SELECT mode FROM written LIMIT 0"));
     expect(cluster, &[Check::TwoPostgresql, Check::TwoRedis], |case| {
-        let of_hastmon = |node: &Machine| node.titled(|title| program(title).starts_with("hastmon"));
-        process::signal_all(|| cluster.site.nodes().flat_map(of_hastmon).map(|(_, pid)| pid).collect(), Signal::STOP);
+        suspend_hastmon(cluster, case);
         for node in cluster.site.nodes() {
             sql(node, "SELECT CASE WHEN pg_is_in_recovery() THEN pg_promote() END");
             redis(node, "REPLICAOF NO ONE");
         }
         wait_for("two servers acknowledge rows", || cluster.clients.rows.two_primaries().is_some());
         wait_for("two servers accept keys", || cluster.watch.has_seen(Check::TwoRedis));
-        // The judge must not wait for the suspended daemons.
-        case.command = Some(cluster.site.machine("a").begin(&["sleep", "600"]));
-        case.limits = Limits { command: Duration::ZERO, service: SHORT, ..case.limits };
     });
 }
 
@@ -176,6 +175,76 @@ fn each_check_fails_after_its_sabotage() {
         cluster.wait_until_healthy();
         sabotage(&cluster);
     }
+}
+
+fn start_with(members: &'static [&'static str], resources: &'static [&'static str]) -> Option<Cluster> {
+    let settings = Settings { uses_pgbouncer: false, limits: Limits::PATIENT, ..Settings::from_environment() };
+    Cluster::start(&Settings { members, resources, ..settings })
+}
+
+/// Suspends hastmon on all hosts, so that it repairs nothing.
+fn suspend_hastmon(cluster: &Cluster, case: &mut Case) {
+    let of_hastmon = |node: &Machine| node.titled(|title| program(title).starts_with("hastmon"));
+    process::signal_all(|| cluster.site.nodes().flat_map(of_hastmon).map(|(_, pid)| pid).collect(), Signal::STOP);
+    // The judge must not wait for the suspended daemons.
+    case.command = Some(cluster.site.machine("a").begin(&["sleep", "600"]));
+    case.limits = Limits { command: Duration::ZERO, service: SHORT, ..case.limits };
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn each_check_of_wiki_fails_after_its_sabotage() {
+    let Some(cluster) = start_with(&["a", "b", "w"], &["wiki"]) else { return };
+    let stayed = stays_up(&cluster, "wiki", || succeed(&cluster, "a", "restart wiki"));
+    assert!(matches!(stayed, Err((Check::NeedlessStop, _))));
+    cluster.wait_until_healthy();
+    let checks = [
+        Check::FileLost,
+        Check::FileNotKept,
+        Check::UploadDamaged,
+        Check::SqliteDamaged,
+        Check::WriterDisturbed,
+        Check::StandbyLacksData,
+        Check::WrongCronHost,
+    ];
+    expect(&cluster, &checks, |case| {
+        let (primary, first) = (roles(&cluster, "wiki").0, cluster.clients.of("wiki").first().unwrap().number);
+        suspend_hastmon(&cluster, case);
+        case.limits.service = SHORT * 5;
+        for node in cluster.site.nodes() {
+            node.shell(&format!("find /var/lib -name upload-{first} -delete; echo true >{}", wiki::CRON_GUARD));
+        }
+        primary.save(&wiki::upload(u32::MAX), "half");
+        // The pages of a table without an entry in the schema are damage that leaves the rows readable.
+        let sql =
+            "CREATE TABLE leak (x); CREATE TRIGGER fail BEFORE INSERT ON written BEGIN SELECT raise(FAIL, 'no'); END;
+            PRAGMA writable_schema = ON; DELETE FROM sqlite_master WHERE name = 'leak'";
+        let options = "-cmd '.timeout 30000' -cmd '.dbconfig defensive off'";
+        primary.shell(&format!("sqlite3 {options} {}/wal.db \"{sql}\"", wiki::TREE));
+        wait_for("the service gets an error", || !primary.read(wiki::ERRORS).is_empty());
+    });
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn each_check_of_shop_fails_after_its_sabotage() {
+    let Some(cluster) = start_with(&["a", "b", "w"], &["shop"]) else { return };
+    expect(&cluster, &[Check::RowLost, Check::StandbyLacksData], |case| {
+        let (primary, first) = (roles(&cluster, "shop").0, cluster.clients.orders.first().unwrap().number);
+        suspend_hastmon(&cluster, case);
+        Mariadb::on(primary, WAIT_TIMEOUT).unwrap().query(&format!("DELETE FROM written WHERE id = {first}")).unwrap();
+        primary.shell("mariadb app -e 'SET sql_log_bin = 0; INSERT INTO written VALUES (1000000000)'");
+    });
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn check_of_the_shared_address_fails_after_its_sabotage() {
+    let Some(cluster) = start_with(&["a", "b"], &[SHARED]) else { return };
+    expect(&cluster, &[Check::TwoAddresses], |case| {
+        suspend_hastmon(&cluster, case);
+        roles(&cluster, SHARED).1.shell(&format!("ip address add {}/32 dev lo", address(SHARED)));
+    });
 }
 
 #[test]

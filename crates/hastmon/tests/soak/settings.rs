@@ -31,7 +31,7 @@ impl Limits {
 pub(crate) struct Settings {
     pub(crate) seed: u32,
     pub(crate) members: &'static [&'static str],
-    /// The resources in the configuration. The rounds need all of them.
+    /// The resources in the configuration.
     pub(crate) resources: &'static [&'static str],
     pub(crate) uses_pgbouncer: bool,
     pub(crate) has_groups: bool,
@@ -50,11 +50,18 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn from_environment() -> Self {
         let limit = Duration::from_secs(variable("HASTMON_SOAK_LIMIT").unwrap_or(60));
+        let names = variable("HASTMON_SOAK_RESOURCES").unwrap_or_else(|| "db,cache,web".to_owned());
+        let known = |name: &str| RESOURCES.into_iter().find(|known| *known == name).expect("a resource's name");
+        let resources: &[&str] = names.split(',').map(known).collect::<Vec<_>>().leak();
         Self {
             seed: variable("HASTMON_TEST_SEED").unwrap_or(1),
-            members: if variable("HASTMON_TEST_COPIES") == Some(3) { &["a", "b", "c"] } else { &["a", "b", "w"] },
-            resources: &RESOURCES,
-            uses_pgbouncer: variable("HASTMON_SOAK_PGBOUNCER") != Some(0),
+            members: match (variable::<u8>("HASTMON_SOAK_PAIR"), variable::<u8>("HASTMON_TEST_COPIES")) {
+                (Some(1), _) => &["a", "b"],
+                (_, Some(3)) => &["a", "b", "c"],
+                _ => &["a", "b", "w"],
+            },
+            resources,
+            uses_pgbouncer: resources.contains(&"db") && variable("HASTMON_SOAK_PGBOUNCER") != Some(0),
             has_groups: variable("HASTMON_SOAK_CGROUPS") != Some(0),
             line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),
             commands: variable("HASTMON_SOAK_COMMANDS").unwrap_or_default(),
@@ -69,6 +76,20 @@ impl Settings {
                 failover: Duration::from_secs(25),
             },
         }
+    }
+
+    pub(crate) fn has(&self, resource: &str) -> bool {
+        self.resources.contains(&resource)
+    }
+
+    pub(crate) fn is_pair(&self) -> bool {
+        self.members.len() == 2
+    }
+
+    /// Picks one of the `preferred` resources that this run has, or else any of its resources.
+    pub(crate) fn pick_resource(&self, random: &mut Random, preferred: &[&'static str]) -> &'static str {
+        let present: Vec<_> = preferred.iter().copied().filter(|resource| self.has(resource)).collect();
+        random.pick(if present.is_empty() { self.resources } else { &present })
     }
 }
 
@@ -89,6 +110,10 @@ impl<T> Choice<T> {
         Self(allowed.flat_map(|it| std::iter::repeat_n(it, entry(it).1)).collect())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The entry for a round, if the rounds take the entries in turn.
     pub(crate) fn in_turn(&self, number: u32) -> &'static T {
         assert!(!self.0.is_empty(), "none of the names suits this cluster");
@@ -96,6 +121,7 @@ impl<T> Choice<T> {
     }
 
     pub(crate) fn pick(&self, random: &mut Random) -> &'static T {
+        assert!(!self.0.is_empty(), "none of the names suits this cluster");
         random.pick(&self.0)
     }
 }

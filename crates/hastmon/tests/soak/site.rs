@@ -17,7 +17,10 @@ use crate::support::hosts::Hosts;
 /// The host of the clients and of PgBouncer. No fault strikes it.
 pub(crate) const CLIENT_HOST: &str = "x";
 pub(crate) const WITNESS: &str = "w";
-pub(crate) const RESOURCES: [&str; 3] = ["db", "cache", "web"];
+/// All resources that a run can select.
+pub(crate) const RESOURCES: [&str; 6] = ["db", "cache", "web", "wiki", "shop", SHARED];
+/// The resource whose address may be on both hosts of a pair during a fault.
+pub(crate) const SHARED: &str = "vip";
 
 /// The address of a host, or the floating address of a resource.
 pub(crate) fn address(name: &str) -> Ipv4Addr {
@@ -74,6 +77,11 @@ impl Site {
     /// The first node that has the address of a resource.
     pub(crate) fn holder(&self, resource: &str) -> Option<&Machine> {
         self.nodes().find(|node| has_address(&node.routes(), resource))
+    }
+
+    /// The nodes that have the address of a resource.
+    pub(crate) fn holders(&self, resource: &str) -> Vec<&'static str> {
+        self.nodes().filter(|node| has_address(&node.routes(), resource)).map(|node| node.name).collect()
     }
 
     /// Drops the traffic between two hosts until `heal` is called.

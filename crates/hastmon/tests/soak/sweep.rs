@@ -17,6 +17,7 @@
 //! | `HASTMON_SWEEP_NAMES` | the settings to try, separated by commas (all) |
 //! | `HASTMON_SWEEP_PART` | `2/3` for the second of every three cases (`1/1`) |
 
+mod mariadb;
 mod postgresql;
 mod redis;
 
@@ -85,6 +86,12 @@ fn wrong_postgresql_settings() {
 #[ignore = "belongs to the long tier"]
 fn flipped_redis_settings() {
     sweep::<redis::Redis>();
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn wrong_mariadb_settings() {
+    sweep::<mariadb::Mariadb>();
 }
 
 fn sweep<S: Server>() {

@@ -6,14 +6,14 @@ use std::time::Duration;
 use crate::machine::Machine;
 use crate::protocols::Redis;
 use crate::report::Check;
-use crate::site::{RESOURCES, Site, has_address};
+use crate::site::{RESOURCES, SHARED, Site, has_address};
 use crate::waiting::{Repeater, now};
 
 const ADDRESS_INTERVAL: Duration = Duration::from_millis(50);
 const REDIS_INTERVAL: Duration = Duration::from_millis(400);
 const REDIS_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A moment at which two hosts had the same resource.
+/// A moment at which two hosts had the same resource, or at which a file was damaged.
 pub(crate) struct Sighting {
     pub(crate) at: Duration,
     pub(crate) check: Check,
@@ -63,6 +63,10 @@ impl Watch {
         self.threads.clear();
     }
 
+    pub(crate) fn add(&self, check: Check, what: String) {
+        self.seen.lock().unwrap().sightings.push(Sighting { at: now(), check, what, is_excused: false });
+    }
+
     pub(crate) fn has_seen(&self, check: Check) -> bool {
         self.seen.lock().unwrap().sightings.iter().any(|sighting| sighting.check == check && !sighting.is_excused)
     }
@@ -90,7 +94,7 @@ fn addresses_on_two(site: &Site) -> Vec<Sighting> {
         let what = address_of(resource);
         confirm(Check::TwoAddresses, &what, &holders, |node| has_address(&node.routes(), resource))
     };
-    RESOURCES.into_iter().filter_map(on_two).collect()
+    RESOURCES.into_iter().filter(|resource| *resource != SHARED).filter_map(on_two).collect()
 }
 
 /// Two hosts count only if the first still has the resource after the second was seen.
