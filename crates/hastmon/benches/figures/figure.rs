@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) struct ManyOptions {
     pub(crate) resources: usize,
     pub(crate) watch: Duration,
+    /// The other product that is measured, if any.
+    pub(crate) peer: Option<Peer>,
 }
 
 /// One line of the table.
@@ -24,13 +26,25 @@ pub(crate) enum Peer {
     Sentinel,
     Patroni,
     PatroniDefaults,
+    Lsyncd,
+    Galera,
+    /// MariaDB's semi-synchronous replication without a manager.
+    Semisync,
 }
 
 impl Peer {
     pub(crate) fn named(name: &str) -> Option<Peer> {
-        [Peer::Keepalived, Peer::Sentinel, Peer::Patroni, Peer::PatroniDefaults]
-            .into_iter()
-            .find(|peer| peer.name() == name)
+        [
+            Peer::Keepalived,
+            Peer::Sentinel,
+            Peer::Patroni,
+            Peer::PatroniDefaults,
+            Peer::Lsyncd,
+            Peer::Galera,
+            Peer::Semisync,
+        ]
+        .into_iter()
+        .find(|peer| peer.name() == name)
     }
 
     pub(crate) fn name(self) -> String {
@@ -39,7 +53,11 @@ impl Peer {
 
     /// The peer whose measurements apply to this one.
     pub(crate) fn product(self) -> Peer {
-        if self == Peer::PatroniDefaults { Peer::Patroni } else { self }
+        match self {
+            Peer::PatroniDefaults => Peer::Patroni,
+            Peer::Semisync => Peer::Galera,
+            other => other,
+        }
     }
 }
 

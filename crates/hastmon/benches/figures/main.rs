@@ -25,16 +25,38 @@ mod clients;
 #[expect(dead_code, reason = "the figures use a part of what the tests use")]
 mod database;
 #[cfg(test)]
+#[path = "../../tests/soak/groups.rs"]
+#[expect(dead_code, reason = "the figures use a part of what the tests use")]
+mod groups;
+#[cfg(test)]
+#[path = "../../tests/soak/machine.rs"]
+#[expect(dead_code, reason = "the figures use a part of what the tests use")]
+mod machine;
+#[cfg(test)]
+#[path = "../../tests/soak/shop.rs"]
+mod shop;
+#[cfg(test)]
+#[path = "../../tests/soak/site.rs"]
+#[expect(dead_code, reason = "the figures use a part of what the tests use")]
+mod site;
+#[cfg(test)]
 #[path = "../../tests/support/mod.rs"]
 #[expect(dead_code, reason = "the figures use a part of what the tests use")]
 mod support;
+#[cfg(test)]
+#[path = "../../tests/soak/waiting.rs"]
+mod waiting;
 
+#[cfg(test)]
+mod booted;
 #[cfg(test)]
 mod client_view;
 #[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod costs;
+#[cfg(test)]
+mod directory;
 #[cfg(test)]
 mod failover;
 #[cfg(test)]
@@ -48,9 +70,13 @@ mod idle_host;
 #[cfg(test)]
 mod keepalived;
 #[cfg(test)]
+mod mariadb;
+#[cfg(test)]
 mod network;
 #[cfg(test)]
 mod overload;
+#[cfg(test)]
+mod pair;
 #[cfg(test)]
 mod patroni;
 #[cfg(test)]

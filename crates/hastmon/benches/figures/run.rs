@@ -20,6 +20,9 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
         postgresql::MEASUREMENTS,
         crate::client_view::MEASUREMENTS,
         redis::MEASUREMENTS,
+        crate::mariadb::MEASUREMENTS,
+        crate::directory::MEASUREMENTS,
+        crate::pair::MEASUREMENTS,
         crate::idle_host::MEASUREMENTS,
         costs::MEASUREMENTS,
         programs::MEASUREMENTS,
@@ -30,7 +33,7 @@ fn measurements() -> impl Iterator<Item = &'static Measurement> {
     .flatten()
 }
 
-const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived|sentinel|patroni|patroni-defaults]... [--runs N] [--resources N]... [--watch SECONDS] [--list] [WORD...]";
+const USAGE: &str = "[--programs NAME=DIR]... [--peer keepalived|sentinel|patroni|patroni-defaults|lsyncd|galera|semisync]... [--runs N] [--resources N]... [--watch SECONDS] [--list] [WORD...]";
 
 /// The subject of one table column.
 #[derive(Clone, Debug)]
@@ -172,13 +175,14 @@ fn measure(options: &Options, table: &Table, at: usize, measurement: &Measuremen
 fn make(options: &Options, at: usize) {
     let measurement = measurements().nth(at).expect("a measurement");
     let values = match options.columns.last() {
-        Some((_, Measured::Peer(_))) => (measurement.peer.expect("the peer has this measurement").1)(&ManyOptions {
+        Some((_, Measured::Peer(peer))) => (measurement.peer.expect("the peer has this measurement").1)(&ManyOptions {
             resources: options.resources,
             watch: options.watch,
+            peer: Some(*peer),
         }),
         _ => {
             assert!(hastmon().exists() && hastmonctl().exists(), "{} is no program", hastmon().display());
-            (measurement.measure)(&ManyOptions { resources: options.resources, watch: options.watch })
+            (measurement.measure)(&ManyOptions { resources: options.resources, watch: options.watch, peer: None })
         }
     };
     values.iter().for_each(|value| println!("{value}"));

@@ -1,0 +1,211 @@
+//! Measures a replicated directory, under hastmon and under lsyncd. lsyncd has no delay, syncs each file, and sends to
+//! an rsync daemon, without ssh or encryption. Its first copy is made by plain rsync.
+
+use std::fs;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use crate::booted::{
+    COPY_TIMEOUT, await_ok, boot, observe_time, resource, serve, setting, standby, start_hastmon, switch_over,
+    time_until, time_without_address, work,
+};
+use crate::cluster::{host_memory_kb, median};
+use crate::figure::{Figure, Measurement, Peer};
+use crate::machine::Machine;
+use crate::site::{Site, address};
+use crate::support::time::{WAIT_TIMEOUT, pause, wait_for, wait_some_within};
+use crate::waiting::{Repeater, now};
+
+const LINE: &str = "directory /srv/tree";
+const UPLOADS: u32 = 15;
+const UPLOAD_SIZE: usize = 100_000;
+const SETTLE_TIME: Duration = Duration::from_secs(4);
+/// Commits up to 50 times a second. Each commit changes a random row, and records the time since the boot.
+const WRITER: &str = "import random, sqlite3, time
+db = sqlite3.connect('/srv/tree/app.db')
+rows = db.execute('SELECT max(rowid) FROM pages').fetchone()[0]
+while True:
+    with db:
+        db.execute('UPDATE pages SET pad = randomblob(4000) WHERE rowid = ?', [random.randint(1, rows)])
+        db.execute('UPDATE clock SET at = ?', [time.clock_gettime(time.CLOCK_BOOTTIME)])
+    time.sleep(0.02)";
+
+const fn figure(name: &'static str, unit: &'static str, goal: Option<f64>) -> Figure {
+    Figure { name, unit, goal }
+}
+
+pub(crate) const MEASUREMENTS: &[Measurement] = &[
+    Measurement {
+        figures: &[
+            figure("directory: files of 4 kB", "", None),
+            figure("directory: first copy (for lsyncd, by plain rsync)", "s", None),
+            figure("directory: upload on the standby, median", "ms", Some(1000.0)),
+            figure("directory: upload on the standby, slowest of 15", "ms", Some(1000.0)),
+            figure("directory: idle CPU of the busier host", "%", Some(0.2)),
+            figure("directory: peak memory of a host", "MB", Some(200.0)),
+            figure("directory: added pause of a planned move", "s", Some(2.0)),
+            figure("directory: added pause of a power loss", "s", Some(0.5)),
+        ],
+        measure: |_| with_hastmon(),
+        peer: Some((Peer::Lsyncd, |_| with_lsyncd())),
+    },
+    Measurement {
+        figures: &[
+            figure("busy SQLite: size", "MB", None),
+            figure("busy SQLite: age of the standby's copy, median", "s", None),
+            figure("busy SQLite: age of the standby's copy, highest", "s", None),
+            figure("busy SQLite: written by hastmon on the primary", "MB/s", None),
+            figure("busy SQLite: written on the standby", "MB/s", None),
+        ],
+        measure: |_| busy_sqlite(),
+        peer: None,
+    },
+];
+
+fn file_count() -> u32 {
+    setting("HASTMON_BENCH_FILES", 100_000)
+}
+
+/// Hosts of which the first has `count` files, 100 in each directory.
+fn hosts(count: u32) -> Arc<Site> {
+    let site = boot(&["a", "b", "w"]);
+    site.nodes().for_each(|node| work(node, "mkdir /srv/tree"));
+    for number in 0..count {
+        let directory = site.machine("a").path(&format!("/srv/tree/{}", number / 100));
+        if number % 100 == 0 {
+            fs::create_dir(&directory).unwrap();
+        }
+        fs::write(directory.join(number.to_string()), number.to_le_bytes().repeat(1000)).unwrap();
+    }
+    work(site.machine("a"), "sync -f /srv");
+    Arc::new(site)
+}
+
+/// The seconds until `copy` has put all files on the disk of b.
+fn first_copy(site: &Site, copy: impl FnOnce()) -> f64 {
+    let began = now();
+    copy();
+    work(site.machine("b"), "sync -f /srv");
+    let took = now() - began;
+    work(site.machine("b"), &format!("[ $(find /srv/tree/[0-9]* -type f | wc -l) = {} ]", file_count()));
+    took.as_secs_f64()
+}
+
+/// Runs `measure`, and also returns the most memory in MB that the processes of one node had in a sample meanwhile.
+fn with_peak_memory<T>(site: &Arc<Site>, measure: impl FnOnce() -> T) -> (T, f64) {
+    let peak = Arc::new(Mutex::new(0.0_f64));
+    let (site, shared) = (Arc::clone(site), Arc::clone(&peak));
+    let sampler = Repeater::start(Duration::from_millis(500), move || {
+        let mut peak = shared.lock().unwrap();
+        *peak = site.nodes().map(|node| host_memory_kb(&node.processes()) / 1e3).fold(*peak, f64::max);
+    });
+    let result = measure();
+    drop(sampler);
+    (result, *peak.lock().unwrap())
+}
+
+fn with_hastmon() -> Vec<f64> {
+    let site = hosts(file_count());
+    start_hastmon(&site, &(resource("wiki", LINE) + &resource("web", "")));
+    let ((figures, planned), memory) = with_peak_memory(&site, || {
+        time_until(|| site.holders("wiki") == ["a"]);
+        let figures = after_first_copy(&site, first_copy(&site, || await_ok(&site, COPY_TIMEOUT)));
+        let [with, without] =
+            ["wiki", "web"].map(|name| time_without_address(&site, name, || switch_over(&site, name)));
+        await_ok(&site, COPY_TIMEOUT);
+        (figures, with - without)
+    });
+    if site.holders("web") != site.holders("wiki") {
+        switch_over(&site, "web");
+    }
+    pause(SETTLE_TIME);
+    let (site, primary, other) = (&*site, site.holder("wiki").unwrap(), standby(&site, "wiki").name);
+    primary.power_off();
+    let [with, without] = thread::scope(|scope| {
+        let waits = ["wiki", "web"].map(|name| scope.spawn(move || time_until(|| site.holders(name) == [other])));
+        waits.map(|wait| wait.join().unwrap())
+    });
+    [figures, vec![memory, planned, with - without]].concat()
+}
+
+fn with_lsyncd() -> Vec<f64> {
+    let site = hosts(file_count());
+    let (a, b, target) = (site.machine("a"), site.machine("b"), format!("{}::tree/", address("b")));
+    b.save("/srv/rsyncd.conf", "uid = 0\ngid = 0\nreverse lookup = no\n[tree]\npath = /srv/tree\nread only = no\n");
+    serve(b, "rsync --daemon --no-detach --config=/srv/rsyncd.conf");
+    wait_for("rsync listens", || a.run(&["rsync", &target], WAIT_TIMEOUT).0 == Some(0));
+    let rsync = "rsync = { archive = true, acls = true, xattrs = true, _extra = { '--fsync' } }";
+    let sync = format!("sync {{ default.rsync, source = '/srv/tree', target = '{target}', delay = 0, {rsync} }}");
+    a.save("/srv/lsyncd.conf", &format!("settings {{ nodaemon = true, logfile = '/srv/lsyncd.log' }}\n{sync}\n"));
+    let (figures, memory) = with_peak_memory(&site, || {
+        let copy = first_copy(&site, || work(a, &format!("rsync -aHAXS /srv/tree/ {target}")));
+        serve(a, "lsyncd /srv/lsyncd.conf");
+        wait_some_within(COPY_TIMEOUT, "lsyncd is ready", || a.read("/srv/lsyncd.log").find("finished"));
+        after_first_copy(&site, copy)
+    });
+    [figures, vec![memory]].concat()
+}
+
+/// The figures up to the idle cost.
+fn after_first_copy(site: &Site, copy: f64) -> Vec<f64> {
+    let nodes = [site.machine("a"), site.machine("b")];
+    pause(SETTLE_TIME);
+    let before = nodes.map(ticks);
+    pause(observe_time());
+    let idle = (ticks(nodes[0]) - before[0]).max(ticks(nodes[1]) - before[1]) / observe_time().as_secs_f64();
+    let upload = |number: u32| {
+        let (file, text) = (format!("/srv/tree/0/upload-{number}"), "x".repeat(UPLOAD_SIZE));
+        // The pauses differ, so that the uploads do not follow a timer of the copier.
+        pause(Duration::from_millis(200) + Duration::from_millis(17) * number);
+        nodes[0].save(&file, &text);
+        time_until(|| nodes[1].read(&file) == text) * 1e3
+    };
+    let delays: Vec<f64> = (0..UPLOADS).map(upload).collect();
+    vec![file_count().into(), copy, median(delays.clone()), delays.into_iter().fold(0.0, f64::max), idle]
+}
+
+/// The processor time of a host in hundredths of a second, including threads and children that have ended.
+fn ticks(node: &Machine) -> f64 {
+    let of_process = |pid: i32| -> f64 {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(4).map(|field| field.parse::<f64>().unwrap()).sum()
+    };
+    node.processes().into_iter().map(of_process).sum()
+}
+
+/// The MB that the processes of a host, other than `except`, and their ended children have written to files.
+fn written(node: &Machine, except: i32) -> f64 {
+    let of_process = |pid: i32| -> Option<f64> {
+        let text = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
+    };
+    node.processes().into_iter().filter(|pid| *pid != except).filter_map(of_process).sum::<f64>() / 1e6
+}
+
+fn busy_sqlite() -> Vec<f64> {
+    let (site, megabytes) = (hosts(0), setting("HASTMON_BENCH_SQLITE_MB", 1000));
+    let (a, b) = (site.machine("a"), site.machine("b"));
+    let pages = format!("SELECT randomblob(4000) AS pad FROM generate_series(1, {})", megabytes * 244);
+    let sql = format!("CREATE TABLE clock AS SELECT 0 AS at; CREATE TABLE pages AS {pages}; PRAGMA journal_mode = WAL");
+    work(a, &format!("sqlite3 /srv/tree/app.db '{sql}'"));
+    start_hastmon(&site, &resource("wiki", LINE));
+    await_ok(&site, COPY_TIMEOUT);
+    let writer = a.begin(&["python3", "-c", WRITER]);
+    let age = || {
+        pause(Duration::from_millis(250));
+        // This way of reading takes no lock, and creates no file on the standby.
+        let (_, text) = b.run(&["sqlite3", "file:/srv/tree/app.db?immutable=1", "SELECT at FROM clock"], WAIT_TIMEOUT);
+        text.trim().parse::<f64>().ok().filter(|at| *at > 0.0).map(|at| now().as_secs_f64() - at)
+    };
+    wait_some_within(WAIT_TIMEOUT * 5, "the standby has a commit", age);
+    let (began, before, mut ages) = (now(), [a, b].map(|node| written(node, writer.pid)), Vec::<f64>::new());
+    // Whole rounds are measured, so this ends when the standby has just received one.
+    while now() < began + observe_time() || !matches!(ages[..], [.., earlier, later] if later < earlier) {
+        assert!(now() < began + COPY_TIMEOUT && writer.wait(Duration::ZERO).is_none(), "{}", writer.output());
+        ages.extend(age());
+    }
+    let rate = |node, before: f64| (written(node, writer.pid) - before) / (now() - began).as_secs_f64();
+    let highest = ages.iter().copied().fold(0.0, f64::max);
+    vec![megabytes.into(), median(ages), highest, rate(a, before[0]), rate(b, before[1])]
+}
