@@ -39,6 +39,8 @@ pub(crate) struct HostFacts {
     pub(crate) network: Option<String>,
     /// A `require` line that this node does not meet.
     pub(crate) requirement: Option<Message>,
+    /// An unmet requirement bars even the last node, as with `allow_address_on_both`.
+    pub(crate) is_requirement_strict: bool,
     /// A `require` line has no result yet.
     pub(crate) awaits_requirements: bool,
     /// `parts` or `network` may be about to report a fault.
@@ -120,6 +122,9 @@ pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
     }
     if let Some(why) = &host.copy.bar {
         return Eligibility::Barred(Reason::new(NoTakeover::Data, Message::public(why)));
+    }
+    if let Some(why) = host.requirement.as_ref().filter(|_| host.is_requirement_strict) {
+        return Eligibility::Barred(why.clone().into());
     }
     if let Some(why) = script.not_ready {
         let why = Reason::new(NoTakeover::NotReady, why.to_string());

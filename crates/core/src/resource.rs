@@ -50,6 +50,7 @@ pub(crate) use context::{Context, NodeShared};
 use failover::detect::FailureDetector;
 pub(crate) use failover::eligibility::TakeoverStatus;
 use failover::failback::Failback;
+use failover::pair::PeerWatch;
 use failover::start_slot::StartSlot;
 use health::Health;
 use inbound::Inbound;
@@ -100,6 +101,7 @@ pub struct Supervisor {
     primary: Option<ConnId>,
     /// Detects the loss of the primary.
     detector: FailureDetector,
+    peer_watch: PeerWatch,
     /// When a witness reported that the lease was released while the primary was still connected. The primary's own
     /// message may still be in transit.
     release_reported_at: Option<Instant>,
@@ -162,6 +164,7 @@ impl Supervisor {
             secrets: KeyRotation::default(),
             primary: None,
             detector: FailureDetector::default(),
+            peer_watch: PeerWatch::default(),
             release_reported_at: None,
             failback: Failback::default(),
             complaints: Complaints::default(),
@@ -280,8 +283,15 @@ impl Supervisor {
             self.cut_off_at(),
             self.replicas.as_deref().and_then(Replicas::deadline),
         ];
-        let of_others =
-            [primary, peers, handshake, self.detector.next_check, self.next_complaint_at(), self.fence_deadline()];
+        let of_others = [
+            primary,
+            peers,
+            handshake,
+            self.detector.next_check,
+            self.peer_watch.next_check,
+            self.next_complaint_at(),
+            self.fence_deadline(),
+        ];
         let of_steps = [switchover, self.inbound.pause().ends(), self.start_slot.deadline(), self.health.deadline()];
         let of_alerts = [self.pause_state.too_long_at, self.missing_alert.deadline(), self.down_alert.deadline()];
         of_worker.into_iter().chain(of_others).chain(of_steps).chain(of_alerts).flatten().min()
@@ -312,6 +322,7 @@ impl Supervisor {
         self.check_pause(cx);
         self.check_health(cx);
         self.check_replication(cx);
+        self.check_pair(cx);
         self.apply_witness_change(cx);
         self.check_primary_silence(cx);
         self.check_fencing(cx);

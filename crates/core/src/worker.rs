@@ -28,7 +28,7 @@ use crate::hooks::failures::part_faults;
 use crate::hooks::started_by::StartedBy;
 use crate::hooks::{Exit, FinishedHook, Hook, HookAction};
 use crate::lease::timing;
-use crate::lease::two_node::is_fenced_pair;
+use crate::lease::two_node::{ORPHANED_ADDRESS_TIME, is_fenced_pair};
 use crate::lease::{AssumedVote, FOREVER};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -295,7 +295,15 @@ impl Worker {
         let Some((permit, snapshot)) = valid_permit.zip(self.policy.await_daemon.as_ref()) else {
             return self.exit_without_daemon(now);
         };
-        let until = if snapshot.is_forced { now + self.resource().lease.max(MIN_RESTART_TIME) } else { FOREVER };
+        // A pause or a planned restart has extended the permit, and makes the standby wait.
+        let is_extended = permit.until > now + self.resource().lease;
+        let until = if snapshot.is_forced {
+            now + self.resource().lease.max(MIN_RESTART_TIME)
+        } else if self.resource().may_be_on_both() && snapshot.assumed_vote.is_none() && !is_extended {
+            now + ORPHANED_ADDRESS_TIME
+        } else {
+            FOREVER
+        };
         self.daemon = DaemonStatus::Awaited(until);
         let unrenewed_for = timing::terms(self.resource()).lease.saturating_sub(permit.until.since(now));
         let is_fenced = is_fenced_pair(self.resource()) && !matches!(snapshot.assumed_vote, Some(AssumedVote::Off(_)));

@@ -8,6 +8,7 @@
 //! `docs/lease.md` states the rules, the assumptions and the safety argument, including pauses, membership changes,
 //! fencing and two-node clusters.
 
+pub mod casting_vote;
 pub mod claim;
 pub mod holder;
 pub mod in_sync;

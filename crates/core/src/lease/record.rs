@@ -27,6 +27,8 @@ const PINNED_LINE: &str = "kept yes\n";
 const ONLY_COPY_LINE: &str = "only_copy yes\n";
 /// The prefix of the line that marks a vote as pinned for a timed pause. A number of milliseconds follows.
 const PINNED_FOR_PREFIX: &str = "kept_ms ";
+/// The line of a durable casting vote. It precedes the holder.
+const CASTING_VOTE_LINE: &str = "casting_vote yes\n";
 /// How many bytes of the SHA256 are stored. The checksum protects only against accidental damage.
 const CHECKSUM_SIZE: usize = 16;
 const CHECKSUM_NAME: &str = "sha256 ";
@@ -51,6 +53,8 @@ pub struct VoteRecord {
     pub pinned_for: Option<Duration>,
     /// The pin ends when the in-sync set has a member other than the holder.
     pub is_only_copy: bool,
+    /// This one of two nodes may start the resource without the other. Earlier releases read such a record as damaged.
+    pub has_casting_vote: bool,
     /// The in-sync set of a replicated resource. Earlier releases read a record that has one as damaged.
     pub in_sync: Option<InSyncSet>,
 }
@@ -89,9 +93,11 @@ impl VoteRecord {
             (true, None) => PINNED_LINE.to_string(),
             (true, Some(span)) => format!("{PINNED_FOR_PREFIX}{}\n", ms(span)),
         };
+        let casting = if self.has_casting_vote { CASTING_VOTE_LINE } else { "" };
         // The names come last, so that they need no quoting, whatever they contain.
         let (epoch, hold_ms) = (self.epoch, ms(self.hold));
-        let mut text = format!("{TITLE}{VERSION}\nepoch {epoch}\nhold_ms {hold_ms}\n{kept}holder {}\n", self.holder);
+        let mut text =
+            format!("{TITLE}{VERSION}\nepoch {epoch}\nhold_ms {hold_ms}\n{kept}{casting}holder {}\n", self.holder);
         for voter in self.voters.iter() {
             // Writing to a String cannot fail. No name contains a line break.
             let _ = writeln!(text, "voter {voter}");
@@ -133,6 +139,8 @@ impl VoteRecord {
                 (Some(Duration::from_millis(ms.parse().ok()?)), fields)
             }
         };
+        let (has_casting_vote, fields) =
+            fields.strip_prefix(CASTING_VOTE_LINE).map_or((false, fields), |fields| (true, fields));
         let (fields, in_sync) = match fields.find("\nin_sync ").and_then(|at| fields.split_at_checked(at + 1)) {
             Some((fields, set)) => (fields, Some(parse_set(set)?)),
             None => (fields, None),
@@ -148,6 +156,7 @@ impl VoteRecord {
             pinned: pinned || pinned_for.is_some(),
             pinned_for,
             is_only_copy,
+            has_casting_vote,
             in_sync,
         })
         .filter(|record| !record.holder.is_empty() || record.hold.is_zero())
@@ -243,6 +252,7 @@ mod tests {
             pinned: false,
             pinned_for: None,
             is_only_copy: false,
+            has_casting_vote: false,
             in_sync: None,
         }
     }
@@ -363,7 +373,7 @@ mod tests {
         ) {
             let hold = Duration::from_millis(if holder.is_empty() { 0 } else { hold_ms.into() });
             let pinned_for = kept.flatten().map(|ms| Duration::from_millis(ms.into()));
-            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for, is_only_copy: kept == Some(None) && epoch % 2 == 0, in_sync: None };
+            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for, is_only_copy: kept == Some(None) && epoch % 2 == 0, has_casting_vote: false, in_sync: None };
             prop_assert_eq!(VoteRecord::from_text(&record.to_text()), Ok(record));
         }
 
@@ -376,7 +386,7 @@ mod tests {
         fn no_record_exceeds_the_size_limit(holder in "[a-z]{255}", epoch: u64, hold_ms: u64) {
             let names = (0..MAX_NODES).map(|number| format!("{number:x>MAX_NAME_LEN$}"));
             let (hold, voters) = (Duration::from_millis(hold_ms), Voters::new(names));
-            let record = VoteRecord { holder, epoch, hold, voters, pinned: true, pinned_for: Some(hold), is_only_copy: false, in_sync: None };
+            let record = VoteRecord { holder, epoch, hold, voters, pinned: true, pinned_for: Some(hold), is_only_copy: false, has_casting_vote: false, in_sync: None };
             prop_assert!(record.to_text().len() <= MAX_TEXT_LEN);
         }
     }

@@ -34,7 +34,8 @@ pub(crate) fn renewal_overdue_after(resource: &Resource) -> Duration {
 /// more connection attempt and its handshake.
 pub fn tolerated_blackout(resource: &Resource) -> Duration {
     let heartbeat = resource.heartbeat_interval;
-    resource.lease.saturating_sub(heartbeat + heartbeat / HURRY_DIVISOR * 3 / 2)
+    let limit = if resource.may_be_on_both() { silence_limit(resource) } else { resource.lease };
+    limit.saturating_sub(heartbeat + heartbeat / HURRY_DIVISOR * 3 / 2)
 }
 
 /// The lease time and the stop budget of this resource.
@@ -62,12 +63,16 @@ pub const fn complaints_needed(resource: &Resource) -> u32 {
 /// How long a secondary must hear no primary before it takes over on its own. This is never longer than a primary
 /// continues without replies.
 pub fn silence_limit(resource: &Resource) -> Duration {
+    if resource.may_be_on_both() {
+        let heartbeat = resource.heartbeat_interval;
+        return resource.lease.saturating_sub(heartbeat).max(heartbeat * MIN_SILENT_BEATS);
+    }
     (resource.heartbeat_interval * resource.complaint_count.max(MIN_SILENT_BEATS)).min(resource.lease)
 }
 
 /// How long after its last renewal the votes of a primary that has lost power become free.
 pub fn votes_free_after(resource: &Resource) -> Duration {
-    with_drift(terms(resource).hold())
+    if resource.may_be_on_both() { silence_limit(resource) } else { with_drift(terms(resource).hold()) }
 }
 
 /// The approximate time from the last sign of a primary that has lost power until another node begins to start the

@@ -2,12 +2,19 @@
 //! this module decides whether a resource has two nodes, and how its lease and votes change if one node can fence the
 //! other.
 
-use crate::config::{MAX_DURATION, Resource};
+use crate::config::{MAX_DURATION, PairMode, Resource};
 use crate::time::Duration;
 
 /// The delay between the fencing attempts of successive nodes, in heartbeats. The node that would take over first
 /// fences first, and the others learn in the meantime that fencing is in progress.
 pub(crate) const FENCE_STAGGER_BEATS: u32 = 2;
+
+/// With `allow_address_on_both`: the longest time between two attempts to reach a missing peer. A standby whose attempt
+/// is refused waits as long again for the primary's daemon to be restarted.
+pub(crate) const PEER_RETRY_TIME: Duration = Duration::from_millis(250);
+/// With `allow_address_on_both`: how long a worker keeps the addresses after the death of its daemon. The standby has
+/// them by then.
+pub(crate) const ORPHANED_ADDRESS_TIME: Duration = PEER_RETRY_TIME.saturating_mul(3);
 
 /// How much earlier the holder fences its peer when two nodes lose contact, so that the peer is off before its own
 /// attempt is due. The two nodes may notice the loss up to two heartbeats apart.
@@ -39,7 +46,7 @@ pub(crate) fn is_fenced_pair(settings: &Resource) -> bool {
 
 /// Whether voters pin the votes that they give, so that a missing holder must be fenced before another node starts the
 /// resource. Two nodes with a fence script always do, whatever `fence_required` says, because the remaining node cannot
-/// win without fencing anyway.
+/// win without fencing anyway. With `primary_needs_peer off`, the pin lets the holder continue alone.
 pub(crate) fn pins_votes(settings: &Resource) -> bool {
-    settings.fence_required || is_fenced_pair(settings)
+    settings.fence_required || is_fenced_pair(settings) || settings.pair_mode() == Some(PairMode::PrimaryContinues)
 }

@@ -26,7 +26,7 @@ pub(crate) struct Poll<'a> {
     pub(crate) voters: usize,
     /// The votes that another node needs for a lease, including its own.
     pub(crate) needed: usize,
-    /// The resource has `only_copy_needs_quorum off`.
+    /// The resource has `only_copy_needs_quorum off` or `primary_needs_peer off`.
     pub(crate) pins_only_copy: bool,
 }
 

@@ -138,6 +138,7 @@ impl Vote {
             pinned: pin,
             pinned_for,
             is_only_copy: self.is_only_copy(),
+            has_casting_vote: false,
             in_sync: None,
         }
     }
@@ -270,6 +271,7 @@ impl Voter {
                     pinned: false,
                     pinned_for: None,
                     is_only_copy: false,
+                    has_casting_vote: false,
                     in_sync: None,
                 }
             }
@@ -691,6 +693,7 @@ impl Voter {
             pinned: false,
             pinned_for: None,
             is_only_copy: false,
+            has_casting_vote: false,
             in_sync: None,
         })
     }

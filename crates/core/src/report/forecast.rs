@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use crate::config::Resource;
 use crate::lease::Voters;
 use crate::lease::timing;
-use crate::lease::two_node::is_fenced_pair;
+use crate::lease::two_node::{ORPHANED_ADDRESS_TIME, is_fenced_pair};
 use crate::resource::inbound::SILENT_BEATS;
 use crate::role::steady_plan::REST_BEATS;
 use crate::time::Duration;
@@ -63,18 +63,18 @@ pub struct NodeSettings {
 /// Computes the forecast from the local settings and from `nodes`, the settings of each node.
 pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
     let voters = Voters::of(resource);
-    // With two nodes and fencing, the vote of a node that is known to be off is not needed.
-    let is_fenced_pair = is_fenced_pair(resource);
+    // With two nodes and fencing, or with `allow_address_on_both`, the vote of a lost node is not needed.
+    let needs_one_vote = is_fenced_pair(resource) || resource.may_be_on_both();
     let nodes_with = |is: fn(Role) -> bool| {
         nodes.iter().filter(|node| is(node.role_on_start)).map(|node| node.name.clone()).collect::<Vec<_>>()
     };
     let witnesses: Vec<String> = nodes_with(|role| role == Role::Witness);
     let eligible_nodes: Vec<String> = nodes_with(|role| role != Role::Witness);
-    let votes_left = if is_fenced_pair { 1 } else { voters.len() - voters.quorum() };
+    let votes_left = if needs_one_vote { 1 } else { voters.len() - voters.quorum() };
     let why_no_failover = match (voters.len(), eligible_nodes.as_slice()) {
         (1, _) => Some("there is no other node: add one, and a witness"),
         (_, [] | [_]) => Some("no other node can run it: give another node the role secondary"),
-        (2, _) if !is_fenced_pair => Some("one of two nodes has no majority: add a witness, or fence"),
+        (2, _) if !needs_one_vote => Some("one of two nodes has no majority: add a witness, or fence"),
         _ if !resource.auto_takeover => Some("auto_takeover is off: an operator has to take over"),
         _ => None,
     };
@@ -83,10 +83,16 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
     let mut warnings = Vec::new();
     match voters.len() {
         1 => warnings.push(format!("{} is the only node: nobody can take over.", voters)),
-        2 if is_fenced_pair => {}
+        2 if needs_one_vote => {}
+        2 if resource.pair_mode().is_some() => warnings.push(format!(
+            "There are two nodes only ({voters}): when the primary fails, switch it off and run on the other: hastmonctl role \
+             --force primary {}. For automatic failover, add a third host that only votes (witness NAME ADDRESS).",
+            resource.name
+        )),
         2 => warnings.push(format!(
             "There are two nodes only ({voters}): when one of them fails, the other has no majority and stops the resource too. \
-             Add a third host that only votes (witness NAME ADDRESS), or a script that switches the other one off (fence PATH)."
+             Add a third host that only votes (witness NAME ADDRESS), or a script that switches the other one off (fence PATH). \
+             With `primary_needs_peer off`, the loss of the standby stops nothing."
         )),
         many if many % 2 == 0 => {
             warnings.push(format!("{many} nodes tolerate no more failures than {} nodes: {votes_left} may fail.", many - 1));
@@ -114,7 +120,7 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
         detection: timing::silence_limit(resource),
         takeover,
         tolerated_blackout: timing::tolerated_blackout(resource),
-        after_killed_daemon: takeover,
+        after_killed_daemon: if resource.may_be_on_both() { takeover.min(ORPHANED_ADDRESS_TIME) } else { takeover },
         longest_interruption: takeover.saturating_add(resource.start_timeout),
         standby_fenced: timing::fenced_after(resource, Role::Secondary),
         nodes: resource.nodes.clone(),

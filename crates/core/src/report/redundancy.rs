@@ -100,11 +100,14 @@ impl Redundancy {
 }
 
 /// Returns the number of votes that a primary needs now. With two nodes, one vote is enough if the peer is off or can
-/// be fenced.
+/// be fenced, or if this node may run the resource alone.
 pub(crate) fn votes_needed(supervisor: &Supervisor) -> u32 {
     let settings = supervisor.settings();
-    let majority =
-        if is_fenced_pair(settings) || offline_peer(supervisor).is_some() { 1 } else { settings.nodes.len() / 2 + 1 };
+    let majority = if is_fenced_pair(settings) || supervisor.needs_no_peer() || offline_peer(supervisor).is_some() {
+        1
+    } else {
+        settings.nodes.len() / 2 + 1
+    };
     u32::try_from(majority).unwrap_or(u32::MAX)
 }
 

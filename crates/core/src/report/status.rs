@@ -31,6 +31,8 @@ use crate::wire::detail::{
 const FORCED_SUFFIX: &str =
     ": forced by an operator without a vote; the lease applies again once a quorum votes for this node";
 
+/// The suffix of the protection line with `allow_address_on_both`.
+const ON_BOTH_SUFFIX: &str = ": allow_address_on_both is on, so a partition can put the address on both hosts";
 /// The problem of a forced primary, with what ends that state.
 const FORCED_PROBLEM: &str = "forced by an operator: it stops when hastmon or the host restarts, until a quorum is back. \
     Repair or replace the missing nodes";
@@ -189,8 +191,10 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
     let known = supervisor.inbound().voter().map_or(0, Voter::highest_epoch);
     detail.epoch = held.and_then(|quorum| quorum.epoch()).unwrap_or(known);
     detail.is_forced = held.is_some_and(|quorum| quorum.is_forced());
-    detail.protection = match (detail.is_forced, &settings.fence) {
-        // No votes were obtained, so another node may hold the lease.
+    detail.continues_alone = supervisor.pair_mode().is_some();
+    detail.may_be_on_both = settings.may_be_on_both();
+    detail.protection = match (detail.is_forced || detail.may_be_on_both, &settings.fence) {
+        // No quorum is needed, so another node may hold the lease.
         (true, _) => Protection::None,
         (false, Some(_)) => Protection::LeaseAndFencing,
         (false, None) => Protection::Lease,
@@ -502,6 +506,9 @@ fn redundancy_problems(
         problems
             .push(StatusProblem::new(is_severe, describe_votes(now, supervisor, detail, reachable)).of_absence(true));
     }
+    for (is_severe, advice) in [(true, supervisor.takeover_advice(now)), (false, supervisor.reboot_advice(now))] {
+        problems.extend(advice.map(|text| StatusProblem::new(is_severe, Message::public(text)).of_absence(true)));
+    }
     let is_new = |kind: Option<NoTakeover>| match kind {
         Some(NoTakeover::StartsFailed) => !has_failed_starts,
         // A drain is planned, so it is a problem only if the resource is down.
@@ -591,7 +598,13 @@ pub(crate) fn lines(role: Role, detail: &StatusDetail) -> Vec<(String, String)> 
         if let Some(why) = &detail.why_no_votes {
             line("votes", format!("none are given: {why}"));
         }
-        let suffix = if detail.is_forced { FORCED_SUFFIX } else { "" };
+        let suffix = if detail.is_forced {
+            FORCED_SUFFIX
+        } else if detail.may_be_on_both {
+            ON_BOTH_SUFFIX
+        } else {
+            ""
+        };
         line("protection", format!("{}{suffix}", detail.protection.as_str()));
         match &detail.hardware_watchdog {
             Some(Ok(after)) => {

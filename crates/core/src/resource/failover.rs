@@ -6,6 +6,7 @@ pub(super) mod eligibility;
 pub(super) mod failback;
 mod fencing;
 pub(crate) mod outlook;
+pub(super) mod pair;
 mod part_checks;
 pub(super) mod start_slot;
 pub(super) mod witness;

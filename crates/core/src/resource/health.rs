@@ -179,6 +179,18 @@ impl Supervisor {
         self.update_probes(cx);
     }
 
+    /// Tries the requirements now, and withdraws their earlier passes.
+    pub(super) fn confirm_requirements(&mut self, cx: &mut Context<'_>) {
+        self.health.requirements.iter_mut().for_each(ProbeTracker::await_new_result);
+        self.retest_requirements(cx);
+    }
+
+    /// Whether all requirements pass, and so did their latest attempts.
+    pub(super) fn are_requirements_sound(&self) -> bool {
+        let sound = self.health.requirements.iter().filter(|tracker| tracker.report().is_sound());
+        sound.count() >= self.settings.requirements.len()
+    }
+
     /// Tries the checks again after a change that needs no restart, so that `apply` does not rely on an earlier pass.
     pub(super) fn retest_checks(&mut self, cx: &mut Context<'_>) {
         for tracker in &mut self.health.checks {

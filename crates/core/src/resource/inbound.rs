@@ -13,6 +13,7 @@ use crate::event::Event;
 use crate::fence::Fence;
 use crate::io::action::Action;
 use crate::io::ids::{ConnId, WorkerId};
+use crate::lease::casting_vote::CastingVote;
 use crate::lease::in_sync::Veto;
 use crate::lease::in_sync::voter::InSyncVoter;
 use crate::lease::record::VoteRecord;
@@ -100,6 +101,7 @@ pub(crate) struct Inbound {
     /// `None` until the vote record has been looked up.
     voter: Option<Voter>,
     in_sync: InSyncVoter,
+    pub(super) casting_vote: CastingVote,
     /// A floor that has risen is not written before this time.
     write_floor_at: Instant,
     /// The daemon is shutting down, or the resource was removed from the configuration.

@@ -5,6 +5,7 @@ use alloc::string::ToString;
 
 use super::steady::RESTART_GRACE;
 use super::{Context, Supervisor};
+use crate::config::PairMode;
 use crate::lease::two_node::is_pair;
 use crate::lease::voter::Voter;
 use crate::lease::{AssumedVote, Voters};
@@ -17,7 +18,8 @@ use crate::worker::protocol::MIN_RESTART_TIME;
 impl Supervisor {
     /// Extends the lease because the daemon is about to be replaced.
     pub(crate) fn extend_for_restart(&mut self, cx: &mut Context<'_>) {
-        if self.holds_lease(cx.now) && (self.settings.lease < MIN_RESTART_TIME || self.renew_now(cx).is_none()) {
+        let needs_pin = self.settings.lease < MIN_RESTART_TIME || self.settings.may_be_on_both();
+        if self.holds_lease(cx.now) && (needs_pin || self.renew_now(cx).is_none()) {
             self.defer(cx, RESTART_GRACE);
             self.update_active_role(cx, RoleMachine::extend_for_restart);
         }
@@ -36,6 +38,9 @@ impl Supervisor {
         let is_one_step = !before.is_empty() && before.difference(&Voters::of(&self.settings)).len() == 1;
         self.carryover.voters = is_one_step.then_some(before);
         self.carryover.assumed_voter = snapshot.assumed_vote.as_ref().map(|other| other.node().to_string());
+        if snapshot.assumed_vote.is_some() && self.pair_mode() == Some(PairMode::PrimaryContinues) {
+            self.inbound.casting_vote.take();
+        }
         if let Some(AssumedVote::Off(node)) = &snapshot.assumed_vote {
             let me = self.inbound.me().to_string();
             self.inbound.fence.listen_for(now, &me, &self.settings);

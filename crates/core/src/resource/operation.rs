@@ -86,9 +86,14 @@ impl Supervisor {
             answers.push(Answer { node, pinned_to, set: status.set.as_ref(), leads: status.leads.is_some() });
         }
         // The other of two nodes may have assumed this node's vote, unless it is known to be off.
-        let needed = if is_pair(voters) && self.assumed_peer().is_none() { 1 } else { voters / 2 + 1 };
+        let needed = if is_pair(voters) && self.assumed_peer().is_none() && !self.has_casting_vote() {
+            1
+        } else {
+            voters / 2 + 1
+        };
         let data_nodes = self.settings.data_nodes().collect();
-        unseen_primaries(&Poll { answers, data_nodes, voters, needed, pins_only_copy: self.settings.pins_only_copy() })
+        let pins_only_copy = self.settings.pins_only_copy() || self.pair_mode().is_some();
+        unseen_primaries(&Poll { answers, data_nodes, voters, needed, pins_only_copy })
     }
 
     /// Without a scope, a node must have recorded all restrictions.
@@ -125,7 +130,7 @@ impl Supervisor {
         let set = self.inbound.in_sync().newest().filter(|_| self.settings.pins_only_copy());
         let is_only_copy = set.is_some_and(|set| !set.has_member_besides(self.inbound.me()));
         let lacks_quorum = self.peer_replies().count() < self.settings.nodes.len() / 2;
-        if self.assumed_peer().is_some() || (is_only_copy && lacks_quorum) {
+        if self.assumed_peer().is_some() || ((is_only_copy || self.needs_no_peer()) && lacks_quorum) {
             1
         } else {
             self.settings.nodes.len() / 2 + 1

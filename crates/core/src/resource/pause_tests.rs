@@ -454,6 +454,7 @@ fn one_of_two_announces_its_shutdown_unless_a_third_voter_is_active() {
             pinned: false,
             pinned_for: None,
             is_only_copy: false,
+            has_casting_vote: false,
             in_sync: None,
         };
         bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(vote)) });

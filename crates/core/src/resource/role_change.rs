@@ -222,7 +222,8 @@ impl Supervisor {
                 // voter set is active, because a third node could get this node's vote after its return and win with
                 // it.
                 let voters = self.active_voters().map_or(0, Voters::len);
-                if daemon_stopping && !self.is_legacy() && is_pair(self.settings.nodes.len()) && is_pair(voters) {
+                let may_announce = !self.is_legacy() && self.inbound.casting_vote.may_announce_shutdown();
+                if daemon_stopping && may_announce && is_pair(self.settings.nodes.len()) && is_pair(voters) {
                     let highest =
                         self.lease().claim.highest_epoch().max(self.inbound.voter().map_or(0, Voter::highest_epoch));
                     self.update_role(cx, |machine| machine.on_daemon_exit(highest));

@@ -29,6 +29,7 @@ use crate::time::{Duration, Instant, next_beat};
 use crate::types::{Role, State};
 use crate::wire::peer::{HeartbeatReply, PeerMessage};
 
+mod alone;
 mod election;
 mod lease_view;
 mod outage;
@@ -91,6 +92,7 @@ pub struct Quorum {
     /// When the last heartbeat was sent to all peers.
     sent_at: Instant,
     outage: outage::Outage,
+    alone: alone::Alone,
     /// The number of intervals that have passed since the last heartbeat was sent.
     idle_beats: u32,
     /// The number of remaining intervals in which no heartbeat may be skipped.
@@ -191,6 +193,7 @@ impl Quorum {
             next_beat: now,
             sent_at: now,
             outage: outage::Outage::default(),
+            alone: alone::Alone::default(),
             idle_beats: 0,
             awake_beats: 0,
             candidacy: None,
@@ -317,6 +320,7 @@ impl Quorum {
         self.drop_silent(now, base);
 
         self.assume_pinned_vote();
+        self.check_alone(now, base);
         if base.host.copy.members == Members::OtherCopies {
             self.lease.claim.end_only_copy_pins(now);
         }

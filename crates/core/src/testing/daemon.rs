@@ -131,6 +131,7 @@ impl DaemonBench {
                 pinned,
                 pinned_for: None,
                 is_only_copy: false,
+                has_casting_vote: false,
                 in_sync: None,
             };
             self.inbox.push_back(Input::VoteRecordLoaded { resource: settings.name.clone(), found: Ok(Some(record)) });

@@ -231,6 +231,7 @@ impl Net {
                     pinned: false,
                     pinned_for: None,
                     is_only_copy: false,
+                    has_casting_vote: false,
                     in_sync: None,
                 };
                 let found = Ok(Some(records.get(resource).cloned().unwrap_or(new)));

@@ -93,6 +93,7 @@ impl Flaw {
                     pinned: false,
                     pinned_for: None,
                     is_only_copy: false,
+                    has_casting_vote: false,
                     in_sync: None,
                 }),
             )
@@ -115,6 +116,7 @@ impl Flaw {
                     pinned,
                     pinned_for: request.pinned_for,
                     is_only_copy: false,
+                    has_casting_vote: false,
                     in_sync: None,
                 };
                 *voter = Voter::new(now, voters(), Some(record));
@@ -151,6 +153,7 @@ impl Flaw {
                 pinned: false,
                 pinned_for: None,
                 is_only_copy: false,
+                has_casting_vote: false,
                 in_sync: None,
             };
             *voter = Voter::new(now, voters(), Some(record));

@@ -44,7 +44,17 @@ mod tests {
         let store = Store::open(&dir.path().join("state")).unwrap();
         let (holder, epoch, hold, pinned, pinned_for, is_only_copy) = Default::default();
         let (voters, in_sync) = (Voters::new(["a".into()]), Some(InSyncSet::default()));
-        let record = VoteRecord { holder, epoch, hold, voters, pinned, pinned_for, is_only_copy, in_sync };
+        let record = VoteRecord {
+            holder,
+            epoch,
+            hold,
+            voters,
+            pinned,
+            pinned_for,
+            is_only_copy,
+            has_casting_vote: false,
+            in_sync,
+        };
         ["old", "new"].iter().for_each(|name| store.write(name, &record).unwrap());
         store.retire_sets(["new"].into_iter()).unwrap();
         let is_retired = |name| store.read(name).unwrap().unwrap().in_sync.unwrap().is_retired;

@@ -29,6 +29,7 @@ pub(super) fn record(epoch: u64) -> VoteRecord {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     }
 }

@@ -56,6 +56,7 @@ fn record(holder: &str, epoch: u64, hold: Duration) -> VoteRecord {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     }
 }

@@ -76,6 +76,9 @@ impl Explainer<'_> {
             let is_fenced = self.supervisor.inbound().fence.fenced_node().is_some();
             let how = if is_fenced { "was turned off by the fence script" } else { "is off, or was shut down cleanly" };
             change.push(format!("{off} {how}: {me} runs the resource without the vote of {off} until {off} is back."));
+        } else if self.supervisor.needs_no_peer() {
+            change.push(format!("{me} keeps running the resource without the other host."));
+            change.extend(self.supervisor.reboot_advice(self.now).map(|advice| advice + "."));
         } else if let Some(away) = self.assumed_voter().filter(|_| self.state() == Some(State::Run)) {
             change.push(format!(
                 "{away} is silent. Its vote stays pinned to {me} until {me} is fenced, so {me} keeps running the resource, even if the fence script cannot turn {away} off."
@@ -161,6 +164,9 @@ impl Explainer<'_> {
         let absent = self.absent_holder();
         change.push(match self.supervisor.takeover_status(self.now) {
             TakeoverStatus::NeedsComplaints(_) | TakeoverStatus::Blocked(_) if self.supervisor.is_legacy() => self.describe_complaints(),
+            _ if absent.is_some() && self.supervisor.pair_mode().is_some() => {
+                format!("{me} takes over only when {} is back, or on an operator's order.", absent.unwrap_or_default())
+            }
             _ if absent.is_some() => format!(
                 "{me} takes over only when {} has released its pinned votes or is fenced.",
                 absent.unwrap_or_default()

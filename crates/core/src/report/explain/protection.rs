@@ -54,6 +54,9 @@ impl Explainer<'_> {
                 "Nothing prevents another node from running the resource too: {} was forced by an operator, without a vote. The lease applies again as soon as {needed} of {voters} nodes vote for {0}.",
                 self.me()
             )),
+            Protection::None if detail.may_be_on_both => sentences.push(
+                "allow_address_on_both is on: each host takes the address when it does not hear the other, so a partition can put it on both.".to_string(),
+            ),
             Protection::None => {
                 return Vec::from(["Nothing prevents two nodes from running the resource: the daemon was started with --legacy-peers, and hastmon 0.3 has no lease."
                     .to_string()]);
@@ -63,6 +66,9 @@ impl Explainer<'_> {
                 "The primary must have both votes ({}) or have fenced the other host, so two nodes cannot run the resource at once.",
                 self.supervisor.settings().nodes.join(", ")
             )),
+            _ if self.supervisor.pair_mode().is_some() => sentences.push(
+                "The primary continues without the other host, which takes over only after a handover or on an operator's order, so two nodes cannot run the resource at once.".to_string(),
+            ),
             Protection::Lease | Protection::LeaseAndFencing => sentences.push(format!(
                 "The primary must hold a lease from {needed} of {voters} nodes ({}), so two nodes cannot run the resource at once.",
                 self.supervisor.settings().nodes.join(", ")

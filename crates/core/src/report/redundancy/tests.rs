@@ -130,6 +130,7 @@ fn one_of_two_nodes_may_fail_with_fencing() {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(record)) });

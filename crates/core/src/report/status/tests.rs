@@ -60,6 +60,7 @@ fn started(found: Option<(&str, u64)>) -> DaemonBench {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(found.map(record)) });

@@ -67,6 +67,13 @@ impl FailureDetector {
         *self = Self { since: now - silence, has_heard: true, has_lost_lease: true, ..Self::default() };
     }
 
+    /// Records that the primary counts as lost, even if it has been silent for less than `silence`.
+    pub(super) fn on_primary_lost(&mut self, now: Instant, silence: Duration) {
+        if self.has_heard {
+            self.since = self.since.min(now - silence);
+        }
+    }
+
     /// Restarts the silence once a role machine polls the peers, unless a primary was heard. Before that, this node
     /// could not learn that a peer is about to start the resource.
     pub(in crate::resource) fn listen(&mut self, now: Instant) {
@@ -155,13 +162,23 @@ impl Supervisor {
     /// Logs that no quorum is reachable. An operator who sees only this node must learn that the resource may be
     /// running nowhere.
     fn log_no_quorum(&mut self, cx: &mut Context<'_>) {
-        let Some(lease) = self.quorum() else { return };
-        let (in_reach, of) = (lease.reachable_voters(), lease.voters());
         // Wait at least one heartbeat, so that a brief partition logs nothing. With two nodes and fencing, the peer is
         // fenced first.
-        let lasts = self.detector.has_heard && self.detector.last_attempt.is_some() && !is_fenced_pair(&self.settings);
-        if lasts && in_reach <= of / 2 && !core::mem::replace(&mut self.detector.logged_no_quorum, true) {
-            self.event(cx, Event::CannotTakeOver { in_reach, of });
+        if self.detector.last_attempt.is_some() && !is_fenced_pair(&self.settings) && !self.needs_no_peer() {
+            self.log_cannot_take_over(cx);
+        }
+    }
+
+    /// Logs the lack of a quorum once for each loss of a primary.
+    pub(super) fn log_cannot_take_over(&mut self, cx: &mut Context<'_>) {
+        let Some(lease) = self.quorum() else { return };
+        let (in_reach, of) = (lease.reachable_voters(), lease.voters());
+        if self.detector.has_heard
+            && in_reach <= of / 2
+            && !core::mem::replace(&mut self.detector.logged_no_quorum, true)
+        {
+            let advice = self.takeover_advice(cx.now);
+            self.event(cx, Event::CannotTakeOver { in_reach, of, advice });
         }
     }
 

@@ -118,6 +118,7 @@ impl Supervisor {
             parts: self.parts_fault().or_else(|| self.denied_route()),
             network: self.carryover.network.fault.clone(),
             requirement: self.unmet_requirement().map(|unmet| unmet.failure()),
+            is_requirement_strict: self.settings.may_be_on_both(),
             awaits_requirements: self.awaits_requirements(now),
             is_checking: awaits_parts
                 || (self.settings.replication.is_some() && self.copy_report().is_none())

@@ -57,7 +57,7 @@ impl Supervisor {
 
     /// Whether two voters are active here and the peer has confirmed the same two. Only then does fencing replace the
     /// peer's vote.
-    fn is_agreed_pair(&self) -> bool {
+    pub(super) fn is_agreed_pair(&self) -> bool {
         self.active_voters().is_some_and(|voters| is_pair(voters.len())) && self.unconfirmed_peer().is_none()
     }
 

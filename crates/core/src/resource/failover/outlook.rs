@@ -240,6 +240,13 @@ fn why_no_quorum(now: Instant, supervisor: &Supervisor, lease: &Quorum, primary:
         .filter_map(|(node, peer)| Some(format!("{node}: {}", peer.vote.as_ref().filter(is_lost)?)))
         .collect();
     lost.extend(supervisor.why_no_vote(now).filter(|why| is_lost(&why)).map(|why| format!("{}: {why}", peers.me())));
+    // A standby that may assume the vote of its peer needs only its own.
+    if lost.is_empty() && supervisor.needs_no_peer() && supervisor.role() == Role::Secondary {
+        return None;
+    }
+    if let Some(advice) = supervisor.takeover_advice(now) {
+        return Some(advice);
+    }
     // With two nodes, the vote of a fenced peer is assumed.
     if lost.is_empty() && is_fenced_pair(settings) {
         let why = supervisor.why_not_fence_peer()?;

@@ -145,6 +145,7 @@ fn vote_is_sent_only_after_its_record_is_on_disk() {
             pinned: false,
             pinned_for: None,
             is_only_copy: false,
+            has_casting_vote: false,
             in_sync: None
         }
     );
@@ -304,6 +305,7 @@ fn vote_for_c_on_disk() -> Input {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     };
     Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) }
@@ -348,6 +350,7 @@ fn after_a_change(others: &[&str], active: &[(&str, &Voters)]) -> DaemonBench {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(found)) });
@@ -394,6 +397,7 @@ fn node_alone_with_its_configured_voters_keeps_the_previous_set() {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     };
     bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(before)) });
@@ -466,6 +470,7 @@ fn voter_set_is_recorded_even_if_the_node_has_never_voted() {
         pinned: false,
         pinned_for: None,
         is_only_copy: false,
+        has_casting_vote: false,
         in_sync: None,
     };
     assert_eq!(bench.records().into_iter().map(|(_, record)| record).collect::<Vec<_>>(), [first]);

@@ -116,7 +116,8 @@ impl Inbound {
             None => self.send_vote_reply(cx, settings, to, reply, local),
             Some(record) => {
                 // Each renewal asks for the record until it is written, which would queue up on a slow disk.
-                let record = VoteRecord { in_sync: self.in_sync.newest().cloned(), ..record };
+                let has_casting_vote = self.casting_vote.is_durable();
+                let record = VoteRecord { has_casting_vote, in_sync: self.in_sync.newest().cloned(), ..record };
                 let queued = self.writing.last().filter(|(_, last)| *last == record).map(|(id, _)| *id);
                 let id = queued.unwrap_or_else(|| self.write_record(cx, settings, record));
                 if is_disabled(Rule::RecordFirst) {
@@ -201,6 +202,13 @@ impl Inbound {
         }
         record.into_iter().for_each(|record| _ = self.write_record(cx, settings, record));
         had_vote
+    }
+
+    /// Frees this node's vote from the other of two nodes, which counts as off.
+    pub(crate) fn withdraw_vote(&mut self, cx: &mut Context<'_>, settings: &Resource, node: &str) {
+        let Some(epoch) = self.bound(cx.now).filter(|vote| vote.holder == node).map(|vote| vote.epoch) else { return };
+        self.log_vote_freed(cx, settings, VoteFreedReason::Expired);
+        self.free_fenced(cx, settings, node, epoch);
     }
 
     pub(super) fn send_vote_reply(

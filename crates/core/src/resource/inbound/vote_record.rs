@@ -58,6 +58,9 @@ impl Inbound {
             self.fence.on_voted(&record.holder, record.epoch, record.hold);
             self.startup_vote = Some((record.holder.clone(), record.epoch));
         }
+        if let Ok(Some(record)) = &found {
+            self.casting_vote.recover(record);
+        }
         self.in_sync = InSyncVoter::new(found.as_ref().ok().and_then(|record| record.as_ref()?.in_sync.clone()));
         self.voter = Some(match found {
             Ok(Some(record)) => Voter::new(cx.now, voters, Some(record)).in_doubt(cx.now, terms(settings).hold()),
@@ -105,10 +108,19 @@ impl Inbound {
 
     pub(super) fn write_record(&mut self, cx: &mut Context<'_>, settings: &Resource, record: VoteRecord) -> u64 {
         let record = VoteRecord { in_sync: self.in_sync.newest().cloned(), ..record };
+        let record = self.casting_vote.begin_write(&self.me, record);
         let id = cx.new_id();
         self.writing.push((id, record.clone()));
         cx.out.push(Action::RecordVote { id, resource: settings.name.clone(), record });
         id
+    }
+
+    /// Writes the casting vote if it has changed.
+    pub(crate) fn record_casting_vote(&mut self, cx: &mut Context<'_>, settings: &Resource) {
+        let is_due = self.casting_vote.needs_write() && self.writing.is_empty() && cx.now >= self.retry_write_at;
+        if is_due && let Some(record) = self.voter.as_ref().and_then(|voter| voter.record(cx.now)) {
+            self.write_record(cx, settings, record);
+        }
     }
 
     /// Handles the result of writing a record. Records are written in order.
@@ -122,8 +134,12 @@ impl Inbound {
     ) {
         let result = if is_disabled(Rule::NotRecorded) { Ok(()) } else { result };
         let written = self.writing.extract_if(.., |(written, _)| *written <= id).filter(|(written, _)| *written == id);
-        if let (Some((_, record)), Some(voter), Ok(())) = (written.last(), &mut self.voter, &result) {
+        let written = written.last();
+        if let (Some((_, record)), Some(voter), Ok(())) = (written, &mut self.voter, &result) {
             voter.recorded(&record);
+            if self.writing.is_empty() {
+                self.casting_vote.on_written(&record);
+            }
             self.in_sync.on_recorded(record.in_sync);
             let vote = (record.holder, record.epoch);
             // The record of a released vote has a hold of zero.

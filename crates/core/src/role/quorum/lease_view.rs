@@ -94,7 +94,10 @@ impl Quorum {
     pub(crate) fn snapshot(&self) -> LeaseSnapshot {
         let assumed_vote = match self.lease.claim.assumed_peer() {
             Some(off) if self.departed_peer.as_deref() == Some(off) => Some(AssumedVote::Off(off.to_string())),
-            other => other.or(self.pinned_by.as_deref()).map(|node| AssumedVote::Pinned(node.to_string())),
+            other => other
+                .or(self.pinned_by.as_deref())
+                .or(self.outvoted_peer())
+                .map(|node| AssumedVote::Pinned(node.to_string())),
         };
         let terms = self.lease.claim.grant().map(|grant| grant.terms);
         let (terms, pinned_terms) = if self.lease.claim.is_pinned() { (None, terms) } else { (terms, None) };

@@ -66,7 +66,8 @@ impl Quorum {
 
     /// Until when this candidate leaves the votes to the last holder, which may be reconnecting too.
     pub(super) fn head_start_end(&self, base: &RoleShared) -> Option<Instant> {
-        let waits = self.role == Role::Secondary && base.last_holder == LastHolder::GoesFirst;
+        let waits =
+            self.role == Role::Secondary && base.last_holder == LastHolder::GoesFirst && self.may_be_alone().is_none();
         let ended = self.outage.ended.filter(|_| waits && !base.backoff.sheds_load())?;
         Some(ended + head_start(base))
     }

@@ -19,7 +19,8 @@ impl Quorum {
 
     /// Renews the lease so that it covers the time without a daemon.
     pub(crate) fn extend_for_restart(&mut self, now: Instant, base: &mut RoleShared) {
-        self.restart_pin_until = (self.lease.claim.terms().lease < MIN_RESTART_TIME).then(|| now + MIN_RESTART_TIME);
+        let needs_pin = self.lease.claim.terms().lease < MIN_RESTART_TIME || base.resource.may_be_on_both();
+        self.restart_pin_until = needs_pin.then(|| now + MIN_RESTART_TIME);
         self.beat_all(now, base);
     }
 

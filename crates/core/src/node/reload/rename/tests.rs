@@ -62,6 +62,7 @@ fn renamed_resource_waits_for_the_old_vote_regardless_of_its_own_record() {
                 pinned: false,
                 pinned_for: None,
                 is_only_copy: false,
+                has_casting_vote: false,
                 in_sync: None,
             };
             Input::VoteRecordLoaded { resource: resource.to_string(), found: Ok(Some(record)) }

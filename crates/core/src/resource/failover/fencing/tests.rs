@@ -37,6 +37,7 @@ fn peer_shutdown_announcement_is_ignored_while_three_voters_are_active() {
             pinned: false,
             pinned_for: None,
             is_only_copy: false,
+            has_casting_vote: false,
             in_sync: None,
         };
         bench.give(Input::VoteRecordLoaded { resource: RESOURCE.to_string(), found: Ok(Some(record)) });

@@ -1,0 +1,230 @@
+//! Decides whether one of two nodes without fencing may run the resource alone: because it has the
+//! [casting vote](crate::lease::casting_vote), or because `allow_address_on_both` is on.
+
+use alloc::format;
+use alloc::string::String;
+
+use crate::config::PairMode;
+use crate::lease::timing::silence_limit;
+use crate::lease::two_node::{PEER_RETRY_TIME, is_pair};
+use crate::lease::{VoteKind, VoteRequest, Voters};
+use crate::reason::NoContact;
+use crate::resource::{Context, Supervisor};
+use crate::role::RoleMachine;
+use crate::time::Instant;
+use crate::types::Role;
+
+/// The peer's silence, as a node without the lease sees it.
+#[derive(Debug, Default)]
+pub(in crate::resource) struct PeerWatch {
+    /// When this node began to listen for the peer.
+    began: Option<Instant>,
+    /// When the silence was noticed, and when the peer counts as lost. The time between them lets a stalled daemon read
+    /// its input, and lets the requirements be tested.
+    suspicion: Option<(Instant, Instant)>,
+    pub(in crate::resource) next_check: Option<Instant>,
+}
+
+impl Supervisor {
+    /// The mode in effect. A primary acts as one of two until it announces a third node.
+    pub(crate) fn pair_mode(&self) -> Option<PairMode> {
+        let voters = self.carryover.voters.as_ref().map_or(self.settings.nodes.len(), Voters::len);
+        let is_removed = self.leaving && !self.daemon_stopping;
+        self.settings.pair_mode_with(voters).filter(|_| !self.is_legacy() && !is_removed)
+    }
+
+    /// Whether this node has the casting vote. Its in-sync set is then the newest one.
+    pub(crate) fn has_casting_vote(&self) -> bool {
+        self.inbound.casting_vote.is_held()
+    }
+
+    /// Whether this node can do without the vote of the other one of two.
+    pub(crate) fn needs_no_peer(&self) -> bool {
+        self.has_casting_vote() || self.pair_mode() == Some(PairMode::AddressOnBoth)
+    }
+
+    /// The other of two voters, unless it is known to count other voters (T5).
+    fn pair_peer(&self) -> Option<&str> {
+        let voter = self.inbound.voter()?;
+        let voters = if voter.voters().is_empty() { voter.configured() } else { voter.voters() };
+        let peer = voters.iter().find(|node| *node != self.inbound.me())?;
+        let disagrees = self.carryover.peer_voters.agrees(peer, voters.digest()) == Some(false);
+        (is_pair(voters.len()) && !disagrees).then_some(peer)
+    }
+
+    fn is_in_contact(&self, now: Instant, peer: &str) -> bool {
+        self.quorum().is_some_and(|quorum| quorum.reply_of(peer).is_some())
+            || self
+                .inbound
+                .peer_statuses(now, &self.settings)
+                .get(peer)
+                .is_some_and(|status| status.silent_for.is_none())
+    }
+
+    /// Updates the casting vote, and passes to the role machine whether it may assume the peer's vote.
+    pub(in crate::resource) fn check_pair(&mut self, cx: &mut Context<'_>) {
+        self.peer_watch.next_check = None;
+        if self.inbound.voter().is_none() {
+            return;
+        }
+        let mode = self.pair_mode();
+        let peer = mode.and_then(|_| self.pair_peer()).map(String::from);
+        match &peer {
+            Some(peer) if mode == Some(PairMode::PrimaryContinues) => self.update_casting_vote(cx, peer),
+            _ => self.inbound.casting_vote.give_up(),
+        }
+        self.inbound.record_casting_vote(cx, &self.settings);
+        let is_allowed = peer.is_some_and(|peer| self.check_alone(cx, &peer));
+        let (allowed_by, is_peer_off) = (mode.filter(|_| is_allowed), self.assumed_peer().is_some());
+        let Some(quorum) = self.current.quorum() else { return };
+        let is_unfounded = mode.is_some() && !is_allowed && !is_peer_off && quorum.assumed_peer().is_some();
+        if quorum.may_be_alone() != allowed_by || is_unfounded {
+            self.update_role(cx, |machine| machine.allow_alone(allowed_by, is_peer_off));
+        }
+    }
+
+    fn update_casting_vote(&mut self, cx: &mut Context<'_>, peer: &str) {
+        if self.is_in_contact(cx.now, peer) {
+            self.inbound.casting_vote.on_contact();
+            match self.has_pinned_vote_of(cx.now, peer) {
+                Some(true) => self.inbound.casting_vote.take(),
+                // The peer has other settings, or an earlier release.
+                Some(false) => self.inbound.casting_vote.give_up(),
+                None => {}
+            }
+        } else if self.runs_here() && !self.leaving {
+            // The forcing must first be recorded in the in-sync set, because it accepts a loss of writes.
+            let is_forced = self.runs_by_force() && self.replica_status(cx.now).is_none_or(|status| status.is_settled);
+            if is_forced || (self.assumed_peer() == Some(peer) && !self.runs_by_force()) {
+                self.inbound.withdraw_vote(cx, &self.settings, peer);
+                self.inbound.casting_vote.take_durably();
+            }
+        }
+    }
+
+    /// If both nodes have granted the lease that this node holds: whether the peer has pinned its vote.
+    fn has_pinned_vote_of(&self, now: Instant, peer: &str) -> Option<bool> {
+        let reply = self.quorum()?.reply_of(peer)?;
+        let has_both =
+            reply.vote_reply.as_ref()?.refused.is_none() && self.inbound.bound(now)?.holder == self.inbound.me();
+        (has_both && now < self.held_until()? && self.is_agreed_pair()).then_some(reply.is_pinned)
+    }
+
+    /// Reacts to a lost peer. Returns whether this node may assume its vote now.
+    fn check_alone(&mut self, cx: &mut Context<'_>, peer: &str) -> bool {
+        if self.holds_lease(cx.now) || self.lease().end().is_some_and(|end| cx.now < end) {
+            if self.runs_by_force() && self.settings.may_be_on_both() && !self.is_in_contact(cx.now, peer) {
+                self.inbound.withdraw_vote(cx, &self.settings, peer);
+            }
+            return self.needs_no_peer();
+        }
+        if !self.watch_peer(cx, peer) {
+            return false;
+        }
+        if self.pair_mode() == Some(PairMode::AddressOnBoth) {
+            return self.prepare_address_takeover(cx, peer);
+        }
+        if self.takeover_advice(cx.now).is_some() {
+            self.log_cannot_take_over(cx);
+        }
+        self.has_casting_vote()
+    }
+
+    /// Returns whether the peer has been silent for long enough, or its daemon has died.
+    fn watch_peer(&mut self, cx: &mut Context<'_>, peer: &str) -> bool {
+        let (now, vote) = (cx.now, self.inbound.bound(cx.now).filter(|vote| vote.holder == peer));
+        let is_excused = self.is_paused() || vote.is_some_and(|vote| vote.is_timed);
+        let is_dead = self.settings.may_be_on_both()
+            && vote.is_some_and(|vote| vote.is_renewed)
+            && self.primary.is_none()
+            && self.quorum().is_some_and(|quorum| {
+                quorum
+                    .unreachable(&self.settings)
+                    .any(|(node, why)| node == peer && why.kind == NoContact::NotListening)
+            });
+        if is_excused || self.role_runs_nothing() || self.leaving || self.why_barred().is_some() {
+            self.peer_watch = PeerWatch::default();
+            return false;
+        }
+        let began = *self.peer_watch.began.get_or_insert(now);
+        let heard_at = self.inbound.fence.silent_for(now, peer).map_or(began, |silence| began.max(now - silence));
+        self.peer_watch.suspicion.take_if(|(since, _)| heard_at > *since);
+        let confirm_time = self.settings.heartbeat_interval / 2;
+        let suspect_at = heard_at + silence_limit(&self.settings).saturating_sub(confirm_time);
+        if self.peer_watch.suspicion.is_none() && (is_dead || now >= suspect_at) {
+            let wait = if is_dead { confirm_time.min(PEER_RETRY_TIME) } else { confirm_time };
+            self.peer_watch.suspicion = Some((now, now + wait));
+            self.update_active_role(cx, RoleMachine::poll_peers);
+            if self.settings.may_be_on_both() {
+                // This host may be the one that is cut off.
+                self.confirm_requirements(cx);
+            }
+        }
+        let next = self.peer_watch.suspicion.map_or(suspect_at, |(_, lost_at)| lost_at);
+        self.peer_watch.next_check = (now < next).then_some(next);
+        now >= next
+    }
+
+    /// With `allow_address_on_both`: frees this node's vote from a lost peer. Returns whether this node may take over.
+    fn prepare_address_takeover(&mut self, cx: &mut Context<'_>, peer: &str) -> bool {
+        // A peer that refuses the session is alive, and may have the addresses under another name.
+        let is_refused = self.quorum().is_some_and(|quorum| quorum.is_refused_by(&self.settings, peer));
+        if is_refused || !self.are_requirements_sound() {
+            return false;
+        }
+        self.inbound.withdraw_vote(cx, &self.settings, peer);
+        self.detector.on_primary_lost(cx.now, silence_limit(&self.settings));
+        true
+    }
+
+    /// Handles a peer's vote request, which may show that both nodes hold a lease.
+    pub(in crate::resource) fn check_rival(&mut self, cx: &mut Context<'_>, request: &VoteRequest) {
+        if request.kind == VoteKind::Renew && self.needs_no_peer() && self.holds_lease(cx.now) {
+            self.update_active_role(cx, |machine| machine.on_rival_renewal(request));
+        }
+    }
+
+    /// The peer, if it is out of contact and not known to be off, with `primary_needs_peer off`.
+    fn silent_peer(&self, now: Instant) -> Option<&str> {
+        let applies = self.pair_mode() == Some(PairMode::PrimaryContinues)
+            && matches!(self.role, Role::Primary | Role::Secondary)
+            && self.assumed_peer().is_none()
+            && !self.inbound.casting_vote.is_durable()
+            && !self.runs_by_force();
+        let has_tried = |peer: &str| {
+            self.peer_watch.suspicion.is_some_and(|(_, lost_at)| now >= lost_at)
+                || self.quorum().is_some_and(|quorum| quorum.unreachable(&self.settings).any(|(node, _)| node == peer))
+        };
+        self.pair_peer().filter(|peer| applies && has_tried(peer) && !self.is_in_contact(now, peer))
+    }
+
+    /// The command that takes over from a silent peer, and the writes that it may lose.
+    pub(crate) fn takeover_advice(&self, now: Instant) -> Option<String> {
+        let peer = self
+            .silent_peer(now)
+            .filter(|_| !self.has_casting_vote() && !self.holds_lease(now) && !self.is_paused())?;
+        let (me, name) = (self.inbound.me(), &self.settings.name);
+        let loss = match self.inbound.in_sync().newest().filter(|set| set.member_on(me).is_some()) {
+            _ if self.settings.replication.is_none() => String::new(),
+            None => format!(" {me} is NOT in sync, so writes may be missing."),
+            Some(set) if set.is_synchronous || !set.has_member_besides(me) => {
+                format!(
+                    " {me} was in sync at their last contact: writes are missing only if {peer} has served alone since."
+                )
+            }
+            Some(_) => " Replication is asynchronous, so the last writes may be missing.".into(),
+        };
+        Some(format!(
+            "{peer} is silent and may be serving.{loss} Make sure that {peer} is off, then run on {me}: hastmonctl role --force primary {name}"
+        ))
+    }
+
+    /// The command with which a primary that has lost its peer also outlasts its own reboot.
+    pub(crate) fn reboot_advice(&self, now: Instant) -> Option<String> {
+        let peer = self.silent_peer(now).filter(|_| self.has_casting_vote())?;
+        let (me, name) = (self.inbound.me(), &self.settings.name);
+        Some(format!(
+            "{me} serves alone, but would wait for {peer} after a reboot. If {peer} is off, run on {me}: hastmonctl role --force primary {name}"
+        ))
+    }
+}

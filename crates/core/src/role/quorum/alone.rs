@@ -1,0 +1,119 @@
+//! Lets one of two nodes without fencing assume the vote of a missing peer. The supervisor decides whether it may
+//! (`resource/failover/pair.rs`), and this file decides when.
+
+use alloc::string::String;
+
+use super::peer::{PeerSession, QuorumPeer};
+use super::{Quorum, QuorumEvent};
+use crate::config::PairMode;
+use crate::hooks::Hook;
+use crate::lease::VoteRequest;
+use crate::lease::timing::{HURRY_DIVISOR, renewal_overdue_after};
+use crate::lease::two_node::PEER_RETRY_TIME;
+use crate::role::action::Action;
+use crate::role::shared::RoleShared;
+use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
+
+/// A missing peer is called this many times per heartbeat while the addresses may be on both nodes.
+const CALLS_PER_BEAT: u32 = 4;
+/// Those calls are no closer than this, because the peer may be off for days.
+const MIN_CALL_GAP: Duration = Duration::from_millis(50);
+
+/// The state of a node that may do without its peer.
+#[derive(Debug, Default)]
+pub(super) struct Alone {
+    /// The mode that allows this node to assume the peer's vote now.
+    allowed_by: Option<PairMode>,
+    /// The peer may have announced the addresses after this node.
+    must_announce: bool,
+}
+
+impl QuorumPeer {
+    /// Whether the peer is late or lost. A first attempt to connect does not count.
+    fn is_missing(&self, now: Instant, base: &RoleShared) -> bool {
+        let was_tried = self.contact.is_some() || self.unreachable.why().is_some();
+        !self.may_not_be_node() && ((!self.is_up() && was_tried) || self.is_overdue(now, base.heartbeat() / 2))
+    }
+}
+
+impl Quorum {
+    /// The mode that allows this node to assume the peer's vote now.
+    pub(crate) const fn may_be_alone(&self) -> Option<PairMode> {
+        self.alone.allowed_by
+    }
+
+    /// Allows or forbids assuming the peer's vote. The vote of a peer that has shut down stays assumed.
+    pub(crate) fn allow_alone(&mut self, mode: Option<PairMode>, is_peer_off: bool) {
+        self.alone.allowed_by = mode;
+        if mode.is_none() && !is_peer_off {
+            (self.departed_peer, self.pinned_by) = (None, None);
+            self.lease.claim.clear_assumed_vote();
+        }
+    }
+
+    fn other_voter(&self) -> Option<&str> {
+        self.lease.claim.voters().iter().find(|node| *node != self.lease.claim.me())
+    }
+
+    /// The peer, if this node has the casting vote.
+    pub(super) fn outvoted_peer(&self) -> Option<&str> {
+        self.other_voter().filter(|_| self.alone.allowed_by == Some(PairMode::PrimaryContinues))
+    }
+
+    /// Assumes the peer's vote if that is allowed, and the lease depends on it.
+    pub(super) fn check_alone(&mut self, now: Instant, base: &mut RoleShared) {
+        if base.resource.may_be_on_both() {
+            self.call_missing_peer(now, base);
+            self.announce_after_partition(base);
+        }
+        if self.alone.allowed_by.is_none() || self.assumed_peer().is_some() || self.announces_third_node() {
+            return;
+        }
+        let margin = self.terms().lease.saturating_sub(renewal_overdue_after(&base.resource));
+        let is_needed = self.lease.claim.until().is_none_or(|until| until.since(now) <= margin)
+            || self.voting().any(|peer| peer.is_missing(now, base));
+        if is_needed && let Some(peer) = self.other_voter().map(String::from) {
+            self.lease.claim.assume_vote_of(peer);
+            self.next_beat = self.next_beat.min(now.max(self.sent_at + base.heartbeat() / HURRY_DIVISOR));
+        }
+    }
+
+    /// Keeps opening connections, because TCP's own retries would leave the addresses on both nodes for seconds.
+    fn call_missing_peer(&mut self, now: Instant, base: &mut RoleShared) {
+        for peer in &self.peers {
+            if !peer.is_missing(now, base) || base.backoff.sheds_load() {
+                continue;
+            }
+            if let PeerSession::Connecting(session) | PeerSession::Up { id: session, .. } = peer.session {
+                base.act(Action::Hurry(session));
+            }
+            let gap = (base.heartbeat() / CALLS_PER_BEAT).clamp(MIN_CALL_GAP, PEER_RETRY_TIME);
+            self.next_beat = self.next_beat.min(now + gap);
+        }
+    }
+
+    /// Starts the addresses again, which announces them, once the peer votes for this node and thus has removed its own.
+    fn announce_after_partition(&mut self, base: &mut RoleShared) {
+        if self.assumed_peer().is_some() {
+            self.alone.must_announce = true;
+            return;
+        }
+        let has_vote = self.replies().any(|(_, reply)| reply.bound.as_deref() == Some(self.lease.claim.me()));
+        let runs = self.role == Role::Primary && base.state == State::Run && base.shutdown.is_none();
+        let is_free = !base.is_busy() && !base.is_handing_over && !base.is_paused();
+        if has_vote && runs && is_free && core::mem::take(&mut self.alone.must_announce) {
+            base.run_hook(Hook::Start, "the other node is back, so the addresses are announced again");
+        }
+    }
+
+    /// Ends the lease if the peer renews a later one. Two nodes that were apart can win the same epoch, and then the
+    /// first name stays.
+    pub(crate) fn on_rival_renewal(&mut self, now: Instant, rival: &VoteRequest) {
+        let Some(epoch) = self.epoch() else { return };
+        let is_later = rival.epoch > epoch || (rival.epoch == epoch && rival.node.as_str() < self.lease.claim.me());
+        if is_later && self.lease.claim.lose(now) {
+            self.events.push(QuorumEvent::LeaseTaken { holder: rival.node.clone(), epoch: rival.epoch });
+        }
+    }
+}
