@@ -154,6 +154,8 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             nodes.map(|node| quote(node).into_owned()).reduce(|all, node| all + " " + &node)?
         }
         Name::OnlyCopyNeedsQuorum => return resource.pins_only_copy().then(|| "off".to_owned()),
+        Name::PrimaryNeedsPeer => if resource.pair.primary_needs_peer? { "on" } else { "off" }.to_owned(),
+        Name::AllowAddressOnBoth => return resource.pair.allows_address_on_both.then(|| "on".to_owned()),
         Name::MaxLag => {
             resource.exec.database()?;
             format_size(resource.replication.as_ref().filter(|it| it.mode == ReplicationMode::Async)?.max_lag)

@@ -60,6 +60,7 @@ mod masked_text;
 mod misread_tests;
 #[cfg(test)]
 mod node_line_tests;
+mod pair;
 mod params;
 mod postgresql;
 mod probe;
@@ -110,6 +111,7 @@ pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;
 pub use masked_text::masked_text;
+pub use pair::{PairMode, PairSettings};
 pub use params::ReplicatedKind;
 pub use postgresql::ServerLine;
 pub use probe::{CheckFailure, HttpProbe, Probe, ProbeTarget};
@@ -280,6 +282,9 @@ pub struct Resource {
     /// This node is a witness instance. It lacks the script or parts, so it cannot be primary or secondary.
     #[serde(skip)]
     pub is_vote_only: bool,
+    /// The settings for two nodes without fencing; see [`pair_mode`](Self::pair_mode).
+    #[serde(default, skip_serializing_if = "PairSettings::is_unused")]
+    pub pair: PairSettings,
     /// All nodes of the resource, including this one, in the order of the file.
     pub nodes: Vec<String>,
     /// The cluster-wide settings, which nodes compare to detect differing configurations.

@@ -82,7 +82,7 @@ fn mismatch(parameter: &Parameter, clause: &str, config: &Config) -> Option<Stri
     let resource = config.resource("r").unwrap();
     let value = dump::top_value(config, parameter.name).or_else(|| dump::value(resource, parameter.name));
     let absent = match parameter.kind {
-        ValueKind::Switch if parameter.name == Name::OnlyCopyNeedsQuorum => "on",
+        ValueKind::Switch if matches!(parameter.name, Name::OnlyCopyNeedsQuorum | Name::PrimaryNeedsPeer) => "on",
         ValueKind::Switch => "off",
         _ => "none",
     };

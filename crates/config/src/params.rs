@@ -252,6 +252,8 @@ parameters![
     (Notify, "notify", ValueKind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh", RESERVED),
     (Nodes, "nodes", ValueKind::Names, &[Resource], "a b", CONTEXTUAL),
     (Failback, "failback", ValueKind::Switch, &[Top, Resource], "on", CONTEXTUAL),
+    (PrimaryNeedsPeer, "primary_needs_peer", ValueKind::Switch, &[Top, Resource], "off", CONTEXTUAL),
+    (AllowAddressOnBoth, "allow_address_on_both", ValueKind::Switch, &[Resource], "on", CONTEXTUAL),
     (Remote, "remote", REMOTES, &[ResourceNode], "tcp4://192.0.2.1 tcp4://192.0.2.2", RESERVED),
     (Friends, "friends", FRIENDS, ALL_BUT_KEY, "tcp4://192.0.2.3", RESERVED),
     (Priority, "priority", ValueKind::Priority, &[TopNode, ResourceNode], "100", RESERVED),

@@ -25,6 +25,7 @@ use crate::types::Role;
 
 mod drbd;
 mod fencing;
+mod pair;
 mod parts;
 mod witness_instance;
 
@@ -60,9 +61,10 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
                 let peer_names = infer_peer_names(file, section, cluster);
                 let own_host = cluster.map(|cluster| (cluster.address(), resource.own_name(node.as_str())));
                 let hosts = peer_names.iter().map(|(address, name)| (address, name.as_str())).chain(own_host);
-                let shared = shared(file, section).with_hosts(&resource.nodes, hosts);
+                let shared = shared(file, section).with_hosts(&resource.nodes, hosts).with_pair_mode(&resource);
                 let resource = Resource { shared, own_addresses, peer_names, ..resource };
                 check_timing(&resource, &layers, problems);
+                pair::check(&resource, &layers, problems);
                 resources.push(resource);
             }
             _ if section.damaged || file.has_lines => {}
@@ -414,6 +416,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         key: layers.key(),
         secret_file: layers.secret_file().map(|(path, _)| path),
         is_vote_only: false,
+        pair: pair::settings(layers),
         nodes: all_nodes(section, cluster),
         shared: SharedSettings::default(),
         own_addresses: Vec::new(),

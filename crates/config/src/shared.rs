@@ -23,7 +23,7 @@ use super::{Address, Resource};
 use crate::time::Duration;
 
 /// The maximum number of compared settings of one resource. Further ones from a peer are ignored.
-pub const MAX_SHARED: usize = 33;
+pub const MAX_SHARED: usize = 35;
 /// Longer values, such as lists of friends, are sent as a digest. Nobody would compare them by eye anyway.
 const MAX_VALUE_LEN: usize = 80;
 
@@ -111,7 +111,7 @@ impl SharedSettings {
         Self::new(pairs)
     }
 
-    /// Adds the digest of the hosts. It comes last, because earlier releases read one setting less.
+    /// Adds the digest of the hosts. It follows the settings above, because earlier releases read only those.
     pub(super) fn with_hosts<'a>(self, nodes: &[String], known: impl Iterator<Item = (&'a Address, &'a str)>) -> Self {
         let mut lines: BTreeSet<String> = nodes.iter().cloned().collect();
         for (address, node) in known {
@@ -119,6 +119,16 @@ impl SharedSettings {
         }
         let hosts = digest(&Vec::from_iter(lines).join("\n"));
         Self(format!("{}{HOSTS}{END}{hosts}{END}", self.0).into())
+    }
+
+    /// Adds the settings for two nodes without fencing.
+    pub(super) fn with_pair_mode(self, resource: &Resource) -> Self {
+        if resource.nodes.len() != 2 || resource.fence.is_some() {
+            return self;
+        }
+        let switches = [("primary_needs_peer", resource.pair_mode().is_none()), ("allow_address_on_both", resource.may_be_on_both())];
+        let added = switches.map(|(name, is_on)| (name, if is_on { "on" } else { "off" }));
+        Self::new(self.iter().chain(added).map(|(name, value)| (name.to_owned(), value.to_owned())))
     }
 
     /// Whether both configurations have the same nodes at the same addresses.

@@ -569,6 +569,7 @@ fn is_structural(parameter: &Parameter) -> bool {
             Name::Node | Name::Witness | Name::Nodes | Name::Failback | Name::ReplicaOnly | Name::OnlyCopyNeedsQuorum
         ) || matches!(parameter.kind, ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance);
     is_of_lines
+        || parameter.name == Name::AllowAddressOnBoth
         || matches!(
             parameter.kind,
             ValueKind::Section { .. }

@@ -285,10 +285,14 @@ pub enum Event {
     },
     /// The primary is silent and this node has no quorum for a takeover. The resource may not be running anywhere.
     #[error(
-        "lost contact with the primary, and this node cannot take over: {in_reach} of {of} nodes in reach, needs {}",
-        .of / 2 + 1
+        "lost contact with the primary, and this node cannot take over: {in_reach} of {of} nodes in reach, needs {}{}",
+        .of / 2 + 1,
+        .advice.as_ref().map_or(String::new(), |advice| alloc::format!(". {advice}"))
     )]
     CannotTakeOver {
+        /// With two nodes: the command that takes over, and the writes that it may lose.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        advice: Option<String>,
         /// The number of reachable nodes, including this one.
         in_reach: u32,
         /// The total number of nodes.

@@ -86,6 +86,11 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
     lines.extend(table(["NODE", "STATE", "DRAINED", "VERSION", "CONFIGURATION"], nodes));
     let titles = ["RESOURCE", "RUNS ON", "SINCE", "HEALTH", "TAKEOVER", "REPLICA LAG"];
     lines.extend(table(titles, view.resources.iter().map(resource_row)));
+    let on_both: Vec<&str> = view.resources.iter().filter(|it| it.address_may_be_on_both).map(|it| it.name.as_str()).collect();
+    if !on_both.is_empty() {
+        let note = format!("note: allow_address_on_both is on for {}: a partition can put the address on both hosts", on_both.join(", "));
+        lines.extend([Line::default(), (Severity::Ok, clean(&note))]);
+    }
     lines.extend(view.problems.first().map(|_| Line::default()));
     // A daemon of an earlier release names no causes.
     let plain = view.problems.iter().map(|problem| Cause { problem: problem.clone(), ..Cause::default() });

@@ -193,7 +193,9 @@ fn report_forced(control: &Path, names: &[String]) {
             let runs = if chosen.contains(name) { runs_here(detail) } else { detail.runs_on.is_some() };
             runs || !detail.script_failures.is_empty()
         };
-        if details.iter().all(has_result) || clock::now() >= until {
+        // One of two nodes may win a regular lease a moment after its forced start.
+        let may_settle = details.iter().any(|(_, detail)| detail.is_forced && detail.continues_alone);
+        if (details.iter().all(has_result) && !may_settle) || clock::now() >= until {
             break details;
         }
         crate::sleep(POLL_INTERVAL);

@@ -52,15 +52,19 @@ impl Supervisor {
             },
             reserved_for: self.inbound.voter().and_then(|voter| voter.reserved_for(now)),
             peer_known_off: self.peer_known_off(),
+            has_casting_vote: self.has_casting_vote(),
             silent_at: self.silent_at(),
         }
     }
 
     /// With two voters: the peer, if it was fenced or has shut down. A peer that has only pinned its vote may be alive,
-    /// and may fence this node and take over with the set that it has.
+    /// and may fence this node and take over with the set that it has. Such a peer counts only against the casting vote.
     fn peer_known_off(&self) -> Option<String> {
         let assumed = self.current.quorum().filter(|quorum| quorum.assumed_peer().is_some())?.snapshot().assumed_vote?;
-        if let AssumedVote::Off(node) = assumed { Some(node) } else { None }
+        match assumed {
+            AssumedVote::Off(node) => Some(node),
+            AssumedVote::Pinned(node) => self.has_casting_vote().then_some(node),
+        }
     }
 
     /// Runs one step with fresh facts. Returns `None` if the resource is not replicated.

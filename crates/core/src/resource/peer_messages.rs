@@ -184,6 +184,7 @@ impl Supervisor {
         }
         if let PeerMessage::Heartbeat { vote_request: Some(ask), voters, .. } = &message {
             self.carryover.on_vote_request(&self.settings, ask, *voters);
+            self.check_rival(cx, ask);
         }
         let local = LocalStatus { veto, ..self.local_status() };
         let event = self.inbound.on_message(cx, conn, &self.settings, message, local);

@@ -8,9 +8,9 @@ use super::quorum::Quorum;
 use super::setup::for_worker;
 use super::shared::RoleShared;
 use super::{RoleMachine, RoleState};
-use crate::config::Resource;
+use crate::config::{PairMode, Resource};
 use crate::hooks::Hook;
-use crate::lease::{ReleasedLease, VoteReply};
+use crate::lease::{ReleasedLease, VoteReply, VoteRequest};
 use crate::pause::{Pause, PauseFlag};
 use crate::scheduler::status_backoff::StatusBackoff;
 use crate::time::Instant;
@@ -103,6 +103,16 @@ impl RoleMachine {
     /// vote is assumed from now on.
     pub fn on_fenced(&mut self, node: String, epoch: u64, is_one_of_two: bool) {
         self.with_quorum(|quorum, now, base| quorum.on_fenced(now, base, node, epoch, is_one_of_two));
+    }
+
+    /// With two nodes and no fencing: allows or forbids assuming the peer's vote.
+    pub(crate) fn allow_alone(&mut self, mode: Option<PairMode>, is_peer_off: bool) {
+        self.with_quorum(|quorum, _, _| quorum.allow_alone(mode, is_peer_off));
+    }
+
+    /// Handles a renewal from the other of two nodes, while this one holds a lease too.
+    pub(crate) fn on_rival_renewal(&mut self, rival: &VoteRequest) {
+        self.with_quorum(|quorum, now, _| quorum.on_rival_renewal(now, rival));
     }
 
     /// Records that the daemon is shutting down, and with it this node's voter. With two nodes, the peer's next lease

@@ -219,6 +219,10 @@ pub struct StatusDetail {
     pub is_vote_pinned: bool,
     /// Whether that pin lasts only while the holder has the only in-sync copy.
     pub is_pinned_to_only_copy: bool,
+    /// Whether `allow_address_on_both` is in effect.
+    pub may_be_on_both: bool,
+    /// Whether the primary of two nodes continues without the other, and without fencing it.
+    pub continues_alone: bool,
     /// Whether this node's vote is bound only by the record from before the daemon started, because the holder has been
     /// silent since then.
     pub is_vote_recovered: bool,
@@ -366,6 +370,8 @@ impl StatusDetail {
             list = list.with_u8(&name(field), u8::from(flag));
         }
         self.append_lists(with_verdicts(list, i, &self.standbys), i)
+            .with_flag(&name("may_be_on_both"), self.may_be_on_both)
+            .with_flag(&name("continues_alone"), self.continues_alone)
             .with_some(self.replication.as_ref(), |list, copies| replication::with_detail(list, i, copies))
     }
 
@@ -473,7 +479,9 @@ impl StatusDetail {
             is_lease_pinned: fields.flag(&name("is_kept")),
             is_vote_pinned: fields.flag(&name("is_bound_kept")),
             is_pinned_to_only_copy: fields.flag(&name("is_bound_only_copy")),
+            may_be_on_both: fields.flag(&name("may_be_on_both")),
             is_vote_recovered: fields.flag(&name("is_bound_old")),
+            continues_alone: fields.flag(&name("continues_alone")),
             is_location_uncertain: fields.flag(&name("is_unsure")),
             unseen_primaries: (0..MAX_ITEMS).map_while(|j| item("unseen", j)).collect(),
             pending_loss: LOSSES.iter().find(|row| fields.str(&name("pending_loss")) == Some(row.1)).map(|row| row.0),
@@ -639,7 +647,9 @@ mod tests {
                 is_lease_pinned: pause.2,
                 is_vote_pinned: pause.3,
                 is_pinned_to_only_copy: pause.2 && pause.3,
+                may_be_on_both: pause.2,
                 is_location_uncertain: pause.3,
+                continues_alone: pause.3,
                 unseen_primaries: texts.2.iter().flatten().cloned().collect(),
                 pending_loss: pause.2.then_some(Act::DropUnreplicated),
                 epoch: lease.0,

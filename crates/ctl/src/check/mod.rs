@@ -6,6 +6,7 @@ mod client_proxies;
 mod control;
 mod encryption;
 mod fence_agents;
+mod fence_script;
 mod files;
 mod hardware;
 mod network;
@@ -179,6 +180,7 @@ pub(crate) fn check(
     }
     client_proxies::check(&config, run, &mut checked.found);
     fence_agents::check(&config, run, &mut checked.found);
+    fence_script::check(&config, &mut checked.found);
     routes::check(&config, run, &mut checked.found);
     checked.look_at_notify(&config);
     network::check_listen(&config, &mut names, checked.daemon_answers, &mut checked.found);
@@ -449,11 +451,11 @@ fn write_forecast(text: &mut String, name: &str, found: &Forecast, now: Option<u
         row("power loss, or a killed daemon", format!("NOT started elsewhere: {why}"))?;
     } else {
         // With two nodes, the failed one must be fenced first.
-        let limit = if nodes == 2 { " plus the time of the fence script" } else { " at most" };
+        let limit = if found.standby_fenced.is_some() { " plus the time of the fence script" } else { " at most" };
         row("power loss: started elsewhere after", seconds(found.takeover, limit))?;
         let killed = seconds(found.after_killed_daemon, &format!("{limit} (unless it is started again)"));
         row("killed daemon: started elsewhere after", killed)?;
-        let fence = if nodes == 2 { limit } else { "" };
+        let fence = if found.standby_fenced.is_some() { limit } else { "" };
         let longest = seconds(found.longest_interruption, &format!("{fence} (if start takes its whole timeout)"));
         row("longest interruption", longest)?;
     }

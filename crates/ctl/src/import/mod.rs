@@ -109,8 +109,10 @@ fn nodes(args: &ImportArgs, hosts: &[Host], remarks: &mut Remarks) -> Vec<HostSp
     }
     if nodes.len() + args.witnesses.len() == 2 {
         remarks.add_task(
-            "two hosts alone cannot fail over. Add `witness NAME ADDRESS`, or a `fence_agent` line for each.",
+            "two hosts alone cannot fail over safely. Add `witness NAME ADDRESS`, or a `fence_agent` line for each.",
         );
+        remarks.note("Or add `allow_address_on_both on` to each resource that has only addresses and conditions.");
+        remarks.note("It then fails over as with keepalived, and a partition can put its addresses on both hosts.");
     }
     for node in nodes.iter().skip(hosts.len()) {
         remarks.note(&format!(

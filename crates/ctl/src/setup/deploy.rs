@@ -68,6 +68,9 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         super::complete(source.node(), &mut wanted)?;
         // Finds invalid arguments before the first login.
         super::validate(&super::text_of(&wanted, &super::secret()?, ""), &wanted, source.node())?;
+        if super::is_unfenced_pair(&wanted) {
+            eprint!("{}", super::TWO_HOSTS);
+        }
     }
     let members = match &file {
         Some(file) if wanted.nodes.is_empty() && wanted.witnesses.is_empty() => members::of_text(&file.files),

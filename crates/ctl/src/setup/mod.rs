@@ -34,6 +34,16 @@ const EXAMPLE: [&str; 2] = [
     "unit nginx               # or `process`, `filesystem`, `exec`: hastmon.conf(5)",
 ];
 
+/// The choices for two hosts without a witness or fencing.
+const TWO_HOSTS: &str = "\
+With two hosts, the loss of the standby stops nothing. For the loss of the primary, you have these choices:
+  - Recommended: add a witness (--witness), now or later. Any small third host makes failover automatic and safe.
+  - Add a script that switches the other host off (--fence). Failover is automatic, but slower.
+  - Change nothing. Then switch the failed host off, and run on the other: hastmonctl role --force primary all
+  - For a resource that is only an address, add the line `allow_address_on_both on` to it. Failover is automatic,
+    but a partition can put the address on both hosts.
+";
+
 /// Writes the file. Returns the next steps as text, and whether checking the file found errors.
 ///
 /// # Errors
@@ -53,8 +63,13 @@ pub(crate) fn setup(common: &CommonArgs, mut wanted: SetupArgs) -> Result<(Strin
     let common = CommonArgs { config: Some(path.clone()), node: Some(node.as_str().to_string()), ..common.clone() };
     let (_, checked) = crate::check::check(&ConfigSource::new(&common)?, None, false)?;
     let has_systemd = Path::new(SYSTEMD).exists();
-    let text = next_steps(&path, &wanted, own_host(&wanted, &here), has_systemd) + &checked.problem_lines();
+    let choices = if is_unfenced_pair(&wanted) { TWO_HOSTS } else { "" };
+    let text = next_steps(&path, &wanted, own_host(&wanted, &here), has_systemd) + choices + &checked.problem_lines();
     Ok((text, checked.has_errors()))
+}
+
+fn is_unfenced_pair(wanted: &SetupArgs) -> bool {
+    wanted.nodes.len() == 2 && wanted.witnesses.is_empty() && wanted.fence.is_none()
 }
 
 /// Asks the questions if no hosts are given.
@@ -97,6 +112,9 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
     );
     text.push_str(&cluster_lines(&wanted.nodes, &wanted.witnesses));
     text.push_str(key_line);
+    if is_unfenced_pair(wanted) {
+        text.push_str("primary_needs_peer off    # of two hosts, the primary continues without the other\n");
+    }
     text.extend(option_lines(wanted).map(|line| line + "\n"));
     let default = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
     if !has_database(wanted) {

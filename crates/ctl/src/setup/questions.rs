@@ -38,7 +38,7 @@ pub(super) fn ask(
         writeln!(
             output,
             "\nWithout a witness, two hosts need a fence script that powers off the other host, or there is no \
-             failover. Enter its\npath, or an empty line for none."
+             automatic failover.\nEnter its path, or an empty line for none."
         )?;
         wanted.fence = Some(read_answer(input, output)?).filter(|path| !path.is_empty());
     }

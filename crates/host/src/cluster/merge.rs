@@ -300,6 +300,7 @@ impl<'a> Reports<'a> {
             maintenance: self.restrictions.maintenance().map(|(task, _)| task),
             takeover_node: next.map(|detail| detail.node.clone()),
             takeover_seconds: next.and_then(|detail| detail.takeover_time).map(|time| time.as_secs_f64()),
+            address_may_be_on_both: self.details().any(|detail| detail.may_be_on_both),
             no_takeover: self.why_no_takeover().filter(|_| next.is_none()),
             parts: of_primary.or(self.of_nodes.first()).map(|(_, facts)| facts.parts.clone()).unwrap_or_default(),
             probes: probes

@@ -45,8 +45,10 @@ pub(in crate::resource) struct Facts<'a> {
     pub supported_primary: Option<&'a str>,
     /// The target of a switchover, for which this node's vote is reserved.
     pub reserved_for: Option<&'a str>,
-    /// With two voters: the peer, if it was fenced or has shut down.
+    /// With two voters: the peer, if it was fenced or has shut down, or is missing while this node has the casting vote.
     pub peer_known_off: Option<String>,
+    /// The peer cannot have changed the in-sync set without this node.
+    pub has_casting_vote: bool,
     /// When the primary counts as lost unless it is heard again.
     pub silent_at: Instant,
 }

@@ -186,7 +186,7 @@ impl Replicas {
             .as_deref()
             .filter(|peer| self.recent_status(facts, peer).is_none_or(|status| status.is_alone || status.set.is_none()))
         {
-            Some(peer) if !self.knows_peers_set && !is_disabled(Rule::HeardPeer) => Err(Obstacle::Unfit(format!(
+            Some(peer) if !self.knows_peers_set && !facts.has_casting_vote && !is_disabled(Rule::HeardPeer) => Err(Obstacle::Unfit(format!(
                 "{peer} may have accepted writes alone while this node was off; start {peer}"
             ))),
             _ => Ok(()),
