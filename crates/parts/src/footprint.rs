@@ -1,0 +1,72 @@
+//! The traces of a service on its host. hastmonctl uses them to name data that a move would leave behind.
+
+use std::path::PathBuf;
+
+use rustix::process::Pid;
+
+/// The declared data and the processes of one part.
+#[derive(Debug, Default)]
+pub struct Footprint {
+    /// The places that it may write to.
+    pub stores: Vec<Store>,
+    /// Its processes.
+    pub processes: Vec<Pid>,
+    /// The users that it is configured to run as.
+    pub users: Vec<String>,
+}
+
+/// A place for data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Store {
+    /// The path or volume, as a `directory` line takes it.
+    pub name: String,
+    /// The path at which the service sees it.
+    pub seen_as: PathBuf,
+    /// How it was found.
+    pub sign: Sign,
+}
+
+/// The evidence that a place holds data. Each variant names the unit, container or user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sign {
+    /// A unit declares it as writable.
+    Declared(String),
+    /// A container mounts it.
+    Mounted(String),
+    /// A container writes there without a named volume, so the place has no lasting name on the host.
+    Unnamed(String),
+    /// A process has this file open for writing.
+    Open(PathBuf),
+    /// A user of the service owns it.
+    Owned(String),
+}
+
+impl Store {
+    /// A place that the service sees under the same path as its host.
+    #[must_use]
+    pub fn on_host(path: PathBuf, sign: Sign) -> Self {
+        Self { name: path.display().to_string(), seen_as: path, sign }
+    }
+}
+
+/// The regular files that a process has open for writing: each path as the process sees it, and the file's metadata.
+/// Systems without the /proc of Linux list none.
+#[must_use]
+pub fn written_files(process: Pid) -> Vec<(PathBuf, std::fs::Metadata)> {
+    use std::os::unix::fs::MetadataExt as _;
+    /// The link of a descriptor has this mode bit if it is open for writing.
+    const WRITABLE: u32 = 0o200;
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten() {
+        let is_output = entry.file_name() == "1" || entry.file_name() == "2";
+        if !is_output
+            && entry.metadata().is_ok_and(|link| link.mode() & WRITABLE != 0)
+            && let (Ok(path), Ok(file)) = (entry.path().read_link(), entry.path().metadata())
+            && file.is_file()
+            && file.nlink() > 0
+        {
+            found.push((path, file));
+        }
+    }
+    found
+}
