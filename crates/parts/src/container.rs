@@ -1,12 +1,23 @@
 //! Reads the command lines of container clients such as `docker`. A container is not a child of its client: it runs in
-//! a control group of the engine, and keeps running when the client is killed.
+//! a control group of the engine, and keeps running when the client is killed. `inspect` reads what an engine
+//! reports, and `groups` does without the engine.
 
 #[cfg(target_os = "linux")]
 mod call;
+#[cfg(target_os = "linux")]
+pub(crate) mod groups;
+#[cfg(target_os = "linux")]
+mod inspect;
 
 #[cfg(target_os = "linux")]
 pub(crate) use call::{Call, Kind, shell_script};
+#[cfg(target_os = "linux")]
+pub(crate) use inspect::{Container, Health, State, text};
 
+/// The time between two questions to an engine. Neither a failed health check nor a start by others causes an event,
+/// and each question takes about a tenth of a second of processor time.
+#[cfg(target_os = "linux")]
+pub(crate) const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 /// Clients with the same subcommands.
 const CLIENTS: [&str; 5] = ["docker", "podman", "nerdctl", "docker-compose", "podman-compose"];
 /// Subcommands that start a container.

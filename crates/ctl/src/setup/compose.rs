@@ -1,0 +1,27 @@
+//! `setup --compose`: the lines for a Compose stack and its data.
+
+use hastmon_core::config::{Program, word};
+
+use crate::cli::SetupArgs;
+use crate::left_behind;
+
+/// The line for a directory, which may be followed by options such as `engine=podman`.
+pub(super) fn line(typed: &str) -> String {
+    let (mut path, mut options) = (typed, String::new());
+    while let Some((rest, last)) = path.rsplit_once(' ')
+        && let Some((name, value)) = last.split_once('=')
+    {
+        options.insert_str(0, &format!(" {}={}", word(name), word(value)));
+        path = rest;
+    }
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.into());
+    format!("compose {}{options}", word(&absolute.to_string_lossy()))
+}
+
+/// Adds the directories and volumes of the stacks, as this host has them. `lines` are the parts that the options name.
+pub(super) fn add_directories(wanted: &mut SetupArgs, lines: &[String]) {
+    // The validation of the file reports an invalid line.
+    if let Some(Program::Parts(parts)) = Program::from_lines(&lines.join("\n")) {
+        wanted.directories.extend(left_behind::directories_of_stacks(&parts, &wanted.local_paths));
+    }
+}

@@ -1,0 +1,41 @@
+//! A Compose stack of Docker or Podman as a part. Its containers have no restart policy while hastmon controls them,
+//! so that an engine never starts one by itself.
+//!
+//! - `stack`: the operations; `judge`: the state that the containers amount to
+//! - `engine`: runs the programs; `model`: the Compose file; `images`: their presence and versions
+//! - `record`: the facts that a kill needs without the engine
+
+use hastmon_config as config;
+
+use crate::Part;
+
+#[cfg(target_os = "linux")]
+mod engine;
+#[cfg(target_os = "linux")]
+mod images;
+#[cfg(target_os = "linux")]
+mod judge;
+#[cfg(target_os = "linux")]
+mod model;
+#[cfg(target_os = "linux")]
+mod record;
+#[cfg(target_os = "linux")]
+mod stack;
+
+/// The stack in a directory. `siblings` are all parts of its resource.
+///
+/// # Errors
+/// On systems other than Linux.
+#[cfg(target_os = "linux")]
+pub fn new(line: &config::ComposeLine, resource: &str, siblings: &[config::Part]) -> Result<Box<dyn Part>, String> {
+    Ok(Box::new(stack::Stack::new(line, resource, siblings)))
+}
+
+/// Containers are ended through their control groups, which only Linux has.
+///
+/// # Errors
+/// Always.
+#[cfg(not(target_os = "linux"))]
+pub fn new(_: &config::ComposeLine, _: &str, _: &[config::Part]) -> Result<Box<dyn Part>, String> {
+    Err("`compose` needs Linux".to_owned())
+}
