@@ -17,7 +17,7 @@ const DEFAULT_KEEP: Duration = Duration::from_secs(24 * 3600);
 /// The lag is known only to about a heartbeat.
 const MIN_TIME: Duration = Duration::from_secs(1);
 /// The prefixes that name a volume of a container engine instead of a path.
-const VOLUME_PREFIXES: [&str; 2] = ["docker:", "podman:"];
+pub(super) const VOLUME_PREFIXES: [&str; 2] = ["docker:", "podman:"];
 /// These hold the identity or the running system of a host, which a copy of another host would destroy.
 const HOST_DIRECTORIES: [&str; 9] = ["/boot", "/dev", "/etc", "/proc", "/run", "/sys", "/usr", "/var", "/var/lib"];
 

@@ -46,6 +46,7 @@ fn write_resource(text: &mut String, resource: &Resource, node: &str) {
     resource.server_lines().iter().for_each(|line| *text += &format!("\t{}\n", line.line(true)));
     probe_lines(resource.checks.iter(), resource.requirements.iter(), true)
         .for_each(|line| *text += &format!("\t{line}\n"));
+    resource.local_paths.iter().for_each(|path| *text += &format!("\tlocal_path {}\n", quote(path)));
     resource.routes.iter().for_each(|route| *text += &format!("\t{}\n", route.line()));
     resource.proxies.iter().for_each(|proxy| *text += &format!("\t{}\n", proxy.line()));
     let find = |name: &str| resource.nodes.iter().position(|node| node == name);
@@ -147,7 +148,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::Replicated(_) | Name::Check | Name::Require | Name::Pgbouncer | Name::ClientHold => {
             return None;
         }
-        Name::PgSetting | Name::PgHba | Name::Route => return None,
+        Name::Compose | Name::LocalPath | Name::PgSetting | Name::PgHba | Name::Route => return None,
         Name::Replication => resource.replication.as_ref()?.mode.as_str().to_owned(),
         Name::ReplicaOnly => {
             let nodes = resource.replication.as_ref()?.replica_only.iter();

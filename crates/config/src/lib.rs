@@ -38,6 +38,7 @@ mod address_change;
 mod check;
 mod client_proxy;
 mod cluster;
+mod compose;
 mod control_sockets;
 mod diagnostic;
 pub mod directory;
@@ -100,6 +101,7 @@ use zeroize::Zeroizing;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
 pub use address_change::AddressChange;
+pub use compose::{ComposeLine, ContainerEngine};
 pub use client_proxy::{ClientProxy, Pgbouncer, ProxyControl};
 pub use control_sockets::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
@@ -269,6 +271,9 @@ pub struct Resource {
     /// The addresses and names that providers must point at the primary. Only the daemon uses them.
     #[serde(skip)]
     pub routes: Vec<Route>,
+    /// The paths and volumes that are meant to stay on each host. Only hastmonctl uses them.
+    #[serde(skip)]
+    pub local_paths: Vec<String>,
     /// Scripts keep the daemon's locale. Otherwise they run with `LC_ALL=C`.
     #[serde(default)]
     pub inherit_locale: bool,

@@ -229,6 +229,8 @@ parameters![
     (Filesystem, "filesystem", ValueKind::Part, &[Resource], "/dev/vg0/www /srv/www", CONTEXTUAL),
     (Address, "address", ValueKind::Part, &[Resource, ResourceNode], "192.0.2.10/24", CONTEXTUAL),
     (Unit, "unit", ValueKind::Part, &[Resource], "nginx", CONTEXTUAL),
+    (Compose, "compose", ValueKind::Part, &[Resource], "/srv/shop", CONTEXTUAL),
+    (LocalPath, "local_path", ValueKind::Part, &[Resource], "/var/lib/app/thumbnails", CONTEXTUAL),
     (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
     (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
     ([Postgresql], "postgresql", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/postgresql/15/main", CONTEXTUAL),

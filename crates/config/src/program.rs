@@ -9,6 +9,7 @@ use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::compose::ComposeLine;
 use super::format::{format_duration, quote};
 use super::limits::{MAX_DURATION, MAX_INTERFACE_LEN, MAX_PATH_LEN, MAX_UNIT_LEN, MIN_DURATION};
 use super::mask::{self, announces_secret, is_like_secret, without_secret};
@@ -62,6 +63,8 @@ pub enum Part {
     },
     /// A unit of the service manager.
     Unit(String),
+    /// A Compose stack.
+    Compose(ComposeLine),
     /// An OCF agent, and its parameters in the order of the file.
     Ocf {
         /// `PROVIDER:NAME`
@@ -157,7 +160,7 @@ impl Program {
                 }
                 Part::ReplicatedExec(path) => "PATH".clone_into(path),
                 Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) => {}
-                Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) => {}
+                Part::Compose(_) | Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) => {}
             }
         }
         Self::Parts(parts)
@@ -319,6 +322,7 @@ impl Part {
                 let last = kind.iter().chain(options).map(value);
                 (format!("filesystem {} {}", value(device), word(directory)), last.collect())
             }
+            Self::Compose(line) => return line.to_string(),
             Self::Unit(name) => return format!("unit {}", word(name)),
             Self::Replicated { kind, path, options } => {
                 let written = options.iter().filter(|option| ServerLine::from_option(option).is_none());
@@ -369,7 +373,7 @@ impl Part {
                 }
             }
             Self::Process(words) => message = mask::remove_arguments(message, words),
-            Self::Address { .. } | Self::Unit(_) | Self::Exec(_) | Self::ReplicatedExec(_) => {}
+            Self::Address { .. } | Self::Unit(_) | Self::Compose(_) | Self::Exec(_) | Self::ReplicatedExec(_) => {}
         }
         message
     }
@@ -383,6 +387,7 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
         Name::Filesystem => (filesystem(word)?, 4),
         Name::Unit => (unit(word)?, 1),
         Name::Replicated(kind) => return replicated(kind, words),
+        Name::Compose => return ComposeLine::parse(words).map(Part::Compose),
         Name::Ocf => return ocf(words),
         Name::Process => return process(words),
         _ => return labelled_address(words),

@@ -408,6 +408,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         requirements: layers.probes(Name::Require),
         on_check_failure,
         proxies: section.proxies.clone(),
+        local_paths: section.local_paths.clone(),
         routes: section.routes.iter().map(|(route, _)| route.clone()).collect(),
         // Files of 0.3 and 1.0.0-alpha.1 have neither `node` lines nor parts, and their services rely on the daemon's
         // locale.

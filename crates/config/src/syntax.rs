@@ -61,6 +61,8 @@ pub(super) struct Section {
     pub(super) probes: Vec<ProbeLine>,
     /// The proxies of the `pgbouncer` and `client_hold` lines.
     pub(super) proxies: Vec<ClientProxy>,
+    /// The values of the `local_path` lines.
+    pub(super) local_paths: Vec<String>,
     /// The `route` lines, each with the span of its keyword.
     pub(super) routes: Vec<(Route, Range<usize>)>,
     /// The `fence_agent` lines, each with the span of its node.
@@ -233,6 +235,7 @@ impl<'t> Parser<'t, '_> {
                 ValueKind::Node => self.node_line(parameter, token),
                 ValueKind::Include => self.include(parameter, token),
                 _ if matches!(parameter.name, Name::PgSetting | Name::PgHba) => self.server_line(parameter, token),
+                _ if parameter.name == Name::LocalPath => self.local_paths(token),
                 ValueKind::Part => self.part(parameter, token),
                 ValueKind::ClientProxy => self.client_proxy(parameter, token),
                 ValueKind::Route => self.route(token),

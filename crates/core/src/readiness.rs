@@ -127,6 +127,8 @@ pub struct Readiness {
     pub probes: Vec<ProbeReport>,
     /// The node's knowledge of the routes.
     pub routes: Vec<RouteReport>,
+    /// The container images that the node runs or would start, each as `SERVICE=VERSION`.
+    pub images: Vec<String>,
     /// A check has failed on the node recently.
     pub check_failed: bool,
     /// The node's copy and in-sync set, if the resource is replicated.
@@ -150,6 +152,12 @@ impl Readiness {
     pub(crate) fn has(&self, kind: NoTakeover) -> bool {
         self.takeover.as_ref().is_some_and(|why| why.kind == kind)
     }
+}
+
+/// Limits a list of images, because each heartbeat carries it, and makes it safe to show.
+pub(crate) fn clean_images<'a>(images: impl Iterator<Item = &'a str>) -> Vec<String> {
+    const MAX_IMAGES: usize = 64;
+    images.take(MAX_IMAGES).map(crate::reason::sanitize::sanitize).collect()
 }
 
 /// Why a standby is not ready. The names appear in JSON and in metrics.

@@ -12,6 +12,7 @@ mod exec;
 mod forward;
 mod import;
 mod leave;
+mod left_behind;
 mod man;
 mod operate;
 mod postgresql;

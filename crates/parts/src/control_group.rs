@@ -33,6 +33,26 @@ pub(crate) fn any_process(group: &str) -> Result<Option<String>, String> {
     Ok(all.first().map(proc::name))
 }
 
+/// The processes of a unit's group, as far as they can be listed.
+pub(crate) fn processes(group: &str) -> Vec<Pid> {
+    let root = hierarchy(Path::new(CGROUP_ROOT)).filter(|_| !group.trim_matches('/').is_empty());
+    root.and_then(|root| all_in(&root.join(group.trim_start_matches('/'))).ok()).unwrap_or_default()
+}
+
+/// The topmost groups whose own name matches, in the form in which systemd names the group of a unit.
+pub(crate) fn search(matches: &dyn Fn(&str) -> bool) -> Vec<String> {
+    let Some(root) = hierarchy(Path::new(CGROUP_ROOT)) else { return Vec::new() };
+    let (mut found, mut open) = (Vec::new(), vec![root.clone()]);
+    while let Some(group) = open.pop() {
+        if matches(&group.file_name().unwrap_or_default().to_string_lossy()) {
+            found.extend(group.strip_prefix(&root).map(|name| format!("/{}", name.display())));
+        } else {
+            open.extend(subgroups(&group).unwrap_or_default());
+        }
+    }
+    found
+}
+
 /// A trigger that fires when the last process of a group has exited. Requires version 2.
 pub(crate) fn watch(group: &str) -> Option<Trigger> {
     let events = File::open(version_2()?.join(group.trim_start_matches('/')).join("cgroup.events")).ok()?;

@@ -13,6 +13,7 @@ pub mod address;
 mod audit;
 mod backoff;
 pub mod channel;
+pub mod compose;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;
@@ -24,6 +25,7 @@ pub mod ending;
 pub mod exec;
 pub mod files;
 pub mod filesystem;
+pub mod footprint;
 mod hazards;
 mod idle;
 mod job;
@@ -110,6 +112,17 @@ pub trait Part: Sync {
     /// A warning about a risk that does not prevent the part from working, with advice. Changes nothing.
     fn warning(&self) -> Option<String> {
         None
+    }
+
+    /// The places that the part writes to, and its processes. Changes nothing.
+    fn footprint(&self) -> footprint::Footprint {
+        footprint::Footprint::default()
+    }
+
+    /// The services of the part, each with the version of its container image, as
+    /// [`check_can_start`](Self::check_can_start) has found them.
+    fn images(&self) -> Vec<(String, String)> {
+        Vec::new()
     }
 
     /// Ensures that only hastmon starts and stops the part on this node. Called at each role change; idempotent.

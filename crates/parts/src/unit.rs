@@ -24,6 +24,8 @@ mod drop_in;
 mod environment;
 #[cfg(target_os = "linux")]
 mod family;
+#[cfg(target_os = "linux")]
+mod footprint;
 mod keep_off;
 // Also compiled for tests on Linux, which use a mock service(8).
 #[cfg(test)]

@@ -209,7 +209,7 @@ impl Part {
             Self::Replicated { kind, path, .. } => kind.row().path_holds_data.then(|| path.trim_end_matches('/')),
             Self::ReplicatedExec(_) => None,
             Self::Address { .. } | Self::Filesystem { .. } | Self::Unit(_) => None,
-            Self::Ocf { .. } | Self::Process(_) | Self::Exec(_) => None,
+            Self::Compose(_) | Self::Ocf { .. } | Self::Process(_) | Self::Exec(_) => None,
         }
     }
 
@@ -219,6 +219,7 @@ impl Part {
             Self::Address { .. } | Self::Process(_) => Properties { is_killable: true, needs_journal: false, ..SCRIPT },
             Self::Filesystem { .. } => Properties { takes_control: true, ..SCRIPT },
             Self::Unit(_) => UNIT,
+            Self::Compose(_) => Properties { needs_journal: false, ..UNIT },
             Self::Ocf { .. } | Self::Exec(_) => SCRIPT,
             Self::ReplicatedExec(_) => Properties { replication_modes: ALL_MODES, ..SCRIPT },
             Self::Replicated { kind, .. } => kind.row().properties,

@@ -68,6 +68,7 @@ struct DraftResource {
     probes: Probes,
     proxies: Vec<ClientProxy>,
     routes: Vec<Route>,
+    local_paths: Vec<String>,
     /// The probes of each node's `on` section.
     node_probes: Vec<Probes>,
     /// The parts that each node's `on` section replaces.
@@ -121,6 +122,7 @@ impl Draft {
                 probes,
                 proxies: resource.proxies.clone(),
                 routes: resource.routes.clone(),
+local_paths: resource.local_paths.clone(),
                 node_probes,
                 node_parts,
             }
@@ -305,6 +307,7 @@ impl Draft {
             resource.parts.iter().for_each(|part| write(format!("\t{}\n", part.line(masked))));
             resource.server_lines.iter().for_each(|line| write(format!("\t{}\n", line.line(masked))));
             resource.probes.lines(masked).iter().for_each(|line| write(format!("\t{line}\n")));
+            resource.local_paths.iter().for_each(|path| write(format!("\tlocal_path {}\n", quote(path))));
             resource.routes.iter().for_each(|route| write(format!("\t{}\n", route.line())));
             resource.proxies.iter().for_each(|proxy| write(format!("\t{}\n", proxy.line())));
             let own = resource.node_parts.iter().zip(&resource.node_probes);

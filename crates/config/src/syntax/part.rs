@@ -7,6 +7,7 @@ use core::ops::Range;
 
 use super::super::client_proxy::{ClientProxy, MAX_PROXIES};
 use super::super::diagnostic::MAX_SHOWN;
+use super::super::directory::VOLUME_PREFIXES;
 use super::super::fence_agent::FenceAgent;
 use super::super::lexer::Lexeme;
 use super::super::limits::{MAX_ADDRESSES, MAX_PARTS};
@@ -127,6 +128,21 @@ impl Parser<'_, '_> {
         match FenceAgent::parse(&words) {
             Ok(agent) => self.current().fence_agents.push((agent, spans.first().cloned().unwrap_or(end))),
             Err((at, problem)) => self.report_damage(spans.get(at).cloned().unwrap_or(end), &problem),
+        }
+    }
+
+    /// Parses a `local_path` line.
+    pub(super) fn local_paths(&mut self, keyword: &Token) {
+        let Some((words, spans)) = self.words_of_line(keyword) else { return };
+        if words.is_empty() {
+            self.problems.report(keyword.span.clone(), &Problem::IncompletePart { form: "local_path PATH ..." });
+        }
+        for (word, span) in words.iter().zip(spans) {
+            if word.starts_with('/') || VOLUME_PREFIXES.iter().any(|prefix| word.starts_with(prefix)) {
+                self.current().local_paths.push(word.to_string());
+            } else {
+                self.problems.report(span, &Problem::NotAbsolute(word));
+            }
         }
     }
 

@@ -106,6 +106,13 @@ pub enum Input {
         /// Success, or the faulty part followed by the reason.
         result: Result<(), String>,
     },
+    /// The container images that a successful check of the parts has found.
+    ImagesChecked {
+        /// The name of the resource.
+        resource: String,
+        /// Each as `SERVICE=VERSION`.
+        images: Vec<String>,
+    },
     /// The result of one attempt of a probe.
     ProbeOutcome {
         /// The name of the resource.

@@ -5,6 +5,7 @@
 pub(crate) mod explain;
 pub(crate) mod files;
 mod findings;
+mod images;
 pub mod forecast;
 pub mod headline;
 mod location;

@@ -96,6 +96,10 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
             causes.push((Cause::Unknown, head + sanitize(why)));
         }
     }
+    for primary in nodes.iter().filter(|other| other.role == Role::Primary) {
+        let difference = super::images::difference(&node.readiness, primary.name, &primary.readiness);
+        causes.extend(difference.map(|text| (Cause::Settings, text)));
+    }
     // A denied route is a reason not to take over.
     let routes = node.readiness.routes.iter().filter(|route| !route.is_denied());
     causes.extend(routes.filter_map(|route| Some((Cause::Route, route.why_unusable()?))));

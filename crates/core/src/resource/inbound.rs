@@ -142,6 +142,7 @@ pub(crate) struct Inbound {
     /// Why the state directory is not writable, according to the latest check. A vote could not be recorded either.
     state_dir_error: Option<String>,
     pub(super) has_slow_disk: bool,
+    pub(crate) images: Vec<String>,
     /// Why this node's daemon would not start again.
     pub(crate) next_start: Option<crate::reason::message::Message>,
     /// The most recent lease whose release was received directly from its holder.

@@ -56,6 +56,11 @@ impl Supervisor {
         self.inbound.has_slow_disk = is_slow;
     }
 
+    /// Records the container images of this node.
+    pub(crate) fn set_images(&mut self, images: &[String]) {
+        self.inbound.images = crate::readiness::clean_images(images.iter().map(String::as_str));
+    }
+
     /// Records why the daemon would not start again, if so.
     pub(crate) fn set_next_start(&mut self, fault: Option<&str>) {
         self.inbound.next_start = fault.map(|why| crate::reason::sanitize::sanitize(why).into());

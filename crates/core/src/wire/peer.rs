@@ -440,6 +440,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         .fold(list, |list, (at, report): (usize, _)| with_probe(list, &at.to_string(), report));
     let routes = reasons.routes.iter().enumerate();
     let list = routes.fold(list, |list, (at, report)| with_route(list, &at.to_string(), report));
+    let list = if reasons.images.is_empty() { list } else { list.with_str("images", &reasons.images.join("\n")) };
     let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
     let list = list
         .with_some(vote, |list, text| list.with_str("no_vote", &text))
@@ -472,6 +473,7 @@ fn decode_readiness(list: &List) -> Readiness {
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
         routes: (0..MAX_ROUTES).map_while(|at| route(list.fields(), &at.to_string())).collect(),
         recorded_restrictions: list.u64("recorded"),
+        images: crate::readiness::clean_images(list.str("images").unwrap_or_default().lines()),
         check_failed: list.flag("check_failed"),
         script: message("script"),
         parts: message("parts"),

@@ -72,6 +72,7 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
         server.part = complete.part;
     }
     check_advice(resource, &named, locations, found);
+    crate::left_behind::warnings(resource, node).into_iter().for_each(|text| found.warning(text));
     for plugin in parts.iter().filter_map(plugin_of) {
         found.notes.extend(plugin.planned_changes().iter().map(|change| format!("{name}: hastmon will {change}")));
     }
@@ -134,7 +135,7 @@ fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocatio
                 let location = location_prefix(locations, &resource.name, part);
                 program.into_iter().for_each(|path| files::check_script(resource, ("process", path), &location, found));
             }
-            Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Replicated { .. } => {}
+            Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Compose(_) | Part::Replicated { .. } => {}
         }
     }
 }

@@ -217,6 +217,7 @@ hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--postgresql DIR]
                [--redis FILE] [--drbd DEVICE [--mount DIR]] [--resource NAME]
                [--directory DIR] [--witness NAME=ADDR] [--fence PATH]
+               [--compose DIR] [--local-path PATH]
                [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\

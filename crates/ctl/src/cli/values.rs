@@ -87,6 +87,12 @@ pub struct SetupArgs {
     /// systemd unit to run
     #[arg(long, value_name = "NAME")]
     pub unit: Option<String>,
+    /// Compose stack to run, with its volumes
+    #[arg(long = "compose", value_name = "DIR")]
+    pub stacks: Vec<String>,
+    /// Path or volume that stays on each host
+    #[arg(long = "local-path", value_name = "PATH")]
+    pub local_paths: Vec<String>,
     /// Foreground program to run
     #[arg(long, value_name = "COMMAND")]
     pub process: Option<String>,

@@ -452,6 +452,7 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
             return show(&report, options);
         }
     };
+    crate::left_behind::warn(&args.common, &options.resource);
     unlogged::warn(&options.resource, forward::detail_of(&daemon.control, &options.resource).as_ref());
     let warning = || warning(options, &script_timings(args, &options.resource).unwrap_or_default());
     if !options.yes && !confirm(&warning(), "the service may be interrupted", "begin")? {

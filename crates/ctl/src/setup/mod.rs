@@ -2,6 +2,7 @@
 //! Prompts if no hosts are given. Creates that file, which must not exist yet, and the key of `apply`. `deploy` sets the
 //! hosts up instead.
 
+mod compose;
 pub(super) mod deploy;
 pub(super) mod key;
 mod questions;
@@ -72,7 +73,7 @@ fn is_unfenced_pair(wanted: &SetupArgs) -> bool {
     wanted.nodes.len() == 2 && wanted.witnesses.is_empty() && wanted.fence.is_none()
 }
 
-/// Asks the questions if no hosts are given.
+/// Asks the questions if no hosts are given, and finds the data of Compose stacks.
 fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
     if wanted.nodes.is_empty() {
         if !io::stdin().is_terminal() {
@@ -80,6 +81,8 @@ fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
         }
         questions::ask(here, wanted, &mut io::stdin().lock(), &mut io::stdout())?;
     }
+    let lines = parts(wanted);
+    compose::add_directories(wanted, &lines);
     Ok(())
 }
 
@@ -167,6 +170,7 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
         .iter()
         .map(|command| format!("process {}", config_words(command, |word| config::word(&word.text).to_string())));
     let others = wanted.unit.iter().map(line("unit")).chain(process).chain(wanted.exec.iter().map(line("exec")));
+    let others = wanted.stacks.iter().map(|stack| compose::line(stack)).chain(others);
     let replicated = wanted.replicated_parts().into_iter().map(|part| part.to_string());
     if advice(wanted).iter().any(|advice| advice.is_storage) {
         // Clients must not reach a file server before it has its exports.
@@ -192,10 +196,11 @@ fn recommended_settings(wanted: &SetupArgs) -> Vec<String> {
     if replicates { vec!["only_copy_needs_quorum off".to_string()] } else { Vec::new() }
 }
 
-/// The `check`, `require` and `route` lines of the resource.
+/// The `check`, `require`, `local_path` and `route` lines of the resource.
 fn probes_and_routes(wanted: &SetupArgs) -> Vec<String> {
     let line = |keyword: &'static str| move |probe: &String| format!("{keyword} {}", config_words(probe, probe_word));
     let probes = wanted.checks.iter().map(line("check")).chain(wanted.requirements.iter().map(line("require")));
+    let probes = probes.chain(wanted.local_paths.iter().map(|path| format!("local_path {}", config::word(path))));
     probes.chain(wanted.routes.iter().map(|route| format!("route {}", config_words(route, route_word)))).collect()
 }
 
@@ -291,6 +296,7 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         }
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
         (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", shell_quote(unit)),
+        _ if !wanted.stacks.is_empty() => "1. Put the stack and its images on each node that may run it.".to_string(),
         _ if wanted.process.is_some() => "1. Make sure that nothing else starts the program on any node.".to_string(),
         _ if !wanted.addresses.is_empty() => "1. Make sure that nothing else sets the address on any node.".to_string(),
         _ => format!("1. Define the service in `resource {}` at the end of the file.", wanted.resource),

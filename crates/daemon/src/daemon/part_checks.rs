@@ -15,7 +15,7 @@ use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::event::{Event, GiveUpReason, RoleReason};
 use hastmon_core::node::{Daemon, Input};
 use hastmon_core::types::Role;
-use hastmon_host::helper::parts::{CHECK, NEW, RESERVE_SPACE};
+use hastmon_host::helper::parts::{CHECK, IMAGE, NEW, RESERVE_SPACE};
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::script::{group_of, prepare, printable};
@@ -108,11 +108,18 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
                 clock::now(),
                 &target.resource,
                 clock::now().since(began),
-                matches!(checked, Ok(Ok(()))),
+                matches!(checked, Ok(Ok(_))),
             );
             let resource = target.resource;
             match checked {
-                Ok(result) => _ = to_loop.send(LoopEvent::Input(Input::PartsChecked { resource, result })).await,
+                Ok(result) => {
+                    if let Ok(images) = result.clone() {
+                        let found = Input::ImagesChecked { resource: resource.clone(), images };
+                        let _ = to_loop.send(LoopEvent::Input(found)).await;
+                    }
+                    let checked = Input::PartsChecked { resource, result: result.map(drop) };
+                    let _ = to_loop.send(LoopEvent::Input(checked)).await;
+                }
                 // The system cannot start processes right now, which says nothing about the parts.
                 Err(error) => log::debug!(target: &resource, "the parts were not checked: {error}"),
             }
@@ -191,7 +198,7 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &
     faults
 }
 
-/// Checks the parts of one resource. The inner error lists why they cannot work.
+/// Checks the parts of one resource, and returns their images. The inner error lists why they cannot work.
 ///
 /// # Errors
 /// Fails if the check itself could not be run.
@@ -200,7 +207,7 @@ async fn check_parts(
     target: &CheckTarget,
     is_new: bool,
     limit: Duration,
-) -> io::Result<Result<(), String>> {
+) -> io::Result<Result<Vec<String>, String>> {
     let CheckTarget { resource, exec, node, role } = target;
     let reason = "hastmon looks whether its parts could work on this node";
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
@@ -209,9 +216,10 @@ async fn check_parts(
         let seconds = limit.as_secs();
         return Ok(Err(format!("the check of the parts has not finished after {seconds}s: does a disk hang?")));
     };
-    let printed = printable::lines(&output.stdout).join("; ");
+    let lines = printable::lines(&output.stdout);
+    let printed = lines.join("; ");
     match output.status.code() {
-        Some(0) => Ok(Ok(())),
+        Some(0) => Ok(Ok(lines.iter().filter_map(|line| line.strip_prefix(IMAGE)).map(str::to_owned).collect())),
         Some(1) if !printed.is_empty() => Ok(Err(printed)),
         _ => Err(io::Error::other(format!("{}: {printed}", output.status))),
     }

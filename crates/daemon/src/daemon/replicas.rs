@@ -118,6 +118,7 @@ fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
             Part::Replicated { .. } if part.properties().start_only_promotes || part.has_files() => {}
             Part::Filesystem { .. } => {}
             Part::Unit(_)
+            | Part::Compose(_)
             | Part::Process(_)
             | Part::Ocf { .. }
             | Part::Exec(_)

@@ -53,6 +53,8 @@ const HOOK_VARIABLES: [&str; 5] = [PARTS_VARIABLE, TIMEOUT, "HASTMON_EVENT", "HA
 
 /// The event that checks whether the parts could work on this node. Scripts never receive it.
 pub const CHECK: &str = "check";
+/// Begins a line of a successful [`CHECK`] that has a service and the version of its container image.
+pub const IMAGE: &str = "image ";
 /// Follows the resource's name in a [`CHECK`] of parts that are not in use yet. Likely mistakes count as faults then.
 pub const NEW: &str = "new";
 /// The event that follows a test run. Scripts never receive it.
@@ -108,7 +110,14 @@ pub fn main() -> ExitCode {
     if event == CHECK {
         let faults = match named(&parts, "", args.get(..1).unwrap_or_default()) {
             Ok(named) if args.get(1).is_some_and(|arg| arg == NEW) => faults(&parts, &named),
-            Ok(named) => faults_by(&parts, &named, |part| part.check_can_start()),
+            Ok(named) => {
+                let faults = faults_by(&parts, &named, |part| part.check_can_start());
+                if faults.iter().all(|fault| fault.may_resolve) {
+                    let images = named.iter().flat_map(|named| named.part.images());
+                    images.for_each(|(service, version)| println!("{IMAGE}{service}={version}"));
+                }
+                faults
+            }
             Err(why) => {
                 Vec::from([PartFault { part: args.first().cloned().unwrap_or_default(), why, may_resolve: false }])
             }
@@ -187,6 +196,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
             }
             Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
+            Part::Compose(line) => hastmon_parts::compose::new(&line, &resource, parts)?,
             Part::Ocf { agent, parameters, interval } => {
                 agents += 1;
                 let pace =

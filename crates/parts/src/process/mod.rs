@@ -21,6 +21,7 @@ pub use crate::account::Account;
 use crate::program::{now, sleep};
 #[cfg(target_os = "linux")]
 use crate::watch::{Trigger, Watch};
+use crate::footprint::Footprint;
 use crate::{Part, PartState, container};
 pub use context::Context;
 pub use launch::launch;
@@ -253,6 +254,12 @@ impl Part for Process {
         let why = self.why_ended(status, record.as_ref(), !left.is_empty());
         record.map_or(Ok(()), |record| self.kill_all(&record, now() + CLEANUP_TIMEOUT))?;
         Err(why)
+    }
+
+    fn footprint(&self) -> Footprint {
+        let record = self.record_file.read().ok().flatten();
+        let processes = record.and_then(|record| record.live_processes().ok()).unwrap_or_default();
+        Footprint { processes, ..Footprint::default() }
     }
 
     fn is_server(&self) -> bool {

@@ -11,7 +11,7 @@ pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,Active
     ControlGroup,DropInPaths,NeedDaemonReload,InvocationID,Wants,Requires,BindsTo,WantedBy,RequiredBy,ConsistsOf,Triggers,\
     ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
     Names,FragmentPath,PartOf,Upholds,BoundBy,UpheldBy,TriggeredBy,StopWhenUnneeded,ConditionResult,ConditionTimestampMonotonic,\
-    WorkingDirectory,Environment,EnvironmentFiles,User,Group,SupplementaryGroups";
+    StateDirectory,ReadWritePaths,BindPaths,WorkingDirectory,Environment,EnvironmentFiles,User,Group,SupplementaryGroups";
 
 /// The prefix of a saved line that holds a unit's restart count.
 const RESTARTS: &str = "restarts ";

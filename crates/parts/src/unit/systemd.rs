@@ -18,10 +18,12 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::command::{CommandOutput, now, run, search_path, sleep, stop_deadlines};
-use super::containers::{self, Containers, Ending};
+use super::containers::{self, Containers, Ending, survey};
 use super::dependencies::{self, BootChain};
 use super::drop_in::UnitGuard;
 use super::family::{PROPERTIES, UnitFamily, UnitProperties};
+use crate::container::CHECK_INTERVAL;
+use crate::footprint::Footprint;
 use crate::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState, control_group};
 
@@ -42,8 +44,12 @@ const STARTUP_GRACE: Duration = Duration::from_millis(100);
 /// The time that an engine has to say whether a container runs, outside of a stop. It is half the default
 /// `status_timeout`.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time between two searches for the containers of a stopped unit. Each one runs Compose, which is slow.
+const STRAY_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The time that engines usually need to remove a container or a Compose project without a grace period.
 const CONTAINER_KILL_TIME: Duration = Duration::from_secs(3);
+/// The time for stopping an active unit whose containers are gone, before it is started again.
+const EMPTY_STOP_TIME: Duration = Duration::from_secs(20);
 /// Queues a stop without waiting for it.
 const STOP_LATER: [&str; 3] = ["stop", "--no-block", "--job-mode=ignore-dependencies"];
 /// The number of kill rounds. Commands that systemd runs after a service has exited may hang too.
@@ -111,7 +117,13 @@ impl Part for Systemd {
             }
             Err(why) => Some(format!("cannot check the dependencies of {id}: {why}")),
         };
-        container.into_iter().chain(left).reduce(|first, second| format!("{first}; {second}"))
+        let policy = survey::restart_warning(&family, &self.path, now() + ENGINE_TIMEOUT);
+        container.into_iter().chain(policy).chain(left).reduce(|first, second| format!("{first}; {second}"))
+    }
+
+    fn footprint(&self) -> Footprint {
+        let Ok(family) = self.query() else { return Footprint::default() };
+        super::footprint::of(&family, &survey::containers(&family, &self.path, now() + ENGINE_TIMEOUT))
     }
 
     fn advised_kill(&self) -> Option<Duration> {
@@ -152,7 +164,11 @@ impl Part for Systemd {
     }
 
     fn start(&self) -> Result<(), String> {
-        let family = self.install_guard()?;
+        let mut family = self.install_guard()?;
+        if !survey::state(&family, &self.path, now() + ENGINE_TIMEOUT).is_up() {
+            self.stop(EMPTY_STOP_TIME)?;
+            family = self.query()?;
+        }
         self.check_loaded(&family.unit)?;
         let guard = self.guard()?;
         if family.state() == PartState::Running {
@@ -272,6 +288,7 @@ impl Part for Systemd {
         match family.state() {
             PartState::Running => {}
             PartState::Stopped => {
+                self.record_stray_containers(&guard, &family);
                 let gone = self.verify_containers_gone(&guard, &family);
                 let gone = gone.map_err(|why| self.container_error(&guard, &why));
                 let undone = stop_commands::verify(&family, &guard);
@@ -289,7 +306,7 @@ impl Part for Systemd {
                     "{id} exited unexpectedly and systemd restarted it: journalctl -u {id} -n 20"
                 ))
             }
-            None => PartState::Running,
+            None => survey::state(&family, &self.path, now() + ENGINE_TIMEOUT),
         }
     }
 
@@ -307,8 +324,9 @@ impl Part for Systemd {
     /// Watches the main processes and the control groups. A unit without processes, such as a socket, must be polled.
     fn watch(&self, runs: bool) -> Watch {
         if !runs {
-            // Nobody else is allowed to start the unit.
-            return Watch { triggers: Vec::new(), check_interval: WATCHED_CHECK_INTERVAL };
+            // Nobody else is allowed to start the unit, but an engine may start its containers.
+            let check_interval = if self.container_mark().exists() { STRAY_CHECK_INTERVAL } else { WATCHED_CHECK_INTERVAL };
+            return Watch { triggers: Vec::new(), check_interval };
         }
         let Ok(guard) = self.guard() else { return Watch::default() };
         let groups = guard.groups();
@@ -321,7 +339,7 @@ impl Part for Systemd {
             .collect();
         // A process that has exited since the last check may have a successor, which would not be watched.
         let is_seen = !events.is_empty() && events.len() == groups.len() && main.len() == saved.len();
-        let check_interval = if is_seen { WATCHED_CHECK_INTERVAL } else { Duration::ZERO };
+        let check_interval = if !recorded_containers(&guard).is_empty() { CHECK_INTERVAL } else if is_seen { WATCHED_CHECK_INTERVAL } else { Duration::ZERO };
         // A pidfd is readable when its process has exited.
         let exits = main.into_iter().map(|process| Trigger::readable(process, |process| !is_readable(process)));
         Watch { triggers: events.into_iter().chain(exits).collect(), check_interval }
@@ -436,6 +454,24 @@ impl Systemd {
     fn notes(&self, family: &UnitFamily, guard: &UnitGuard) -> Vec<String> {
         let containers = Containers::of(family).notes(&guard.run_state(), &self.path, now() + ENGINE_TIMEOUT);
         [family.run_state(), restarts::failures(family, guard), containers].concat()
+    }
+
+    /// A file that shows `watch`, which cannot ask systemd, that the unit has containers.
+    fn container_mark(&self) -> PathBuf {
+        self.run.join("hastmon").join(format!("containers-of-{}", crate::names::file_name(&self.name)))
+    }
+
+    /// Puts containers on record that their engine has started without the unit, so that a stop ends them.
+    fn record_stray_containers(&self, guard: &UnitGuard, family: &UnitFamily) {
+        let containers = Containers::of(family);
+        if containers.is_empty() || !recorded_containers(guard).is_empty() {
+            return;
+        }
+        // Without the mark, the search is only rarer.
+        let _ = File::create(self.container_mark());
+        if survey::any_runs(family, &self.path, now() + ENGINE_TIMEOUT) {
+            guard.set_pending_cleanup(&containers.lines());
+        }
     }
 
     /// Before the notes of a run are dropped: keeps its containers on record, unless they are gone.

@@ -95,6 +95,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         check_failed: supervisor.has_check_failed(now),
         has_slow_disk: supervisor.inbound().has_slow_disk(),
         next_start: supervisor.inbound().next_start.clone(),
+        images: supervisor.inbound().images.clone(),
         is_unstopped: supervisor.owes_stop(),
         unstopped_peer: unstopped_peer(now, supervisor).map(Into::into),
         reaches_network: supervisor.carryover.network.is_reached,

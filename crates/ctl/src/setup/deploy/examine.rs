@@ -179,6 +179,7 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
                 facts.enabled.push(name.clone());
             }
         }
+        Part::Compose(line) => facts.stacks.push(line.directory.clone()),
         Part::Filesystem { .. } | Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => {}
     }
     Ok(())

@@ -78,6 +78,9 @@ pub(super) struct Facts {
     pub(super) enabled: Vec<String>,
     /// The resources' units that run outside hastmon.
     pub(super) active: Vec<String>,
+    /// The directories of the resources' Compose stacks.
+    #[serde(default)]
+    pub(super) stacks: Vec<String>,
     pub(super) replicates: bool,
     pub(super) databases: Vec<Database>,
     pub(super) trees: Vec<Tree>,

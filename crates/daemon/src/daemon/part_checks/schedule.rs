@@ -9,6 +9,8 @@ use hastmon_core::types::Role;
 
 /// The interval for checking the parts on a standby. A disk or a unit rarely disappears suddenly.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval for a Compose stack, whose images change with each `pull` and are compared between the nodes.
+const IMAGE_INTERVAL: Duration = Duration::from_secs(20);
 /// The check interval after a fault, so that a fix is seen quickly.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay after a check, as a multiple of its duration. Many quick checks then use at most a fiftieth of a CPU.
@@ -30,6 +32,10 @@ pub(in crate::daemon) struct CheckTarget {
 }
 
 impl CheckTarget {
+    fn has_images(&self) -> bool {
+        matches!(&self.exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
+    }
+
     fn has_address(&self) -> bool {
         matches!(&self.exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Address { .. })))
     }
@@ -45,9 +51,9 @@ struct Entry {
 }
 
 impl Entry {
-    /// Parts are checked until they work, and from then on only on a standby.
+    /// Parts are checked until they work, and from then on only on a standby or for their images.
     fn is_wanted(&self) -> bool {
-        !self.has_passed || self.target.role == Role::Secondary
+        !self.has_passed || self.target.role == Role::Secondary || self.target.has_images()
     }
 }
 
@@ -118,7 +124,8 @@ impl Schedule {
         self.idle_until = now + (took * IDLE_FACTOR).min(MAX_IDLE);
         let Some(entry) = self.entries.get_mut(resource) else { return };
         self.was_routine = std::mem::replace(&mut entry.has_passed, has_passed);
-        entry.due = now + if has_passed { CHECK_INTERVAL } else { RECHECK_INTERVAL };
+        let usual = if entry.target.has_images() { IMAGE_INTERVAL } else { CHECK_INTERVAL };
+        entry.due = now + if has_passed { usual } else { RECHECK_INTERVAL };
         entry.limit = next_limit(took);
     }
 }
