@@ -1,0 +1,49 @@
+//! `hastmonctl is-primary`: the guard of a scheduled job. It uses a socket that is open to all users.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufReader};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use hastmon_host::os::{clock, sysexits};
+use hastmon_host::store::file_name::beside;
+use hastmon_parts::detached::DetachMark;
+
+use crate::cli::CtlArgs;
+use crate::client::{ControlError, control_in_use};
+use crate::replies::no_resource;
+
+/// How long to wait for the daemon. A job must not be left out because the daemon is being restarted.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) fn is_primary(args: &CtlArgs, name: &str) -> Result<u8, ControlError> {
+    let (path, until) = (beside(&control_in_use(args)?, "primary"), clock::now() + TIMEOUT);
+    let (node, all) = loop {
+        match ask(&path) {
+            Ok(answer) => break answer,
+            Err(_) if clock::now() < until => crate::sleep(RETRY_INTERVAL),
+            Err(error) => return Err(ControlError::Unreachable { path, why: error.to_string() }),
+        }
+    };
+    // The jobs of a detached resource belong to the host that still runs it.
+    if DetachMark::new(name, &node).is_set() {
+        return Ok(sysexits::OK);
+    }
+    Ok(match all.get(name) {
+        Some(true) => sysexits::OK,
+        Some(false) => sysexits::REFUSED,
+        None => {
+            log::error!("{}", no_resource(name, all.keys().map(String::as_str)));
+            sysexits::NOINPUT
+        }
+    })
+}
+
+/// The node's name, and whether each resource runs there.
+fn ask(path: &Path) -> io::Result<(String, BTreeMap<String, bool>)> {
+    let stream = UnixStream::connect(path)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    Ok(serde_json::from_reader(BufReader::new(stream))?)
+}
