@@ -1,0 +1,247 @@
+//! `hastmonctl detach`: gives a running resource back to its host, or takes it back.
+//!
+//! The other nodes are drained first, so that none can start the resource. A mark then makes this node's hooks leave
+//! the parts alone, and the cluster records a stop, which no longer reaches them. The undo goes the same way backwards.
+
+mod boot_units;
+pub(crate) mod notice;
+
+use std::path::PathBuf;
+
+use hastmon_core::config::{Part, Program, Resource};
+use hastmon_core::hooks::failures::public_name;
+use hastmon_core::restriction::{Maintenance, Scope};
+use hastmon_core::rollout::verdict::Verdict;
+use hastmon_core::types::Role;
+use hastmon_core::wire::detail::StatusDetail;
+use hastmon_core::wire::operation::Operation;
+use hastmon_host::config_file::{ConfigSource, LoadError};
+use hastmon_host::helper::parts::named;
+use hastmon_host::os::sysexits;
+use hastmon_parts::Part as _;
+use hastmon_parts::detached::DetachMark;
+use hastmon_parts::marker::Marker;
+use hastmon_parts::postgresql::{Postgresql, Task};
+use hastmon_parts::sequence::Named;
+
+use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
+use crate::client::ControlError::{self, Refused};
+use crate::client::{confirm, control_in_use, done, print, status};
+use crate::replies::no_resource;
+use crate::{forward, operate, verdict};
+
+/// A resource on this node.
+struct Subject<'a> {
+    args: &'a CtlArgs,
+    control: PathBuf,
+    node: String,
+    settings: Resource,
+    parts: Vec<Part>,
+    mark: DetachMark,
+}
+
+pub(crate) fn detach(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlError> {
+    let subject = Subject::open(args, name)?;
+    let (node, detail) = (&subject.node, subject.detail()?);
+    if !subject.mark.is_set() {
+        subject.check(&detail).map_err(|why| Refused(format!("{why}. Nothing was changed.")))?;
+        let restart = if subject.settings.exec.database().is_some() { " Its database may restart once." } else { "" };
+        let warning = format!("{name} will keep running on {node}, WITHOUT failover and replication.{restart}\n");
+        if !yes && !confirm(&warning, "you are sure", &format!("detach {name}"))? {
+            return Ok(sysexits::USAGE);
+        }
+        subject.set_mark(&detail)?;
+    }
+    subject.give_back().map_err(|error| {
+        Refused(format!(
+            "{error}\n{name} is partly detached. Repeat the command, or run: hastmonctl detach --undo {name}"
+        ))
+    })?;
+    done(&format!(
+        "{name} runs on {node} without hastmon. You can now remove it from the configuration, or remove hastmon.\n\
+         To take it back: hastmonctl detach --undo {name}\n"
+    ))
+}
+
+/// `name` may also be a data directory of PostgreSQL, or a resource that is no longer configured.
+pub(crate) fn undo(args: &CtlArgs, name: &str) -> Result<u8, ControlError> {
+    let source = ConfigSource::new(&args.common)?;
+    let is_configured = match source.read() {
+        Ok((config, _)) => config.resource(name).is_some(),
+        Err(LoadError::Missing { .. }) => false,
+        Err(error) => return Err(error.into()),
+    };
+    if !is_configured || is_unknown_to_daemon(args, name)? {
+        return forget(name, source.node());
+    }
+    let subject = Subject::open(args, name)?;
+    let detail = subject.detail()?;
+    match detail.restrictions.maintenance() {
+        Some((Maintenance::Detach, of)) if of.node == subject.node => {}
+        _ if subject.mark.is_set() => {}
+        Some((Maintenance::Detach, of)) => {
+            let node = &of.node;
+            return Err(Refused(format!(
+                "{name} is detached on {node}: run the command there. Only if {node} is off for good: hastmonctl role --force primary {name}"
+            )));
+        }
+        _ => return done(&format!("{name} is not detached.\n")),
+    }
+    subject.take_back(&detail)?;
+    done(&format!("hastmon runs {name} again.\n"))
+}
+
+/// Whether the resource is in the file, but has not been applied.
+fn is_unknown_to_daemon(args: &CtlArgs, name: &str) -> Result<bool, ControlError> {
+    let entries = status(&control_in_use(args)?, &[name.to_owned()]).map_err(Refused)?;
+    Ok(entries.iter().all(|entry| entry.outcome.is_err()))
+}
+
+/// Removes the marks of a service that is in no cluster any more, so that `apply` or `setup` can take it over.
+fn forget(name: &str, node: &str) -> Result<u8, ControlError> {
+    let marks = [node, node.split('.').next().unwrap_or(node)].map(|node| DetachMark::new(name, node));
+    let server = Postgresql::new(name, &[]);
+    if let Some(mark) = marks.iter().find(|mark| mark.is_set()) {
+        boot_units::remove(name).and_then(|()| mark.clear()).map_err(Refused)?;
+    } else if name.starts_with('/') && server.is_detached() {
+        server.take_back(&Task::Detach).map_err(Refused)?;
+    } else {
+        return Err(Refused(format!("nothing named {name} is detached on this host")));
+    }
+    done(&format!("{name} may no longer start at boot. Now add it to a cluster, with hastmonctl apply or setup.\n"))
+}
+
+impl<'a> Subject<'a> {
+    fn open(args: &'a CtlArgs, name: &str) -> Result<Self, ControlError> {
+        let config = ConfigSource::new(&args.common)?.read()?.0;
+        let unknown = || Refused(no_resource(name, config.resources.iter().map(|known| known.name.as_str())));
+        let (settings, node) = (config.resource(name).ok_or_else(unknown)?.clone(), config.own_name().to_owned());
+        let parts = match &settings.exec {
+            Program::Script(path) => vec![Part::Exec(path.clone())],
+            Program::Parts(parts) => parts.clone(),
+        };
+        Ok(Self { args, control: control_in_use(args)?, mark: DetachMark::new(name, &node), node, settings, parts })
+    }
+
+    fn names(&self) -> &[String] {
+        std::slice::from_ref(&self.settings.name)
+    }
+
+    fn detail(&self) -> Result<StatusDetail, ControlError> {
+        let unknown = || Refused(format!("hastmon does not report on {}: see hastmonctl status", self.settings.name));
+        forward::detail_of(&self.control, &self.settings.name).ok_or_else(unknown)
+    }
+
+    fn operate(&self, operation: Operation) -> Result<(), ControlError> {
+        let reply = operate::request(&self.control, None, self.names(), operation)?;
+        reply.entries.into_iter().try_for_each(|entry| entry.map(drop).map_err(Refused))
+    }
+
+    fn has_postgresql(&self) -> bool {
+        self.parts.iter().any(Part::is_postgresql)
+    }
+
+    /// The parts except for PostgreSQL, which has a task of its own.
+    fn runnable(&self) -> Result<Vec<(&Part, Named)>, ControlError> {
+        let named = named(&self.parts, &self.node, self.names()).map_err(Refused)?;
+        Ok(self.parts.iter().zip(named).filter(|(part, _)| !part.is_postgresql()).collect())
+    }
+
+    fn run_postgresql(&self, task: PostgresqlTask) -> Result<(), ControlError> {
+        crate::postgresql::postgresql(self.args, &PostgresqlArgs::confirmed(task, &self.settings.name)).map(drop)
+    }
+
+    fn check(&self, detail: &StatusDetail) -> Result<(), String> {
+        let name = &self.settings.name;
+        if let Some(other) = detail.restrictions.describe_maintenance(name) {
+            return Err(other);
+        }
+        if self.parts.iter().any(|part| part.drbd().is_some()) {
+            return Err("a DRBD disk cannot run without hastmon, because it freezes when its peer is lost".into());
+        }
+        let mut reports = status(&self.control, self.names())?.into_iter().filter_map(|entry| entry.outcome.ok());
+        if !reports.all(|report| self.settings.exec.is_shown_as(&report.exec)) {
+            return Err(format!("the file has other parts than {name} has now; first run: hastmonctl apply"));
+        }
+        match &detail.runs_on {
+            None => Err(format!("{name} does not run; see: hastmonctl explain {name}")),
+            Some(node) if *node != self.node => Err(format!("{name} runs on {node}: run the command there")),
+            Some(_) => self.operate(Operation::CheckDetach).map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Keeps the resource off the other nodes, and this node's hooks off the parts.
+    fn set_mark(&self, detail: &StatusDetail) -> Result<(), ControlError> {
+        let others = detail.nodes.iter().filter(|of| of.node != self.node && of.role != Some(Role::Witness));
+        let mut drained: Vec<String> = others.map(|of| of.node.clone()).collect();
+        drained.retain(|node| detail.restrictions.drain_of(node).is_none());
+        let attempt = || {
+            drained.iter().try_for_each(|node| self.operate(Operation::Restrict(Scope::Node(node.clone()))))?;
+            // With the mark, `status` reports this marker instead of the parts.
+            Marker::new(&self.settings.name, &self.node).start().map_err(Refused)?;
+            self.mark.set(&drained).map_err(Refused)
+        };
+        attempt().inspect_err(|_| {
+            if self.mark.clear().is_ok() {
+                self.undrain(&drained).unwrap_or_else(|error| log::warn!("{error}"));
+            }
+        })
+    }
+
+    fn undrain(&self, nodes: &[String]) -> Result<(), ControlError> {
+        let mut nodes = nodes.iter().filter(|node| self.settings.nodes.contains(node));
+        nodes.try_for_each(|node| self.operate(Operation::Lift(Scope::Node(node.clone()))))
+    }
+
+    fn give_back(&self) -> Result<(), ControlError> {
+        match (self.detail()?.restrictions.maintenance(), self.has_postgresql()) {
+            (None, true) => self.run_postgresql(PostgresqlTask::Detach)?,
+            (Some(_), true) => self.run_postgresql(PostgresqlTask::Continue)?,
+            (None, false) => self.operate(Operation::BeginMaintenance(Maintenance::Detach))?,
+            (Some(_), false) => {}
+        }
+        // `continue` undoes a task that was interrupted early.
+        if self.detail()?.restrictions.maintenance().is_none() {
+            return Err(Refused("the cluster has not recorded the detach".into()));
+        }
+        let covered = boot_units::install(&self.settings.name, &self.parts).map_err(Refused)?;
+        for (part, named) in self.runnable()? {
+            if let Some((_, unit)) = covered.iter().find(|(covered, _)| *covered == part) {
+                print(&format!("{}: {unit} starts it at boot\n", public_name(part)))?;
+                continue;
+            }
+            for note in named.part.give_back().map_err(|why| Refused(format!("{part}: {why}")))? {
+                print(&format!("{}: {note}\n", public_name(part)))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_back(&self, detail: &StatusDetail) -> Result<(), ControlError> {
+        let (name, drained) = (&self.settings.name, self.mark.drained());
+        if detail.lacks_quorum() {
+            return Err(Refused(
+                "this node reaches no quorum: bring back the other nodes first. Nothing was changed.".into(),
+            ));
+        }
+        self.runnable()?.iter().try_for_each(|(_, named)| named.tell(named.part.adopt())).map_err(Refused)?;
+        boot_units::remove(name).map_err(Refused)?;
+        // A copy becomes writable only in a real start, so such a resource is restarted.
+        let needs_start = self.parts.iter().any(|part| part.is_replicated() && !part.is_postgresql());
+        if needs_start { self.mark.clear() } else { self.mark.begin_return() }.map_err(Refused)?;
+        if self.has_postgresql() {
+            self.run_postgresql(PostgresqlTask::Undo)?;
+        } else {
+            self.operate(Operation::EndMaintenance)?;
+        }
+        let limit = self.settings.start_timeout + self.settings.lease;
+        let look = || match self.detail() {
+            Ok(detail) if detail.runs_on.is_some() => Verdict::Passed,
+            _ => Verdict::Pending(limit, "it has no primary yet".into()),
+        };
+        verdict::wait(name, limit, look)
+            .map_err(|why| Refused(format!("{name}: {why}. Next: hastmonctl explain {name}")))?;
+        self.mark.clear().map_err(Refused)?;
+        self.undrain(&drained)
+    }
+}
