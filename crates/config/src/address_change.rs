@@ -1,4 +1,4 @@
-//! Compares two definitions of a resource that differ only in their `address` parts. Such a change needs no restart.
+//! Finds the parts that can be added to a running resource, or removed from it, while the others keep running.
 
 use alloc::borrow::Cow;
 use alloc::string::ToString as _;
@@ -8,26 +8,46 @@ use serde::{Deserialize, Serialize};
 
 use super::program::{Part, Program};
 
-/// The addresses to remove from a running resource, and those to add after that.
+/// The parts to remove from a running resource, and those to add after that.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressChange {
-    /// The `address` parts that only the old definition has.
+    /// The parts that only the old definition has.
     pub removed: Vec<Part>,
-    /// The `address` parts that only the new definition has.
+    /// The parts that only the new definition has.
     pub added: Vec<Part>,
 }
 
 impl AddressChange {
-    /// The change from `old` to `new`; `None` if they differ in more than their addresses.
+    /// The change from `old` to `new`; `None` if the order of the parts calls for a restart. Any part may depend on an
+    /// earlier one, so most kinds can come and go only at the end.
     pub fn between(old: &Program, new: &Program) -> Option<Self> {
         let (old, new) = (parts(old), parts(new));
-        let is_other = |part: &&Part| !part.is_address();
-        let only_in = |one: &[Part], other: &[Part]| one.iter().filter(|part| !other.contains(part)).cloned().collect();
-        let is_same = old.iter().filter(is_other).eq(new.iter().filter(is_other));
-        is_same.then(|| Self { removed: only_in(&old, &new), added: only_in(&new, &old) })
+        let (mut removed, old_order) = split_unordered(&old, &new);
+        let (mut added, new_order) = split_unordered(&new, &old);
+        if old_order.iter().zip(&new_order).any(|(old, new)| old.plain() != new.plain()) {
+            return None;
+        }
+        removed.extend(old_order.iter().skip(new_order.len()).cloned());
+        added.extend(new_order.iter().skip(old_order.len()).cloned());
+        // A script expects the hooks of a role change, and a database must be promoted before its clients start.
+        let needs_restart = |part: &Part| matches!(part, Part::Exec(_)) || part.is_database();
+        let is_possible = !removed.iter().chain(&added).any(needs_restart);
+        // All directories start and stop as one.
+        removed.retain(|part| !part.has_files() || !new.iter().any(Part::has_files));
+        // The parts start and stop in the order of their lines.
+        removed.sort_by_key(|part| old.iter().position(|line| line == part));
+        added.sort_by_key(|part| new.iter().position(|line| line == part));
+        is_possible.then_some(Self { removed, added })
     }
 
-    /// Like [`between`](Self::between), for a definition that is known only from the text in `status`.
+    /// Whether the definitions differ only in addresses. Workers of earlier releases can change nothing else.
+    pub fn is_only_addresses(old: &Program, new: &Program) -> bool {
+        let (old, new) = (parts(old), parts(new));
+        let is_other = |part: &&Part| !part.is_address();
+        old.iter().filter(is_other).eq(new.iter().filter(is_other))
+    }
+
+    /// Like [`is_only_addresses`](Self::is_only_addresses), for a definition that is known only from the text in `status`.
     pub fn is_enough(shown: &str, new: &Program) -> bool {
         fn others(text: &str) -> impl Iterator<Item = &str> {
             let parts = text.split("; ").filter(|part| !part.starts_with("address "));
@@ -40,10 +60,24 @@ impl AddressChange {
     /// any prefix and from any interface, unless it is link-local.
     pub fn covering(&self, old: &Program) -> Program {
         let old = parts(old);
-        let added =
-            self.added.iter().filter(|new| old.iter().all(|part| part.scoped_address() != new.scoped_address()));
+        let added = self
+            .added
+            .iter()
+            .filter(|new| !new.is_address() || old.iter().all(|part| part.scoped_address() != new.scoped_address()));
         Program::Parts(old.iter().chain(added).cloned().collect())
     }
+}
+
+/// Splits `own` into the parts that `other` lacks and that no later part needs at its start, and the parts whose order
+/// matters.
+fn split_unordered(own: &[Part], other: &[Part]) -> (Vec<Part>, Vec<Part>) {
+    let is_shared = |part: &Part| other.iter().any(|other| other.plain() == part.plain());
+    let fits_anywhere = |part: &Part| match part.plain() {
+        Part::Unit(name) => part.is_optional() || name.ends_with(".timer"),
+        _ => part.is_address() || part.has_files(),
+    };
+    let relevant = own.iter().filter(|part| !(part.is_address() && is_shared(part)));
+    relevant.cloned().partition(|part| fits_anywhere(part) && !is_shared(part))
 }
 
 fn parts(program: &Program) -> Cow<'_, [Part]> {
@@ -73,6 +107,23 @@ mod tests {
             let (old, new) = (program(old), program(new));
             assert_eq!(AddressChange::between(&old, &new).is_some(), is_enough, "{old} to {new}");
             assert_eq!(AddressChange::is_enough(&old.to_string(), &new), is_enough, "{old} to {new}");
+        }
+    }
+
+    #[test]
+    fn parts_come_and_go_where_their_order_allows() {
+        for (old, new, added) in [
+            ("unit a", "unit a; unit b", Some("unit b")),
+            ("unit a", "unit b.timer; optional unit c; unit a", Some("unit b.timer; optional unit c")),
+            ("unit a; unit b", "unit a optional; unit b", Some("")),
+            ("process /a", "process /a; process /a", Some("process /a")),
+            ("unit a", "unit b; unit a", None),
+            ("process /a", "optional process /b; process /a", None),
+            ("unit a", "unit a; redis /r", None),
+        ] {
+            let (old, new, added) = (program(old), program(new), added.map(program));
+            assert_eq!(AddressChange::between(&old, &new).map(|change| Program::Parts(change.added)), added, "{new}");
+            assert_eq!(AddressChange::between(&new, &old).map(|change| Program::Parts(change.removed)), added, "{new}");
         }
     }
 

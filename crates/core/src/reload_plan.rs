@@ -36,8 +36,10 @@ impl Definition {
 pub(crate) struct Facts<'a> {
     /// The script or parts in use. They differ from the configured ones during a pause, or after a failed stop.
     pub(crate) program: &'a Program,
-    /// The worker's parts, if it runs the resource and can change its addresses meanwhile.
+    /// The worker's parts, if it runs the resource and can change some of them meanwhile.
     pub(crate) readdressable: Option<&'a Program>,
+    /// The worker is of an earlier release, which changes no other parts in that way.
+    pub(crate) changes_only_addresses: bool,
     pub(crate) role: Role,
     pub(crate) role_on_start: Role,
     /// The resource runs here, or is starting.
@@ -55,7 +57,7 @@ pub(crate) struct Facts<'a> {
 pub(crate) enum ProgramChange {
     /// The old ones stay in use until the pause ends.
     AfterPause,
-    /// Addresses are added and removed, and the other parts keep running.
+    /// Some parts are added and removed, and the others keep running.
     Readdress,
     /// The worker stops the resource with the old ones, and is replaced.
     Restart,
@@ -75,7 +77,7 @@ pub(crate) struct ReloadPlan {
 
 /// Plans a reload. `new` is `None` if the resource is removed.
 pub(crate) fn plan_reload(old: &Facts<'_>, new: Option<&Definition>) -> ReloadPlan {
-    let copy = old.program.replicated_part().filter(|_| has_copy(old.role, old.role_on_start));
+    let copy = old.program.database().filter(|_| has_copy(old.role, old.role_on_start));
     let Some(new) = new else {
         let effect = if old.is_up || old.may_still_run { Effect::Stopped } else { Effect::Removed };
         return ReloadPlan { effect: Some(effect), copy: copy_effect(copy, None), ..ReloadPlan::default() };
@@ -92,16 +94,20 @@ pub(crate) fn plan_reload(old: &Facts<'_>, new: Option<&Definition>) -> ReloadPl
         None => must_move.then_some(Effect::MustMove),
     };
     let retires = changes_witness && is_witness && old.role == Role::Secondary && !old.is_paused;
-    let next = new.exec.replicated_part().filter(|_| !retires && has_copy(old.role, new.role_on_start));
+    let next = new.exec.database().filter(|_| !retires && has_copy(old.role, new.role_on_start));
     let next = if program == Some(ProgramChange::AfterPause) { next.and(copy) } else { next };
     ReloadPlan { program, changes_witness, must_move, effect, copy: copy_effect(copy, next) }
 }
 
 /// How the worker changes to `new`.
 pub(crate) fn program_change(old: &Facts<'_>, new: &Program) -> ProgramChange {
+    let can_change = |runs: &Program| {
+        AddressChange::between(runs, new).is_some()
+            && (!old.changes_only_addresses || AddressChange::is_only_addresses(runs, new))
+    };
     if old.is_paused {
         ProgramChange::AfterPause
-    } else if old.readdressable.is_some_and(|runs| AddressChange::between(runs, new).is_some()) {
+    } else if old.readdressable.is_some_and(can_change) {
         ProgramChange::Readdress
     } else {
         ProgramChange::Restart
@@ -134,6 +140,7 @@ mod tests {
         let mut facts = Facts {
             program: &program,
             readdressable: (role == Role::Primary).then_some(&program),
+            changes_only_addresses: false,
             role,
             role_on_start: Role::Secondary,
             is_up: role == Role::Primary,

@@ -1,6 +1,6 @@
-//! Changes the addresses of a running resource, and leaves its other parts alone.
+//! Adds and removes addresses and other parts of a running resource, and leaves the rest alone.
 //!
-//! During the change the worker has both the old and the new addresses as parts. A `stop` therefore removes all of
+//! During the change the worker has both the old and the new parts. A `stop` therefore removes all of
 //! them, even after the worker or the daemon was killed. If the change fails, the supervisor restarts the resource.
 
 use alloc::boxed::Box;
@@ -30,7 +30,7 @@ enum Stage {
 }
 
 impl RoleMachine {
-    /// Applies a new configuration. Its `exec` may differ only for a running primary, and only in addresses.
+    /// Applies a new configuration. Its `exec` may differ only for a running primary, and only by an [`AddressChange`].
     pub fn reconfigure(&mut self, wanted: Box<Resource>) {
         let stage = self.addresses.take().map_or(Stage::Waiting, |pending| pending.stage);
         if stage == Stage::Waiting && wanted.exec == self.base.resource.exec {
@@ -75,7 +75,7 @@ impl RoleMachine {
             pending.stage = Stage::Waiting;
             self.addresses.take_if(|pending| pending.wanted.exec == reached.exec);
             self.set_resource(resource);
-            self.base.run_hook(Hook::Status, "the addresses have changed");
+            self.base.run_hook(Hook::Status, "the parts have changed");
         }
         true
     }

@@ -1,0 +1,50 @@
+//! The event that checks whether the parts could work on this node, and takes new ones over for an `apply`.
+
+use std::process::ExitCode;
+
+use hastmon_core::config::Part;
+use hastmon_parts::detached::DetachMark;
+
+use super::{faults, faults_by, named};
+
+/// Follows the resource's name if the parts are not in use yet. Likely mistakes count as faults then.
+pub const NEW: &str = "new";
+/// Like [`NEW`], but without the faults that [`ADOPT`] removes, such as an enabled unit.
+pub const ADOPTABLE: &str = "adoptable";
+/// Like [`ADOPTABLE`], and takes the parts over if they have no faults.
+pub const ADOPT: &str = "adopt";
+/// The exit code of a successful [`ADOPT`] if a part was running already.
+pub const FOUND_RUNNING: u8 = 3;
+
+/// Prints the faults. `args` are the resource's name, and one of the words above or none.
+pub(super) fn run(parts: &[Part], args: &[String], mark: &DetachMark) -> ExitCode {
+    let (resource, mode) = (args.get(..1).unwrap_or_default(), args.get(1).map(String::as_str));
+    let outcome = match mark.obstacle() {
+        Some(why) if mode.is_some() => Err(why),
+        _ if mark.is_set() => Ok(ExitCode::SUCCESS),
+        _ => check(parts, resource, mode),
+    };
+    outcome.inspect_err(|why| println!("{why}")).unwrap_or(ExitCode::FAILURE)
+}
+
+fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<ExitCode, String> {
+    let named = named(parts, "", resource).map_err(|why| format!("{}: {why}", resource.concat()))?;
+    let mut found = match mode {
+        Some(NEW) => faults(parts, &named),
+        Some(_) => faults_by(parts, &named, |part| part.check_adoptable()),
+        None => faults_by(parts, &named, |part| part.check_can_start()),
+    };
+    // A node must take over even if an optional part cannot run there.
+    let is_excused = |name: &str| mode.is_none() && named.iter().any(|part| part.is_optional && part.name == name);
+    found.retain(|fault| !fault.may_resolve && !is_excused(&fault.part));
+    if !found.is_empty() {
+        let lines: Vec<String> = found.iter().map(|fault| format!("{}: {}", fault.part, fault.why)).collect();
+        return Err(lines.join("\n"));
+    }
+    if mode != Some(ADOPT) {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let is_running = named.iter().any(|named| named.part.runs_unmanaged());
+    named.iter().try_for_each(|named| named.tell(named.part.adopt()))?;
+    Ok(if is_running { ExitCode::from(FOUND_RUNNING) } else { ExitCode::SUCCESS })
+}
