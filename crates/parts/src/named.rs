@@ -20,6 +20,8 @@ pub struct Named {
     pub part: Box<dyn Part>,
     /// The part's condition, as earlier calls recorded it.
     pub journal: Journal,
+    /// The resource counts as running without this part.
+    pub is_optional: bool,
 }
 
 /// What must happen before a part is started.
@@ -102,7 +104,7 @@ impl Named {
         if self.journal.read() != Some(Condition::Running) {
             self.journal.write(Condition::Started);
         }
-        self.tell(self.part.start())?;
+        self.tell(if self.is_optional { self.part.begin_start() } else { self.part.start() })?;
         // An agent counts as running only when its monitor has succeeded.
         if !self.part.is_agent() {
             self.journal.write(Condition::Running);

@@ -13,8 +13,8 @@ const PROBE_DIVISOR: u32 = 4;
 /// The share of the remaining time for the stop of a recovery, in per cent. The rest is for the start.
 const RECOVERY_SHARE: u32 = 75;
 
-/// Starts all parts, up to the first that fails. A failed agent is stopped first. So are the parts that depend on a
-/// failed or missing part: they would go on using its previous instance.
+/// Starts all parts, up to the first required one that fails. A failed agent is stopped first. So are the parts that
+/// depend on a failed or missing part: they would go on using its previous instance.
 ///
 /// # Errors
 /// A part did not start, or a stop that had to come first failed. The parts before it keep running.
@@ -25,6 +25,11 @@ pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
         stop(parts.get(first..).unwrap_or_default(), left * RECOVERY_SHARE / 100).map_err(|why| why.join("\n"))
     };
     for (at, named) in parts.iter().enumerate() {
+        if named.is_optional {
+            // The next status reports a failure.
+            let _ = named.start();
+            continue;
+        }
         match named.preparation(at + 1 < parts.len(), within / PROBE_DIVISOR) {
             Preparation::Skip => continue,
             Preparation::Nothing => {}
@@ -63,22 +68,22 @@ pub fn status(parts: &[Named]) -> (PartState, Vec<String>) {
         let messages = parts.iter().filter_map(|named| Some(format!("{}: {}", named.name, named.part.exit_reason()?)));
         return (PartState::Stopped, messages.collect());
     }
-    if found.iter().all(|(_, state)| state.is_up()) {
-        let warnings = found.iter().filter_map(|(named, state)| match state {
-            PartState::Degraded(why) => Some(format!("{}: {why}", named.name)),
-            _ => None,
-        });
+    if found.iter().all(|(named, state)| state.is_up() || named.is_optional) {
+        let warnings = found.iter().filter(|(_, state)| *state != PartState::Running).map(describe);
         return (PartState::Running, warnings.collect());
     }
-    let messages = found.iter().map(|(named, state)| match state {
+    (PartState::Unclear("some of it runs".to_string()), found.iter().map(describe).collect())
+}
+
+fn describe((named, state): &(&Named, PartState)) -> String {
+    match state {
         PartState::Running => format!("{}: runs", named.name),
         PartState::Stopped => {
             let reason = named.part.exit_reason().map_or(String::new(), |reason| format!(": {reason}"));
             format!("{}: does not run{reason}", named.name)
         }
         PartState::Degraded(why) | PartState::Unclear(why) => format!("{}: {why}", named.name),
-    });
-    (PartState::Unclear("some of it runs".to_string()), messages.collect())
+    }
 }
 
 #[cfg(test)]
@@ -132,6 +137,7 @@ mod tests {
         let calls = Arc::<Mutex<Vec<String>>>::default();
         let named = |name: &'static str| Named {
             name: name.to_string(),
+            is_optional: false,
             journal: crate::journal::Journal::default(),
             part: Box::new(FakePart {
                 name,
@@ -177,6 +183,15 @@ mod tests {
         assert!(!calls.lock().unwrap().contains(&"start unit".to_string()));
         assert_eq!(stop(&parts, WITHIN), Err(vec!["address: no".to_string()]));
         assert_eq!(calls.lock().unwrap().last().unwrap(), "stop disk");
+    }
+
+    #[test]
+    fn optional_part_may_fail_to_start_but_not_to_stop() {
+        let (mut parts, _) = parts("address");
+        parts[1].is_optional = true;
+        start(&parts, WITHIN).unwrap();
+        assert_eq!(status(&parts), (PartState::Running, vec!["address: does not run: killed".to_string()]));
+        assert!(stop(&parts, WITHIN).is_err());
     }
 
     #[test]

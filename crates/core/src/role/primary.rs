@@ -4,12 +4,15 @@
 //! which has none), and only if no reachable node runs it. It gives up the role if starting keeps failing and another
 //! node could take over, or if there is a better primary.
 
+mod shared_failure;
+
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use self::shared_failure::FailedPeers;
 use crate::complaints::Complaints;
-use crate::config::{Address, Resource, StopFailure};
+use crate::config::{Address, Part, Program, Resource, StopFailure};
 use crate::eligibility::is_eligible_peer;
 use crate::event::{Event, GiveUpReason};
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome};
@@ -44,6 +47,7 @@ pub(crate) struct Primary {
     exits: Complaints,
     /// The resource has just exited unexpectedly.
     has_just_exited: bool,
+    failed_peers: FailedPeers,
     /// When a crash loop was last logged.
     crash_loop_logged_at: Option<Instant>,
     /// When to try the next start. Set, and logged, once all attempts have failed and no other node can take over.
@@ -181,6 +185,9 @@ impl Primary {
             self.next_heartbeat = next_beat(self.next_heartbeat, now, base.heartbeat());
             self.beat(now, base);
         }
+        if let Some(quorum) = quorum {
+            self.failed_peers.observe(now, self.believed_running, quorum);
+        }
         // Giving up helps only if another node would start the resource.
         let has_standby = quorum.is_none_or(Quorum::has_standby);
         self.standby_since = has_standby.then(|| self.standby_since.unwrap_or(now));
@@ -234,9 +241,11 @@ impl Primary {
         }
         // Other nodes wait for this one, even if only some of the resource is left.
         let is_left = base.is_unstopped && base.has_status() && !base.is_busy() && !base.is_paused();
+        let awaits_first_lease = base.host.was_found_running && !self.is_incumbent;
         let is_early = self.unleased_stop_at.is_some_and(|last| now.since(last) < base.heartbeat());
         if is_permitted
             || is_early
+            || awaits_first_lease
             || is_disabled(Rule::KeepUntil)
             || !(self.believed_running || is_left)
             || base.has_hook(Hook::Stop)
@@ -278,8 +287,9 @@ impl Primary {
                 // resource.
                 let is_answer = matches!(finished.outcome, HookOutcome::Ended(Exit::Code(_)));
                 let answer = state_from_status(&finished.outcome);
-                if is_answer && answer != State::Run && self.believed_running && !self.just_started && !base.is_paused()
-                {
+                // A network manager removes addresses when it restarts. Only a failure to add them again counts.
+                let has_exited = is_answer && answer != State::Run && !base.failures.remains.lacks_only_addresses;
+                if has_exited && self.believed_running && !self.just_started && !base.is_paused() {
                     self.exits.add(now);
                     self.has_just_exited = true;
                 }
@@ -420,9 +430,11 @@ impl Primary {
         self.log_wait(now, base, wait);
         match decision {
             StartDecision::NotNeeded | StartDecision::Waits(_) => return None,
-            // No other node can take over, and the cause of the failure may disappear at any moment, so keep trying
+            // No other node would do better, and the cause of the failure may disappear at any moment, so keep trying
             // here.
-            StartDecision::TooManyAttempts(attempts) if quorum.is_some_and(|quorum| !quorum.has_standby()) => {
+            StartDecision::TooManyAttempts(attempts)
+                if quorum.is_some_and(|quorum| !self.may_start_elsewhere(now, base, quorum)) =>
+            {
                 if self.retry_at.is_some_and(|at| now < at) {
                     return None;
                 }
@@ -447,6 +459,20 @@ impl Primary {
         None
     }
 
+    /// Whether another node should try a start that keeps failing here.
+    fn may_start_elsewhere(&self, now: Instant, base: &RoleShared, quorum: &Quorum) -> bool {
+        let has_service = base.failures.remains.has_service;
+        quorum.has_standby()
+            && (!has_application(&base.resource.exec) || self.failed_peers.allows_move(now, has_service, quorum))
+    }
+
+    /// A peer on which the resource has failed too, if it fails here and stays for that reason.
+    pub(crate) fn also_failed_on(&self, now: Instant, base: &RoleShared) -> Option<&str> {
+        let starts_fail = self.retry_at.is_some() && has_application(&base.resource.exec);
+        let keeps_exiting = self.crash_loop_exits(now).is_some() && !self.has_recovered(now, base);
+        self.failed_peers.first().filter(|_| starts_fail || keeps_exiting)
+    }
+
     /// Gives up the role in a crash loop if a standby is ready, and otherwise logs it. A resource that is always
     /// restarted looks healthy to an occasional observer, and may do better on another node.
     fn check_crash_loop(
@@ -456,7 +482,7 @@ impl Primary {
         quorum: Option<&Quorum>,
     ) -> Option<GiveUpReason> {
         let times = self.crash_loop_exits(now).filter(|_| core::mem::take(&mut self.has_just_exited))?;
-        if quorum.is_some_and(Quorum::has_standby) {
+        if quorum.is_some_and(|quorum| quorum.has_standby() && self.failed_peers.allows_move(now, true, quorum)) {
             return Some(GiveUpReason::EndsOften { times, within: CRASH_LOOP_WINDOW });
         }
         if self.crash_loop_logged_at.is_none_or(|logged| now.since(logged) >= CRASH_LOOP_WINDOW) {
@@ -529,6 +555,13 @@ impl Primary {
     pub(crate) fn wait_reason(&self) -> Option<&str> {
         self.wait.as_ref().filter(|_| self.wants_start).map(|wait| wait.why.as_str())
     }
+}
+
+/// Whether the resource has units, processes or containers. The failed start of anything else, such as a script or a
+/// database alone, is tried on each node in turn.
+fn has_application(exec: &Program) -> bool {
+    let is_application = |part: &Part| part.properties().is_killable && !part.is_address() && !part.is_replicated();
+    matches!(exec, Program::Parts(parts) if parts.iter().any(is_application))
 }
 
 /// Clients cannot reach this primary, and could reach an eligible standby.

@@ -37,8 +37,9 @@ impl Systemd {
         let mut is_current = true;
         for unit in family.all_mut().filter(|unit| has_just_left_active(unit)) {
             let is_restart = if unit.get("Job").is_empty() {
-                // The service has exited cleanly, and systemd runs ExecStop= before restarting it.
-                unit.get("ActiveState") == "deactivating" && unit.may_exit() && unit.get("Result") == "success"
+                // The service has ended by design, and systemd runs ExecStop= before restarting it.
+                let is_clean = unit.may_exit() && unit.get("Result") == "success";
+                unit.get("ActiveState") == "deactivating" && (is_clean || unit.has_used_up_its_time())
             } else {
                 let jobs = self.systemctl(&["list-jobs", "--no-legend", "--full"], &[], None)?.text;
                 let kind = jobs.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -73,6 +74,10 @@ fn failure(unit: &UnitProperties, guard: &UnitGuard) -> Option<String> {
 
 /// A unit that has crashed since these notes were written, and that systemd has started again.
 pub(super) fn crashed<'a>(family: &'a UnitFamily, guard: &UnitGuard, noted: &[String]) -> Option<&'a UnitProperties> {
-    let has_failed = |unit: &UnitProperties| failure(unit, guard).is_some_and(|line| !noted.contains(&line));
-    family.all().find(|unit| unit.was_restarted_since(noted) && (!unit.may_exit() || has_failed(unit)))
+    let has_failed = |unit: &UnitProperties| match failure(unit, guard) {
+        Some(line) if unit.is_recycled() && line.ends_with(" timeout") => false,
+        Some(line) if !noted.contains(&line) => true,
+        _ => !unit.may_exit(),
+    };
+    family.all().find(|unit| unit.was_restarted_since(noted) && has_failed(unit))
 }
