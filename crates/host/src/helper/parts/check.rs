@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use hastmon_core::config::Part;
 use hastmon_parts::detached::DetachMark;
 
-use super::{faults, faults_by, named};
+use super::{IMAGE, faults, faults_by, named};
 
 /// Follows the resource's name if the parts are not in use yet. Likely mistakes count as faults then.
 pub const NEW: &str = "new";
@@ -40,6 +40,10 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
     if !found.is_empty() {
         let lines: Vec<String> = found.iter().map(|fault| format!("{}: {}", fault.part, fault.why)).collect();
         return Err(lines.join("\n"));
+    }
+    if mode.is_none() {
+        let images = named.iter().flat_map(|named| named.part.images());
+        images.for_each(|(service, version)| println!("{IMAGE}{service}={version}"));
     }
     if mode != Some(ADOPT) {
         return Ok(ExitCode::SUCCESS);
