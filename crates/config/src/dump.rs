@@ -144,7 +144,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             // Parts are written separately, in their order.
             Program::Parts(_) => return None,
         },
-        Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
+        Name::Optional | Name::Address | Name::Filesystem | Name::Unit | Name::Ocf | Name::Process => return None,
         Name::Replicated(_) | Name::Check | Name::Require | Name::Pgbouncer | Name::ClientHold => {
             return None;
         }

@@ -231,6 +231,7 @@ parameters![
     (Unit, "unit", ValueKind::Part, &[Resource], "nginx", CONTEXTUAL),
     (Compose, "compose", ValueKind::Part, &[Resource], "/srv/shop", CONTEXTUAL),
     (LocalPath, "local_path", ValueKind::Part, &[Resource], "/var/lib/app/thumbnails", CONTEXTUAL),
+    (Optional, "optional", ValueKind::Part, &[Resource], "unit worker", CONTEXTUAL),
     (Ocf, "ocf", ValueKind::Part, &[Resource], "heartbeat:IPaddr2 ip=192.0.2.10", CONTEXTUAL),
     (Process, "process", ValueKind::Part, &[Resource], "/usr/sbin/nginx -g \"daemon off;\"", CONTEXTUAL),
     ([Postgresql], "postgresql", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/postgresql/15/main", CONTEXTUAL),

@@ -1,6 +1,7 @@
 //! The script or the parts that run a resource. Parses and displays the line of each part; never inspects the machine.
 
 use alloc::borrow::{Cow, ToOwned};
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -77,6 +78,8 @@ pub enum Part {
     },
     /// A program that stays in the foreground: its options, path and arguments. [`ProcessLine`] separates them.
     Process(Vec<String>),
+    /// A unit or process whose failure neither restarts nor moves the other parts.
+    Optional(Box<Part>),
     /// A script among other parts.
     Exec(String),
     /// The script of a resource that has a `replication` line and no built-in database.
@@ -160,7 +163,7 @@ impl Program {
                 }
                 Part::ReplicatedExec(path) => "PATH".clone_into(path),
                 Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) => {}
-                Part::Compose(_) | Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) => {}
+                Part::Compose(_) | Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::Optional(_) => {}
             }
         }
         Self::Parts(parts)
@@ -267,6 +270,16 @@ impl Part {
         self
     }
 
+    /// The part without the word `optional`.
+    pub const fn plain(&self) -> &Self {
+        if let Self::Optional(part) = self { part } else { self }
+    }
+
+    /// Whether the resource counts as running without this part.
+    pub const fn is_optional(&self) -> bool {
+        matches!(self, Self::Optional(_))
+    }
+
     /// Whether the part is a floating address.
     pub const fn is_address(&self) -> bool {
         matches!(self, Self::Address { .. })
@@ -323,6 +336,7 @@ impl Part {
                 (format!("filesystem {} {}", value(device), word(directory)), last.collect())
             }
             Self::Compose(line) => return line.to_string(),
+            Self::Optional(part) => return format!("optional {}", part.line_with(masking)),
             Self::Unit(name) => return format!("unit {}", word(name)),
             Self::Replicated { kind, path, options } => {
                 let written = options.iter().filter(|option| ServerLine::from_option(option).is_none());
@@ -372,6 +386,7 @@ impl Part {
                     message = remove(&message, value);
                 }
             }
+            Self::Optional(part) => message = part.without_secrets(&message),
             Self::Process(words) => message = mask::remove_arguments(message, words),
             Self::Address { .. } | Self::Unit(_) | Self::Compose(_) | Self::Exec(_) | Self::ReplicatedExec(_) => {}
         }
@@ -385,6 +400,8 @@ pub(super) fn parse_part<'t>(name: Name, words: &'t [Cow<'t, str>]) -> Result<Pa
     let word = |index: usize| words.get(index).map(Cow::as_ref);
     let (part, max_words) = match name {
         Name::Filesystem => (filesystem(word)?, 4),
+        Name::Optional => return optional(words),
+        Name::Unit if word(1) == Some("optional") => (Part::Optional(Box::new(unit(word)?)), 2),
         Name::Unit => (unit(word)?, 1),
         Name::Replicated(kind) => return replicated(kind, words),
         Name::Compose => return ComposeLine::parse(words).map(Part::Compose),
@@ -400,6 +417,7 @@ const fn usage(name: Name) -> &'static str {
     match name {
         Name::Filesystem => "filesystem DEVICE DIRECTORY [TYPE [OPTIONS]]",
         Name::Unit => "unit NAME",
+        Name::Optional => "optional unit NAME, or optional process PROGRAM [ARGUMENT ...]",
         Name::Ocf => "ocf PROVIDER:AGENT [NAME=VALUE ...] [interval TIME]",
         Name::Process => "process [OPTION=VALUE ...] PROGRAM [ARGUMENT ...]",
         _ => "address ADDRESS/PREFIX [INTERFACE] [label=LABEL]",
@@ -467,6 +485,16 @@ fn unit<'t>(word: impl Fn(usize) -> Word<'t>) -> PartResult<'t> {
         return Err((0, Problem::NotAUnit(name)));
     }
     Ok(Part::Unit(name.to_owned()))
+}
+
+fn optional<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {
+    let part = match words.split_first() {
+        Some((keyword, rest)) if keyword == "unit" => parse_part(Name::Unit, rest),
+        Some((keyword, rest)) if keyword == "process" => process(rest),
+        _ => return Err((0, Problem::IncompletePart { form: usage(Name::Optional) })),
+    };
+    let part = part.map_err(|(at, problem)| (at + 1, problem))?;
+    Ok(Part::Optional(Box::new(part.plain().clone())))
 }
 
 fn ocf<'t>(words: &'t [Cow<'t, str>]) -> PartResult<'t> {

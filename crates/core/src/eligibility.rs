@@ -49,6 +49,8 @@ pub(crate) struct HostFacts {
     pub(crate) is_worker_silent: bool,
     /// An operator has asked for `role primary` here.
     pub(crate) by_operator: bool,
+    /// The service ran here before it became a resource, and the first election is not over.
+    pub(crate) was_found_running: bool,
     pub(crate) copy: CopyFacts,
 }
 

@@ -107,6 +107,12 @@ pub enum Event {
         /// The faulty part and the reason.
         why: String,
     },
+    /// An optional part does not run. Further failures cause no event until it has stayed up for a while.
+    #[error("{why}; the other parts keep running")]
+    OptionalPartFailed {
+        /// The part and the reason.
+        why: String,
+    },
     /// The parts of the resource pass their checks again.
     #[error("the resource can run on this node again")]
     PartsBack,

@@ -129,6 +129,10 @@ pub struct Readiness {
     pub routes: Vec<RouteReport>,
     /// The container images that the node runs or would start, each as `SERVICE=VERSION`.
     pub images: Vec<String>,
+    /// The node has just given the resource up, because it did not start or kept exiting there.
+    pub has_given_up: bool,
+    /// Why optional parts do not run on the node, which is primary.
+    pub optional: Option<Message>,
     /// A check has failed on the node recently.
     pub check_failed: bool,
     /// The node's copy and in-sync set, if the resource is replicated.

@@ -142,8 +142,8 @@ impl Restrictions {
         let (task, Restriction { node, by, .. }) = self.maintenance()?;
         Some(match task {
             Maintenance::Detach => format!(
-                "detached by {by}: its server on {node} runs without hastmon. Remove the resource or hastmon, or take the \
-                 server back on {node}: hastmonctl postgresql undo {resource}"
+                "detached by {by}: it runs on {node} without hastmon. Remove the resource or hastmon, or take it back on \
+                 {node}: hastmonctl detach --undo {resource}"
             ),
             _ => format!(
                 "the {task} by {by} has not ended. If it was interrupted, run on {node}: hastmonctl postgresql continue \

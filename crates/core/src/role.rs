@@ -32,6 +32,7 @@ mod addresses;
 pub(crate) mod failed_stop;
 mod handover;
 mod hooks;
+mod optional;
 pub(crate) mod part_restart;
 pub mod peer_voter_sets;
 pub(crate) mod setup;
@@ -86,6 +87,7 @@ pub struct RoleMachine {
     replaces: Option<Address>,
     handover: Option<Handover>,
     addresses: Option<Box<addresses::PendingAddresses>>,
+    optional: Option<Box<optional::Outage>>,
     part_restart: Option<Box<part_restart::RestartStage>>,
     /// A requested switchover that has not begun yet: the time of the request, and the target node (`None` for the best
     /// one).
@@ -207,6 +209,7 @@ impl RoleMachine {
             handover: None,
             addresses: None,
             part_restart: None,
+            optional: None,
             pending_handover: None,
             request_handover_until: None,
             await_connects_until: None,
@@ -388,6 +391,9 @@ impl RoleMachine {
         self.check_lease(now);
         while let Some(finished) = self.base.finished.pop_front() {
             self.base.update_backoff(now, &finished);
+            if self.on_optional_hook(&finished) {
+                continue;
+            }
             self.on_parts_restarted(&finished);
             if !self.on_addresses_changed(&finished) && self.base.shutdown.is_none() && !self.base.worker.is_stopping()
             {
@@ -400,6 +406,7 @@ impl RoleMachine {
         }
         self.check_addresses();
         self.check_part_restart();
+        self.check_optional_parts();
         self.check_handover(now);
         self.check_handover_request(now);
         self.base.is_handing_over = self.handover.is_some() || self.pending_handover.is_some();

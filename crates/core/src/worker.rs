@@ -177,6 +177,7 @@ impl Worker {
             status: self.runner.status(),
             changes_addresses: true,
             restarts_parts: true,
+            changes_parts: true,
         })
     }
 
@@ -271,7 +272,7 @@ impl Worker {
                 }
                 WorkerCommand::ChangeAddresses(change) => {
                     (self.address_change, self.part_restart) = (Some(change), None);
-                    self.runner.run(now, Hook::Start, "the addresses have changed".into());
+                    self.runner.run(now, Hook::Start, "some parts are added or removed".into());
                 }
                 WorkerCommand::RestartParts(restart) => {
                     (self.address_change, self.part_restart) = (None, Some(restart));

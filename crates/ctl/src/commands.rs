@@ -100,6 +100,10 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         }
         CtlCommand::Replica { action, resource, yes } => replication::replica(args, *action, resource, *yes),
         CtlCommand::Postgresql(wanted) => crate::postgresql::postgresql(args, wanted),
+        CtlCommand::IsPrimary { resource } => crate::is_primary::is_primary(args, resource),
+        CtlCommand::Detach { resource, undo: true, .. } => crate::detach::undo(args, resource),
+        CtlCommand::Detach { resource, yes, .. } => crate::detach::detach(args, resource, *yes),
+        CtlCommand::RemovalNotice => crate::detach::notice::print_notice(args),
         CtlCommand::InSync { resource, nodes } => replication::in_sync(args, resource, nodes),
         CtlCommand::TestExec { resource, yes } => crate::test_exec::test_exec(args, resource, *yes),
         CtlCommand::Upgrade { no_pause } => crate::upgrade::upgrade(args, *no_pause),

@@ -43,6 +43,12 @@ pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, 
     }
     let db = Database::open(control_in_use(args)?, ConfigSource::new(&args.common)?, &wanted.resource)?;
     check_statements(&db, wanted)?;
+    if wanted.task == PostgresqlTask::Undo
+        && let Ok(detail) = db.detail()
+        && let Some(why) = hastmon_parts::detached::DetachMark::new(&wanted.resource, &detail.node).obstacle()
+    {
+        return Err(unchanged(why));
+    }
     match (unfinished(&db, wanted)?, task) {
         (Some(record), None) => resume(&db, &record, wanted).map(|_| sysexits::OK),
         (None, None) => end_for_other_node(&db, wanted),

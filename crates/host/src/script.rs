@@ -33,7 +33,11 @@ pub fn prepare(
     (event, limit): (&str, Duration),
     reason: &str,
 ) -> io::Result<Command> {
+    let is_hook_of_detached = matches!(event, "start" | "stop" | "kill" | "status" | "role")
+        && hastmon_parts::detached::DetachMark::new(name, node).is_set();
     let mut command = match exec {
+        // The script of a detached resource must not stop it.
+        Program::Script(_) if is_hook_of_detached => parts::command(&[])?.into(),
         Program::Script(path) => Command::new(path),
         Program::Parts(parts) => parts::command(parts)?.into(),
     };

@@ -202,6 +202,7 @@ mod tests {
     fn calls_of(names: &[&'static str], awaited: usize, act: impl FnOnce(&[Named])) -> Vec<&'static str> {
         let calls = Arc::default();
         let named = |name: &&'static str| Named {
+            is_optional: false,
             name: (*name).to_owned(),
             part: Box::new(Fake { name, awaited, calls: Arc::clone(&calls) }),
             journal: Journal::default(),

@@ -17,6 +17,7 @@ pub mod compose;
 mod container;
 #[cfg(target_os = "linux")]
 mod control_group;
+pub mod detached;
 pub mod disk;
 #[cfg(target_os = "linux")]
 pub mod drbd;
@@ -158,6 +159,19 @@ pub trait Part: Sync {
         Ok(())
     }
 
+    /// The faults of [`check`](Self::check) that [`adopt`](Self::adopt) does not remove.
+    ///
+    /// # Errors
+    /// If the part would not work after that.
+    fn check_adoptable(&self) -> Result<(), String> {
+        self.check()
+    }
+
+    /// Whether the part runs although no resource controls it.
+    fn runs_unmanaged(&self) -> bool {
+        false
+    }
+
     /// Removes all traces of a test run, which has already stopped the part.
     ///
     /// # Errors
@@ -171,6 +185,14 @@ pub trait Part: Sync {
     /// # Errors
     /// If it is not running. It may be partly started.
     fn start(&self) -> Result<(), String>;
+
+    /// Like [`start`](Self::start), but returns within moments. A slow optional part must not hold up the others.
+    ///
+    /// # Errors
+    /// If it is not running yet.
+    fn begin_start(&self) -> Result<(), String> {
+        self.start()
+    }
 
     /// Stops the part. Does nothing if it is already stopped. `within` is the time limit of the whole call, which must
     /// leave time to report an error.

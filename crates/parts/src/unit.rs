@@ -11,7 +11,7 @@
 
 use crate::Part;
 pub use keep_off::keep_off;
-pub(crate) use keep_off::units_with_argument;
+pub(crate) use keep_off::{allow, units_with_argument};
 
 mod command;
 #[cfg(target_os = "linux")]

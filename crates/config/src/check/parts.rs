@@ -50,6 +50,7 @@ impl Part {
                 .map(|(ip, zone)| ("this address", ip.to_string() + "%" + zone.unwrap_or_default())),
             Part::Filesystem { directory, .. } => Some(("this directory", directory.clone())),
             Part::Compose(line) => Some(("this stack", line.directory.clone())),
+            Part::Optional(part) => part.exclusive_key(),
             Part::Unit(name) => Some(("this unit", name.strip_suffix(".service").unwrap_or(name).to_string())),
             Part::Replicated { kind, path, options } => Some((kind.row().exclusive_key)(path, options)),
             Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => None,

@@ -207,10 +207,15 @@ impl Part {
     pub fn data_location(&self) -> Option<&str> {
         match self {
             Self::Replicated { kind, path, .. } => kind.row().path_holds_data.then(|| path.trim_end_matches('/')),
-            Self::ReplicatedExec(_) => None,
+            Self::ReplicatedExec(_) | Self::Optional(_) => None,
             Self::Address { .. } | Self::Filesystem { .. } | Self::Unit(_) => None,
             Self::Compose(_) | Self::Ocf { .. } | Self::Process(_) | Self::Exec(_) => None,
         }
+    }
+
+    /// Whether the part is a `postgresql` line.
+    pub const fn is_postgresql(&self) -> bool {
+        matches!(self, Self::Replicated { kind: ReplicatedKind::Postgresql, .. })
     }
 
     /// The properties of this kind of part.
@@ -221,6 +226,7 @@ impl Part {
             Self::Unit(_) => UNIT,
             Self::Compose(_) => Properties { needs_journal: false, ..UNIT },
             Self::Ocf { .. } | Self::Exec(_) => SCRIPT,
+            Self::Optional(part) => part.properties(),
             Self::ReplicatedExec(_) => Properties { replication_modes: ALL_MODES, ..SCRIPT },
             Self::Replicated { kind, .. } => kind.row().properties,
         }

@@ -40,6 +40,7 @@ impl Event {
                 | Self::LeftBehind { .. }
                 | Self::LeftAlone
                 | Self::EndsOften { .. }
+                | Self::OptionalPartFailed { .. }
                 | Self::ProbeFailed { .. }
                 | Self::ProbePassed { .. }
                 | Self::RouteLost { .. }
@@ -82,6 +83,7 @@ impl Event {
             {
                 Level::Warning
             }
+            Self::OptionalPartFailed { .. } => Level::Warning,
             Self::HookEnded { is_left_over: true, .. } => Level::Info,
             Self::HookEnded { hook, outcome, .. } => hook_level(*hook, outcome),
             Self::RoleChanged { reason, .. } => role_change_level(reason),

@@ -99,6 +99,33 @@ fn part_of_line<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
     parts.iter().find(|part| line.starts_with(&format!("{part}: ")))
 }
 
+/// The optional part that a line of output comes from.
+pub(crate) fn optional_part_of<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
+    part_of_line(program, line).filter(|part| part.is_optional())
+}
+
+/// How much is left of a resource that does not run as a whole.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Remains {
+    /// Every part runs, except for addresses.
+    pub(crate) lacks_only_addresses: bool,
+    /// A part runs that may serve clients.
+    pub(crate) has_service: bool,
+}
+
+impl Remains {
+    /// `output` is that of `status`.
+    fn of(exec: &Program, output: &[String]) -> Self {
+        let Program::Parts(parts) = exec else { return Self::default() };
+        let runs = |part: &Part| output.contains(&format!("{part}: {PART_RUNS}"));
+        let needed = || parts.iter().filter(|part| !part.is_address() && !part.is_optional());
+        Self {
+            lacks_only_addresses: parts.iter().any(Part::is_address) && needed().all(runs),
+            has_service: needed().any(|part| part.properties().is_killable && !part.has_files() && runs(part)),
+        }
+    }
+}
+
 /// Identifies the part that a line of output comes from. An address or a mount stays the same when its options change.
 /// `None` if the part is no longer configured.
 pub(crate) fn subject_of_line(program: &Program, line: &str) -> Option<String> {
@@ -122,6 +149,7 @@ pub fn public_name(part: &Part) -> String {
     match part {
         Part::Address { .. } | Part::Unit(_) => part.to_string(),
         Part::Filesystem { directory, .. } => format!("filesystem {directory}"),
+        Part::Optional(part) => format!("optional {}", public_name(part)),
         Part::Ocf { agent, .. } => format!("ocf {agent}"),
         _ => part.to_string().split(' ').next().unwrap_or_default().to_string(),
     }
@@ -212,6 +240,8 @@ pub(crate) struct Failures {
     runs: bool,
     /// `status` has run since the last `start` and did not report the resource as running.
     is_start_unconfirmed: bool,
+    /// According to the last `status` that did not report the resource as running.
+    pub(crate) remains: Remains,
 }
 
 impl Failures {
@@ -260,6 +290,9 @@ impl Failures {
                     _ => {}
                 }
                 self.is_start_unconfirmed = self.start.is_some();
+                if !outcome.is_success() {
+                    self.remains = Remains::of(exec, output);
+                }
             }
             Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => {}
         }

@@ -99,6 +99,8 @@ pub enum Input {
     /// The timeout after which the hardware watchdog resets this host unless it is fed, or why it is not armed; `None`
     /// if none is configured.
     HardwareWatchdog(Option<Result<Duration, String>>),
+    /// A unit of this resource, which the present reload adds, runs on this node already.
+    FoundRunning(String),
     /// The result of checking whether the parts of a resource can work on this node.
     PartsChecked {
         /// The name of the resource.

@@ -31,6 +31,8 @@ const NO_RESOURCE: &str =
 #[derive(Debug, Default)]
 pub(super) struct Reloads {
     in_progress: bool,
+    /// The resources of the current reload whose service runs on this node already.
+    pub(super) found_running: Vec<String>,
     /// The clients waiting for the result of the current reload.
     clients: Vec<ConnId>,
     /// The clients that requested another reload meanwhile. It must run too, because the file may have changed since it
@@ -110,7 +112,7 @@ impl Daemon {
         let Reloads { clients, next, .. } = core::mem::take(&mut self.reloads);
         clients.into_iter().for_each(|client| step.reply_to_reload(Some(client), reply));
         if let Some(clients) = next {
-            self.reloads = Reloads { in_progress: true, clients, next: None };
+            self.reloads = Reloads { in_progress: true, clients, ..Reloads::default() };
             step.out.push(Action::LoadConfig);
         }
     }

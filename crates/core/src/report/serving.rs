@@ -72,6 +72,11 @@ pub fn primary_until(supervisor: &Supervisor) -> Result<Instant, NotServing> {
     if probes.any(|(report, _)| fails(report)) { Err(NotServing::CheckFails) } else { Ok(until) }
 }
 
+/// Whether a scheduled job may run on this node now. A failed health check does not matter: no other node runs the job.
+pub fn is_primary(now: Instant, supervisor: &Supervisor) -> bool {
+    supervisor.runs_here() && (supervisor.holds_lease(now) || supervisor.is_legacy())
+}
+
 /// A probe without any result, as after a reload, does not take a running service out of the load balancer.
 fn fails(report: &ProbeReport) -> bool {
     report.state == ProbeState::Failing || (report.state == ProbeState::Pending && report.last_attempt_failed)

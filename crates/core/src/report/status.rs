@@ -348,6 +348,21 @@ fn stop_failure(supervisor: &Supervisor) -> Option<Message> {
     supervisor.is_stuck_on_old_program().then(|| public!("stop has failed, {is_old}"))
 }
 
+/// Reports failed optional parts, and why a failing resource is not moved.
+fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
+    let (name, me) = (&supervisor.settings().name, supervisor.inbound().me());
+    let mut texts = Vec::new();
+    if let Some(machine) = supervisor.role_machine() {
+        texts.extend(machine.optional_problem());
+        texts.extend(machine.also_failed_on().map(|node| {
+            public!("stays on {me}, because it failed on {node} too. If {node} is repaired: hastmonctl switchover {name} {node}")
+        }));
+    }
+    let replies = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
+    texts.extend(replies.filter_map(|(_, reply)| reply.readiness.optional.clone()));
+    texts.into_iter().map(|text| StatusProblem::new(false, text)).collect()
+}
+
 /// A crash loop is severe only while it lasts.
 fn crash_loop(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
     let (times, is_severe) = (supervisor.role_machine()?.crash_loop_exits()?, detail.recent_exits.is_some());
@@ -402,7 +417,7 @@ fn collect_problems(
     let is_effect = !matches!(location, Location::LeftPaused(_)) && supervisor.settings().auto_takeover;
     let outages = location_problems(now, supervisor, detail, location);
     problems.extend(outages.into_iter().map(|outage| outage.effect(is_effect).of_absence(is_silent)));
-    problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)));
+    problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)).chain(failures_without_move(supervisor)));
     let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
     fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));

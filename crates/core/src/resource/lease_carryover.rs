@@ -20,6 +20,8 @@ pub(super) struct LeaseCarryover {
     pub(super) has_had_worker: bool,
     /// This node has held the lease since it became primary.
     pub(super) has_held: bool,
+    /// The service ran here before it became a resource, and may run without the lease until this time.
+    pub(super) found_running_until: Option<crate::time::Instant>,
     /// The parts have been checked at least once.
     pub(super) has_checked_parts: bool,
     /// Whether this node reaches the network of its clients.

@@ -175,6 +175,10 @@ impl Supervisor {
                 Err(format!("it is still on {node}: repeat the command"))
             }
             Operation::Restrict(Scope::Node(node)) | Operation::CheckDrain(node) => self.may_drain(now, node),
+            Operation::CheckDetach if self.current.changes_only_addresses => {
+                Err("it was started by an earlier release, which would stop it: restart or move it once".into())
+            }
+            Operation::CheckDetach => self.may_begin_maintenance(now, Maintenance::Detach),
             Operation::BeginMaintenance(task) => self.may_begin_maintenance(now, *task),
             Operation::Lift(Scope::Node(_))
             | Operation::LiftMaintenanceStop
@@ -289,7 +293,7 @@ impl Supervisor {
                     self.update_active_role(cx, |machine| machine.restart_parts(parts, program));
                 }
             }
-            Operation::CheckDrain(_) | Operation::CheckOff(_) => {}
+            Operation::CheckDetach | Operation::CheckDrain(_) | Operation::CheckOff(_) => {}
         }
     }
 
@@ -307,7 +311,7 @@ impl Supervisor {
             Operation::LiftMaintenanceStop | Operation::EndMaintenance => Duration::ZERO,
             Operation::Lift(Scope::Everywhere) => settings.start_timeout,
             Operation::Restart | Operation::RestartPart(_) => settings.stop_timeout + settings.start_timeout,
-            Operation::Lift(Scope::Node(_)) | Operation::CheckDrain(_) | Operation::CheckOff(_) => Duration::ZERO,
+            Operation::Lift(Scope::Node(_)) | Operation::CheckDrain(_) | Operation::CheckDetach | Operation::CheckOff(_) => Duration::ZERO,
         };
         takeover_time(settings) + settings.timeout + hooks
     }
@@ -333,6 +337,7 @@ impl Supervisor {
             }
             Operation::Restart => return self.restart_progress(worker),
             Operation::RestartPart(part) => return self.part_restart_progress(part),
+            Operation::CheckDetach => return Progress::Done("can be detached".into()),
             Operation::CheckOff(node) => return Progress::Done(format!("does not need {node}")),
             Operation::CheckDrain(node) => return Progress::Done(format!("can leave {node}")),
         };

@@ -3,7 +3,7 @@
 use alloc::string::String;
 
 use super::Supervisor;
-use crate::hooks::failures::{Failure, part_message, subject_of_line};
+use crate::hooks::failures::{Failure, optional_part_of, part_message, subject_of_line};
 use crate::reason::message::Message;
 use crate::role::{Quorum, RoleMachine};
 use crate::time::{Duration, Instant};
@@ -93,6 +93,7 @@ impl Supervisor {
     /// The problems that working parts report about their environment, each with the name of its part.
     pub(crate) fn part_problems(&self, now: Instant) -> impl Iterator<Item = (Option<String>, Message)> {
         let lines = self.failures(now).flat_map(Failure::warnings);
+        let lines = lines.filter(|line| optional_part_of(self.program(), line).is_none());
         lines.map(|line| (subject_of_line(self.program(), line), part_message(self.program(), line)))
     }
 }

@@ -1,6 +1,6 @@
 //! The role of a resource on this node: its recovery at startup, role changes, reconfiguration, and leaving for good.
 
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 use super::context::Context;
 use super::failover::start_slot::StartSlot;
@@ -23,19 +23,33 @@ use crate::role::RoleMachine;
 use crate::worker::protocol::{Permit, WaitingWorker};
 
 use crate::lease::timing::{silence_limit, terms};
+use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
 /// The reason that hooks get for a restart with a new script or new parts.
 const NEW_PROGRAM: &str = "the configuration has a new exec";
 
+/// How long a service that `apply` has found running may continue without the lease. The other nodes must first load
+/// the configuration, and a voter without a record waits for one hold.
+const FIRST_ELECTION_TIME: Duration = Duration::from_secs(120);
+
 impl Supervisor {
+    /// Lets a new resource begin as primary if it is among those whose service runs here already. With replication,
+    /// the data decides which node that is.
+    pub(crate) fn expect_running(&mut self, now: Instant, found: &[String]) {
+        let may_lead = matches!(self.settings.role_on_start, Role::Primary | Role::Secondary) && !self.is_legacy();
+        if may_lead && self.settings.replication.is_none() && found.contains(&self.settings.name) {
+            self.carryover.found_running_until = Some(now + FIRST_ELECTION_TIME);
+        }
+    }
+
     /// Restores the state from before the daemon started: a pause that still lasts, with the role of that time, and a
     /// running resource, with or without a waiting primary worker.
     pub(crate) fn recover(&mut self, cx: &mut Context<'_>, recovered: RecoveredResource) {
         let RecoveredResource { pause: found, waiting, leftover, role } =
             if self.is_legacy() { RecoveredResource::default() } else { recovered };
         let mut leftover = leftover.map(|leftover| leftover.started_by);
-        let configured = self.settings.role_on_start;
+        let configured = if self.carryover.found_running_until.is_some() { Role::Primary } else { self.settings.role_on_start };
         let mut role = role
             .and_then(|pinned| pinned.role_if_unchanged(configured))
             .map_or((configured, RoleReason::Start), |pinned| (pinned, RoleReason::Kept));
@@ -102,7 +116,7 @@ impl Supervisor {
         &mut self,
         cx: &mut Context<'_>,
         WaitingWorker {
-            permit, snapshot, started_by, status: activity, state, changes_addresses, restarts_parts, ..
+            permit, snapshot, started_by, status: activity, state, changes_addresses, restarts_parts, changes_parts, ..
         }: WaitingWorker,
     ) {
         let Permit { epoch, until, budget } = permit;
@@ -129,6 +143,7 @@ impl Supervisor {
         }
         self.previous = Role::Secondary;
         self.current.has_fixed_addresses = !changes_addresses;
+        self.current.changes_only_addresses = !changes_parts;
         self.current.cannot_restart_parts = !restarts_parts;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
         self.resume_checks(state, snapshot.checks);
@@ -170,6 +185,7 @@ impl Supervisor {
         if role != Role::Primary {
             (self.carryover.force, self.carryover.voters) = (false, None);
             self.lease_mut().cancel_pass_on();
+            self.carryover.found_running_until = None;
         }
         if role != Role::Secondary {
             self.primary = None;
@@ -242,6 +258,7 @@ impl Supervisor {
         Facts {
             program: self.program(),
             readdressable: is_able.then_some(&self.current.runs.exec),
+            changes_only_addresses: self.current.changes_only_addresses,
             role: self.role,
             role_on_start: self.settings.role_on_start,
             is_up: matches!(state, Some(State::Starting | State::Run)),
@@ -268,7 +285,7 @@ impl Supervisor {
         }
         if has_failed && self.active_worker().is_some() && !self.is_paused() {
             self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
-            self.restart_resource(cx, "its addresses could not be changed while it was running");
+            self.restart_resource(cx, "its parts could not be changed while it was running");
         }
     }
 

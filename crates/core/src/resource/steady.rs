@@ -12,7 +12,7 @@ use core::ops::RangeInclusive;
 use super::failover::outlook;
 use super::{Context, Supervisor};
 use crate::event::Event;
-use crate::hooks::failures::{has_running_part, part_faults, why_not_ready};
+use crate::hooks::failures::{has_running_part, optional_part_of, part_faults, why_not_ready};
 use crate::hooks::{Exit, Hook, HookOutcome};
 use crate::io::action::{Action, StatusProbe};
 use crate::io::ids::{ConnId, LinkId, WorkerId};
@@ -274,7 +274,9 @@ impl Supervisor {
         if is_notable((cx.now - took).since(check.due), self.settings.heartbeat_interval) {
             machine.base.lateness.record(cx.now - took, Some(check.due));
         }
-        if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) {
+        let lacks_optional_part =
+            self.role == Role::Primary && output.iter().any(|line| optional_part_of(&steady.probe.exec, line).is_some());
+        if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) || lacks_optional_part {
             let (parts, outcome) = (part_faults(&steady.probe.exec, &output), HookOutcome::Ended(exit.clone()));
             let is_left_over = self.role != Role::Primary && has_running_part(&steady.probe.exec, &output);
             self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts, is_left_over });

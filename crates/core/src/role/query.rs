@@ -45,6 +45,12 @@ impl RoleMachine {
         if let RoleState::Primary(primary) = &self.role_state { primary.crash_loop_exits(self.now) } else { None }
     }
 
+    /// A peer on which the resource has failed too, if it fails here and stays for that reason.
+    pub(crate) fn also_failed_on(&self) -> Option<&str> {
+        let RoleState::Primary(primary) = &self.role_state else { return None };
+        primary.also_failed_on(self.now, &self.base)
+    }
+
     /// Whether the resource runs, and has not exited for so long that a crash loop is no longer an outage.
     pub(crate) fn has_recovered(&self) -> bool {
         matches!(&self.role_state, RoleState::Primary(primary) if primary.has_recovered(self.now, &self.base))

@@ -32,6 +32,7 @@ impl RoleMachine {
             || base.shutdown.is_some()
             || base.is_paused()
             || base.must_stop
+            || self.optional.is_some()
             || base.is_handing_over
             || !base.worker.is_idle();
         let is_too_frequent = heartbeat < MIN_STEADY_HEARTBEAT || base.status_took > heartbeat;

@@ -21,6 +21,8 @@ pub enum Operation {
     RestartPart(String),
     /// Tests whether the resource could do without this node, and changes nothing.
     CheckOff(String),
+    /// Tests whether the node that receives the request could give the resource back to its host, and changes nothing.
+    CheckDetach,
     /// Stops the resource and drains the other data nodes, for a task on the node that receives the request.
     BeginMaintenance(Maintenance),
     /// Lifts the stop of that task, so that only its node runs the resource.
@@ -41,6 +43,7 @@ impl Operation {
             Self::RestartPart(part) => ("restart-part", Some(part)),
             Self::CheckOff(node) => ("check-off", Some(node)),
             Self::Restart => ("restart", None),
+            Self::CheckDetach => ("check-detach", None),
             Self::BeginMaintenance(task) => (task.into(), None),
             Self::LiftMaintenanceStop => ("start-in-maintenance", None),
             Self::EndMaintenance => ("end-maintenance", None),
@@ -60,6 +63,7 @@ impl Operation {
             ("undrain", Some(node)) => Self::Lift(Scope::Node(node)),
             ("check-drain", Some(node)) => Self::CheckDrain(node),
             ("restart", None) => Self::Restart,
+            ("check-detach", None) => Self::CheckDetach,
             ("restart-part", Some(part)) => Self::RestartPart(part),
             ("check-off", Some(node)) => Self::CheckOff(node),
             ("start-in-maintenance", None) => Self::LiftMaintenanceStop,

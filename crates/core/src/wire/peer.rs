@@ -432,6 +432,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let list = list
         .with_flag("reaches_network", reasons.reaches_network)
         .with_flag("check_failed", reasons.check_failed)
+        .with_flag("gave_up", reasons.has_given_up)
         .with_flag("slow_disk", reasons.has_slow_disk)
         .with_flag("unstopped", reasons.is_unstopped)
         .with_some(reasons.unstopped_peer.as_ref(), |list, node| list.with_str("unstopped_peer", node));
@@ -450,6 +451,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         ("script", &reasons.script),
         ("parts", &reasons.parts),
         ("trouble", &reasons.trouble),
+        ("optional", &reasons.optional),
         ("next_start", &reasons.next_start),
     ]
     .into_iter()
@@ -478,6 +480,8 @@ fn decode_readiness(list: &List) -> Readiness {
         script: message("script"),
         parts: message("parts"),
         trouble: message("trouble"),
+        optional: message("optional"),
+        has_given_up: list.flag("gave_up"),
         next_start: message("next_start"),
         replica: replication::status(list),
     }

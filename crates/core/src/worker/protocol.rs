@@ -63,7 +63,7 @@ pub enum WorkerCommand {
     Monitor(bool),
     /// Apply a new configuration. It has no key, and the same `exec` unless addresses are being changed.
     Reconfigure(Box<Resource>),
-    /// Run a `start` that only removes and adds these addresses. Workers of earlier releases do not know this command.
+    /// Run a `start` that only removes and adds these parts. Workers of earlier releases do not know this command.
     ChangeAddresses(Box<AddressChange>),
     /// Run a `start` that only restarts these parts. Workers of earlier releases do not know this command.
     RestartParts(PartRestart),
@@ -148,6 +148,9 @@ pub struct WaitingWorker {
     /// The worker knows [`WorkerCommand::RestartParts`].
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub restarts_parts: bool,
+    /// The worker knows optional parts, and [`WorkerCommand::ChangeAddresses`] for other parts than addresses.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub changes_parts: bool,
 }
 
 /// A message from a worker to its daemon.

@@ -57,7 +57,7 @@ fn describe(effect: Effect, nodes: &str) -> String {
         Effect::Added => format!("will be added on {nodes}"),
         Effect::Started => format!("will be added, and STARTED unless it already runs (candidates: {nodes})"),
         Effect::Removed => format!("will be removed from {nodes}, where it does not run"),
-        Effect::Readdressed => format!("its addresses will change on {nodes}; the other parts keep running"),
+        Effect::Readdressed => format!("parts will be added or removed on {nodes}; the other parts keep running"),
         Effect::AfterPause => {
             format!("is paused on {nodes}; its parts change when the pause ends, which may restart it")
         }

@@ -18,6 +18,9 @@ const SHORT_STOP: Duration = Duration::from_secs(5);
 
 /// Checks the parts of a resource on `node`, the local node. A witness is skipped, because it does not need them.
 pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations, found: &mut Findings) {
+    if let Some(why) = hastmon_parts::detached::DetachMark::new(&resource.name, node).obstacle() {
+        return found.error(format!("{}: {why}", resource.name));
+    }
     let Program::Parts(parts) = &resource.exec else { return };
     if resource.role_on_start == Role::Witness {
         return;
@@ -36,7 +39,7 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
     }
     check_programs(resource, parts, locations, found);
     // Scripts and programs are checked in more detail elsewhere.
-    let is_checked_elsewhere = |part: &&Part| matches!(part, Part::Exec(_) | Part::Process(_));
+    let is_checked_elsewhere = |part: &&Part| matches!(part.plain(), Part::Exec(_) | Part::Process(_));
     let text: Vec<String> = parts.iter().filter(is_checked_elsewhere).map(ToString::to_string).collect();
     let mut named = match parts::named(parts, node, std::slice::from_ref(name)) {
         Ok(named) => named,
@@ -51,7 +54,7 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
             found.error_of(ErrorKind::Part(fault.part), text);
         }
     }
-    for (_, named) in parts.iter().zip(&named).filter(|(part, _)| matches!(part, Part::Process(_))) {
+    for (_, named) in parts.iter().zip(&named).filter(|(part, _)| matches!(part.plain(), Part::Process(_))) {
         if let Err(why) = named.part.check() {
             found.error(format!(
                 "{}{name}: {}, on {node}: {why}",
@@ -125,7 +128,7 @@ fn location_prefix(locations: &SourceLocations, resource: &str, part: &Part) -> 
 /// unmounted file system of the resource.
 fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocations, found: &mut Findings) {
     for part in parts {
-        match part {
+        match part.plain() {
             Part::Exec(_) | Part::ReplicatedExec(_) | Part::Ocf { .. } => return,
             Part::Process(words) => {
                 let program = ProcessLine::of(words)
@@ -135,7 +138,7 @@ fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocatio
                 let location = location_prefix(locations, &resource.name, part);
                 program.into_iter().for_each(|path| files::check_script(resource, ("process", path), &location, found));
             }
-            Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Compose(_) | Part::Replicated { .. } => {}
+            Part::Optional(_) | Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Compose(_) | Part::Replicated { .. } => {}
         }
     }
 }

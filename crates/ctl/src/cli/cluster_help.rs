@@ -21,6 +21,25 @@ Run it on any node. It needs a quorum, and a secret in the configuration.
 Exit code 1 if NODE is not fully drained. With --for-shutdown, exit code 75 if
 it is drained but still needed.";
 
+pub(super) const IS_PRIMARY_USAGE: &str = "hastmonctl is-primary [-d] [-c config] [-n node] RESOURCE";
+
+pub(super) const IS_PRIMARY_HELP: &str = "\
+Guards a job that must run on one node only. Any user may run it:
+
+  0 3 * * * www-data /usr/sbin/hastmonctl is-primary wiki && /srv/wiki/digest
+
+Exit code 1, without output, if the resource does not run here; 66 if there is
+no such resource, 71 if hastmon does not answer.";
+
+pub(super) const DETACH_USAGE: &str = "hastmonctl detach [--undo] [--yes] [-d] [-c config] [-n node] RESOURCE";
+
+pub(super) const DETACH_HELP: &str = "\
+Run this on the primary. The resource keeps running there, and starts at boot,
+without failover. No other node starts it. PostgreSQL and MariaDB restart once.
+You can then remove the resource, or hastmon, on all nodes.
+
+If the command is interrupted, repeat it.";
+
 pub(super) const UNDRAIN_USAGE: &str = "hastmonctl undrain [-d] [-c config] [-n node] NODE";
 
 pub(super) const UNDRAIN_HELP: &str = "\

@@ -110,6 +110,27 @@ pub enum CtlCommand {
         /// Only this part: its number, or a word of its line
         part: Option<String>,
     },
+    /// Exit with 0 if a resource runs on this node
+    #[command(after_help = cluster_help::IS_PRIMARY_HELP, override_usage = cluster_help::IS_PRIMARY_USAGE)]
+    IsPrimary {
+        /// The resource
+        resource: String,
+    },
+    /// Give a running resource back to systemd
+    #[command(after_help = cluster_help::DETACH_HELP, override_usage = cluster_help::DETACH_USAGE)]
+    Detach {
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+        /// Take a detached resource back
+        #[arg(long)]
+        undo: bool,
+        /// The resource
+        resource: String,
+    },
+    /// Say what stops if hastmon is removed from this host
+    #[command(hide = true)]
+    RemovalNotice,
     /// Suspend starts, stops and takeovers cluster-wide
     #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]
     Pause {

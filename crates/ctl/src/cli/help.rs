@@ -242,7 +242,7 @@ Inspect                                 Operate
   explain    why it runs there, or not    pause, resume   suspend failover
   watch      live status                  stop, start     keep a resource down
   history    past events                  restart         restart it in place
-                                          drill           time a move and back
+  is-primary  guard a cron job            drill           time a move and back
 
 Configure                               Maintain
   apply      put edits on all nodes       upgrade     use the installed version
@@ -252,6 +252,7 @@ Configure                               Maintain
   setup      set up a cluster             leave       end only the daemon
   import     convert from keepalived      in-sync     record copies (scripts)
   test-exec  test a resource's script     completion  for bash, zsh or fish
+  detach     give it back to systemd
 
 A command's options and details: hastmonctl help COMMAND
 The manual, with the exit codes: hastmonctl man";

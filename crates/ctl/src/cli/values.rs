@@ -84,9 +84,12 @@ pub struct SetupArgs {
     /// Directory whose files move with the resource
     #[arg(long = "directory", value_name = "DIR")]
     pub directories: Vec<String>,
-    /// systemd unit to run
+    /// systemd unit to run; may be repeated
     #[arg(long, value_name = "NAME")]
-    pub unit: Option<String>,
+    pub unit: Vec<String>,
+    /// Unit whose failure moves nothing
+    #[arg(long, value_name = "NAME")]
+    pub optional_unit: Vec<String>,
     /// Compose stack to run, with its volumes
     #[arg(long = "compose", value_name = "DIR")]
     pub stacks: Vec<String>,

@@ -170,6 +170,7 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
         .iter()
         .map(|command| format!("process {}", config_words(command, |word| config::word(&word.text).to_string())));
     let others = wanted.unit.iter().map(line("unit")).chain(process).chain(wanted.exec.iter().map(line("exec")));
+    let others = others.chain(wanted.optional_unit.iter().map(line("optional unit")));
     let others = wanted.stacks.iter().map(|stack| compose::line(stack)).chain(others);
     let replicated = wanted.replicated_parts().into_iter().map(|part| part.to_string());
     if advice(wanted).iter().any(|advice| advice.is_storage) {
@@ -288,14 +289,15 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
     let mut add = |line: String| text += &(line + "\n");
     let mut preparations: Vec<&str> = advice(wanted).iter().map(|advice| advice.preparation).collect();
     preparations.dedup();
-    add(match (&wanted.exec, &wanted.unit) {
+    let units: Vec<_> = wanted.unit.iter().chain(&wanted.optional_unit).map(|unit| shell_quote(unit)).collect();
+    add(match (&wanted.exec, units.is_empty()) {
         _ if !preparations.is_empty() => {
             let mkdir =
                 wanted.mount.as_ref().map(|directory| format!(", and run: mkdir -p {}", shell_quote(directory)));
             format!("1. {}{}", preparations.join(". "), mkdir.as_deref().unwrap_or("."))
         }
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
-        (None, Some(unit)) => format!("1. On each node that may run it: systemctl disable --now {}", shell_quote(unit)),
+        (None, false) => format!("1. On each node that may run it: systemctl disable --now {}", units.join(" ")),
         _ if !wanted.stacks.is_empty() => "1. Put the stack and its images on each node that may run it.".to_string(),
         _ if wanted.process.is_some() => "1. Make sure that nothing else starts the program on any node.".to_string(),
         _ if !wanted.addresses.is_empty() => "1. Make sure that nothing else sets the address on any node.".to_string(),
@@ -362,7 +364,7 @@ mod tests {
     #[test]
     fn addresses_are_listed_before_the_unit() {
         let addresses = vec!["192.0.2.10/24".to_string(), "2001:db8::10/64".to_string()];
-        let wanted = SetupArgs { addresses, unit: Some("getty@1".to_string()), ..wanted(None) };
+        let wanted = SetupArgs { addresses, unit: vec!["getty@1".to_string()], ..wanted(None) };
         let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
         let found = outcome.config.unwrap().resources.remove(0).exec.to_string();
         assert_eq!(found, "address 192.0.2.10/24; address 2001:db8::10/64; unit \"getty@1\"");
@@ -390,7 +392,7 @@ mod tests {
     #[test]
     fn replicated_disk_comes_first_and_the_address_last() {
         let [drbd, mount, unit] = ["/dev/vdb", "/srv/my files", "nfs-server"].map(|word| Some(word.to_string()));
-        let wanted = SetupArgs { drbd, mount, unit, addresses: vec!["192.0.2.12/24".to_string()], ..wanted(None) };
+        let wanted = SetupArgs { drbd, mount, unit: Vec::from_iter(unit), addresses: vec!["192.0.2.12/24".to_string()], ..wanted(None) };
         let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
         assert_eq!(
             outcome.config.unwrap().resources.remove(0).exec.to_string(),

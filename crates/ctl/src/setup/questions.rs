@@ -42,7 +42,7 @@ pub(super) fn ask(
         )?;
         wanted.fence = Some(read_answer(input, output)?).filter(|path| !path.is_empty());
     }
-    if wanted.exec.is_none() && wanted.unit.is_none() && wanted.process.is_none() && !super::has_database(wanted) {
+    if wanted.exec.is_none() && wanted.unit.is_empty() && wanted.process.is_none() && !super::has_database(wanted) {
         writeln!(
             output,
             "\nWhat should run? Enter a systemd unit, such as nginx; or the path of a script that handles start, \
@@ -50,12 +50,12 @@ pub(super) fn ask(
              process and its command. Enter an empty\nline to add it later."
         )?;
         let what = read_answer(input, output)?;
-        let (field, what) = match what.split_once(char::is_whitespace) {
-            Some(("process", command)) => (&mut wanted.process, command.trim()),
-            _ if what.starts_with('/') => (&mut wanted.exec, what.as_str()),
-            _ => (&mut wanted.unit, what.as_str()),
-        };
-        *field = Some(what.to_string()).filter(|what| !what.is_empty());
+        match what.split_once(char::is_whitespace) {
+            Some(("process", command)) => wanted.process = Some(command.trim().to_string()),
+            _ if what.is_empty() => {}
+            _ if what.starts_with('/') => wanted.exec = Some(what),
+            _ => wanted.unit.push(what),
+        }
     }
     if wanted.addresses.is_empty() {
         writeln!(
@@ -129,7 +129,7 @@ mod tests {
     fn unit_name_is_distinguished_from_a_script_path() {
         let (result, wanted, _) = asked("a 192.0.2.1\nb 192.0.2.2\n\nw 192.0.2.3\nnginx\n192.0.2.10/24\n");
         result.unwrap();
-        assert_eq!((wanted.unit.as_deref(), wanted.exec), (Some("nginx"), None));
+        assert_eq!((wanted.unit, wanted.exec), (vec!["nginx".to_string()], None));
         assert_eq!(wanted.addresses, ["192.0.2.10/24"]);
     }
 
@@ -137,7 +137,7 @@ mod tests {
     fn process_is_recognized_by_its_keyword() {
         let (result, wanted, _) = asked("a=192.0.2.1\nb=192.0.2.2\n\nw=192.0.2.3\nprocess /usr/sbin/web -f\n\n");
         result.unwrap();
-        assert_eq!((wanted.process.as_deref(), wanted.unit, wanted.exec), (Some("/usr/sbin/web -f"), None, None));
+        assert_eq!((wanted.process.as_deref(), wanted.unit, wanted.exec), (Some("/usr/sbin/web -f"), Vec::new(), None));
         let shown = |list: &[HostSpec]| list.iter().map(|host| host.address.clone()).collect::<Vec<_>>();
         assert_eq!(
             (shown(&wanted.nodes), shown(&wanted.witnesses)),

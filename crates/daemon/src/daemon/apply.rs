@@ -28,6 +28,7 @@ use tokio::sync::oneshot;
 use self::disk::Disk;
 use self::revision::Revision;
 use self::trial::Trial;
+use super::part_checks::Adoption;
 use super::{LoopEvent, Shell, reload, seed};
 
 /// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
@@ -196,6 +197,11 @@ impl Shell {
         self.apply.in_effect = loaded;
     }
 
+    /// Only the reload of an `apply` takes enabled units over.
+    pub(super) fn adoption(&self) -> Adoption {
+        if self.apply.lock.is_held(clock::now()) { Adoption::Now(self.to_loop.clone()) } else { Adoption::Refused }
+    }
+
     fn disk(&self, daemon: &Daemon) -> Disk {
         let statedir = daemon.config().statedir.clone().into();
         Disk { source: self.source.clone(), statedir, in_effect: self.apply.in_effect.clone() }
@@ -217,7 +223,8 @@ impl Shell {
             }
             Ok((config, (report, in_use)))
         };
-        let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
+        let adoption = if is_apply { Adoption::Planned } else { Adoption::Refused };
+        let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter), adoption);
         let lineage = self.apply.revision.lineage();
         let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
         let (starter, is_locked) = (Rc::clone(&self.starter), self.apply.lock.is_held(clock::now()));

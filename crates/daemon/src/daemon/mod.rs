@@ -19,6 +19,7 @@ mod next_start;
 mod notify;
 mod outbound;
 mod part_checks;
+mod primary_socket;
 mod probes;
 mod reload;
 mod replicas;
@@ -116,6 +117,8 @@ enum LoopEvent {
     LegacySockets(WorkerId, [OwnedFd; 2]),
     /// A request for the floating addresses on this node.
     ListServed(oneshot::Sender<clients::Served>),
+    /// A request of `hastmonctl is-primary`.
+    ListPrimaries(oneshot::Sender<String>),
     /// A request for the metrics.
     Scrape(oneshot::Sender<String>),
     /// A request of the HTTP server.
@@ -193,6 +196,7 @@ struct Shell {
     replicas: replicas::ReplicaHelpers,
     streams: streams::Streams,
     web: Web,
+    primary_socket: primary_socket::PrimarySocket,
     clients: clients::Clients,
     /// When to next resolve the configured host names and check the daemon's files.
     housekeeping_due: Instant,
@@ -265,6 +269,7 @@ impl Shell {
             self.events.worker_time = None;
         }
         self.web.stop();
+        self.primary_socket.close();
         // Close the queues, so that no task blocks on them.
         inbox.urgent.close();
         inbox.others.close();
@@ -288,6 +293,7 @@ impl Shell {
         self.look_up_names(daemon);
         self.clients.configure(daemon);
         self.files.check(&mut self.inbound, &self.workers);
+        self.primary_socket.update(&self.inbound.sockets().control.path, &self.to_loop);
         self.inbound.group.update(daemon.config().control_group.as_ref(), &self.inbound.sockets().control);
         // Skip this during shutdown, when the core forgets the resources that have ended.
         if !is_stopping {
@@ -313,7 +319,7 @@ impl Shell {
         self.resolver.expire();
         let source = self.source.clone();
         let load = move || Ok(source.load_with_files()?);
-        let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter));
+        let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter), self.adoption());
         let to_loop = self.to_loop.clone();
         spawn_local(async move { to_loop.send(LoopEvent::Loaded(read.await)).await });
     }
@@ -388,6 +394,7 @@ impl Shell {
                 let _ = task.send(clients::Served::of(daemon));
                 None
             }
+            LoopEvent::ListPrimaries(task) => task.send(primary_socket::answer(daemon)).ok().and(None),
             LoopEvent::Recheck(resource) => {
                 self.workers.recheck(&resource);
                 None

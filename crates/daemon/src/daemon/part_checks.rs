@@ -15,7 +15,7 @@ use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::event::{Event, GiveUpReason, RoleReason};
 use hastmon_core::node::{Daemon, Input};
 use hastmon_core::types::Role;
-use hastmon_host::helper::parts::{CHECK, IMAGE, NEW, RESERVE_SPACE};
+use hastmon_host::helper::parts::{CHECK, IMAGE, RESERVE_SPACE, check};
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::script::{group_of, prepare, printable};
@@ -103,7 +103,7 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
         }
         if let Some((target, limit)) = schedule.due(clock::now()) {
             let began = clock::now();
-            let checked = check_parts(&starter, &target, false, limit).await;
+            let checked = check_parts(&starter, &target, None, limit).await;
             schedule.on_checked(
                 clock::now(),
                 &target.resource,
@@ -162,7 +162,7 @@ pub(super) async fn reserve_output_space(to_loop: mpsc::Sender<LoopEvent>, start
 /// The resources with a program running here that has no space for its output, or soon will not.
 async fn lacking_output_space(starter: &Starter, targets: &[CheckTarget]) -> io::Result<BTreeSet<String>> {
     let programs = |target: &CheckTarget| match &target.exec {
-        Program::Parts(parts) => parts.iter().filter(|part| matches!(part, Part::Process(_))).count(),
+        Program::Parts(parts) => parts.iter().filter(|part| matches!(part.plain(), Part::Process(_))).count(),
         Program::Script(_) => 0,
     };
     let here = targets.iter().filter(|target| target.role == Role::Primary);
@@ -179,15 +179,25 @@ async fn lacking_output_space(starter: &Starter, targets: &[CheckTarget]) -> io:
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
 }
 
+/// The treatment of new parts that the host still starts by itself, such as an enabled unit.
+pub(super) enum Adoption {
+    /// They are faults, because a reload changes nothing but hastmon.
+    Refused,
+    /// An `apply` will take them over.
+    Planned,
+    /// They are taken over now, and those that run are reported to the main loop.
+    Now(mpsc::Sender<LoopEvent>),
+}
+
 /// The faults in the new parts of a configuration that is not yet in effect. With such a fault, the daemon would stop
 /// the resource and be unable to start it. All checks together take at most [`CHECK_TIMEOUT`].
-pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &[CheckTarget]) -> Vec<String> {
+pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &[CheckTarget], adoption: &Adoption) -> Vec<String> {
     let is_new = |new: &CheckTarget| current.iter().all(|old| (&old.resource, &old.exec) != (&new.resource, &new.exec));
     let of_config = config.resources.iter().filter_map(|of| check_target(of, &config.node, of.role_on_start));
     let mut faults = Vec::new();
     let check_all = async {
         for new in of_config.filter(is_new) {
-            if let Ok(Err(why)) = check_parts(starter, &new, true, CHECK_TIMEOUT).await {
+            if let Ok(Err(why)) = check_parts(starter, &new, Some(adoption), CHECK_TIMEOUT).await {
                 faults.push(format!("{}: {why}", new.resource));
             }
         }
@@ -205,13 +215,17 @@ pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &
 async fn check_parts(
     starter: &Starter,
     target: &CheckTarget,
-    is_new: bool,
+    adoption: Option<&Adoption>,
     limit: Duration,
 ) -> io::Result<Result<Vec<String>, String>> {
     let CheckTarget { resource, exec, node, role } = target;
     let reason = "hastmon looks whether its parts could work on this node";
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
-    command.args([CHECK, resource]).args(is_new.then_some(NEW));
+    command.args([CHECK, resource]).args(adoption.map(|adoption| match adoption {
+        Adoption::Refused => check::NEW,
+        Adoption::Planned => check::ADOPTABLE,
+        Adoption::Now(_) => check::ADOPT,
+    }));
     let Some(output) = run(starter, command, limit).await? else {
         let seconds = limit.as_secs();
         return Ok(Err(format!("the check of the parts has not finished after {seconds}s: does a disk hang?")));
@@ -220,6 +234,12 @@ async fn check_parts(
     let printed = lines.join("; ");
     match output.status.code() {
         Some(0) => Ok(Ok(lines.iter().filter_map(|line| line.strip_prefix(IMAGE)).map(str::to_owned).collect())),
+        Some(code) if code == i32::from(check::FOUND_RUNNING) => {
+            if let Some(Adoption::Now(to_loop)) = adoption {
+                let _ = to_loop.send(LoopEvent::Input(Input::FoundRunning(resource.clone()))).await;
+            }
+            Ok(Ok(Vec::new()))
+        }
         Some(1) if !printed.is_empty() => Ok(Err(printed)),
         _ => Err(io::Error::other(format!("{}: {printed}", output.status))),
     }

@@ -52,6 +52,7 @@ pub(super) fn read<T: Send + 'static, F: FnOnce() -> Result<(Config, T), ReloadE
     load: F,
     in_use: Sockets,
     starter: Rc<Starter>,
+    adoption: part_checks::Adoption,
 ) -> impl Future<Output = Result<(Box<Config>, Sockets, T), ReloadError>> + use<T, F> {
     let parts = part_checks::check_targets(daemon);
     let needed = daemon.resources().iter().filter(|of| matches!(of.role(), Role::Primary | Role::Secondary));
@@ -76,7 +77,7 @@ pub(super) fn read<T: Send + 'static, F: FnOnce() -> Result<(Config, T), ReloadE
     };
     async move {
         let (config, listen, mut faults, extra) = thread::run("configuration", load).await??;
-        faults.extend(part_checks::faults_of_new(&starter, &config, &parts).await);
+        faults.extend(part_checks::faults_of_new(&starter, &config, &parts, &adoption).await);
         if !faults.is_empty() {
             return Err(ReloadError::Parts(faults));
         }

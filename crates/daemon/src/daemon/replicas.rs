@@ -120,6 +120,7 @@ fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
             Part::Unit(_)
             | Part::Compose(_)
             | Part::Process(_)
+            | Part::Optional(_)
             | Part::Ocf { .. }
             | Part::Exec(_)
             | Part::Replicated { .. }

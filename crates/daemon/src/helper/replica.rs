@@ -24,6 +24,7 @@ use hastmon_host::helper::parts;
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
 use hastmon_parts::channel::Channel;
+use hastmon_parts::detached::DetachMark;
 use hastmon_parts::disk::DiskWatch;
 use hastmon_parts::plugin_of;
 use hastmon_parts::replica::ReplicaSetup;
@@ -184,12 +185,14 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
             step_at = now + usual;
         }
         if now >= step_at {
+            // A detached copy is no longer hastmon's to change. PostgreSQL has a mark of its own.
+            let is_detached = !setup.part.is_postgresql() && DetachMark::new(&setup.resource, &setup.node).is_set();
             (stepped_at, stepped_offset) = (now, evidence.peer_offset);
             opened = opened.or_else(|_| open(setup, &outbox.disk, channel));
             let mut report = match &mut opened {
                 Ok((_lock, replica)) => {
                     replica.set_evidence(&evidence);
-                    replica.step(&goal)
+                    replica.step(if is_detached { &Goal::Observe } else { &goal })
                 }
                 Err(why) => failed(why.clone()),
             };
@@ -197,7 +200,7 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
             report.warnings.iter_mut().for_each(|warning| warning.text = without_secrets(setup, &warning.text));
             report.audit.findings.iter_mut().for_each(|finding| finding.text = without_secrets(setup, &finding.text));
             let is_down = matches!(report.state, CopyState::Down | CopyState::Empty);
-            if is_ending && (opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_)))) {
+            if is_ending && (is_detached || opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_)))) {
                 return;
             }
             let now = clock::now();

@@ -2,6 +2,7 @@
 //! same events, exit codes and environment. It is therefore killed on timeout, and a hanging part cannot hang hastmon.
 
 pub mod addresses;
+pub mod check;
 mod options;
 mod order;
 pub mod restart;
@@ -18,6 +19,7 @@ use hastmon_core::config::{Part, ProcessLine, Program, Resource};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_core::worker::CutOff;
+use hastmon_parts::detached::DetachMark;
 use hastmon_parts::ending::{self, Ending, end};
 use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::journal::Journal;
@@ -55,8 +57,6 @@ const HOOK_VARIABLES: [&str; 5] = [PARTS_VARIABLE, TIMEOUT, "HASTMON_EVENT", "HA
 pub const CHECK: &str = "check";
 /// Begins a line of a successful [`CHECK`] that has a service and the version of its container image.
 pub const IMAGE: &str = "image ";
-/// Follows the resource's name in a [`CHECK`] of parts that are not in use yet. Likely mistakes count as faults then.
-pub const NEW: &str = "new";
 /// The event that follows a test run. Scripts never receive it.
 pub const AFTER_TEST_RUN: &str = "after-trial";
 /// A pseudo-event: reserve space for program output. The arguments are resources, each with its number of programs.
@@ -107,24 +107,14 @@ pub fn main() -> ExitCode {
     }
     let limit = std::env::var(TIMEOUT).ok().and_then(|text| text.parse().ok());
     let limit = limit.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(DEFAULT_TIMEOUT);
+    let mark = DetachMark::new(args.first().map_or("", String::as_str), &std::env::var(NODE).unwrap_or_default());
     if event == CHECK {
-        let faults = match named(&parts, "", args.get(..1).unwrap_or_default()) {
-            Ok(named) if args.get(1).is_some_and(|arg| arg == NEW) => faults(&parts, &named),
-            Ok(named) => {
-                let faults = faults_by(&parts, &named, |part| part.check_can_start());
-                if faults.iter().all(|fault| fault.may_resolve) {
-                    let images = named.iter().flat_map(|named| named.part.images());
-                    images.for_each(|(service, version)| println!("{IMAGE}{service}={version}"));
-                }
-                faults
-            }
-            Err(why) => {
-                Vec::from([PartFault { part: args.first().cloned().unwrap_or_default(), why, may_resolve: false }])
-            }
-        };
-        let certain: Vec<&PartFault> = faults.iter().filter(|fault| !fault.may_resolve).collect();
-        certain.iter().for_each(|fault| println!("{}: {}", fault.part, fault.why));
-        return ExitCode::from(u8::from(!certain.is_empty()));
+        return check::run(&parts, &args, &mark);
+    }
+    let parts = managed(&parts, &mark);
+    if let Some(why) = mark.obstacle().filter(|_| event == Hook::Start.name()) {
+        println!("{why}");
+        return ExitCode::FAILURE;
     }
     let restart = restart::requested().filter(|_| event == Hook::Start.name());
     let options = StopOptions::from_environment();
@@ -147,9 +137,16 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// The parts that hooks act on. Of a detached resource that is only PostgreSQL, which has a mark of its own.
+fn managed(parts: &[Part], mark: &DetachMark) -> Vec<Part> {
+    let is_detached = mark.is_set();
+    parts.iter().filter(|part| !is_detached || part.is_postgresql()).cloned().collect()
+}
+
 /// Ends what can be ended in the calling process, without a program or a disk.
 pub fn cut_off(exec: &Program, node: &str, resource: &str, how: CutOff) {
     let Program::Parts(parts) = exec else { return };
+    let parts = &managed(parts, &DetachMark::new(resource, node));
     // The hook reports a part that cannot be built, and such a part has never been started.
     let Ok(named) = named(parts, node, &[resource.to_owned()]) else { return };
     ending::cut_off(&options::merge_addresses(parts, named), how >= CutOff::AsKill, how == CutOff::Everything);
@@ -174,16 +171,13 @@ pub fn named(parts: &[Part], node: &str, args: &[String]) -> Result<Vec<Named>, 
 
 fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
     let resource = args.first().cloned().unwrap_or_default();
-    if parts.is_empty() {
-        let part = Box::new(hastmon_parts::marker::Marker::new(&resource, node));
-        return Ok(vec![Named { name: resource, part, journal: Journal::default() }]);
-    }
-    let unit_name = |part: &Part| if let Part::Unit(name) = part { Some(name.clone()) } else { None };
+    let unit_name = |part: &Part| if let Part::Unit(name) = part.plain() { Some(name.clone()) } else { None };
     let units: Vec<String> = parts.iter().filter_map(unit_name).collect();
     let (mut programs, mut agents) = (0, 0);
     let mut mount_points = Vec::new();
     let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
         Ok(match part.clone() {
+            Part::Optional(_) => return Err("a part has the word optional twice".into()),
             Part::Address { address, prefix, interface, label } => {
                 Box::new(hastmon_parts::address::Address::new(address, prefix, interface).with_label(label))
             }
@@ -225,9 +219,15 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
     let named = |(at, one): (usize, &Part)| {
         let name = one.to_string();
         let journal = one.properties().needs_journal.then(|| Journal::new(&resource, node, &journal_key(at, &name)));
-        Ok(Named { name, part: part(one)?, journal: journal.unwrap_or_default() })
+        Ok(Named { name, part: part(one.plain())?, journal: journal.unwrap_or_default(), is_optional: one.is_optional() })
     };
-    parts.iter().enumerate().map(named).collect()
+    let marker = parts.iter().all(Part::is_optional).then(|| Ok(marker(&resource, node)));
+    parts.iter().enumerate().map(named).chain(marker).collect()
+}
+
+fn marker(resource: &str, node: &str) -> Named {
+    let part = Box::new(hastmon_parts::marker::Marker::new(resource, node));
+    Named { name: resource.to_owned(), part, journal: Journal::default(), is_optional: false }
 }
 
 /// Identifies a part by its position and its line, so that a part from a changed file does not inherit the journal of
@@ -262,7 +262,7 @@ fn faults_by(
         let before = parts.get(..at).unwrap_or_default();
         // An agent also checks the files of its service, which may be on a disk that an earlier part mounts.
         let may_resolve = may_come || (at > 0 && matches!(part, Part::Ocf { .. }));
-        let fault = match part {
+        let fault = match part.plain() {
             Part::Process(words) => {
                 let args = ProcessLine::of(words).command;
                 let may_resolve = may_resolve || args.first().is_some_and(|path| is_on_any(parts, path));
@@ -362,7 +362,7 @@ fn act(
 ) -> u8 {
     let print = |line: &String| println!("{}", without_secrets(written, line));
     let failed: Vec<String> = if event == Hook::Start.name() {
-        let changed = addresses::requested().map(|change| addresses::change(&change, parts, within));
+        let changed = addresses::requested().map(|change| addresses::change(&change, written, within));
         changed.unwrap_or_else(|| sequence::start(parts, within)).err().into_iter().collect()
     } else if event == Hook::Stop.name() {
         stopping::stop(parts, within, options).err().unwrap_or_default()

@@ -71,7 +71,10 @@ impl Plugin for PostgresqlPlugin<'_> {
         Advice { is_storage: false, preparation, needs_init: false }
     }
 
-    fn survey(&self, _: bool) -> Result<Survey, String> {
+    fn survey(&self, has_daemon: bool) -> Result<Survey, String> {
+        if !has_daemon && self.server().is_detached() {
+            return Err(format!("the database was detached from a cluster. First run there: hastmonctl detach --undo {}", self.path));
+        }
         self.server().survey()
     }
 

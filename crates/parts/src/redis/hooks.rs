@@ -162,6 +162,15 @@ impl Part for Redis {
         Some(format!("{} in {config}", self.0.line.load().ok()?.0.why_unreachable()?))
     }
 
+    /// The server keeps running, because a restart may lose its data.
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        let Some(unit) = self.0.line.stopped_units()?.into_iter().next() else {
+            return Ok(vec!["the server keeps running, but no unit starts it at the next boot".to_owned()]);
+        };
+        crate::unit::allow(&unit)?;
+        Ok(vec![format!("the server keeps running outside {unit}, which starts it from the next boot on")])
+    }
+
     fn start(&self) -> Result<(), String> {
         let main = self.0.server.main()?.filter(|_| !self.0.has(TRIAL));
         main.ok_or("the server is not running, so there is nothing to promote")?;

@@ -10,6 +10,7 @@ use crate::{PartState, control_group};
 pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
     ControlGroup,DropInPaths,NeedDaemonReload,InvocationID,Wants,Requires,BindsTo,WantedBy,RequiredBy,ConsistsOf,Triggers,\
     ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
+    Persistent,RuntimeMaxUSec,ExecMainStartTimestampMonotonic,\
     Names,FragmentPath,PartOf,Upholds,BoundBy,UpheldBy,TriggeredBy,StopWhenUnneeded,ConditionResult,ConditionTimestampMonotonic,\
     StateDirectory,ReadWritePaths,BindPaths,WorkingDirectory,Environment,EnvironmentFiles,User,Group,SupplementaryGroups";
 
@@ -168,11 +169,25 @@ impl UnitProperties {
         matches!(self.get("Restart"), "always" | "on-success")
     }
 
+    /// Whether systemd ends and restarts the service regularly (`RuntimeMaxSec=`). It records that as a timeout.
+    pub(super) fn is_recycled(&self) -> bool {
+        !matches!(self.get("RuntimeMaxUSec"), "" | "infinity")
+            && matches!(self.get("Restart"), "always" | "on-failure" | "on-abnormal")
+    }
+
+    /// Whether the last run has ended in that way. A start that times out has never been active.
+    pub(super) fn has_used_up_its_time(&self) -> bool {
+        let micros = |property| self.get(property).parse::<u64>().unwrap_or_default();
+        let was_active = (1..micros("ActiveExitTimestampMonotonic")).contains(&micros("ExecMainStartTimestampMonotonic"));
+        self.is_recycled() && self.get("Result") == "timeout" && was_active
+    }
+
     /// The unit's state, including whether processes remain after it has stopped.
     pub(super) fn state(&self) -> PartState {
         let id = self.id();
         match self.get("ActiveState") {
             _ if self.is_active() || !self.get(RESTARTING).is_empty() => PartState::Running,
+            "activating" if self.get("SubState").starts_with("auto-restart") && self.has_used_up_its_time() => PartState::Running,
             // The job may start it at any moment.
             "inactive" | "failed" if !self.get("Job").is_empty() => {
                 PartState::Unclear(format!("{id} does not run, but systemd has a job queued for it"))

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::command::{now, run, search_path};
 use crate::files::{Replace, replace_file};
 
+const DROP_IN: &str = "zz-hastmon-replica.conf";
 /// The time limit of a call of systemctl. A reload takes about a second on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -22,7 +23,7 @@ fn systemctl(args: &[&str]) -> Result<String, String> {
 /// If the drop-in cannot be written or loaded.
 pub fn keep_off(unit: &str, resource: &str) -> Result<(), String> {
     let directory = Path::new("/etc/systemd/system").join(format!("{unit}.d"));
-    let path = directory.join("zz-hastmon-replica.conf");
+    let path = directory.join(DROP_IN);
     let text = format!(
         "# hastmon runs this server for the resource {resource}. The unit would start a second writable copy.\n\
          # To use the unit again, remove the resource and this file, then run: systemctl daemon-reload\n\
@@ -36,6 +37,14 @@ pub fn keep_off(unit: &str, resource: &str) -> Result<(), String> {
         .and_then(|()| replace_file(&path, text, Replace { mode: 0o644, concurrent: true, ..Replace::DURABLE }))
         .map_err(|error| format!("cannot keep {unit} from starting: {}: {error}", path.display()))?;
     systemctl(&["daemon-reload"]).map(drop)
+}
+
+/// Undoes [`keep_off`], and makes the unit start at boot.
+pub(crate) fn allow(unit: &str) -> Result<(), String> {
+    let path = Path::new("/etc/systemd/system").join(format!("{unit}.d")).join(DROP_IN);
+    crate::files::remove(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
+    let output = run(&search_path(), "systemctl", &["enable", "--quiet", "--", unit], None)?;
+    if output.status.success() { Ok(()) } else { Err(format!("cannot enable {unit}: {}", output.first_line())) }
 }
 
 /// The units among `candidates` whose start command names the file `argument`, each with whether it is running.

@@ -3,8 +3,10 @@
 //! At shutdown, systemd stops the unit only after hastmon has exited, but hastmon stops the unit before it exits. So
 //! nothing here may wait for systemd's own ordering: hence `--job-mode=ignore-dependencies`.
 
+mod boot;
 mod restarts;
 mod stop_commands;
+mod timers;
 mod upkeep;
 
 use std::ffi::OsString;
@@ -50,6 +52,8 @@ const STRAY_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const CONTAINER_KILL_TIME: Duration = Duration::from_secs(3);
 /// The time for stopping an active unit whose containers are gone, before it is started again.
 const EMPTY_STOP_TIME: Duration = Duration::from_secs(20);
+/// The start of an optional unit is awaited for this long. systemd then continues it alone.
+const OPTIONAL_START_TIME: Duration = Duration::from_secs(2);
 /// Queues a stop without waiting for it.
 const STOP_LATER: [&str; 3] = ["stop", "--no-block", "--job-mode=ignore-dependencies"];
 /// The number of kill rounds. Commands that systemd runs after a service has exited may hang too.
@@ -163,6 +167,42 @@ impl Part for Systemd {
         Ok(())
     }
 
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        self.release()?;
+        self.enable().map(|()| Vec::new())
+    }
+
+    fn adopt(&self) -> Result<(), String> {
+        self.disable()?;
+        // For a running unit, `start` only installs the guard and the permission.
+        if self.runs_unmanaged() { self.start() } else { Ok(()) }
+    }
+
+    fn check_adoptable(&self) -> Result<(), String> {
+        if boot::is_enabled(&self.check_usable()?.unit) { Ok(()) } else { self.check() }
+    }
+
+    fn runs_unmanaged(&self) -> bool {
+        let (Ok(family), Ok(guard)) = (self.query(), self.guard()) else { return false };
+        family.state() == PartState::Running && !guard.path(family.unit.id()).exists()
+    }
+
+    fn begin_start(&self) -> Result<(), String> {
+        let (family, guard) = (self.install_guard()?, self.guard()?);
+        if family.state() == PartState::Running {
+            return self.start();
+        }
+        // systemd is starting the unit, or waits for its RestartSec=.
+        if guard.permits() && family.unit.get("ActiveState") == "activating" {
+            return Ok(());
+        }
+        timers::skip_past_runs(&family)?;
+        self.keep_containers_on_record(&guard, &family);
+        guard.permit(&Containers::of(&family).lines())?;
+        let names: Vec<&str> = family.not_running().into_iter().map(UnitProperties::id).collect();
+        self.systemctl(&["start"], &names, Some(now() + OPTIONAL_START_TIME)).map(drop)
+    }
+
     fn start(&self) -> Result<(), String> {
         let mut family = self.install_guard()?;
         if !survey::state(&family, &self.path, now() + ENGINE_TIMEOUT).is_up() {
@@ -176,6 +216,7 @@ impl Part for Systemd {
             return Ok(());
         }
         self.keep_containers_on_record(&guard, &family);
+        timers::skip_past_runs(&family)?;
         // A start that fails or is interrupted may leave a container.
         guard.permit(&Containers::of(&family).lines())?;
         let not_running = family.not_running();
@@ -347,8 +388,8 @@ impl Part for Systemd {
 }
 
 impl Systemd {
-    /// Checks that the unit can be started and stopped, and is not enabled.
-    fn check_unit(&self) -> Result<UnitFamily, String> {
+    /// Checks that the unit can be started and stopped.
+    fn check_usable(&self) -> Result<UnitFamily, String> {
         if !self.run.join("systemd/system").is_dir() {
             let name = &self.name;
             return Err(format!("this host does not run systemd, so there is no unit {name}: use exec with a script"));
@@ -372,6 +413,12 @@ impl Systemd {
                  to its [Unit] section"
             ));
         }
+        Ok(family)
+    }
+
+    /// Checks that the unit is usable, and not enabled.
+    fn check_unit(&self) -> Result<UnitFamily, String> {
+        let family = self.check_usable()?;
         if let Some((unit, why)) = family.started_at_boot_by() {
             // Do not suggest `--now` for a unit that hastmon manages: it must keep running.
             let now = if has_drop_in(unit, &self.guard()?) { "" } else { "--now " };

@@ -113,7 +113,7 @@ impl Daemon {
         let now = step.now;
         let (mut resources, mut until) = (Vec::new(), now);
         for name in names {
-            if !matches!(operation, Operation::CheckDrain(_) | Operation::CheckOff(_)) {
+            if !matches!(operation, Operation::CheckDrain(_) | Operation::CheckOff(_) | Operation::CheckDetach) {
                 step.log_command(Some(&name), &operation.to_string(), &format!("{by} on {node}"));
             }
             self.with_named(step, &name, |supervisor, cx| {

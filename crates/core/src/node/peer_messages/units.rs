@@ -83,7 +83,7 @@ impl Daemon {
 
 fn units_of(program: &Program) -> impl Iterator<Item = &str> {
     let parts: &[Part] = if let Program::Parts(parts) = program { parts } else { &[] };
-    parts.iter().filter_map(|part| if let Part::Unit(name) = part { Some(name.as_str()) } else { None })
+    parts.iter().filter_map(|part| if let Part::Unit(name) = part.plain() { Some(name.as_str()) } else { None })
 }
 
 #[cfg(test)]

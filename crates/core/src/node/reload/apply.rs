@@ -143,6 +143,7 @@ impl Daemon {
                     let mut supervisor = Supervisor::new(cx.now, settings, &self.config.node, legacy);
                     supervisor.vote_after(&mut cx, old_name.filter(|_| !legacy));
                     supervisor.set_state_dir_writable(&self.state_dir_writable);
+                    supervisor.expect_running(cx.now, &self.reloads.found_running);
                     supervisor.recover(&mut cx, recovered);
                     if ran_here {
                         supervisor.assign_role(&mut cx, Role::Primary, RoleReason::Start);

@@ -125,6 +125,7 @@ impl Supervisor {
                 || (self.program().has_files() && self.files_report().is_none())
                 || self.carryover.network.is_in_doubt,
             is_worker_silent: self.stuck_for(now).is_some(),
+            was_found_running: !self.carryover.has_held && self.carryover.found_running_until.is_some_and(|until| now < until),
             by_operator: self.is_primary_by_operator(),
             copy: self.copy_facts(now),
         }

@@ -16,7 +16,7 @@ use crate::readiness::{NoTakeover, NoVote, Readiness};
 use crate::reason::Reason;
 use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
-use crate::role::Quorum;
+use crate::role::{Quorum, RoleMachine};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
@@ -93,6 +93,12 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         probes: supervisor.shared_probes(),
         recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),
+        has_given_up: supervisor.holds_off(now).is_some()
+            && matches!(
+                supervisor.role_since(),
+                Some((_, RoleReason::GaveUp(GiveUpReason::StartsFailed(_) | GiveUpReason::EndsOften { .. })))
+            ),
+        optional: supervisor.role_machine().and_then(RoleMachine::optional_problem),
         has_slow_disk: supervisor.inbound().has_slow_disk(),
         next_start: supervisor.inbound().next_start.clone(),
         images: supervisor.inbound().images.clone(),

@@ -18,6 +18,8 @@ pub(in crate::resource) struct CurrentWorker {
     pub(in crate::resource) acts_as_primary: bool,
     /// The worker was adopted from a release that cannot change addresses without a restart.
     pub(in crate::resource) has_fixed_addresses: bool,
+    /// The worker was adopted from a release that can add no other parts than addresses.
+    pub(in crate::resource) changes_only_addresses: bool,
     /// The worker was adopted from a release that restarts only whole resources.
     pub(in crate::resource) cannot_restart_parts: bool,
     /// The worker has a process. Until then it waits for other workers of this node to start.

@@ -56,6 +56,7 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
     }
     for unit in &facts.enabled {
         checked.excuse(&check::ErrorKind::Part(Part::Unit(unit.clone()).to_string()));
+        checked.excuse(&check::ErrorKind::Part(Part::Optional(Part::Unit(unit.clone()).into()).to_string()));
     }
     let (errors, remarks) = checked.errors_and_remarks();
     facts.errors.splice(..0, errors);
@@ -165,7 +166,8 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
                 outer_config: found.outer_config,
             });
         }
-        _ if facts.daemon.is_some() => {}
+        Part::Optional(part) => examine_part(resource, part, facts)?,
+        _ if facts.daemon.is_some() && !matches!(part, Part::Unit(_)) => {}
         Part::Address { address, prefix, interface, .. } => {
             facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
         }

@@ -35,7 +35,7 @@ pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
     }
     files::replace(&instance.path(Entry::DetachConfig), &lines)?;
     Ok("The server on this node will be restarted WITHOUT replication and failover. The resource's other parts, such as \
-        its address, stay stopped."
+        its address, keep running only with: hastmonctl detach"
         .to_owned())
 }
 
