@@ -74,6 +74,7 @@ mod settings;
 mod shop;
 mod site;
 mod sweep;
+mod transfers;
 mod waiting;
 mod watch;
 mod wiki;
