@@ -373,7 +373,7 @@ mod tests {
         ) {
             let hold = Duration::from_millis(if holder.is_empty() { 0 } else { hold_ms.into() });
             let pinned_for = kept.flatten().map(|ms| Duration::from_millis(ms.into()));
-            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for, is_only_copy: kept == Some(None) && epoch % 2 == 0, has_casting_vote: false, in_sync: None };
+            let record = VoteRecord { holder, epoch, hold, voters: Voters::new(voters), pinned: kept.is_some(), pinned_for, is_only_copy: kept == Some(None) && epoch % 2 == 0, has_casting_vote: epoch % 2 == 0, in_sync: None };
             prop_assert_eq!(VoteRecord::from_text(&record.to_text()), Ok(record));
         }
 

@@ -7,6 +7,7 @@
 #![cfg(test)]
 
 mod flaws;
+mod pair;
 mod world;
 
 use std::io::Write as _;

@@ -1,0 +1,186 @@
+//! Tests of two hosts without fencing: the casting vote, and `allow_address_on_both`.
+
+use std::time::Duration;
+
+use hastmon_core::config::PairMode::{self, AddressOnBoth, PrimaryContinues};
+use hastmon_core::config::ReplicationMode::{self, Async, Strict, Sync};
+use hastmon_core::health::ProbeKind;
+use hastmon_core::types::Role;
+
+use crate::cluster::{Cluster, Node};
+use crate::extras::Extra;
+use crate::kernel::faults::Fault::{self, Boot, Cut, Force, Heal, KillDaemon, PowerLoss, StartDaemon, StopDaemon};
+use crate::kernel::faults::FaultMode;
+use crate::kernel::ids::HostId;
+use crate::kernel::probes::TargetBehaviour;
+use crate::lease_runs::count_in_runs;
+use crate::only_copy_scenarios::{A, B, LONG, W};
+use crate::trace::TraceLevel;
+use crate::world::World;
+
+const BEAT: Duration = Duration::from_secs(1);
+const PARTITION: [Fault; 2] = [Cut(A, B), Cut(B, A)];
+const HEALING: [Fault; 2] = [Heal(A, B), Heal(B, A)];
+const SERVICES: [Option<ReplicationMode>; 3] = [None, Some(Sync), Some(Async)];
+
+/// Two hosts, and a witness that is not in use yet.
+fn cluster(mode: PairMode, replication: Option<ReplicationMode>) -> Cluster {
+    let nodes = [Node::new("a", Role::Secondary), Node::new("b", Role::Secondary), Node::new("w", Role::Witness)];
+    let cluster = Cluster::new(&nodes).with_lease();
+    Cluster { pair: Some(mode), replication, pins_only_copy: true, uses_node_lines: true, spare: vec![W.0], ..cluster }
+}
+
+fn running(cluster: &Cluster, seed: u64) -> World {
+    let mut world = cluster.build(seed, TraceLevel::Normal);
+    let delay = world.kernel.rng.between((LONG, LONG + BEAT * 3));
+    world.run_for(delay);
+    assert!(world.runs_on(A));
+    world
+}
+
+/// Applies the faults, and checks where the resource runs once their effects are over.
+#[track_caller]
+fn expect(world: &mut World, faults: &[Fault], hosts: &[HostId]) {
+    faults.iter().for_each(|fault| world.apply(fault.clone()));
+    world.run_for(LONG);
+    let running = world.kernel.exclusion.running().to_vec();
+    assert_eq!(running, hosts, "after {faults:?}: {:?}", [A, B].map(|host| world.explain(host)));
+    if !hosts.is_empty() && world.data(A).is_some() && !world.kernel.database.is_strict {
+        assert!(world.await_write(LONG).is_some(), "no writes after {faults:?}");
+    }
+}
+
+#[track_caller]
+fn assert_safe(world: &World) {
+    assert_eq!(world.kernel.violations(), [""; 0]);
+}
+
+#[test]
+fn primary_outlasts_the_standby_and_then_its_own_processes() {
+    for (seed, service) in (0..).zip(SERVICES) {
+        let world = &mut running(&cluster(PrimaryContinues, service), seed);
+        for faults in
+            [&PARTITION[..], &HEALING, &[PowerLoss(B)], &[Fault::Leave(A, BEAT / 10)], &[Fault::KillWorker(A)]]
+        {
+            expect(world, faults, &[A]);
+            assert_eq!(world.kernel.exclusion.changes.len(), 1, "{service:?} was interrupted by {faults:?}");
+        }
+        expect(world, &[Force(A)], &[A]);
+        expect(world, &[PowerLoss(A), Boot(A)], &[A]);
+        assert_safe(world);
+    }
+}
+
+#[test]
+fn strict_database_acknowledges_nothing_alone() {
+    let world = &mut running(&cluster(PrimaryContinues, Some(Strict)), 0);
+    expect(world, &[PowerLoss(B)], &[A]);
+    assert!(world.await_write(LONG).is_none());
+    assert_safe(world);
+}
+
+#[test]
+fn takeover_outlasts_a_reboot_and_the_old_primary_starts_nothing_in_a_partition() {
+    for (seed, service) in (0..).zip(SERVICES) {
+        let world = &mut running(&cluster(PrimaryContinues, service), seed);
+        world.kernel.database.may_lose_writes = true;
+        expect(world, &PARTITION, &[A]);
+        expect(world, &[PowerLoss(A)], &[]);
+        assert!(world.explain(B).unwrap().contains("hastmonctl role --force primary"));
+        for faults in [&[Force(B)][..], &[Boot(A)], &[PowerLoss(B), Boot(B)], &HEALING] {
+            expect(world, faults, &[B]);
+        }
+        expect(world, &[Fault::Switchover(B, Some(A))], &[A]);
+        assert_safe(world);
+    }
+}
+
+#[test]
+fn only_the_host_that_was_shut_down_last_starts_alone() {
+    for (seed, service) in (0..).zip(SERVICES) {
+        let world = &mut running(&cluster(PrimaryContinues, service), seed);
+        expect(world, &[StopDaemon(A)], &[B]);
+        expect(world, &[StopDaemon(B)], &[]);
+        expect(world, &[Cut(A, B), Cut(B, A), StartDaemon(A)], &[]);
+        expect(world, &[StartDaemon(B)], &[B]);
+        expect(world, &HEALING, &[B]);
+        expect(world, &[StopDaemon(B)], &[A]);
+        assert_safe(world);
+    }
+}
+
+#[test]
+fn primary_stops_if_only_one_host_has_the_setting() {
+    for host in [A, B] {
+        let cluster = cluster(PrimaryContinues, None);
+        let world = &mut running(&cluster, 0);
+        let config = Cluster { pair: None, ..cluster }.config_with(host.0, |at| at != W.0);
+        expect(world, &[Fault::Voters(host, 1, Box::new(config))], &[A]);
+        expect(world, &PARTITION, &[]);
+    }
+}
+
+#[test]
+fn witness_is_added_without_an_interruption() {
+    for (mode, service) in [(PrimaryContinues, None), (PrimaryContinues, Some(Sync)), (AddressOnBoth, None)] {
+        for order in [[A, B], [B, A]] {
+            let cluster = cluster(mode, service);
+            let world = &mut running(&cluster, 0);
+            for host in order {
+                expect(world, &[Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |_| true)))], &[A]);
+            }
+            expect(world, &[Boot(W)], &[A]);
+            assert_eq!(world.kernel.exclusion.changes.len(), 1, "{mode:?}, {service:?}, {order:?}");
+            world.isolate(A);
+            expect(world, &[], &[B]);
+            assert_safe(world);
+        }
+    }
+}
+
+#[test]
+fn random_faults_never_give_two_primaries_or_lose_a_write() {
+    for mode in [FaultMode::Covered, FaultMode::Replicated] {
+        count_in_runs(4, mode, &[Extra::Pair], "");
+    }
+}
+
+#[test]
+fn address_moves_in_time_and_one_holder_remains() {
+    for seed in 0..4 {
+        let world = &mut running(&cluster(AddressOnBoth, None), seed);
+        expect(world, &[Fault::Leave(A, BEAT)], &[A]);
+        world.apply(KillDaemon(A));
+        world.until(BEAT, "only b has it", |world| world.runs_on(B) && !world.runs_on(A));
+        expect(world, &[StartDaemon(A)], &[B]);
+        world.apply(PowerLoss(B));
+        world.until(BEAT * 5 / 2, "a has it", |world| world.runs_on(A));
+        expect(world, &[PowerLoss(A), Boot(B)], &[B]);
+        expect(world, &[Cut(A, B), Cut(B, A), Boot(A)], &[A, B]);
+        expect(world, &HEALING, &[A]);
+        expect(world, &PARTITION, &[A, B]);
+        HEALING.into_iter().for_each(|fault| world.apply(fault));
+        world.until(BEAT / 2, "a has removed it", |world| !world.runs_on(A));
+        expect(world, &[], &[B]);
+    }
+}
+
+#[test]
+fn one_of_two_holders_of_the_same_epoch_remains() {
+    let world = &mut cluster(AddressOnBoth, None).build(0, TraceLevel::Normal);
+    expect(world, &PARTITION, &[A, B]);
+    assert_eq!(world.status(A).unwrap().epoch, world.status(B).unwrap().epoch);
+    expect(world, &HEALING, &[A]);
+}
+
+#[test]
+fn host_that_has_just_lost_its_gateway_does_not_take_the_address() {
+    let probes = " require ping 192.0.2.254 interval 30\n".to_string();
+    let world = &mut running(&Cluster { probes, ..cluster(AddressOnBoth, None) }, 0);
+    let gateway = |behaviour| Fault::SetTarget(B, ProbeKind::Require, behaviour);
+    expect(world, &[gateway(TargetBehaviour::Silent), Cut(A, B), Cut(B, A)], &[A]);
+    assert_safe(world);
+    expect(world, &[PowerLoss(A)], &[]);
+    world.apply(gateway(TargetBehaviour::Works));
+    world.until(LONG * 3, "b has it", |world| world.runs_on(B));
+}
