@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use hastmon_core::config::{self, Config, NodeName, Program, ReplicationMode};
+use hastmon_core::config::{self, Config, NodeName, PairMode, Program, ReplicationMode};
 use hastmon_core::types::Role;
 
 use crate::kernel::Kernel;
@@ -62,6 +62,8 @@ pub(crate) struct Cluster {
     pub(crate) replication: Option<ReplicationMode>,
     /// The database has `only_copy_needs_quorum off`.
     pub(crate) pins_only_copy: bool,
+    /// The setting for two nodes. With `AddressOnBoth`, the resource is an address.
+    pub(crate) pair: Option<PairMode>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -106,6 +108,7 @@ impl Cluster {
             resources: 1,
             replication: None,
             pins_only_copy: false,
+            pair: None,
         }
     }
 
@@ -134,6 +137,14 @@ impl Cluster {
     }
 
     fn program_lines(&self) -> String {
+        match self.pair {
+            None => self.service_lines(),
+            Some(PairMode::PrimaryContinues) => self.service_lines() + "\n primary_needs_peer off",
+            Some(PairMode::AddressOnBoth) => "address 192.0.2.10/24\n allow_address_on_both on".to_string(),
+        }
+    }
+
+    fn service_lines(&self) -> String {
         let pins = if self.pins_only_copy { "\n only_copy_needs_quorum off" } else { "" };
         match self.replication {
             Some(ReplicationMode::Async) => format!("postgresql /data\n replication async\n max_lag {MAX_LAG}{pins}"),

@@ -15,6 +15,8 @@ pub(crate) enum Extra {
     Proxy,
     /// An operator forces, restores, reinstalls and replaces hosts. This replaces the usual faults.
     Recoveries,
+    /// Two hosts without fencing, with `primary_needs_peer off`.
+    Pair,
 }
 
 impl Extra {

@@ -187,13 +187,13 @@ const fn random_heartbeat(rng: &mut Rng) -> Duration {
 fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
     let mut rng = Rng::new(seed ^ 0x5eed_1ea5e);
     let (mut nodes, mut spare) = random_nodes(seed, &mut rng);
-    let mut fences = optional_rng(seed ^ 0x0ff5_0ff5, FENCE_PERCENT);
+    let mut fences = optional_rng(seed ^ 0x0ff5_0ff5, FENCE_PERCENT).filter(|_| !Extra::Pair.is_in(seed));
     let mut mixed = optional_rng(seed ^ 0x3172_ed00, MIXED_PERCENT);
-    let is_fenced_pair = fences.as_mut().is_some_and(|rng| rng.percent(TWO_NODE_PERCENT));
-    if mixed.as_mut().is_some_and(|rng| is_fenced_pair || rng.percent(GROWING_PAIR_PERCENT)) {
+    let is_pair = Extra::Pair.is_in(seed) || fences.as_mut().is_some_and(|rng| rng.percent(TWO_NODE_PERCENT));
+    if mixed.as_mut().is_some_and(|rng| is_pair || rng.percent(GROWING_PAIR_PERCENT)) {
         nodes.truncate(3);
         spare = vec![2];
-    } else if is_fenced_pair {
+    } else if is_pair {
         nodes.truncate(2);
         spare.clear();
     }
@@ -221,6 +221,7 @@ fn random_generator(seed: u64, mode: FaultMode) -> FaultGenerator {
     // The clocks of two nodes differ by 1 % at most.
     cluster.drift_ppm = 4_970;
     cluster.spare = spare.clone();
+    cluster.pair = Extra::Pair.is_in(seed).then_some(hastmon_core::config::PairMode::PrimaryContinues);
     cluster.fence = fences
         .as_mut()
         .map(|rng| if rng.percent(FENCE_REQUIRED_PERCENT) { FENCE_REQUIRED_CONFIG } else { FENCE_CONFIG });

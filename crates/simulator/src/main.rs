@@ -88,6 +88,8 @@ mod node_line_tests;
 #[cfg(test)]
 mod only_copy_tests;
 #[cfg(test)]
+mod pair_tests;
+#[cfg(test)]
 mod probe_tests;
 #[cfg(test)]
 mod reconnect_tests;
@@ -110,7 +112,7 @@ use lease_runs::Options;
 
 const USAGE: &str = "\
 usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond] [--replicated] [--mixed]
-                         [--operations] [--slow-starts] [--unloadable] [--proxy] [--recoveries] [--resources N] [--trace]
+                         [--operations] [--slow-starts] [--unloadable] [--proxy] [--recoveries] [--pair] [--resources N] [--trace]
   --hours N      simulate N cluster hours (default: 10)
   --seed S       use the seeds S, S + 1, ... for the runs (default: random)
   --threads N    execute N runs in parallel (default: one per processor)
@@ -126,6 +128,7 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
   --proxy        add a proxy that holds the clients during planned moves, and check that it is released in time
   --recoveries   with --replicated, let an operator force, take that back, and restore, reinstall or replace hosts;
                  check that only an order loses writes, and that the advice of explain brings the service back
+  --pair         without --fair, begin with two hosts that have no fencing and primary_needs_peer off
   --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
   --trace        execute only the run with seed S, and print its events
   --mutation R   disable the rule R and expect two primaries or a lost write, then enable it and expect none;
@@ -171,6 +174,7 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
             "--unloadable" => seed_bits |= Extra::Unloadable.bit(),
             "--proxy" => seed_bits |= Extra::Proxy.bit(),
             "--recoveries" => seed_bits |= Extra::Recoveries.bit(),
+            "--pair" => seed_bits |= Extra::Pair.bit(),
             "--mixed" => options.only_mixed = true,
             "--trace" => options.trace = true,
             _ => return Err(format!("{arg}: unknown option")),

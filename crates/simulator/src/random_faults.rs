@@ -349,7 +349,7 @@ impl FaultGenerator {
 
     /// Whether votes may be pinned. A pinned vote can belong to a node that never returns, or be lost with a record.
     const fn may_pin_votes(&self) -> bool {
-        self.pauses.is_some() || self.fences.is_some()
+        self.pauses.is_some() || self.fences.is_some() || self.cluster.pair.is_some()
     }
 
     /// Whether the voter set may change. Votes pinned to a node that leaves permanently become free only if it is

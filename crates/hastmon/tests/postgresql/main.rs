@@ -40,6 +40,7 @@ mod hazards;
 mod interruptions;
 mod mistakes;
 mod outages;
+mod pair;
 #[path = "../../benches/figures/patroni.rs"]
 #[expect(dead_code, reason = "this test only starts Patroni")]
 mod patroni;

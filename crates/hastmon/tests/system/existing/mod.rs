@@ -3,6 +3,7 @@
 
 mod fence_agents;
 mod keepalived;
+mod pair;
 mod parts;
 mod secrets;
 
