@@ -4,6 +4,8 @@
 //! A route only leads clients to the service. It is written only under the lease, needs no stop, and never fails the
 //! resource.
 
+pub(crate) mod rescue;
+pub(crate) mod strays;
 pub(crate) mod tracker;
 
 use alloc::string::String;
@@ -44,6 +46,15 @@ pub struct Reading {
     pub version: String,
     /// The version is not that of this lease, so a late request of an earlier holder would still be accepted.
     pub is_outdated: bool,
+    /// The seconds for which clients may cache this answer.
+    #[serde(default)]
+    pub ttl_s: u32,
+    /// Clients connect to the provider's HTTP proxy, which connects to the holder.
+    #[serde(default)]
+    pub is_proxied: bool,
+    /// A problem that no write corrects, such as a further record of the name.
+    #[serde(default)]
+    pub warning: Option<String>,
 }
 
 /// The result of a call that has succeeded.
@@ -63,6 +74,8 @@ pub enum FaultKind {
     Denied,
     /// The provider's rate limit is reached.
     Limited,
+    /// The provider does not answer at all, so this node may have lost its network.
+    Unreachable,
     /// Any other failure, including a lock and a refused condition. It may end by itself.
     Unavailable,
 }
@@ -87,15 +100,51 @@ impl Fault {
         Self { kind: FaultKind::Unavailable, text: text.into() }
     }
 
+    /// A fault of the kind [`FaultKind::Unreachable`].
+    pub fn unreachable(text: impl Into<String>) -> Self {
+        Self { kind: FaultKind::Unreachable, text: text.into() }
+    }
+
     /// The cause, with advice.
     pub(crate) fn message(&self) -> Message {
         let cause = Message::from(self.text.clone());
         match self.kind {
             FaultKind::Denied => cause + "; correct the line, the token file or the client",
             FaultKind::Limited => public!("the provider's rate limit is reached (") + cause + "); retrying",
-            FaultKind::Unavailable => cause + "; retrying",
+            FaultKind::Unreachable | FaultKind::Unavailable => cause + "; retrying",
         }
     }
+}
+
+/// The result of a standby's TCP connection through a route, from the best to the worst.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr, strum::EnumString,
+)]
+#[strum(serialize_all = "snake_case")]
+pub enum Reach {
+    /// Another host has accepted the connection.
+    Accepted,
+    /// The standby cannot make the test.
+    Untested,
+    /// A host has answered, but nothing listens at the port.
+    Refused,
+    /// The connection has arrived at the standby itself.
+    Standby,
+    /// No host has answered.
+    Silent,
+}
+
+/// The facts with which a node finds the connections of one route.
+#[derive(Clone, Debug)]
+pub struct Entrance {
+    /// The configuration line.
+    pub route: Route,
+    /// The provider's ID of this node.
+    pub own_id: Option<String>,
+    /// The provider's ID of the primary, unless that node fails to move the route.
+    pub primary_id: Option<String>,
+    /// The port that the replicated part reports.
+    pub copy_port: Option<u16>,
 }
 
 /// One node's knowledge of one route.
@@ -113,12 +162,32 @@ pub struct RouteReport {
     pub is_testing: bool,
     /// A fault that has lasted, or that needs an operator.
     pub fault: Option<(FaultKind, Message)>,
+    /// [`Reading::warning`] of the latest read.
+    pub warning: Option<String>,
+    /// On the primary: the previous holder, for as long as clients may still be sent there.
+    pub cached_holder: Option<String>,
+    /// On the primary: the client hold continues, because a proxy may have cached the previous holder.
+    pub holds_clients: bool,
+    /// On a standby: the result of a connection through the route, while the primary reports a fault.
+    pub reach: Option<Reach>,
+    /// On a standby: the primary cannot get the route, so a move to this node takes nothing from the clients.
+    pub primary_lacks_it: bool,
 }
 
 impl RouteReport {
     /// Whether the node is the primary, and the route points at it.
     pub fn has_arrived(&self) -> bool {
         self.is_primary && self.holder.is_some() && self.holder == self.own_id
+    }
+
+    /// Whether the node is the primary, and fails to point the route at itself.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.is_primary && self.fault.is_some() && !self.has_arrived()
+    }
+
+    /// Whether the node is the primary, and gets no answer from the provider.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_primary && matches!(self.fault, Some((FaultKind::Unreachable, _)))
     }
 
     pub(crate) fn is_denied(&self) -> bool {

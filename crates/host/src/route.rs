@@ -6,7 +6,11 @@ mod aws;
 mod client;
 mod cloudflare;
 mod digitalocean;
+mod dns;
 mod hetzner;
+mod hetzner_alias;
+pub mod local;
+pub mod reach;
 mod rest;
 mod rfc2136;
 mod script;
@@ -31,16 +35,22 @@ trait Api {
     fn current(&self, call: &Call, own_id: &str) -> Result<Reading, Fault>;
     /// Points the route at this node.
     fn assign(&self, call: &Call, own_id: &str, seen: &Reading) -> Result<(), Fault>;
+    /// For `check --run`: compares the provider's facts with this host, and returns warnings. Changes nothing.
+    fn compare(&self, _call: &Call, _own_id: &str, _nodes: &[String]) -> Result<Vec<String>, Fault> {
+        Ok(Vec::new())
+    }
 }
 
 /// The provider of a route, and the programs that it runs.
 fn provider_of(route: &Route) -> (Box<dyn Api>, &'static [client::Client]) {
     match &route.provider {
         Provider::Hetzner => (Box::new(hetzner::Hetzner), &[rest::CURL]),
+        Provider::HetznerAlias => (Box::new(hetzner_alias::HetznerAlias), &[rest::CURL]),
         Provider::DigitalOcean => (Box::new(digitalocean::DigitalOcean), &[rest::CURL]),
         Provider::Cloudflare => (Box::new(cloudflare::Cloudflare), &[rest::CURL]),
-        Provider::AwsElastic => (Box::new(aws::Elastic), &[aws::AWS]),
-        Provider::AwsPrivate => (Box::new(aws::Private), &[aws::AWS]),
+        Provider::AwsElastic => (Box::new(aws::Elastic), &[rest::CURL]),
+        Provider::AwsPrivate => (Box::new(aws::Private), &[rest::CURL]),
+        Provider::AwsRouteTable => (Box::new(aws::RouteTable), &[rest::CURL]),
         Provider::Rfc2136 => (Box::new(rfc2136::Rfc2136), &[rfc2136::DIG, rfc2136::NSUPDATE]),
         Provider::Script(path) => (Box::new(script::Script(path.clone())), &[]),
     }
@@ -57,6 +67,16 @@ pub fn perform(call: &Call) -> Result<Answer, Fault> {
         Some(seen) => api.assign(call, &own_id, seen).map(|()| Answer::Accepted),
         None => api.current(call, &own_id).map(|reading| Answer::Read(own_id, reading)),
     }
+}
+
+/// Reads a route, and compares the provider's facts with this host. Returns the reading and the warnings.
+pub fn examine(call: &Call, nodes: &[String]) -> Result<(Reading, Vec<String>), Fault> {
+    let (api, _) = provider_of(&call.route);
+    let own_id = call.own_id.clone().map_or_else(|| api.own_id(call), Ok)?;
+    let reading = api.current(call, &own_id)?;
+    let mut warnings = api.compare(call, &own_id, nodes)?;
+    warnings.extend(reading.warning.clone());
+    Ok((reading, warnings))
 }
 
 /// Why the provider cannot be called on this host. Sends nothing.
@@ -76,10 +96,14 @@ pub fn program_fault(route: &Route) -> Option<String> {
 pub fn token_fault(route: &Route) -> Option<String> {
     let path = Path::new(route.token_file()?);
     match route.provider {
-        Provider::Hetzner | Provider::DigitalOcean | Provider::Cloudflare => secret_file::read_line(path).err(),
-        Provider::AwsElastic | Provider::AwsPrivate | Provider::Rfc2136 | Provider::Script(_) => {
-            read_credentials(path).err()
+        Provider::Hetzner | Provider::HetznerAlias | Provider::DigitalOcean | Provider::Cloudflare => {
+            secret_file::read_line(path).err()
         }
+        Provider::AwsElastic
+        | Provider::AwsPrivate
+        | Provider::AwsRouteTable
+        | Provider::Rfc2136
+        | Provider::Script(_) => read_credentials(path).err(),
     }
 }
 
@@ -92,20 +116,31 @@ pub fn read_credentials(path: &Path) -> Result<zeroize::Zeroizing<String>, Strin
     }
 }
 
-/// The error of a DNS provider for a node whose `node` line has a host name.
-fn needs_address(call: &Call) -> Fault {
-    Fault::denied(format!("the name needs an IP address for this node: add {}=IP to the line", call.node))
+/// The provider's description of the server that it takes for this node.
+struct Server<'a> {
+    id: &'a str,
+    name: String,
+    addresses: Vec<String>,
 }
 
-/// The type of the record that points at an address.
-fn record_type(address: &str) -> &'static str {
-    if address.contains(':') { "AAAA" } else { "A" }
+impl Server<'_> {
+    /// Fails if the server is another host. Its name counts only if the provider lists no address.
+    fn require_this_host(&self, call: &Call, nodes: &[String]) -> Result<(), Fault> {
+        let (own, theirs) = (local::addresses(), self.addresses.iter().filter_map(|ip| ip.parse::<IpAddr>().ok()));
+        let theirs: Vec<IpAddr> = theirs.filter(|ip| !call.route.covers(*ip)).collect();
+        let sign = match theirs.first() {
+            Some(first) if !theirs.iter().any(|ip| own.contains(ip)) => format!("has the address {first}"),
+            None if self.name != call.node && nodes.contains(&self.name) => format!("is named {}", self.name),
+            _ => return Ok(()),
+        };
+        let (id, node) = (self.id, &call.node);
+        Err(Fault::denied(format!("the server {id} {sign}, so it is not this host: set {node}=ID to the right one")))
+    }
 }
 
-/// Returns `own` if `found` is the same address, which may be spelled differently.
-fn spelled_like(own: &str, found: &str) -> String {
-    let is_same = own.parse::<IpAddr>().is_ok_and(|own| found.parse() == Ok(own));
-    if is_same { own } else { found }.to_owned()
+/// Names the server in the fault of a request for its description.
+fn about_server(id: &str, fault: &Fault) -> Fault {
+    Fault { kind: fault.kind, text: format!("cannot read the server {id}: {}", fault.text) }
 }
 
 /// The only result of a search for this node's server.

@@ -232,6 +232,22 @@ impl<'a> Console<'a> {
         self.command("RECONNECT", database)
     }
 
+    /// The time for which PgBouncer keeps using the address that it has looked up for a database's host.
+    pub fn cache_time(&mut self, database: &str) -> io::Result<Duration> {
+        let cell = Cell { key: "name", wanted: &|name| name == database.as_bytes(), value: "host" };
+        let seconds = match self.query("SHOW DATABASES", Some(cell))? {
+            Some(host) => {
+                let cell = Cell { key: "hostname", wanted: &|name| name == host.as_bytes(), value: "ttl" };
+                self.query("SHOW DNS_HOSTS", Some(cell))?
+            }
+            // The databases of a wildcard are not listed.
+            None => Some(self.setting("dns_max_ttl")?),
+        };
+        // PgBouncer rounds the time down.
+        let left = seconds.and_then(|text| Duration::try_from_secs_f64(text.parse::<f64>().ok()? + 1.0).ok());
+        Ok(left.unwrap_or_default())
+    }
+
     /// Ends the delay after a failed login to the server. Returns the previous delay, if it was longer.
     pub fn shorten_retry(&mut self) -> io::Result<Option<Duration>> {
         let Some(before) = self.retry_s()?.filter(|before| *before > QUICK_RETRY_S) else { return Ok(None) };

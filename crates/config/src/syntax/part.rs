@@ -155,7 +155,10 @@ impl Parser<'_, '_> {
         let end = spans.last().unwrap_or(&keyword.span).clone();
         self.warn_if_part_is_cut(&end);
         match Route::parse(&words) {
-            Ok(route) => self.current().routes.push((route, keyword.span.clone())),
+            Ok(route) => {
+                let route = route.after(self.current().routes.iter().map(|(earlier, _)| earlier));
+                self.current().routes.push((route, keyword.span.clone()));
+            }
             Err((at, problem)) => {
                 // Any word after the address may be a token that was meant for the file.
                 if let Some(first_option) = spans.get(2) {

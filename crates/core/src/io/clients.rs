@@ -3,6 +3,9 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::route::Reach;
+use crate::time::Duration;
+
 /// An order about the clients of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientOrder {
@@ -19,6 +22,17 @@ pub enum ClientOrder {
     /// All parts have begun to run here. Wake the clients of the previous node, make the proxies reconnect, and end the
     /// client hold of any node.
     Serve,
+    /// Reset the connections that a route has led to this standby.
+    ResetStrays {
+        /// The route's name.
+        route: String,
+        /// Reset only those of the hosts that the previous reset has found.
+        is_repeat: bool,
+    },
+    /// Connect through the route with this name, and answer with [`ClientReport::Reached`].
+    Connect(String),
+    /// Ask each PgBouncer how long it keeps the server's address, and answer with [`ClientReport::CachedFor`].
+    ReadCaches,
 }
 
 /// A report about the clients of a resource.
@@ -28,4 +42,8 @@ pub enum ClientReport {
     Held(u64, Result<(), String>),
     /// The proxies whose release has failed and is being retried, each with the error.
     Unreleased(Vec<(String, String)>),
+    /// The result of [`ClientOrder::Connect`].
+    Reached(String, Reach),
+    /// The result of [`ClientOrder::ReadCaches`].
+    CachedFor(Duration),
 }

@@ -65,9 +65,10 @@ impl RouteState<'_> {
 pub(super) fn problems(detail: &StatusDetail) -> impl Iterator<Item = StatusProblem> {
     detail.routes.iter().filter(|(_, report)| report.is_primary).filter_map(|(node, report)| {
         let fault = || Some(public!("{node} cannot verify ") + report.why_unusable()?);
+        let warning = || Some(public!("{}: {}", report.name, report.warning.as_ref()?));
         match report.why_not_arrived(node) {
             Some(why) => Some(StatusProblem::new(true, why)),
-            None => fault().map(|text| StatusProblem::new(false, text)),
+            None => fault().or_else(warning).map(|text| StatusProblem::new(false, text)),
         }
     })
 }

@@ -7,6 +7,8 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use super::{Context, Supervisor};
+use crate::client_hold::CONSOLE_TIMEOUT;
+use crate::config::ProxyControl;
 use crate::io::action::Action;
 use crate::io::clients::{ClientOrder, ClientReport};
 use crate::io::ids::WorkerId;
@@ -29,11 +31,23 @@ pub(super) enum PlannedStop {
     Shutdown(&'static str),
 }
 
+/// The caches that may lead a PgBouncer to the previous primary after a name has moved.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Caches {
+    #[default]
+    Expired,
+    /// The name's TTL has not passed.
+    InResolvers,
+    /// PgBouncer ignores the TTL, and keeps an address until this time.
+    InProxies(Instant),
+}
+
 /// The client hold of one resource.
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     hold: Option<Box<Hold>>,
     is_served: bool,
+    caches: Caches,
     /// Why the last `restart` did not take place.
     refusal: Option<String>,
     unreleased: Vec<(String, String)>,
@@ -51,7 +65,8 @@ struct Hold {
 
 impl Clients {
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.hold.as_ref().map(|hold| hold.deadline)
+        let expiry = if let Caches::InProxies(until) = self.caches { Some(until) } else { None };
+        self.hold.iter().map(|hold| hold.deadline).chain(expiry).min()
     }
 
     /// Whether a planned stop is waiting for the proxies.
@@ -110,6 +125,12 @@ impl Supervisor {
         match report {
             ClientReport::Held(id, result) => self.on_held(cx, id, result),
             ClientReport::Unreleased(proxies) => self.clients.unreleased = proxies,
+            ClientReport::Reached(route, reach) => self.on_route_reached(cx, route, reach),
+            ClientReport::CachedFor(left) => {
+                if let Caches::InProxies(until) = &mut self.clients.caches {
+                    *until = cx.now + left;
+                }
+            }
         }
     }
 
@@ -137,10 +158,36 @@ impl Supervisor {
         }
     }
 
+    /// Whether a PgBouncer would get the previous primary's address from its resolver. With an `address`, it needs none.
+    fn has_outdated_resolvers(&self) -> bool {
+        let has_pooler = self.settings.proxies.iter().any(|proxy| matches!(proxy.control, ProxyControl::Pgbouncer(_)));
+        has_pooler && self.is_name_cached() && self.program().floating_addresses().next().is_none()
+    }
+
+    /// Whether a PgBouncer that reconnected now might reach the previous primary.
+    pub(super) fn awaits_proxy_caches(&self) -> bool {
+        self.clients.caches != Caches::Expired || self.has_outdated_resolvers()
+    }
+
+    fn check_caches(&mut self, cx: &mut Context<'_>) {
+        self.clients.caches = match self.clients.caches {
+            _ if self.has_outdated_resolvers() => Caches::InResolvers,
+            Caches::InResolvers => {
+                self.order(cx, ClientOrder::ReadCaches);
+                Caches::InProxies(cx.now + CONSOLE_TIMEOUT * 2)
+            }
+            Caches::InProxies(until) if cx.now < until => Caches::InProxies(until),
+            Caches::InProxies(_) | Caches::Expired => Caches::Expired,
+        };
+    }
+
     /// Begins the client hold of a handover, and ends one that is no longer needed.
     pub(super) fn check_clients(&mut self, cx: &mut Context<'_>) {
-        let has_clients = !self.settings.proxies.is_empty() || self.program().floating_addresses().next().is_some();
-        let is_served = has_clients && self.serves_clients() && self.awaited_route(self.inbound.me()).is_none();
+        self.check_caches(cx);
+        let has_clients = !self.settings.proxies.is_empty()
+            || self.settings.routes.iter().any(|route| route.address().is_some())
+            || self.program().floating_addresses().next().is_some();
+        let is_served = has_clients && self.serves_clients() && self.has_all_routes() && !self.awaits_proxy_caches();
         if !core::mem::replace(&mut self.clients.is_served, is_served) && is_served {
             self.order(cx, ClientOrder::Serve);
         }
@@ -164,7 +211,7 @@ impl Supervisor {
         }
     }
 
-    fn order(&self, cx: &mut Context<'_>, order: ClientOrder) {
+    pub(super) fn order(&self, cx: &mut Context<'_>, order: ClientOrder) {
         cx.out.push(Action::Clients(self.settings.name.clone(), order));
     }
 }

@@ -226,7 +226,7 @@ impl Supervisor {
                 self.update_active_role(cx, |machine| machine.on_fenced(node, epoch, true))
             }
             PeerEvent::HandoverRequested { node } => self.on_handover_request(cx, conn, node),
-            PeerEvent::RouteTestRequested => self.test_routes(cx.now),
+            PeerEvent::RouteTestRequested => self.test_routes(cx),
             PeerEvent::Outranked { node, priority } => self.yield_to(cx, node, priority),
             PeerEvent::Nothing => {}
         }

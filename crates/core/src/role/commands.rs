@@ -86,6 +86,11 @@ impl RoleMachine {
         self.with_quorum(Quorum::beat_all);
     }
 
+    /// Asks `node` to test its routes.
+    pub(crate) fn request_route_test(&mut self, node: &str) {
+        self.with_quorum(|quorum, _, base| quorum.test_routes(node, base));
+    }
+
     /// Replaces a `stop` that is still running with `kill`, if the resource supports that.
     pub(crate) fn kill_if_stopping(&mut self) {
         if self.base.worker.is_stopping() && self.base.resource.kill_limit().is_some() {

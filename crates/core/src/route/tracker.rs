@@ -19,6 +19,8 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(1);
 /// The least wait after the provider has reported its rate limit.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(10);
+/// Clients may reach the previous holder for this long beyond the TTL, because resolvers count in whole seconds.
+const CACHE_MARGIN: Duration = Duration::from_millis(750);
 
 /// The waits between reads. They grow with the number of routes, because all may share one rate limit. Five nodes then
 /// make at most 1,400 requests an hour; the lowest limit of a provider is 3,600.
@@ -27,8 +29,8 @@ pub(crate) struct Waits {
     /// After a write.
     first: Duration,
     /// The longest on the primary.
-    primary: Duration,
-    standby: Duration,
+    pub(super) primary: Duration,
+    pub(super) standby: Duration,
 }
 
 impl Waits {
@@ -78,6 +80,11 @@ pub(crate) struct Tracker {
     failing_since: Option<Instant>,
     fault: Option<Fault>,
     is_testing: bool,
+    call_began_at: Instant,
+    /// When the latest read began, if it has failed.
+    failed_read: Option<Instant>,
+    /// The previous holder, and until when clients may be sent there.
+    cached: Option<(String, Instant)>,
 }
 
 impl Tracker {
@@ -95,6 +102,9 @@ impl Tracker {
             failing_since: None,
             fault: None,
             is_testing: true,
+            call_began_at: first_read,
+            failed_read: None,
+            cached: None,
         }
     }
 
@@ -103,7 +113,30 @@ impl Tracker {
         if let Step::Reading(id) | Step::Writing(id) = self.step { Some(id) } else { None }
     }
 
+    /// When the latest read began, if it has failed.
+    pub(crate) const fn failed_read(&self) -> Option<Instant> {
+        self.failed_read
+    }
+
+    /// Whether the provider has accepted a write whose effect has not been read yet.
+    pub(crate) const fn awaits_write(&self) -> bool {
+        self.accepted_at.is_some()
+    }
+
+    /// The time for which clients may follow the latest reading after it has changed.
+    pub(crate) fn cache_time(&self) -> Duration {
+        Duration::from_secs(self.reading.as_ref().map_or(0, |reading| reading.ttl_s.into())) + CACHE_MARGIN
+    }
+
+    pub(crate) fn expire_cache(&mut self, now: Instant) {
+        self.cached.take_if(|(_, until)| now >= *until);
+    }
+
     pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.next_call().into_iter().chain(self.cached.as_ref().map(|(_, until)| *until)).min()
+    }
+
+    fn next_call(&self) -> Option<Instant> {
         match self.step {
             Step::ReadAt(at) => Some(at),
             Step::Write => Some(Instant::default()),
@@ -140,7 +173,8 @@ impl Tracker {
 
     /// Begins the call that is due. `new_call` supplies the fields that do not depend on the route.
     pub(crate) fn begin_call(&mut self, now: Instant, new_call: impl FnOnce(Route) -> Call) -> Option<Call> {
-        self.deadline().filter(|at| now >= *at)?;
+        self.next_call().filter(|at| now >= *at)?;
+        self.call_began_at = now;
         let call = Call { own_id: self.own_id.clone(), ..new_call(self.route.clone()) };
         if matches!(self.step, Step::Write) {
             self.step = Step::Writing(call.id);
@@ -174,6 +208,9 @@ impl Tracker {
         self.wait = self.wait.min(self.longest_wait(&result, waits));
         self.step = Step::ReadAt(now + self.wait);
         self.writes = self.writes.saturating_add(was_write.into());
+        if !was_write {
+            self.failed_read = result.is_err().then_some(self.call_began_at);
+        }
         match result {
             Ok(Answer::Read(own_id, reading)) => self.on_read(now, own_id, reading, waits),
             Ok(Answer::Accepted) => self.accepted_at = Some(now),
@@ -206,6 +243,10 @@ impl Tracker {
 
     fn on_read(&mut self, now: Instant, own_id: String, reading: Reading, waits: Waits) {
         let is_done = reading.holder == own_id && !reading.is_outdated;
+        let previous = self.reading.as_ref().map(|old| old.holder.clone()).unwrap_or_default();
+        if self.duty != Duty::Test && reading.holder == own_id && previous != own_id && !previous.is_empty() {
+            self.cached = Some((previous, now + self.cache_time()));
+        }
         (self.own_id, self.reading) = (Some(own_id), Some(reading));
         if is_done || self.duty != Duty::Hold {
             (self.failing_since, self.fault, self.accepted_at) = (None, None, None);
@@ -236,6 +277,9 @@ impl Tracker {
             holder: self.reading.as_ref().map(|reading| reading.holder.clone()),
             is_testing: self.is_testing,
             fault: self.fault.as_ref().map(|fault| (fault.kind, fault.message())),
+            warning: self.reading.as_ref().and_then(|reading| reading.warning.as_deref()).map(sanitize),
+            cached_holder: self.cached.as_ref().map(|(holder, _)| holder.clone()),
+            ..RouteReport::default()
         }
     }
 }

@@ -589,7 +589,19 @@ mod tests {
     fn denied_route() -> RouteReport {
         let (own_id, holder) = (Some("17".into()), Some(String::new()));
         let fault = Some((crate::route::FaultKind::Denied, "no".into()));
-        RouteReport { name: "route /s x".into(), is_primary: true, own_id, holder, is_testing: true, fault }
+        RouteReport {
+            name: "route /s x".into(),
+            is_primary: true,
+            own_id,
+            holder,
+            is_testing: true,
+            fault,
+            warning: Some("alias".into()),
+            cached_holder: Some("3".into()),
+            holds_clients: true,
+            reach: Some(crate::route::Reach::Silent),
+            primary_lacks_it: true,
+        }
     }
 
     fn failing_probe() -> ProbeReport {

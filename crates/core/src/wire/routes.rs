@@ -13,6 +13,11 @@ pub(super) fn with_route(list: List, suffix: &str, report: &RouteReport) -> List
         .with_flag(&format!("route_testing{suffix}"), report.is_testing)
         .with_some(report.own_id.as_ref(), |list, id| list.with_str(&format!("route_own{suffix}"), id))
         .with_some(report.holder.as_ref(), |list, id| list.with_str(&format!("route_holder{suffix}"), id))
+        .with_some(report.warning.as_ref(), |list, text| list.with_str(&format!("route_warning{suffix}"), text))
+        .with_some(report.cached_holder.as_ref(), |list, id| list.with_str(&format!("route_cached{suffix}"), id))
+        .with_some(report.reach, |list, reach| list.with_str(&format!("route_reach{suffix}"), reach.into()))
+        .with_flag(&format!("route_holds{suffix}"), report.holds_clients)
+        .with_flag(&format!("route_lacked{suffix}"), report.primary_lacks_it)
         .with_some(report.fault.as_ref(), |list, (kind, text)| {
             list.with_str(&format!("route_fault{suffix}"), kind.into())
                 .with_message(&format!("route_error{suffix}"), text)
@@ -30,6 +35,11 @@ pub(super) fn route(fields: Fields<'_>, suffix: &str) -> Option<RouteReport> {
         own_id: text("route_own"),
         holder: text("route_holder"),
         is_testing: fields.flag(&format!("route_testing{suffix}")),
+        warning: text("route_warning"),
+        cached_holder: text("route_cached"),
+        reach: text("route_reach").and_then(|reach| reach.parse().ok()),
+        holds_clients: fields.flag(&format!("route_holds{suffix}")),
+        primary_lacks_it: fields.flag(&format!("route_lacked{suffix}")),
         fault: fields.message(&format!("route_error{suffix}")).map(|error| (kind, error.map(sanitize))),
     })
 }

@@ -1,9 +1,8 @@
 //! Warns of unprotected replication with a public address. The secret encrypts only hastmon's own messages.
 
-use std::net::IpAddr;
-
 use hastmon_core::config::Resource;
 use hastmon_core::types::Role;
+use hastmon_host::route::local::is_public;
 use hastmon_parts::plugin_of;
 
 use super::Findings;
@@ -33,18 +32,6 @@ pub(super) fn check(resource: &Resource, names: &mut ResolvedNames, found: &mut 
     {
         let (name, peers) = (&resource.name, public.join(", "));
         found.warning(format!("{name}: replication with a public address ({peers}) {why}; see {GUIDE}"));
-    }
-}
-
-/// Whether an address is outside all ranges for private networks.
-fn is_public(ip: IpAddr) -> bool {
-    match ip.to_canonical() {
-        IpAddr::V4(ip) => {
-            // 100.64.0.0/10 (RFC 6598) is not routed on the internet. Tailscale uses it.
-            let is_shared = matches!(ip.octets(), [100, 64..=127, ..]);
-            !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared)
-        }
-        IpAddr::V6(ip) => !(ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local()),
     }
 }
 

@@ -2,6 +2,7 @@
 //! ordinary switchovers, so all their safety checks apply. `report` formats the output.
 
 mod report;
+mod routes;
 
 use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -24,6 +25,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use self::report::{Direction, DrillOutcome, DrillReport, Leg, format_secs};
+use self::routes::RouteTests;
 use crate::cli::{CtlArgs, DrillArgs};
 use crate::client::{ControlError, confirm, control_in_use, print, status};
 use crate::{forward, unlogged, verdict};
@@ -83,6 +85,8 @@ trait DrillCluster {
     fn switch(&mut self, to: Option<&str>) -> Result<SwitchoverReply, String>;
     /// Fails if the running server does worse in its checks than before the drill.
     fn verdict(&mut self) -> Result<(), String>;
+    /// Makes the standby `from` connect through the routes, if the resource has any.
+    fn test_routes(&mut self, tests: &mut RouteTests, from: &str, primary: &str);
     /// Sleeps briefly and returns the time that passed.
     fn pause(&mut self) -> Duration;
     /// Whether the drill was interrupted by a signal.
@@ -231,6 +235,12 @@ impl<C: DrillCluster> DrillRun<'_, C> {
                     self.report.resource
                 ));
             }
+            if is_tested {
+                self.test_routes(direction);
+            }
+        }
+        if let Some(why) = self.report.routes.failure().filter(|_| self.report.end == DrillOutcome::Done) {
+            self.report.end = DrillOutcome::DoesNotStay(why);
         }
         let is_short = u32::try_from(self.report.completed()).is_ok_and(|done| done < self.report.rounds);
         if self.report.end == DrillOutcome::Done && is_short {
@@ -239,6 +249,15 @@ impl<C: DrillCluster> DrillRun<'_, C> {
         self.await_standby(before);
         self.locate_resource();
         self.report
+    }
+
+    /// Makes the node that the resource has just left connect to it.
+    fn test_routes(&mut self, direction: Direction) {
+        let (Some(home), Some(other), false) = (&self.report.from, &self.report.to, self.is_cancelled()) else {
+            return;
+        };
+        let (from, primary) = if direction == Direction::There { (home, other) } else { (other, home) };
+        self.cluster.test_routes(&mut self.report.routes, from, primary);
     }
 
     /// Waits until a failover to the other node would work again. If it would not have worked before the drill either,
@@ -378,6 +397,7 @@ struct HomeDaemon {
     resource: String,
     is_interrupted: Arc<AtomicBool>,
     shows_legs: bool,
+    has_routes: bool,
     /// `None` if the resource has no server with checks.
     before: Option<Before>,
 }
@@ -404,6 +424,12 @@ impl DrillCluster for HomeDaemon {
         self.before.as_ref().map_or(Ok(()), |before| verdict::of_primary(&self.control, &self.resource, before))
     }
 
+    fn test_routes(&mut self, tests: &mut RouteTests, from: &str, primary: &str) {
+        if self.has_routes {
+            tests.run(&self.control, &self.resource, from, primary);
+        }
+    }
+
     fn pause(&mut self) -> Duration {
         let began = clock::now();
         crate::sleep(POLL_INTERVAL);
@@ -426,7 +452,9 @@ impl DrillCluster for HomeDaemon {
 pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlError> {
     let control = control_in_use(args)?;
 
+    let detail = forward::detail_of(&control, &options.resource);
     let mut daemon = HomeDaemon {
+        has_routes: detail.as_ref().is_some_and(|detail| !detail.routes.is_empty()),
         node: forward::controllable_holder(&control, &options.resource),
         before: verdict::before(&control, &options.resource),
         control,
@@ -453,7 +481,7 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
         }
     };
     crate::left_behind::warn(&args.common, &options.resource);
-    unlogged::warn(&options.resource, forward::detail_of(&daemon.control, &options.resource).as_ref());
+    unlogged::warn(&options.resource, detail.as_ref());
     let warning = || warning(options, &script_timings(args, &options.resource).unwrap_or_default());
     if !options.yes && !confirm(&warning(), "the service may be interrupted", "begin")? {
         return Ok(sysexits::USAGE);
@@ -467,6 +495,7 @@ fn show(report: &DrillReport, options: &DrillArgs) -> Result<u8, ControlError> {
     if options.json {
         print(&report.json())?;
     } else if !report.legs.is_empty() {
+        print(&report.routes.text())?;
         print(&format!("{}\n{done} of {} rounds. {}\n", report.summary(), report.rounds, report.state()))?;
     }
     Err(ControlError::Refused(match &report.end {

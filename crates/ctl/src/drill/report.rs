@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::routes::RouteTests;
+
 /// The schema version of `drill --json`, described in hastmonctl(8). It is incremented when a field is removed or
 /// changes its meaning.
 const SCHEMA: u32 = 1;
@@ -133,6 +135,7 @@ pub(crate) struct DrillReport {
     pub(crate) end: DrillOutcome,
     /// The node that runs the resource at the end, if known.
     pub(crate) runs_on: Option<String>,
+    pub(crate) routes: RouteTests,
 }
 
 impl DrillReport {
@@ -210,7 +213,7 @@ impl DrillReport {
                 })
             })
         };
-        let value = json!({
+        let mut value = json!({
             "schema": SCHEMA,
             "resource": self.resource,
             "from": self.from,
@@ -223,6 +226,9 @@ impl DrillReport {
             "legs": self.legs.iter().map(Leg::json).collect::<Vec<_>>(),
             "interruption": { "there": of(Direction::There), "back": of(Direction::Back) },
         });
+        if let Some(fields) = value.as_object_mut() {
+            fields.extend(self.routes.json().map(|tests| ("routes".to_owned(), tests)));
+        }
         format!("{value:#}\n")
     }
 }
@@ -315,7 +321,16 @@ mod tests {
     fn report(legs: Vec<Leg>, end: DrillOutcome, runs_on: Option<&str>) -> DrillReport {
         let node = |name: &str| Some(name.to_string());
         let runs_on = runs_on.map(ToString::to_string);
-        DrillReport { resource: "web".to_string(), rounds: 2, from: node("a"), to: node("b"), legs, end, runs_on }
+        DrillReport {
+            resource: "web".to_string(),
+            rounds: 2,
+            from: node("a"),
+            to: node("b"),
+            legs,
+            end,
+            runs_on,
+            ..DrillReport::default()
+        }
     }
 
     #[test]

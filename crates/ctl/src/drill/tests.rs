@@ -54,6 +54,8 @@ fn failed(why: &str) -> SwitchoverReply {
 }
 
 impl DrillCluster for FakeCluster {
+    fn test_routes(&mut self, _: &mut RouteTests, _: &str, _: &str) {}
+
     fn verdict(&mut self) -> Result<(), String> {
         if self.fails_clients_on == Some(self.on) { Err("clients fail".into()) } else { Ok(()) }
     }
@@ -106,8 +108,7 @@ impl DrillCluster for FakeCluster {
 fn run(fake: &mut FakeCluster, rounds: u32, to: Option<&str>) -> DrillReport {
     let to = to.map(ToString::to_string);
     let resource = "web".to_string();
-    let report =
-        DrillReport { resource, rounds, from: None, to, legs: Vec::new(), end: DrillOutcome::Done, runs_on: None };
+    let report = DrillReport { resource, rounds, to, ..DrillReport::default() };
     let before = fake.observe().unwrap();
     DrillRun { cluster: fake, report }.run_all(&before)
 }

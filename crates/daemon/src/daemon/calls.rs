@@ -95,6 +95,7 @@ impl Shell {
         match call.message.str("op").unwrap_or_default() {
             hastmon_host::cluster::apply::OP => self.on_apply(daemon, call),
             hastmon_host::cluster::trial::OP => self.on_trial(daemon, call),
+            hastmon_host::route::reach::OP => super::clients::try_routes(daemon, call),
             call::REPORT => {
                 _ = call.reply.send(NodeReport::of(clock::now(), daemon, self.apply.revision.lineage()).encode())
             }

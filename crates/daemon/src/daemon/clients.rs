@@ -4,6 +4,7 @@
 mod connections;
 mod hold;
 mod record;
+mod routed;
 mod work;
 
 use std::rc::Rc;
@@ -21,12 +22,15 @@ use tokio::sync::mpsc;
 use self::connections::Connections;
 pub(super) use self::connections::Served;
 use self::hold::HoldDriver;
+use self::routed::Routed;
+pub(super) use self::routed::try_routes;
 use self::work::Tools;
 use super::LoopEvent;
 
 pub(super) struct Clients {
     connections: Rc<Connections>,
     holds: Rc<HoldDriver>,
+    routed: Rc<Routed>,
 }
 
 impl Clients {
@@ -42,6 +46,7 @@ impl Clients {
         Self {
             connections: Connections::start(to_loop.clone(), resolver.clone()),
             holds: HoldDriver::start(to_loop.clone(), tools, config),
+            routed: Routed::new(to_loop.clone(), resolver.clone()),
         }
     }
 
@@ -51,8 +56,14 @@ impl Clients {
     }
 
     pub(super) fn execute(&self, daemon: &Daemon, resource: &str, order: &ClientOrder) {
-        if let (ClientOrder::Serve, Some(of)) = (order, daemon.resource(resource)) {
-            self.connections.wake(of.settings());
+        match (order, daemon.resource(resource)) {
+            (ClientOrder::Serve, Some(of)) => self.connections.wake(of),
+            (ClientOrder::ResetStrays { route, is_repeat }, Some(of)) => {
+                self.routed.reset_strays(of, route, *is_repeat)
+            }
+            (ClientOrder::Connect(route), Some(of)) => self.routed.connect(of, route),
+            (ClientOrder::ReadCaches, Some(of)) => self.routed.read_caches(of.settings()),
+            (ClientOrder::Hold { .. } | ClientOrder::Release(_), _) | (_, None) => {}
         }
         self.holds.execute(daemon, resource, order);
     }

@@ -36,7 +36,7 @@ pub(crate) async fn result(started: io::Result<Child>, cancel: impl Future) -> R
     let mut child = started.map_err(|error| Fault::unavailable(format!("cannot start a helper process: {error}")))?;
     let output = child.stdout.take();
     let (ended, _) = one_shot::wait(child, tokio::time::timeout(TIME_LIMIT, cancel)).await;
-    ended.map_err(|_| Fault::unavailable(format!("the provider has not answered within {TIME_LIMIT:?}")))?;
+    ended.map_err(|_| Fault::unreachable(format!("the provider has not answered within {TIME_LIMIT:?}")))?;
     let mut bytes = [0; MAX_RESULT];
     let length = output.map_or(0, |output| rustix::io::read(&output, &mut bytes).unwrap_or(0));
     let result = serde_json::from_slice(bytes.get(..length).unwrap_or_default());

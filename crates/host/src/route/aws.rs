@@ -1,58 +1,133 @@
-//! Calls EC2 through AWS's own client, for both kinds of address. A node's ID is that of its network interface.
+//! Calls the query API of EC2, for all its kinds of route. A node's ID is that of its network interface.
+//!
+//! curl makes the requests, because AWS's own client needs more than a second of processor time for each.
 
+mod credentials;
 mod elastic;
 mod private;
+mod route_table;
+mod signature;
 
 use hastmon_core::route::{Call, Fault, FaultKind};
 use serde_json::Value;
 
 pub(super) use self::elastic::Elastic;
 pub(super) use self::private::Private;
-use super::client::{self, Client};
-use super::only_server;
-use super::rest::{list, text};
+pub(super) use self::route_table::RouteTable;
+use super::rest::{curl, escape, items, text};
+use super::{Server, about_server, only_server};
 
-pub(super) const AWS: Client = Client { program: "aws", package: "awscli" };
-const OPTIONS: &str = "--output json --cli-connect-timeout 4 --cli-read-timeout 8";
-/// The exit code of version 2 for missing credentials.
-const NOT_CONFIGURED: i32 = 253;
+const VERSION: &str = "2016-11-15";
 /// The error codes of EC2 that only an operator can end.
 const DENIALS: &str = "AuthFailure UnauthorizedOperation InvalidClientTokenId SignatureDoesNotMatch OptInRequired Blocked \
-    InvalidAddress.NotFound InvalidInstanceID.NotFound InvalidNetworkInterfaceID.NotFound";
+    InvalidAddress.NotFound InvalidInstanceID.NotFound InvalidNetworkInterfaceID.NotFound InvalidRouteTableID.NotFound \
+    InvalidParameterValue PrivateIpAddressLimitExceeded RouteLimitExceeded";
+/// No element that hastmon reads is nested more deeply.
+const MAX_DEPTH: u32 = 12;
 
-/// Runs `aws ec2` with these arguments.
-fn ec2(call: &Call, arguments: &[&str]) -> Result<Value, Fault> {
-    let mut command = AWS.command()?;
-    command.arg("ec2").args(arguments).args(OPTIONS.split(' ')).envs([("AWS_MAX_ATTEMPTS", "1"), ("AWS_PAGER", "")]);
-    command.args(["--region", call.route.option("region").unwrap_or_default()]);
-    command.args(call.route.option("api").into_iter().flat_map(|url| ["--endpoint-url", url]));
-    if let Some(path) = call.route.token_file() {
-        // A faulty file must not be replaced silently by the instance's role.
-        command.envs([("AWS_SHARED_CREDENTIALS_FILE", path), ("AWS_EC2_METADATA_DISABLED", "true")]);
-    }
-    let ended = client::run(&mut command, "")?;
-    if ended.code == Some(0) {
-        return Ok(serde_json::from_str(&ended.output).unwrap_or_default());
-    }
-    // The client prints the API's error code in parentheses, and has no other way to report it.
-    let code = ended.error.split_once('(').and_then(|(_, rest)| rest.split_once(')')).map_or("", |(code, _)| code);
-    let kind = match code {
+type Parameters<'a> = [(&'a str, &'a str)];
+
+/// Makes one request, and returns the answer in the form of JSON.
+fn ec2(call: &Call, action: &str, parameters: &Parameters<'_>) -> Result<Value, Fault> {
+    let region = call.route.option("region").unwrap_or_default();
+    let url = match call.route.option("api") {
+        Some(url) => format!("{}/", url.trim_end_matches('/')),
+        None if region.starts_with("cn-") => format!("https://ec2.{region}.amazonaws.com.cn/"),
+        None => format!("https://ec2.{region}.amazonaws.com/"),
+    };
+    let mut body = format!("Action={action}&Version={VERSION}");
+    body.extend(parameters.iter().map(|(name, value)| format!("&{name}={}", escape(value))));
+    let keys = credentials::load(call.route.token_file())?;
+    let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+    let headers = signature::headers(&keys, region, &url, &time, &body);
+    let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let (status, answer) = curl(&url, &["--data-raw", &body], &headers)?;
+    parse(action, &status, &answer).map_err(|fault| Fault { kind: fault.kind, text: keys.mask(&fault.text) })
+}
+
+fn parse(action: &str, status: &str, answer: &str) -> Result<Value, Fault> {
+    let unknown = || Fault::unavailable(format!("the API answers HTTP {status}: no known message"));
+    let document = roxmltree::Document::parse(answer.trim()).map_err(|_| unknown())?;
+    let (root, found) = (document.root_element(), to_json(document.root_element(), MAX_DEPTH));
+    let code = text(&found, "/Errors/Error/Code");
+    let kind = match code.as_str() {
+        "" if status == "200" && root.tag_name().name().ends_with("Response") => return Ok(found),
+        "" => return Err(unknown()),
+        "DryRunOperation" => return Ok(Value::Null),
         "RequestLimitExceeded" => FaultKind::Limited,
-        _ if ended.code == Some(NOT_CONFIGURED) || DENIALS.split(' ').any(|known| known == code) => FaultKind::Denied,
+        _ if DENIALS.split(' ').any(|known| known == code) => FaultKind::Denied,
         _ => FaultKind::Unavailable,
     };
-    Err(Fault { kind, text: ended.error })
+    Err(Fault { kind, text: format!("{action} fails with {code}: {}", text(&found, "/Errors/Error/Message")) })
+}
+
+/// An element becomes a list if it has `item` elements, an object if it has others, and otherwise its text.
+fn to_json(element: roxmltree::Node<'_, '_>, depth: u32) -> Value {
+    let children = element.children().filter(|child| child.is_element());
+    match element.first_element_child().filter(|_| depth > 0) {
+        None => element.text().unwrap_or_default().trim().into(),
+        Some(first) if first.tag_name().name() == "item" => children.map(|it| to_json(it, depth - 1)).collect(),
+        Some(_) => {
+            Value::Object(children.map(|it| (it.tag_name().name().to_owned(), to_json(it, depth - 1))).collect())
+        }
+    }
+}
+
+/// Fails if EC2 would deny this write. Changes nothing.
+fn require_right(call: &Call, action: &str, parameters: &Parameters<'_>) -> Result<(), Fault> {
+    match ec2(call, action, &[parameters, [("DryRun", "true")].as_slice()].concat()) {
+        Err(fault) if fault.kind == FaultKind::Denied => Err(fault),
+        _ => Ok(()),
+    }
 }
 
 /// The first interface of the instance that the line names, or else of that with the node's name.
 fn own_interface(call: &Call) -> Result<String, Fault> {
-    let filter = match call.route.id_of(&call.node) {
-        Some(id) => format!("Name=instance-id,Values={id}"),
-        None => format!("Name=tag:Name,Values={}", call.node),
-    };
-    let found = ec2(call, &["describe-instances", "--filters", &filter, "Name=instance-state-name,Values=running"])?;
-    let instances = list(&found, "/Reservations")?.iter().flat_map(|it| list(it, "/Instances").unwrap_or_default());
-    let interfaces = instances.flat_map(|it| list(it, "/NetworkInterfaces").unwrap_or_default());
-    let first = interfaces.filter(|it| text(it, "/Attachment/DeviceIndex") == "0");
-    only_server(call, first.map(|it| text(it, "/NetworkInterfaceId")).collect())
+    let (name, value) = call.route.id_of(&call.node).map_or(("tag:Name", call.node.as_str()), |id| ("instance-id", id));
+    let filters = [
+        ("Filter.1.Name", name),
+        ("Filter.1.Value.1", value),
+        ("Filter.2.Name", "instance-state-name"),
+        ("Filter.2.Value.1", "running"),
+    ];
+    let found = ec2(call, "DescribeInstances", &filters)?;
+    let instances = items(&found, "/reservationSet").iter().flat_map(|it| items(it, "/instancesSet"));
+    let interfaces = instances.flat_map(|it| items(it, "/networkInterfaceSet"));
+    let first = interfaces.filter(|it| text(it, "/attachment/deviceIndex") == "0");
+    only_server(call, first.map(|it| text(it, "/networkInterfaceId")).collect())
+}
+
+/// The description of an interface.
+fn interface(call: &Call, id: &str) -> Result<Value, Fault> {
+    let found = ec2(call, "DescribeNetworkInterfaces", &[("NetworkInterfaceId.1", id)])
+        .map_err(|fault| about_server(id, &fault))?;
+    found.pointer("/networkInterfaceSet/0").cloned().ok_or_else(|| Fault::denied(format!("there is no interface {id}")))
+}
+
+/// Fails if an interface belongs to another host.
+fn require_this_host(call: &Call, interface: &Value) -> Result<(), Fault> {
+    let (id, addresses) = (text(interface, "/networkInterfaceId"), vec![text(interface, "/privateIpAddress")]);
+    Server { id: &id, name: String::new(), addresses }.require_this_host(call, &[])
+}
+
+/// The warning for a comparison that has failed. A move does not need the right to make it.
+fn not_compared(fault: &Fault) -> Vec<String> {
+    vec![format!("cannot compare it with this host: {}", fault.text)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_are_told_apart_by_their_code() {
+        let kind = |status, answer: &str| parse("Get", status, answer).err().map(|fault| fault.kind);
+        let error = |code| format!("<Response><Errors><Error><Code>{code}</Code></Error></Errors></Response>");
+        assert_eq!(kind("412", &error("DryRunOperation")), None);
+        assert_eq!(kind("403", &error("UnauthorizedOperation")), Some(FaultKind::Denied));
+        assert_eq!(kind("503", &error("RequestLimitExceeded")), Some(FaultKind::Limited));
+        assert_eq!(kind("200", "<html>a proxy</html>"), Some(FaultKind::Unavailable));
+        let found = parse("Get", "200", "<GetResponse xmlns='x'><set> <item><id>7</id></item></set></GetResponse>");
+        assert_eq!(text(&found.unwrap(), "/set/0/id"), "7");
+    }
 }

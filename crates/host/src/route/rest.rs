@@ -13,6 +13,8 @@ pub(super) const CURL: Client = Client { program: "curl", package: "curl" };
 /// `-q` must be first, and ignores the user's .curlrc. No redirect is followed, so the token reaches no other host.
 const OPTIONS: &str =
     "-q --silent --show-error --globoff --connect-timeout 4 --max-time 8 --max-filesize 4000000 --config -";
+/// The exit codes of curl for a failed lookup of the proxy or the host, a failed connection, and a timeout.
+const NO_ANSWER: [i32; 4] = [5, 6, 7, 28];
 
 /// The base URL of an API, unless the line has `api=`.
 pub(super) struct Rest(pub(super) &'static str);
@@ -30,22 +32,45 @@ impl Rest {
         let file = call.route.token_file().unwrap_or_default();
         let token = secret_file::read_line(Path::new(file)).map_err(Fault::denied)?;
         let token = token.trim();
-        if token.is_empty() || !token.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '"' | '\\')) {
+        if !is_token(token) {
             return Err(Fault::denied(format!("{file} must hold the token and nothing else")));
         }
         let base = call.route.option("api").unwrap_or(self.0).trim_end_matches('/');
-        let mut command = CURL.command()?;
-        command.args(OPTIONS.split(' ')).args(["--write-out", "\n%{http_code}", "--request", method]);
-        if let Some(body) = body {
-            command.args(["--header", "Content-Type: application/json", "--data-raw", &body.to_string()]);
+        let body = body.map(Value::to_string);
+        let mut arguments = vec!["--request", method];
+        if let Some(body) = &body {
+            arguments.extend(["--header", "Content-Type: application/json", "--data-raw", body.as_str()]);
         }
-        let header = Zeroizing::new(["header = \"Authorization: Bearer ", token, "\"\n"].concat());
-        let ended = client::run(command.args(["--url", &format!("{base}{path}")]), &header)?;
-        if ended.code != Some(0) {
-            return Err(Fault::unavailable(ended.error));
+        let bearer = Zeroizing::new(["Bearer ", token].concat());
+        let (status, body) = curl(&format!("{base}{path}"), &arguments, &[("Authorization", bearer.as_str())])?;
+        parse(&status, &body.replace(token, "********"))
+    }
+}
+
+/// Whether a secret can be sent in a header as it is.
+pub(super) fn is_token(word: &str) -> bool {
+    !word.is_empty() && word.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '"' | '\\'))
+}
+
+/// Makes one request, and returns the HTTP status and the body. The headers appear in no argument.
+pub(super) fn curl(
+    url: &str,
+    arguments: &[&str],
+    headers: &[(&str, &str)],
+) -> Result<(String, Zeroizing<String>), Fault> {
+    let mut command = CURL.command()?;
+    command.args(OPTIONS.split(' ')).args(arguments).args(["--write-out", "\n%{http_code}", "--url", url]);
+    let lines: Vec<&str> =
+        headers.iter().flat_map(|&(name, value)| ["header = \"", name, ": ", value, "\"\n"]).collect();
+    let ended = client::run(&mut command, &Zeroizing::new(lines.concat()))?;
+    let output = Zeroizing::new(ended.output);
+    match ended.code {
+        Some(0) => {
+            let (body, status) = output.rsplit_once('\n').unwrap_or_default();
+            Ok((status.to_owned(), Zeroizing::new(body.to_owned())))
         }
-        let (body, status) = ended.output.rsplit_once('\n').unwrap_or_default();
-        parse(status, &body.replace(token, "********"))
+        Some(code) if NO_ANSWER.contains(&code) => Err(Fault::unreachable(ended.error)),
+        _ => Err(Fault::unavailable(ended.error)),
     }
 }
 
@@ -76,6 +101,11 @@ pub(super) fn text(value: &Value, pointer: &str) -> String {
 pub(super) fn list<'a>(value: &'a Value, pointer: &str) -> Result<&'a [Value], Fault> {
     let found = value.pointer(pointer).and_then(Value::as_array);
     found.map(Vec::as_slice).ok_or_else(|| Fault::unavailable(format!("the API's answer lacks {pointer}")))
+}
+
+/// The list at a JSON pointer, which may be absent.
+pub(super) fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
+    list(value, pointer).unwrap_or_default()
 }
 
 /// Escapes a word for a URL.

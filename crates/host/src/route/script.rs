@@ -29,7 +29,8 @@ impl Script {
             Some(0) => return Ok(masked(ended.output.lines().next().unwrap_or_default().trim())),
             Some(LIMITED) => FaultKind::Limited,
             Some(DENIED | NOT_FOUND) => FaultKind::Denied,
-            _ => FaultKind::Unavailable,
+            // A script does not say whether its provider has answered.
+            _ => FaultKind::Unreachable,
         };
         Err(Fault { kind, text: masked(&ended.error) })
     }
@@ -41,7 +42,8 @@ impl Api for Script {
     }
 
     fn current(&self, call: &Call, _: &str) -> Result<Reading, Fault> {
-        Ok(Reading { holder: self.run(call, &["current", &call.route.target])?, ..Reading::default() })
+        let ttl_s = call.route.option("ttl").and_then(|ttl| ttl.parse().ok()).unwrap_or(0);
+        Ok(Reading { holder: self.run(call, &["current", &call.route.target])?, ttl_s, ..Reading::default() })
     }
 
     fn assign(&self, call: &Call, own_id: &str, seen: &Reading) -> Result<(), Fault> {

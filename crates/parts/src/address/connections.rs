@@ -9,22 +9,42 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 #[cfg(target_os = "linux")]
-use super::linux::{sockets::visit, tickle::send};
+use super::linux::{
+    sockets::{close_connections, visit},
+    tickle::send,
+};
 
 /// The connections of one address, as nodes exchange them. Each is the local port, the client's port and the client's
 /// address, in network byte order.
 pub type ConnectionList = Vec<u8>;
 
+/// An address of clients, and the place on this host at which their connections arrive.
+#[derive(Clone, Debug)]
+pub struct Tracked {
+    /// The address that clients connect to.
+    pub address: IpAddr,
+    /// The same address, or the host's own ones if a provider translates it.
+    pub local: Vec<IpAddr>,
+    /// The local ports. An empty list stands for all.
+    pub ports: Vec<u16>,
+}
+
 /// Lists at most `limit` connections of these addresses. Also returns how many there are.
 ///
 /// # Errors
 /// Fails if the kernel does not list its sockets.
-pub fn list(addresses: &[IpAddr], limit: usize) -> io::Result<(BTreeMap<IpAddr, ConnectionList>, usize)> {
-    let mut lists: BTreeMap<_, _> = addresses.iter().map(|address| (*address, Vec::new())).collect();
+pub fn list(tracked: &[Tracked], limit: usize) -> io::Result<(BTreeMap<IpAddr, ConnectionList>, usize)> {
+    let mut lists: BTreeMap<_, _> = tracked.iter().map(|it| (it.address, Vec::new())).collect();
+    let mut by_local = BTreeMap::<IpAddr, Vec<&Tracked>>::new();
+    for it in tracked {
+        it.local.iter().for_each(|ip| by_local.entry(*ip).or_default().push(it));
+    }
     let mut count = 0;
     visit(&mut |local, client| {
         // A client on this host is lost together with the server.
-        let Some(list) = lists.get_mut(&local.ip()).filter(|_| client.ip() != local.ip()) else { return };
+        let Some(candidates) = by_local.get(&local.ip()).filter(|_| client.ip() != local.ip()) else { return };
+        let found = candidates.iter().find(|it| it.ports.is_empty() || it.ports.contains(&local.port()));
+        let Some(list) = found.and_then(|it| lists.get_mut(&it.address)) else { return };
         count += 1;
         if count <= limit {
             push(list, local.port(), client);
@@ -39,6 +59,29 @@ pub fn list(addresses: &[IpAddr], limit: usize) -> io::Result<(BTreeMap<IpAddr, 
 /// Fails if no raw socket can be opened for the address.
 pub fn wake(address: IpAddr, list: &[u8]) -> io::Result<()> {
     send(address, entries(address, list))
+}
+
+/// Resets this host's connections that `is_chosen` selects by their local and remote ends. Returns their number.
+///
+/// # Errors
+/// Fails if the kernel cannot close the sockets of other processes.
+pub fn reset(is_chosen: &mut dyn FnMut(SocketAddr, SocketAddr) -> bool) -> io::Result<usize> {
+    close_connections(is_chosen)
+}
+
+/// Whether this host has the server's end of a connection between these ports. The addresses may be translated.
+#[must_use]
+pub fn is_accepted_here(server_port: u16, client_port: u16) -> bool {
+    let mut is_found = false;
+    let listed = visit(&mut |local, client| is_found |= (local.port(), client.port()) == (server_port, client_port));
+    listed.is_ok() && is_found
+}
+
+/// The addresses of each interface that have the IP version of `like`.
+#[must_use]
+pub fn interface_addresses(like: IpAddr) -> Vec<Vec<IpAddr>> {
+    let links = super::system::links(like).unwrap_or_default();
+    links.iter().map(|link| link.addresses.iter().map(|assigned| assigned.ip).collect()).collect()
 }
 
 /// The number of bytes for each connection of an address.
@@ -72,6 +115,11 @@ fn send(_: IpAddr, _: impl Iterator<Item = (u16, SocketAddr)>) -> io::Result<()>
     Err(io::ErrorKind::Unsupported.into())
 }
 
+#[cfg(not(target_os = "linux"))]
+fn close_connections(_: &mut dyn FnMut(SocketAddr, SocketAddr) -> bool) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,7 +139,8 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.251.252.253:0").unwrap();
         let server = listener.local_addr().unwrap();
         let _open = [(); 3].map(|()| (std::net::TcpStream::connect(server).unwrap(), listener.accept().unwrap()));
-        let (lists, count) = list(&[server.ip()], 2).unwrap();
+        let tracked = Tracked { address: server.ip(), local: vec![server.ip()], ports: Vec::new() };
+        let (lists, count) = list(&[tracked], 2).unwrap();
         let ports: Vec<_> = entries(server.ip(), &lists[&server.ip()]).map(|(port, _)| port).collect();
         assert_eq!((ports, count), (vec![server.port(); 2], 3));
     }

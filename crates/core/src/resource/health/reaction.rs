@@ -115,7 +115,9 @@ impl Supervisor {
         let requirement = first_failing(&self.health.requirements);
         self.remember_failures(cx.now, check.is_some());
         self.health.reaction.damping.observe(cx.now, self.role == Role::Primary && requirement.is_none());
-        if let Some((to, why)) = self.standby_with_routes().filter(|_| self.may_react(cx.now)) {
+        if self.may_react(cx.now)
+            && let Some((to, why)) = self.successor_for_routes(cx.now)
+        {
             return self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::RequirementFailed { why, to }));
         }
         if (check.is_none() && requirement.is_none()) || !self.may_react(cx.now) {

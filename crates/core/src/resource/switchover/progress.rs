@@ -77,6 +77,8 @@ pub(super) struct Progress {
     last_step_at: Instant,
     partner: Partner,
     phase: Phase,
+    /// Why a route had not arrived when the resource last ran on the target.
+    route_fault: Option<String>,
     steps: Vec<(String, Duration)>,
 }
 
@@ -89,7 +91,16 @@ pub(super) fn time_limit(settings: &Resource) -> Duration {
 impl Progress {
     pub(super) fn new(now: Instant, conn: ConnId, partner: Partner, settings: &Resource) -> Self {
         let deadline = now + time_limit(settings);
-        Self { conn, began: now, deadline, last_step_at: now, partner, phase: Phase::Requested, steps: Vec::new() }
+        Self {
+            conn,
+            began: now,
+            deadline,
+            last_step_at: now,
+            partner,
+            phase: Phase::Requested,
+            route_fault: None,
+            steps: Vec::new(),
+        }
     }
 
     pub(super) const fn partner(&self) -> &Partner {
@@ -149,7 +160,7 @@ impl Progress {
     /// Ends the switchover once the routes point at `target`, where the resource runs.
     fn finish(&mut self, facts: &Facts<'_>, runs: String, target: &str) -> Option<Action> {
         let now = facts.now;
-        let Some(route) = facts.route else {
+        let Some(route) = facts.route.filter(|route| !route.has_arrived() || now < self.deadline) else {
             self.add_step(
                 now,
                 if self.phase == Phase::Routing { format!("the routes point at {target}") } else { runs },
@@ -158,6 +169,9 @@ impl Progress {
         };
         self.advance(now, Phase::Routing, runs);
         self.deadline = self.deadline.min(now + ROUTE_TIME);
+        if route.is_stuck() {
+            self.route_fault = route.why_not_arrived(target).map(|why| why.to_string());
+        }
         let why = route.why_not_arrived(target).filter(|_| route.is_denied() || now >= self.deadline)?;
         Some(self.reply(Err(format!("the resource has moved, but clients may not reach it, because {why}"))))
     }
@@ -184,7 +198,8 @@ impl Progress {
         if let Some(node) = runs_on.filter(|node| self.phase >= Phase::Stopped || *node != from) {
             let again = if node == from { " again" } else { "" };
             self.add_step(now, format!("runs on {node}{again}"));
-            return Some(self.reply(Err(format!("the resource was started on {node} instead of this node"))));
+            let why = self.route_fault.as_ref().map_or(String::new(), |why| format!(", because {why}"));
+            return Some(self.reply(Err(format!("the resource was started on {node} instead of this node{why}"))));
         }
         (now >= self.deadline).then(|| {
             let state = here.map_or("not known".to_string(), |state| state.to_string());
@@ -214,6 +229,9 @@ impl Progress {
         }
         if role == Role::Primary && target.is_some() && here == Some(State::Run) {
             self.add_step(now, "runs here again".to_string());
+            if let Some(why) = self.route_fault.take() {
+                return Some(self.reply(Err(format!("the resource has returned, because {why}"))));
+            }
             let why = why_not.map_or(String::new(), |why| format!(": {why}"));
             return Some(self.reply(Err(match self.phase >= Phase::Starting {
                 true => format!("{to} could not start it{why}"),

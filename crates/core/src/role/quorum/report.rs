@@ -153,7 +153,8 @@ impl Quorum {
 
     /// Why `node` could not move the routes to itself.
     pub(crate) fn why_no_routes(&self, node: &str) -> Option<String> {
-        let why = self.reply_of(node)?.readiness.routes.iter().find_map(|route| route.why_unusable())?;
+        let routes = self.reply_of(node)?.readiness.routes.iter();
+        let why = routes.filter(|route| !route.primary_lacks_it).find_map(|route| route.why_unusable())?;
         Some(format!("clients could not follow to {node}, so nothing was stopped: {why}"))
     }
 

@@ -8,8 +8,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hastmon_core::config::Resource;
+use hastmon_core::config::{Resource, Route};
 use hastmon_core::node::Daemon;
+use hastmon_core::resource::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::call::{self, CallError, json_of, with_json};
@@ -17,7 +18,8 @@ use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, realtime, thread};
-use hastmon_parts::address::connections::{self, ConnectionList, entry_len};
+use hastmon_host::route::{local, reach};
+use hastmon_parts::address::connections::{self, ConnectionList, Tracked, entry_len};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Mutex, Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -43,26 +45,58 @@ const WAKE_PAUSES_MS: [u64; 5] = [0, 600, 1000, 2000, 8000];
 
 type Lists = BTreeMap<IpAddr, ConnectionList>;
 
+/// An address that moves with a resource.
+#[derive(Clone, Debug)]
+struct Moving {
+    address: IpAddr,
+    /// The route and the service's ports, if the address has no `address` line.
+    route: Option<(Route, Vec<u16>)>,
+}
+
+impl Moving {
+    fn all(of: &Supervisor) -> Vec<Self> {
+        let mut all: Vec<_> =
+            of.settings().exec.floating_addresses().map(|address| Self { address, route: None }).collect();
+        for entrance in of.entrances() {
+            if let Some(address) = entrance.route.address().filter(|ip| all.iter().all(|known| known.address != *ip)) {
+                let ports = reach::service_ports(of.settings(), &entrance);
+                all.push(Self { address, route: Some((entrance.route, ports)) });
+            }
+        }
+        all
+    }
+
+    /// Lists the interfaces, so it must run in a thread.
+    fn locate(self) -> Tracked {
+        let address = self.address;
+        let Some((route, ports)) = self.route else {
+            return Tracked { address, local: vec![address], ports: Vec::new() };
+        };
+        let mut local = local::arrivals(&route, None);
+        local.retain(|ip| ip.is_ipv4() == address.is_ipv4());
+        Tracked { address, local, ports }
+    }
+}
+
 /// The floating addresses on this node, and the standbys for each.
 #[derive(Debug)]
 pub(in crate::daemon) struct Served {
-    addresses: Vec<IpAddr>,
+    addresses: Vec<Moving>,
     standbys: Vec<(Peer, Vec<IpAddr>)>,
     limit: usize,
 }
 
 impl Served {
     pub(in crate::daemon) fn of(daemon: &Daemon) -> Self {
-        let has_address = |of: &Resource| of.exec.floating_addresses().next().is_some();
-        let served = || daemon.resources().iter().filter(|of| of.serves_clients() && has_address(of.settings()));
+        let served = || daemon.resources().iter().filter(|of| of.serves_clients() && !Moving::all(of).is_empty());
         let standby = |peer: Peer| {
             let shared = served().filter(|of| of.standbys().any(|node| node == peer.name));
-            let addresses: Vec<_> = shared.flat_map(|of| of.settings().exec.floating_addresses()).collect();
+            let addresses: Vec<_> = shared.flat_map(Moving::all).map(|it| it.address).collect();
             (!addresses.is_empty()).then_some((peer, addresses))
         };
         let peers = Peer::all(daemon.config(), daemon.resources().iter().map(|of| of.settings()));
         Self {
-            addresses: served().flat_map(|of| of.settings().exec.floating_addresses()).collect(),
+            addresses: served().flat_map(Moving::all).collect(),
             standbys: peers.into_iter().filter_map(standby).collect(),
             limit: if served().all(|of| of.settings().key.is_some()) { MAX_CONNECTIONS } else { MAX_WITHOUT_SECRET },
         }
@@ -92,7 +126,9 @@ impl Connections {
     /// Stores the lists for the addresses of these resources, and returns the reply.
     pub(super) fn on_call<'a>(&self, shared: impl Iterator<Item = &'a Resource>, message: &List) -> List {
         let lists = decode(message);
-        for address in shared.flat_map(|of| of.exec.floating_addresses()) {
+        for address in
+            shared.flat_map(|of| of.exec.floating_addresses().chain(of.routes.iter().filter_map(Route::address)))
+        {
             let list = lists.get(&address).filter(|list| list.len() <= MAX_CONNECTIONS * entry_len(address));
             let Some(list) = list else { continue };
             log::debug!("the primary has {} connections of {address}", list.len() / entry_len(address));
@@ -102,25 +138,27 @@ impl Connections {
     }
 
     /// Wakes the previous holder's clients, and begins to track this node's.
-    pub(super) fn wake(self: &Rc<Self>, resource: &Resource) {
-        for address in resource.exec.floating_addresses() {
+    pub(super) fn wake(self: &Rc<Self>, of: &Supervisor) {
+        for moving in Moving::all(of) {
+            let (resource, address) = (of.settings(), moving.address);
             self.has_address.notify_one();
             if let Some(list) = self.received.borrow_mut().remove(&address).filter(|list| !list.is_empty()) {
                 let count = list.len() / entry_len(address);
                 log::info!("[{}] resetting {count} connections of the previous holder of {address}", resource.name);
                 self.waking.borrow_mut().insert(address, list.clone());
-                spawn_local(Rc::clone(self).tickle(address, list));
+                spawn_local(Rc::clone(self).tickle(moving, list));
             }
         }
     }
 
-    async fn tickle(self: Rc<Self>, address: IpAddr, list: ConnectionList) {
+    async fn tickle(self: Rc<Self>, moving: Moving, list: ConnectionList) {
+        let address = moving.address;
         for pause in WAKE_PAUSES_MS {
             sleep(Duration::from_millis(pause)).await;
-            let (_turn, list) = (self.sender.lock().await, list.clone());
+            let (_turn, list, moving) = (self.sender.lock().await, list.clone(), moving.clone());
             let send = move || {
                 realtime::leave();
-                connections::wake(address, &list)
+                moving.locate().local.into_iter().try_for_each(|local| connections::wake(local, &list))
             };
             if let Err(error) = thread::run("tickle", send).await.unwrap_or_else(Err) {
                 // The address may have moved on.
@@ -146,7 +184,8 @@ impl Connections {
             }
             let scan = move || {
                 realtime::leave();
-                let found = connections::list(&addresses, limit)?;
+                let tracked: Vec<_> = addresses.into_iter().map(Moving::locate).collect();
+                let found = connections::list(&tracked, limit)?;
                 Ok((found, Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()))
             };
             let (problem, cost) = match thread::run("connections", scan).await.unwrap_or_else(Err) {

@@ -57,10 +57,20 @@ pub(in crate::address) fn visit(found: &mut dyn FnMut(SocketAddr, SocketAddr)) -
 
 /// Closes all TCP sockets with this local port, whoever owns them, and returns their number. Listeners go first.
 pub(crate) fn close_sockets(port: u16) -> io::Result<usize> {
+    let mut has_port = |local: SocketAddr, _: SocketAddr| local.port() == port;
+    Ok(close(LISTENING, &mut has_port)? + close(UNCLOSED_STATES, &mut has_port)?)
+}
+
+/// Resets the connections that `is_chosen` selects by their local and remote ends, and returns their number.
+pub(in crate::address) fn close_connections(
+    is_chosen: &mut dyn FnMut(SocketAddr, SocketAddr) -> bool,
+) -> io::Result<usize> {
+    close(OPEN_STATES, is_chosen)
+}
+
+fn close(states: u32, is_chosen: &mut dyn FnMut(SocketAddr, SocketAddr) -> bool) -> io::Result<usize> {
     let mut count = 0;
-    for (states, family) in
-        [LISTENING, UNCLOSED_STATES].into_iter().flat_map(|states| [(states, AF_INET), (states, AF_INET6)])
-    {
+    for family in [AF_INET, AF_INET6] {
         let request = |id: &[u8]| [&[family, TCP, 0, 0][..], &states.to_ne_bytes(), id].concat();
         let mut ids = Vec::new();
         exchange(
@@ -69,7 +79,7 @@ pub(crate) fn close_sockets(port: u16) -> io::Result<usize> {
             NLM_F_DUMP,
             &request(&[0; SOCKET_ID_LEN]),
             &mut |_, message| {
-                let is_wanted = socket(message).is_some_and(|(local, _)| local.port() == port);
+                let is_wanted = socket(message).is_some_and(|(local, remote)| is_chosen(local, remote));
                 ids.extend(message.get(4..4 + SOCKET_ID_LEN).filter(|_| is_wanted).map(<[u8]>::to_vec));
             },
         )?;
