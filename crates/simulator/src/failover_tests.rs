@@ -50,6 +50,27 @@ fn uptime(world: &mut World, span: Duration) -> f64 {
     f64::from(up) / f64::from(total)
 }
 
+#[test]
+fn crashes_on_all_nodes_move_the_resource_once_and_later_ones_again() {
+    for (seed, third) in (0..).zip([Role::Witness, Role::Secondary]) {
+        let mut world = cluster(&[Role::Primary, Role::Secondary, third]).build(seed, TraceLevel::Normal);
+        let mut holders = Vec::new();
+        for expected_moves in [1, 2] {
+            world.run_for(BEAT * 200);
+            for _ in 0..90 {
+                if let Some(holder) = [A, B, C].into_iter().find(|host| world.runs_on(*host)) {
+                    holders.push(holder);
+                    world.apply(Fault::ResourceDies(holder));
+                }
+                world.run_for(BEAT * 10);
+            }
+            holders.dedup();
+            assert_eq!(holders.len() - 1, expected_moves, "{holders:?}");
+        }
+        assert_no_overlap(&world);
+    }
+}
+
 /// The standby could not take over from a lost primary, but this primary is alive and votes.
 #[test]
 fn failing_resource_moves_to_a_standby_that_needs_the_primarys_vote() {

@@ -35,6 +35,7 @@ const TUTORIAL_PAGES: [&str; 9] = [
     "docs/postgresql.md",
     "docs/application.md",
     "docs/patroni.md",
+    "docs/parts.md",
 ];
 
 /// The prefixes of commands that are not run here, each with the reason.

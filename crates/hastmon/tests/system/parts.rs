@@ -157,6 +157,26 @@ fn reload_changes_addresses_without_touching_the_other_parts() {
 }
 
 #[test]
+fn optional_part_is_added_reported_and_restarted_without_the_others() {
+    let Some(lab) = cluster("address 10.77.0.100/24") else { return };
+    ["a", "w"].into_iter().for_each(|node| lab.start(node));
+    lab.wait_status("a", "primary", "run");
+    lab.start("b");
+    let [go, done] = ["go", "done"].map(|name| lab.dir().join(name));
+    let worker = format!("mv {} {} && exec sleep 1000", go.display(), done.display());
+    assert!(!edit(&lab, "res.sh\n", &format!("res.sh\noptional process /bin/sh -c \"{worker}\"\n")).contains("Restarts"));
+    wait_for("the witness warns", || {
+        let probe = lab.ctl("w", &["status", "--probe"]).stdout;
+        probe.contains("WARNING") && probe.contains("optional process")
+    });
+    fs::write(go, "").unwrap();
+    wait_for("the part is started again", || done.exists());
+    let asked = [("a", "res"), ("b", "res"), ("a", "none")];
+    assert_eq!(asked.map(|(node, name)| lab.ctl(node, &["is-primary", name]).code), [0, 1, 66]);
+    assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
+}
+
+#[test]
 fn check_is_repeated_after_the_addresses_have_changed() {
     let check = format!("check command /bin/sh -c \"ip address | grep -q {FLOATING}/\" interval 600");
     let Some(lab) = cluster(&format!("address {FLOATING}/24\n{check}")) else { return };
