@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hastmon_core::route::FaultKind::{Denied, Limited, Unavailable};
+use hastmon_core::route::FaultKind::{Denied, Limited, Unavailable, Unreachable};
 use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, Node};
@@ -42,7 +42,7 @@ fn problems(world: &mut World, host: HostId) -> Vec<(bool, String)> {
 
 #[test]
 fn trouble_of_the_provider_is_a_warning_and_stops_nothing() {
-    for (seed, kind) in (0..).zip([Denied, Limited, Unavailable]) {
+    for (seed, kind) in (0..).zip([Denied, Limited, Unavailable, Unreachable]) {
         let mut world = start(seed, 3, 1);
         assert_eq!(problems(&mut world, A), []);
         world.kernel.provider.fault = Some(kind);
@@ -58,20 +58,37 @@ fn trouble_of_the_provider_is_a_warning_and_stops_nothing() {
 }
 
 #[test]
-fn outage_delays_no_takeover_and_no_failback_happens_during_it() {
+fn outage_delays_no_takeover_and_the_service_returns_to_the_route() {
     let mut world = start(0, 3, 1);
     world.kernel.provider.fault = Some(Unavailable);
     world.run_for(MINUTE * 2);
     world.apply(Fault::PowerLoss(A));
     world.until(SECOND * 10, "b runs it", |world| world.runs_on(B));
-    world.apply(Fault::Boot(A));
     world.run_for(MINUTE);
     assert!(world.runs_on(B) && problems(&mut world, B)[0].0, "it is not OK before the route has arrived");
-    world.kernel.provider.fault = None;
-    world.until(MINUTE, "b has both", |world| world.runs_on(B) && holder(world) == "b");
-    // A node that is refused asks only once.
-    world.apply(Fault::Switchover(B, Some(A)));
+    world.apply(Fault::Boot(A));
     world.until(MINUTE, "a has both", |world| world.runs_on(A) && holder(world) == "a");
+    world.run_for(MINUTE * 10);
+    assert!(world.runs_on(A) && world.has_run_for(MINUTE * 10));
+}
+
+#[test]
+fn service_returns_to_a_route_that_does_not_move_and_an_operator_need_not_wait() {
+    for fault in [None, Some(Unavailable), Some(Limited)] {
+        let mut world = start(0, 3, 1);
+        world.kernel.provider.lost_writes = u32::MAX;
+        world.apply(Fault::Switchover(A, Some(B)));
+        world.until(SECOND * 5, "b runs it", |world| world.runs_on(B));
+        world.kernel.provider.fault = fault;
+        world.run_for(SECOND * 20);
+        assert!(world.runs_on(B));
+        if fault.is_some() {
+            world.apply(Fault::Switchover(B, Some(A)));
+        }
+        world.until(SECOND * if fault.is_some() { 5 } else { 15 }, "it is back", |world| world.runs_on(A));
+        world.run_for(MINUTE * 10);
+        assert!(world.runs_on(A) && world.has_run_for(MINUTE * 10), "{fault:?}");
+    }
 }
 
 #[test]

@@ -159,3 +159,54 @@ impl Rescue {
         Some((node.to_string(), why))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::tracker::Duty;
+    use super::super::{Call, Fault, FaultKind};
+    use super::*;
+    use crate::config::{NodeName, load};
+
+    /// Whether a primary whose calls all fail in this way hands over to b within two minutes.
+    fn hands_over(kind: FaultKind, theirs: RouteReport, had_route: bool) -> bool {
+        let config = load("node a 10.0.0.1\nresource r {\nexec /r\nroute /s x\n}", &NodeName::new("a").unwrap()).config;
+        let (route, waits) = (config.unwrap().resources[0].routes[0].clone(), Waits::for_routes(1));
+        let theirs = [RouteReport { name: route.to_string(), own_id: Some("b".into()), ..theirs }];
+        let (mut rescue, mut own) = (Rescue::default(), [Tracker::new(route, None, Instant::default())]);
+        rescue.on_primary_report(
+            "b",
+            &RouteReport { is_primary: had_route, holder: Some("b".into()), ..theirs[0].clone() },
+        );
+        own[0].set_duty(Instant::default(), Duty::Hold, waits);
+        (0..120).map(|second| Instant::default() + Duration::from_secs(second)).any(|now| {
+            let call = |route| Call {
+                id: 1,
+                resource: "r".into(),
+                node: "a".into(),
+                route,
+                own_id: None,
+                epoch: None,
+                replaces: None,
+            };
+            if own[0].begin_call(now, call).is_some() {
+                own[0].on_result(now, Err(Fault { kind, text: String::new() }), waits).for_each(drop);
+            }
+            rescue.observe(now, true, &[own[0].report()], waits);
+            rescue.successor(now, &own, &[("b", theirs.as_slice())]).is_some()
+        })
+    }
+
+    #[test]
+    fn outage_alone_moves_no_service_that_clients_reach() {
+        let reads = |reach| RouteReport { holder: Some("a".into()), reach: Some(reach), ..RouteReport::default() };
+        let fails = |reach| RouteReport { fault: Some((FaultKind::Unreachable, "no".into())), ..reads(reach) };
+        assert!(hands_over(FaultKind::Unreachable, reads(Reach::Silent), false));
+        assert!(!hands_over(FaultKind::Unavailable, reads(Reach::Silent), false));
+        assert!(!hands_over(FaultKind::Unreachable, fails(Reach::Silent), false));
+        for reach in [Reach::Accepted, Reach::Refused, Reach::Untested] {
+            assert!(!hands_over(FaultKind::Unreachable, reads(reach), false), "{reach:?}");
+        }
+        assert!(hands_over(FaultKind::Unavailable, fails(Reach::Silent), true));
+        assert!(!hands_over(FaultKind::Unavailable, fails(Reach::Accepted), true), "an operator has moved the route");
+    }
+}

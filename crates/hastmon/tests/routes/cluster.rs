@@ -13,7 +13,9 @@ use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for};
 const PAGE: &str = include_str!("../../../../docs/cloud.md");
 
 fn start() -> Option<(Database, Cloud)> {
-    let printed = |keyword: &str| PAGE.lines().map(str::trim).find(|line| line.starts_with(keyword)).unwrap();
+    let printed = |keyword: &str| {
+        PAGE.lines().map(str::trim).find(|line| line.starts_with(keyword) && line.contains("203.0.113.9")).unwrap()
+    };
     let lines = format!("{}\n{} api=http://{}:{PORT}/v1", printed("address "), printed("route "), address("x"));
     let db = Database::create(&["a", "b", "w"], "", &lines)?;
     db.shell(
@@ -89,6 +91,7 @@ fn drill_passes_and_a_rate_limit_is_outlasted() {
     let Some((db, cloud)) = start() else { return };
     let drill = db.ctl("a", &["drill", "--yes", "db"]);
     assert!(drill.code == 0 && cloud.holder() == Some("a") && writes(&db), "{drill:?}");
+    assert!(drill.stdout.contains("could not be tested: the node has no route"), "{drill:?}");
     cloud.state().failure = Some(429);
     db.power_off("a");
     wait_for("status names the limit", || db.ctl("b", &["status", "--probe"]).stdout.contains("rate limit"));
@@ -97,6 +100,30 @@ fn drill_passes_and_a_rate_limit_is_outlasted() {
     assert!(cloud.state().requests.len() <= before + 3);
     cloud.state().failure = None;
     wait_for("a client writes", || writes(&db));
+}
+
+/// Cloudflare's TTL is a minute.
+#[test]
+#[ignore = "belongs to the long tier"]
+fn drill_connects_through_a_name_and_the_old_primary_resets_its_clients() {
+    let line = format!(
+        "route cloudflare db.example.com zone=z1 token_file=/TOKEN api=http://{}:{PORT}/client/v4",
+        address("x")
+    );
+    let Some(db) = Database::create(&["a", "b", "w"], "", &line) else { return };
+    db.shell("", &format!("umask 077; echo {TOKEN} >token; sed -i \"s,/TOKEN,$PWD/token,\" hastmon.conf"));
+    let _cloud = Cloud::start(&db.hosts, address("x"));
+    let db = db.boot();
+    await_ok(&db);
+    let drill = db.ctl("a", &["drill", "--yes", "db"]);
+    assert!(drill.code == 0 && drill.stdout.matches(":5432 accepts connections").count() == 2, "{drill:?}");
+
+    let (mut stray, mut served) = (db.session("b").unwrap(), db.session("a").unwrap());
+    assert!(stray.query("SELECT 1").is_ok());
+    pause(Duration::from_secs(50));
+    wait_for("the client of b is reset", || stray.query("SELECT 1").is_err());
+    assert!(served.query("SELECT 1").is_ok() && db.session("b").unwrap().query("SELECT 1").is_ok());
+    assert!(fs::read_to_string(db.path("b", "log")).unwrap().contains("may have led to this standby"));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::database::address;
-use crate::providers::{Site, mocked_lines, python};
+use crate::providers::{Site, alias_line, mocked_lines, python};
 use crate::support::cloud::{PORT, TOKEN};
 
 /// Moves the route to b with hastmon, and then runs a client that must read that and send the same write.
@@ -36,6 +36,11 @@ fn hetzner() {
     client.envs([("HCLOUD_ENDPOINT", format!("{}/v1", url())), ("HCLOUD_TOKEN", TOKEN.into())]);
     let output = compare(&site, &mocked_lines()[0], &mut client);
     assert!(output.starts_with("203.0.113.9") && output.replace(' ', "").contains("\"server\":2"), "{output}");
+
+    let mut client = site.command("hcloud");
+    client.args(["server", "change-alias-ips", "--network", "4", "--alias-ips", "10.0.0.9", "b"]);
+    client.envs([("HCLOUD_ENDPOINT", format!("{}/v1", url())), ("HCLOUD_TOKEN", TOKEN.into())]);
+    compare(&site, &alias_line(), &mut client);
 }
 
 const PYDO: &str = r#"
@@ -51,7 +56,7 @@ import cloudflare, sys
 api = cloudflare.Cloudflare(api_token=sys.argv[2], base_url=sys.argv[1] + "/client/v4").dns.records
 [record] = api.list(zone_id="z1", type="A", name={"exact": "db.example.com"}).result
 print(record.content == "10.78.0.2")
-api.edit(record.id, zone_id="z1", type="A", name=record.name, content=record.content, ttl=cloudflare.omit)
+api.edit(record.id, zone_id="z1", type="A", name=record.name, content=record.content, ttl=int(record.ttl))
 "#;
 
 #[test]

@@ -116,6 +116,12 @@ pub(crate) fn mocked_lines() -> [String; 3] {
     lines.map(|(line, path)| format!("{line} token_file=DIR/token api=http://{}:{PORT}/{path}", address("x")))
 }
 
+/// The first `route` line of the page.
+pub(crate) fn alias_line() -> String {
+    let line = PAGE.lines().find_map(|line| line.trim().strip_prefix("route ")).unwrap();
+    format!("{} api=http://{}:{PORT}/v1", line.replace("/etc/hastmon/hetzner", "DIR/token"), address("x"))
+}
+
 pub(crate) fn python() -> String {
     std::env::var("HASTMON_TEST_CLOUD_PYTHON").expect("tests/run --long routes sets HASTMON_TEST_CLOUD_PYTHON")
 }
@@ -131,7 +137,7 @@ fn json_apis_move_the_route_and_their_errors_are_told_apart() {
             assert_eq!(site.fault(&line), kind, "{line}");
         }
         site.cloud.state().failure = None;
-        assert_eq!(site.fault(&line.replace(":8470", ":1")), FaultKind::Unavailable, "{line}");
+        assert_eq!(site.fault(&line.replace(":8470", ":1")), FaultKind::Unreachable, "{line}");
         for (word, slip) in
             [("/token", "/wrong"), ("/token", "/missing"), ("113.9", "113.8"), ("db.example", "bd.example")]
         {
@@ -144,17 +150,56 @@ fn json_apis_move_the_route_and_their_errors_are_told_apart() {
 }
 
 #[test]
+fn alias_ips_move_together_and_leave_other_aliases_alone() {
+    let Some(site) = Site::new() else { return };
+    site.cloud.state().aliases[0] = vec!["10.0.0.7".into(), "10.0.0.9".into(), "10.0.0.8".into()];
+    std::thread::scope(|scope| {
+        scope.spawn(|| site.take(&alias_line(), ("b", 1)));
+        site.take(&alias_line().replace("10.0.0.9", "10.0.0.8"), ("b", 1));
+    });
+    let [a, b, _] = site.cloud.state().aliases.clone();
+    assert!(a == ["10.0.0.7"] && b.len() == 2, "{a:?} {b:?}");
+    assert_eq!(site.fault(&format!("{} network=5", alias_line())), FaultKind::Denied);
+}
+
+#[test]
+fn check_compares_the_provider_with_the_host() {
+    let Some(site) = Site::new() else { return };
+    assert_eq!(site.run(site.command("ip").args(["address", "add", "10.78.0.1/32", "dev", "lo"])).code, 0);
+    let [floating, reserved, name] = mocked_lines();
+    site.cloud.state().record = "203.0.113.1".into();
+    for (line, finding) in [
+        (floating.clone(), "no `address` line"),
+        (format!("{floating} a=2 b=1"), "so it is not this host"),
+        (format!("{floating} a=9"), "cannot read the server 9"),
+        (alias_line(), "outside the network's subnets"),
+        (name.clone(), "would be replaced by the private"),
+        (format!("{name} a=10.78.0.2"), "which this host lacks"),
+        (format!("{reserved}\nroute {}", reserved.replace("113.9", "113.8")), "cannot point at this node together"),
+    ] {
+        let text = format!(
+            "control DIR/control\nstatedir DIR\nnode a 10.78.0.1\nnode b 10.78.0.2\nresource db {{\nexec /bin/false\nroute {line}\n}}"
+        );
+        site.save("conf", &text.replace("DIR", site.directory.path().to_str().unwrap()));
+        let mut check = site.command(env!("CARGO_BIN_EXE_hastmonctl"));
+        let output = site.run(check.args(["-c", "conf", "--node", "a", "check", "--run"]));
+        assert!(output.stdout.contains(finding) || output.stderr.contains(finding), "{line}: {output:?}");
+    }
+}
+
+#[test]
 fn knot_moves_the_name_and_refuses_a_late_update() {
     let Some(site) = Site::new() else { return };
-    let key = |secret: &str| format!("key \"hastmon\" {{ algorithm hmac-sha256; secret \"{secret}\"; }};\n");
+    let name = "ddns-key.db.production.eu-central.example.com";
+    let key = |secret: &str| format!("key \"{name}\" {{ algorithm hmac-sha256; secret \"{secret}\"; }};\n");
     let (secret, directory) = ("b25seSBmb3IgdGVzdHMsIG9ubHkgZm9yIHRlc3RzLi4=", site.directory.path().display());
     site.save("key", &key(secret));
     site.save("wrong", &key("d3Jvbmc="));
     site.save("example.com.zone", "@ 60 SOA ns admin 1 60 60 60 5\n@ 60 NS ns\nns 60 A 127.0.0.1\n");
     let config = format!(
         "server:\n  listen: 127.0.0.1@53\n  rundir: {directory}\ndatabase:\n  storage: {directory}\n\
-         key:\n  - id: hastmon\n    algorithm: hmac-sha256\n    secret: {secret}\n\
-         acl:\n  - id: update\n    key: hastmon\n    action: update\n\
+         key:\n  - id: {name}\n    algorithm: hmac-sha256\n    secret: {secret}\n\
+         acl:\n  - id: update\n    key: {name}\n    action: update\n\
          zone:\n  - domain: example.com\n    storage: {directory}\n    acl: update\n"
     );
     site.save("knot.conf", &config);
@@ -170,7 +215,19 @@ fn knot_moves_the_name_and_refuses_a_late_update() {
     assert_eq!(marker.stdout, "\"epoch=4\"\n");
     assert_eq!(site.fault(&line.replace("/key", "/wrong")), FaultKind::Denied);
     assert_eq!(site.fault(&line.replace("/key", "/token")), FaultKind::Denied);
-    assert_eq!(site.fault(&format!("{line} port=1")), FaultKind::Unavailable);
+    assert_eq!(site.fault(&format!("{line} port=1")), FaultKind::Unreachable);
+
+    // Nothing listens at the first server.
+    let wildcard = "rfc2136 *.apps.example.com server=127.0.0.2,127.0.0.1 token_file=DIR/key";
+    let both = format!("{wildcard} a=2001:db8::1,10.78.0.1 b=10.78.0.2,2001:db8:0::2");
+    [("a", 1), ("b", 2)].into_iter().for_each(|holder| site.take(&both, holder));
+    let found = site.run(site.command("dig").args(["+short", "@127.0.0.1", "x.apps.example.com", "AAAA"]));
+    assert_eq!((found.stdout.as_str(), site.read(&both, ("b", 2)).1.warning), ("2001:db8::2\n", None));
+    assert!(site.read(wildcard, ("b", 2)).1.warning.unwrap().contains("AAAA record 2001:db8::2"));
+
+    site.take(&format!("{line} a=203.0.113.1"), ("a", 5));
+    assert_eq!(site.fault(line), FaultKind::Denied, "a private address replaces a public one only on request");
+    site.take(&format!("{line} a=10.78.0.1"), ("a", 6));
 }
 
 #[test]
@@ -180,7 +237,7 @@ fn script_of_the_page_moves_the_route() {
     site.save("move", &script.replace("provider-cli", "./provider-cli"));
     site.save("provider-cli", "#!/bin/sh\ncase $1 in show) touch at; cat at ;; move) echo \"$3\" >at ;; esac\n");
     [("a", 1), ("b", 2)].into_iter().for_each(|holder| site.take("DIR/move web", holder));
-    for (code, kind) in [(1, FaultKind::Unavailable), (75, FaultKind::Limited), (77, FaultKind::Denied)] {
+    for (code, kind) in [(1, FaultKind::Unreachable), (75, FaultKind::Limited), (77, FaultKind::Denied)] {
         site.save("provider-cli", &format!("#!/bin/sh\ncat \"$HASTMON_TOKEN_FILE\" >&2; exit {code}\n"));
         assert_eq!(site.fault("DIR/move web token_file=DIR/token"), kind);
     }
@@ -202,7 +259,7 @@ Interface.get_filter_value, Backend.assign_private_ip_addresses = with_secondari
 main(["-p", "5000"])
 "#;
 
-/// Creates two instances and an elastic IP in moto, and prints the latter.
+/// Creates the instances a and b in moto, and prints an elastic IP, two route tables and an interface in another zone.
 const EC2_SETUP: &str = r#"
 import boto3
 ec2 = boto3.client("ec2", "eu-west-1", endpoint_url="http://127.0.0.1:5000", aws_access_key_id="x", aws_secret_access_key="x")
@@ -210,26 +267,43 @@ vpc = ec2.create_vpc(CidrBlock="10.78.0.0/16")["Vpc"]["VpcId"]
 subnet = ec2.create_subnet(VpcId=vpc, CidrBlock="10.78.0.0/24")["Subnet"]["SubnetId"]
 for name in "ab":
     tags = [{"ResourceType": "instance", "Tags": [{"Key": "Name", "Value": name}]}]
-    ec2.run_instances(ImageId="ami-12c6146b", MinCount=1, MaxCount=1, SubnetId=subnet, TagSpecifications=tags)
-print(ec2.allocate_address(Domain="vpc")["PublicIp"])
+    [last] = ec2.run_instances(ImageId="ami-12c6146b", MinCount=1, MaxCount=1, SubnetId=subnet, TagSpecifications=tags)["Instances"]
+other = ec2.create_subnet(VpcId=vpc, CidrBlock="10.78.1.0/24", AvailabilityZone="eu-west-1c")["Subnet"]["SubnetId"]
+far = ec2.create_network_interface(SubnetId=other)["NetworkInterface"]["NetworkInterfaceId"]
+for interface in far, last["NetworkInterfaces"][0]["NetworkInterfaceId"]:
+    ec2.modify_network_interface_attribute(NetworkInterfaceId=interface, SourceDestCheck={"Value": False})
+tables = [ec2.create_route_table(VpcId=vpc)["RouteTable"]["RouteTableId"] for _ in "ab"]
+print(ec2.allocate_address(Domain="vpc")["PublicIp"], ",".join(tables), far)
 "#;
 
 #[test]
 #[ignore = "needs moto"]
-fn moto_moves_both_kinds_of_address_and_refuses_a_late_association() {
+fn moto_moves_all_kinds_of_address_and_refuses_a_late_association() {
     let Some(site) = Site::new() else { return };
     site.serve(site.command(&python()).args(["-c", MOTO]), 5000);
     let created = site.run(site.command(&python()).args(["-c", EC2_SETUP]));
     assert_eq!(created.code, 0, "{created:?}");
     site.save("aws", "[default]\naws_access_key_id = x\naws_secret_access_key = x\n");
     let options = "region=eu-west-1 token_file=DIR/aws api=http://127.0.0.1:5000";
-    let elastic = format!("aws_elastic {} {options}", created.stdout.trim());
+    let [ip, tables, far] = created.stdout.split_whitespace().collect::<Vec<_>>()[..] else { panic!("{created:?}") };
+    let elastic = format!("aws_elastic {ip} {options}");
     site.assert_late_write_is_refused(&elastic);
     site.take(&elastic, ("a", 5));
     site.assert_late_write_is_refused(&elastic);
     [("a", 1), ("b", 2)]
         .into_iter()
         .for_each(|holder| site.take(&format!("aws_private 10.78.0.200 {options}"), holder));
+    assert_eq!(site.fault(&format!("aws_private 10.78.0.200 {options} a={far}")), FaultKind::Denied);
+
+    let routed = format!("aws_route_table 192.168.0.9 table={tables} {options}");
+    assert_eq!(site.fault(&routed), FaultKind::Denied, "the instance a checks the destination of packets");
+    let routed = format!("{routed} a={far}");
+    [("b", 1), ("a", 2)].into_iter().for_each(|holder| site.take(&routed, holder));
+    let describe = "ec2 describe-route-tables --region eu-west-1 --endpoint-url http://127.0.0.1:5000";
+    let described = site.run(site.command("aws").args(describe.split(' ')).env("AWS_SHARED_CREDENTIALS_FILE", "aws"));
+    assert_eq!(described.stdout.matches(far).count(), 2, "{described:?}");
+    assert_eq!(site.fault(&routed.replace("192.168.0.9", "10.78.9.9")), FaultKind::Denied);
+    assert_eq!(site.fault(&elastic.replace("DIR/aws", "DIR/token")), FaultKind::Denied);
     assert_eq!(site.fault(&format!("aws_elastic 203.0.113.8 {options}")), FaultKind::Denied);
-    assert_eq!(site.fault(&elastic.replace(":5000", ":1")), FaultKind::Unavailable);
+    assert_eq!(site.fault(&elastic.replace(":5000", ":1")), FaultKind::Unreachable);
 }

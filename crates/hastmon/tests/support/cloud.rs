@@ -27,6 +27,8 @@ pub(crate) struct State {
     server: Option<u8>,
     /// The content of the DNS record.
     pub(crate) record: String,
+    /// The alias IPs of each server.
+    pub(crate) aliases: [Vec<Value>; SERVERS.len()],
     /// Every request gets this status.
     pub(crate) failure: Option<u16>,
     /// The token of this host is refused.
@@ -118,21 +120,24 @@ impl Cloud {
     fn answer(&self, method: &str, target: &str, body: &Value) -> (u16, Value) {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let parameter = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        let named =
-            parameter("name").and_then(|name| Some(json!({ "id": id_of(name)?, "name": name, "created": CREATED })));
+        let named = SERVERS.iter().zip(1..).filter(|(name, _)| parameter("name").is_none_or(|wanted| wanted == **name));
+        let named = named.map(|(_, id)| self.server(id));
         let (named, server) = (Vec::from_iter(named), self.state().server);
         let meta = json!({ "pagination": { "page": 1, "per_page": 50, "next_page": null, "last_page": 1 } });
         let floating_ip = json!({ "id": 7, "name": "db", "ip": FLOATING_IP, "type": "ipv4", "server": server, "created": CREATED,
             "home_location": { "id": 1, "name": "fsn1" } });
         let record =
             || json!({ "id": "r1", "type": "A", "name": "db.example.com", "content": self.state().record, "ttl": 60 });
+        let network = json!({ "id": 4, "name": "private", "ip_range": "10.0.0.0/8", "created": CREATED,
+            "subnets": [{ "type": "cloud", "ip_range": "10.78.0.0/24" }] });
         match (method, path) {
             ("GET", "/v1/servers") => (200, json!({ "servers": named, "meta": meta })),
             ("GET", "/v1/floating_ips") => (200, json!({ "floating_ips": [floating_ip], "meta": meta })),
             ("GET", "/v1/floating_ips/7") => (200, json!({ "floating_ip": floating_ip })),
             ("GET", "/v1/actions/1") => (200, action("success")),
             ("GET", "/v1/actions") => (200, json!({ "actions": [action("success")["action"]], "meta": meta })),
-            ("GET", "/v1/servers/2") => (200, json!({ "server": { "id": 2, "name": "b", "created": CREATED } })),
+            ("GET", "/v1/networks/4") => (200, json!({ "network": network })),
+            _ if path.starts_with("/v1/servers/") => self.answer_about_server(path, body),
             ("POST", "/v1/floating_ips/7/actions/assign") => self.assign(&body["server"], 423),
             ("GET", "/v2/droplets") => (200, json!({ "droplets": named })),
             ("GET", "/v2/reserved_ips/203.0.113.9") => {
@@ -142,7 +147,8 @@ impl Cloud {
                 self.assign(&body["droplet_id"], 422)
             }
             ("GET", "/client/v4/zones/z1/dns_records") => {
-                let is_found = parameter("name.exact") == Some("db.example.com") && parameter("type") == Some("A");
+                let is_found = parameter("name.exact") == Some("db.example.com")
+                    && parameter("type").is_none_or(|kind| kind == "A");
                 (
                     200,
                     json!({ "success": true, "errors": [], "messages": [], "result": Vec::from_iter(is_found.then(record)) }),
@@ -154,6 +160,32 @@ impl Cloud {
             }
             _ => error(404, "not_found"),
         }
+    }
+
+    fn server(&self, id: u8) -> Value {
+        let ([a, b, c, _], at) = (self.own.octets(), usize::from(id) - 1);
+        let attachment =
+            json!({ "network": 4, "ip": Ipv4Addr::new(a, b, c, id), "alias_ips": self.state().aliases[at] });
+        json!({ "id": id, "name": SERVERS[at], "created": CREATED, "private_net": [attachment] })
+    }
+
+    /// Describes one server, or replaces its alias IPs.
+    fn answer_about_server(&self, path: &str, body: &Value) -> (u16, Value) {
+        let Some(Ok(id @ 1..=3)) = path.split('/').nth(3).map(str::parse::<u8>) else { return error(404, "not_found") };
+        if !path.ends_with("/actions/change_alias_ips") {
+            return (200, json!({ "server": self.server(id) }));
+        }
+        let (cloud, at, wanted) = (self.clone(), usize::from(id) - 1, body["alias_ips"].as_array().unwrap().clone());
+        let mut others = self.state().aliases.clone();
+        others[at].clear();
+        if others.iter().flatten().any(|ip| wanted.contains(ip)) {
+            return error(409, "ip_not_available");
+        }
+        thread::spawn(move || {
+            super::time::pause(ACTION_TIME);
+            cloud.state().aliases[at] = wanted;
+        });
+        (201, action("running"))
     }
 
     /// `locked` is the provider's status for a floating IP with a running action.
