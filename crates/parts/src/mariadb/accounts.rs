@@ -1,0 +1,72 @@
+//! hastmon's accounts in the server. They are not replicated. Each node replicates with an account of its own, so that a
+//! primary can lock out a replica that must not acknowledge commits.
+
+use std::collections::BTreeSet;
+
+use sha2::{Digest as _, Sha256};
+
+use super::client::{Error, Session, quote};
+use super::instance::{POLL_INTERVAL, TIMEOUT};
+use crate::program::{now, sleep};
+use crate::replica::ReplicaSetup;
+
+/// The account of the server checks. It has no more rights than an application.
+pub(super) const CHECK_USER: &str = "hastmon";
+const NODE_PREFIX: &str = "hastmon_node_";
+/// The table for the write check, and for the list of disabled events.
+pub(super) const CREATE_NOTES: &str = "CREATE DATABASE IF NOT EXISTS hastmon; CREATE TABLE IF NOT EXISTS hastmon.notes \
+    (id CHAR(36) PRIMARY KEY, disabled_event CHAR(32)) ENGINE=InnoDB CHARSET=ascii";
+/// The longest password that `CHANGE MASTER` takes is 96 bytes.
+const PASSWORD_DIGITS: usize = 64;
+
+pub(super) fn user_of(node: &str) -> String {
+    format!("{NODE_PREFIX}{:016x}", Sha256::digest(node).first_chunk().copied().map_or(0, u64::from_be_bytes))
+}
+
+/// The ending satisfies plugins that demand several kinds of characters.
+pub(super) fn password(setup: &ReplicaSetup) -> String {
+    format!("{:.PASSWORD_DIGITS$}-Hm+Db", setup.password.as_deref().unwrap_or_default())
+}
+
+pub(super) fn create_check_user(session: &mut Session, setup: &ReplicaSetup) -> Result<(), Error> {
+    // An anonymous account for localhost would hide the first one.
+    ["'%'", "localhost"].iter().try_for_each(|host| {
+        session.run(&format!(
+            "CREATE OR REPLACE USER {CHECK_USER}@{host} IDENTIFIED BY {} PASSWORD EXPIRE NEVER; \
+             GRANT INSERT ON hastmon.* TO {CHECK_USER}@{host}",
+            quote(&password(setup))
+        ))
+    })
+}
+
+/// Lets exactly these nodes replicate. Returns when no other node is connected.
+pub(super) fn admit(session: &mut Session, nodes: &BTreeSet<String>, password: &str) -> Result<(), Error> {
+    let users: Vec<String> = nodes.iter().map(|node| user_of(node)).collect();
+    let is_unwanted = |user: &str| user.starts_with(NODE_PREFIX) && !users.iter().any(|wanted| wanted == user);
+    for user in session.column("SELECT User FROM mysql.global_priv WHERE Host = '%'")? {
+        if is_unwanted(&user) {
+            session.run(&format!("DROP USER IF EXISTS {}", quote(&user)))?;
+        }
+    }
+    for user in &users {
+        // A replica that stops sends KILL for its former session ID. With more rights, that could hit a client.
+        let password = quote(password);
+        session.run(&format!(
+            "GRANT REPLICATION SLAVE ON *.* TO {user} IDENTIFIED BY {password}; ALTER USER {user} PASSWORD EXPIRE NEVER"
+        ))?;
+    }
+    let until = now() + TIMEOUT;
+    while let Some(left) = session.rows("SHOW PROCESSLIST")?.iter().find(|row| is_unwanted(row.text("User"))) {
+        if now() > until {
+            return Err(format!("session {} of a former replica does not end", left.text("Id")).into());
+        }
+        session.kill(left.number("Id"))?;
+        sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+pub(super) fn remove_all(session: &mut Session) -> Result<(), Error> {
+    admit(session, &BTreeSet::new(), "")?;
+    session.run(&format!("DROP USER IF EXISTS {CHECK_USER}, {CHECK_USER}@localhost; DROP DATABASE IF EXISTS hastmon"))
+}

@@ -1,0 +1,243 @@
+//! Examines a running server: whether it serves clients, would start again, and has settings like the other nodes.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, UdpSocket};
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime};
+
+use hastmon_replica::{Check, CopyState, Finding, Report, Warning, WarningKind};
+
+use super::client::{DENIED, Error, LOCK_TIMEOUT, NO_SUCH_TABLE, Row, Session};
+use super::instance::{Instance, Mark, data_entries, names};
+use super::link::locked;
+use super::settings::Line;
+use super::{accounts, events, launch, logs, risks};
+use crate::audit::{Inputs, Memory, QUERY_TIMEOUT, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
+use crate::hazards::{Certificate, TlsServer};
+use crate::program::now;
+use crate::replica::ReplicaSetup;
+
+/// The settings that clients notice, or that replication needs to be equal.
+const COMPARED: &str = "character_set_server collation_server default_storage_engine have_ssl init_connect \
+    innodb_strict_mode lower_case_table_names max_allowed_packet max_connections require_secure_transport \
+    skip_name_resolve sql_mode time_zone system_time_zone tx_isolation wait_timeout";
+/// The usual places of option files.
+const OPTION_FILES: [&str; 5] =
+    ["/etc/my.cnf", "/etc/my.cnf.d", "/etc/mysql", "/etc/mysql/conf.d", "/etc/mysql/mariadb.conf.d"];
+/// The free space that a server needs for its logs and for a rebuilt table.
+const SPARE_BYTES: u64 = 1 << 30;
+/// The time between two logins to the other nodes while they succeed.
+const PEER_INTERVAL: Duration = Duration::from_secs(60);
+/// A restored dump drops hastmon's table and creates it again. That would fail if hastmon were faster.
+const RECREATE_AFTER: Duration = Duration::from_secs(3);
+/// A backup locks all tables for a while. Longer locks fail the write check.
+const LOCK_LIMIT: Duration = Duration::from_secs(10);
+/// The request for TLS in MariaDB's protocol follows the server's greeting, so the certificate is read from its file.
+const NO_HANDSHAKE_PORT: u16 = 0;
+
+/// The results and the memory of the examinations that the shared [`Sample`] has no place for.
+#[derive(Clone, Default)]
+pub(super) struct Extras {
+    /// The server may have been given back, so hastmon must not create its table and accounts again.
+    only_observes: bool,
+    risks: BTreeMap<&'static str, Option<String>>,
+    /// When each database last gained or lost a file, as of the last search for tables.
+    databases: Vec<Option<SystemTime>>,
+    unreached: Vec<(String, String)>,
+    peers_due: Duration,
+    /// The error of the write check, and since when it has occurred.
+    write_error: Option<(u16, Duration)>,
+}
+
+impl Extras {
+    pub(super) fn set_goal(&mut self, goal: &hastmon_replica::Goal) {
+        self.only_observes = *goal == hastmon_replica::Goal::Observe;
+    }
+
+    pub(super) fn complete(&self, report: &mut Report, ports: &[(String, u16)]) {
+        let unreached = self.unreached.iter().filter(|(node, _)| ports.iter().any(|(running, _)| running == node));
+        report.audit.unreached = unreached.cloned().collect();
+        for (subject, text) in &self.risks {
+            if let Some(text) = text.clone().filter(|_| report.state == CopyState::Writable) {
+                report.add_warning(Warning { kind: WarningKind::Setting, subject: (*subject).to_owned(), text });
+            }
+        }
+    }
+}
+
+pub(super) fn sample(
+    instance: &Instance,
+    (setup, ports): (&ReplicaSetup, &[(String, u16)]),
+    shared: &Mutex<Extras>,
+    mut memory: Memory,
+) -> Result<Sample, String> {
+    let (line, is_primary, mut extras) = (&instance.line, instance.has(Mark::Writable), locked(shared).clone());
+    let mut session = match instance.connect(QUERY_TIMEOUT) {
+        Err(error) if error.is_answer() => {
+            return Ok(Sample { findings: vec![Finding::new(Check::Login, "", error)], memory, ..Sample::default() });
+        }
+        session => session?,
+    };
+    let wanted = format!("{COMPARED} port version event_scheduler ssl_cert").replace(' ', "', '");
+    let values = session.variables(&format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{wanted}')"))?;
+    let mut sample = Sample {
+        space: lack_of_space("its data", &line.data, SPARE_BYTES),
+        ..compared(instance, &mut session, &values)?
+    };
+    let port = values.text("port").parse().unwrap_or_default();
+    for address in not_listening(&setup.addresses, port) {
+        let text = format!(
+            "the server does not listen on {address}: remove bind-address from its option files, and restart it"
+        );
+        sample.findings.push(Finding::new(Check::Address, address.to_string(), text));
+    }
+    if is_primary && !extras.only_observes {
+        test_writes((instance, setup), (&mut session, port), &mut extras, &mut sample)?;
+    }
+    // A backup or a restore may hold locks or replace tables. The next round tries again.
+    let upkeep = logs::purge(line, &mut session)
+        .and_then(|()| if is_primary { find_risks(line, &mut session, &mut extras) } else { Ok(()) });
+    let fault = upkeep.err().filter(|error| error.is_answer() && ![LOCK_TIMEOUT, NO_SUCH_TABLE].contains(&error.code));
+    extras.risks.insert(
+        "upkeep",
+        fault.map(|error| format!("cannot examine its tables, accounts, events and logs: {}", error.text)),
+    );
+    drop(session);
+    if memory.next_start.is_due() {
+        sample.findings.extend(memory.next_start.test(option_files(line), || {
+            match line.load().and_then(|settings| settings.check(&line.data).map(|()| settings)) {
+                Ok(settings) => launch::test_options(line, &settings),
+                Err(why) => Ok(Some(why)),
+            }
+        }));
+    }
+    if let Some(process) = instance.server().main()? {
+        memory.hazards.replaced.test(&process.as_raw_pid().to_string(), &setup.resource, &setup.node, is_primary);
+    }
+    if !["", "NULL"].contains(&values.text("ssl_cert")) {
+        memory.hazards.certificate = line.act(|data| {
+            let file = &data.join(values.text("ssl_cert"));
+            let server = TlsServer {
+                listen: "127.0.0.1",
+                port: NO_HANDSHAKE_PORT,
+                request: &[],
+                file,
+                reload: "mariadb -e 'FLUSH LOCAL SSL'",
+            };
+            Ok(Certificate::read(&server, String::new()))
+        })?;
+    }
+    if !ports.is_empty() && (now() >= extras.peers_due || !extras.unreached.is_empty()) {
+        extras.unreached = ports
+            .iter()
+            .filter_map(|(node, port)| Some((node.clone(), why_unreached(line, setup, node, *port)?)))
+            .collect();
+        extras.peers_due = now() + PEER_INTERVAL;
+    }
+    *locked(shared) = extras;
+    Ok(Sample { memory, ..sample })
+}
+
+fn compared(instance: &Instance, session: &mut Session, values: &Row) -> Result<Sample, Error> {
+    let mut settings: BTreeMap<_, _> =
+        COMPARED.split(' ').map(|name| (name.to_owned(), Some(values.text(name).to_owned()))).collect();
+    let runs_events =
+        if instance.has(Mark::Writable) { values.is_on("event_scheduler") } else { instance.has(Mark::RunsEvents) };
+    settings.insert("event_scheduler".to_owned(), Some(runs_events.to_string()));
+    let plugins = session
+        .column("SELECT plugin_name FROM information_schema.plugins WHERE plugin_library IS NOT NULL ORDER BY 1")?;
+    settings.insert("plugins".to_owned(), Some(plugins.join(" ")));
+    settings
+        .insert("version".to_owned(), Some(values.text("version").split('.').take(2).collect::<Vec<_>>().join(".")));
+    Ok(Sample { scheme: "mariadb 1".to_owned(), settings, ..Sample::default() })
+}
+
+fn option_files(line: &Line) -> Inputs {
+    let listed = OPTION_FILES.map(PathBuf::from).to_vec();
+    let mut paths = Vec::from_iter(line.config().map(PathBuf::from));
+    for directory in &listed {
+        paths.extend(names(directory).unwrap_or_default().iter().map(|name| directory.join(name)));
+    }
+    Inputs { paths, listed }
+}
+
+fn find_risks(line: &Line, session: &mut Session, extras: &mut Extras) -> Result<(), Error> {
+    let databases = line.act(|data| {
+        let found = data_entries(data)?.into_iter().filter_map(|name| data.join(name).metadata().ok());
+        Ok(found.filter(std::fs::Metadata::is_dir).map(|directory| directory.modified().ok()).collect())
+    })?;
+    if extras.databases != databases {
+        extras.risks.insert("tables", risks::unsafe_tables(session)?);
+        extras.databases = databases;
+    }
+    extras.risks.insert("accounts", risks::unsafe_accounts(session)?);
+    // Without a replica, each round would leave another waiting commit behind.
+    let status = session.variables("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master%'")?;
+    if status.is_on("Rpl_semi_sync_master_status") && status.number("Rpl_semi_sync_master_clients") == 0 {
+        return Ok(());
+    }
+    events::note_disabled(session)
+}
+
+/// Logs in like an application. `place` has the options that name the server.
+fn log_in(line: &Line, setup: &ReplicaSetup, place: &[String]) -> Result<Session, Error> {
+    let mut command = line.tool("mariadb")?;
+    command.args(["--no-defaults", "--skip-ssl-verify-server-cert", "--user", accounts::CHECK_USER]).args(place);
+    command.env("MYSQL_PWD", accounts::password(setup));
+    Session::open(command, TRY_TIMEOUT)
+}
+
+fn over_tcp(host: &str, port: u16) -> Vec<String> {
+    vec!["--protocol=tcp".to_owned(), format!("--host={host}"), format!("--port={port}")]
+}
+
+/// With `ip_nonlocal_bind`, only the connection shows that an address is missing. No packet is sent.
+fn is_local(address: IpAddr, port: u16) -> bool {
+    UdpSocket::bind((address, 0)).and_then(|socket| socket.connect((address, port))).is_ok()
+}
+
+/// Writes a row through each address, and takes it back, so that an idle server logs and replicates nothing.
+fn test_writes(
+    (instance, setup): (&Instance, &ReplicaSetup),
+    (own, port): (&mut Session, u16),
+    extras: &mut Extras,
+    sample: &mut Sample,
+) -> Result<(), Error> {
+    let present = setup.addresses.iter().filter(|address| is_local(**address, port));
+    let mut places: Vec<_> =
+        present.map(|address| (address.to_string(), over_tcp(&address.to_string(), port))).collect();
+    sample.is_pending = places.len() < setup.addresses.len();
+    if places.is_empty() {
+        places.push((String::new(), vec![format!("--socket={}", instance.read(Mark::Socket))]));
+    }
+    let before = extras.write_error.take();
+    for (address, place) in places {
+        let session = log_in(&instance.line, setup, &place);
+        let is_unreached = session.is_err() && !address.is_empty();
+        let write = "BEGIN; INSERT INTO hastmon.notes (id) VALUES (UUID()); ROLLBACK";
+        let Err(error) = session.and_then(|mut session| session.run(write)) else { continue };
+        let since = before.filter(|(code, _)| *code == error.code).map_or_else(now, |(_, since)| since);
+        extras.write_error = Some((error.code, since));
+        if DENIED.contains(&error.code) {
+            // A restored dump has replaced the accounts, or the secret has changed.
+            accounts::create_check_user(own, setup)?;
+        }
+        match error.code {
+            NO_SUCH_TABLE if now() >= since + RECREATE_AFTER => {
+                own.run(&format!("SET sql_log_bin = 1; {}; SET sql_log_bin = 0", accounts::CREATE_NOTES))?
+            }
+            NO_SUCH_TABLE | LOCK_TIMEOUT if now() < since + LOCK_LIMIT => {}
+            _ if is_unreached => sample.findings.push(Finding::new(Check::Address, address, error)),
+            _ => sample.findings.push(Finding::new(Check::Write, "", error)),
+        }
+    }
+    Ok(())
+}
+
+/// The first host of another node, if no server answers at any of them.
+fn why_unreached(line: &Line, setup: &ReplicaSetup, node: &str, port: u16) -> Option<String> {
+    let (_, hosts) = setup.peers.iter().find(|(name, _)| name == node)?;
+    let is_silent = |host: &String| log_in(line, setup, &over_tcp(host, port)).is_err_and(|error| !error.is_answer());
+    hosts.first().filter(|_| hosts.iter().all(is_silent)).map(|host| format!("{host}:{port} (no answer)"))
+}

@@ -1,0 +1,330 @@
+//! Decides the next step of a copy that is not promoted, and what to report about it. Does no I/O.
+
+use std::time::Duration;
+
+use hastmon_replica::{
+    Act, Approval, CopyState, Evidence, Goal, Origin, Position, Rebuild, Refusal, Relation, Report, Upstream, authorize,
+};
+
+use super::gtid::server_of;
+use super::link::Order;
+use super::observe::{Observation, Receiver};
+use super::record::{Record, Stage};
+use super::standby::Source;
+
+/// A crashed primary waits this long for a successor while another copy could take over. Its recovery would commit the
+/// transactions that no replica has received, and it would then need a clone.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(15);
+/// A new helper may not have heard of the other copies before this time.
+const HEARING_TIME: Duration = Duration::from_secs(3);
+/// The receiver is stopped once neither the primary's server nor its helper has been heard for this long. Stopping it
+/// takes a second if the host is dead, and a promotion should not wait for that.
+pub(super) const SILENCE: Duration = Duration::from_secs(1);
+/// The time after which the primary's next address is tried.
+const NEXT_HOST_AFTER: Duration = Duration::from_secs(6);
+/// A standby that has not answered for this long is restarted.
+pub(super) const RESTART_AFTER: Duration = Duration::from_secs(60);
+
+/// All that is known about the copy.
+#[derive(Clone, Copy)]
+pub(super) struct Facts<'a> {
+    pub(super) resource: &'a str,
+    pub(super) node: &'a str,
+    pub(super) record: Option<&'a Record>,
+    pub(super) server: Server<'a>,
+    /// Whether there is room to keep the data beside a clone.
+    pub(super) has_room: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Server<'a> {
+    /// There is no data, or only the remains of an approved rebuild.
+    Empty,
+    Down {
+        has_crashed: bool,
+        lasted: Duration,
+        helper_age: Duration,
+    },
+    /// A server runs that hastmon has not launched.
+    Foreign,
+    Ending,
+    /// The server has not answered since its launch.
+    Starting,
+    /// The server refuses hastmon's session, or has not answered for `hung_for`.
+    Silent {
+        error: &'a str,
+        hung_for: Duration,
+    },
+    Answering(Answer<'a>),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Answer<'a> {
+    pub(super) seen: &'a Observation,
+    pub(super) is_prepared: bool,
+    pub(super) is_replayed: bool,
+    /// The server ID of the primary to which the standby was attached.
+    pub(super) upstream: Option<u64>,
+    /// The order of the primary's helper, unless that is silent.
+    pub(super) order: Option<&'a Order>,
+    /// The time since the receiver has received anything, or was given an address.
+    pub(super) silent_for: Duration,
+    /// Applying the relay log would noticeably delay a promotion.
+    pub(super) is_lagging: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Launches the server. With an approval, its recovery truncates the binary log.
+    Launch(Option<Approval>),
+    EndForeign,
+    Terminate,
+    Kill,
+    Prepare,
+    /// Stops replication, and records why the copy is no longer the primary's.
+    RecordDamage(String),
+    Replay,
+    EndReaders,
+    Detach,
+    Attach(Source),
+    Reconnect {
+        acknowledges: bool,
+    },
+    AcknowledgeAgain,
+    Clone(Approval, String),
+}
+
+pub(super) struct Decision {
+    pub(super) step: Option<Step>,
+    pub(super) report: Report,
+}
+
+impl Decision {
+    fn taking(self, step: impl Into<Option<Step>>) -> Self {
+        Self { step: step.into(), ..self }
+    }
+}
+
+impl Facts<'_> {
+    fn report(&self, state: CopyState, detail: &str) -> Decision {
+        let copy = self.record.filter(|_| !matches!(self.server, Server::Empty)).map(Record::copy);
+        let mut report =
+            Report { state, copy, detail: (!detail.is_empty()).then(|| detail.to_owned()), ..Report::default() };
+        if let Server::Answering(Answer { seen, is_prepared: true, is_lagging, .. }) = self.server {
+            let has_fault = self.record.and_then(Record::fault).is_some();
+            let history = if has_fault { seen.applied.clone() } else { seen.history() };
+            (report.position, report.database, report.port) = (Some(history.position()), history.database(), seen.port);
+            report.ancestry = history.ancestry(None);
+            report.backlog = is_lagging.then(|| seen.status.number("Relay_Log_Space"));
+            if has_fault {
+                report.ancestry.origin = Origin::Unknown;
+            } else if self.record.is_some_and(|record| record.stage == Stage::Returned) {
+                report.ancestry.origin = Origin::OutsidePrimary;
+            }
+        }
+        Decision { step: None, report }
+    }
+
+    fn is_ordered(&self, rebuild: Rebuild) -> bool {
+        self.record.is_some_and(|record| rebuild == Rebuild::Replace(record.copy()))
+    }
+
+    /// The facts on which the gate decides about a copy with this report.
+    fn judge(
+        &self,
+        own: &Report,
+        (primary, rebuild): (&Upstream, Rebuild),
+        evidence: &Evidence,
+    ) -> hastmon_replica::Facts {
+        let end = Some(Position { generation: 0, offset: u64::MAX });
+        let theirs = Report {
+            position: end,
+            database: primary.database.clone(),
+            ancestry: evidence.primary.clone(),
+            ..Report::default()
+        };
+        let has_fault = self.record.and_then(Record::fault).is_some();
+        let is_unused = self.record.is_some_and(|record| record.stage == Stage::Unused)
+            && own.position == Some(Position::default());
+        hastmon_replica::Facts {
+            is_empty: is_unused || matches!(self.server, Server::Empty),
+            relation: if has_fault { Relation::Unknown } else { own.relation_to(&theirs) },
+            origin: own.ancestry.origin,
+            position: own.position,
+            has_left_set: rebuild != Rebuild::Forbidden,
+            has_room: self.has_room,
+            is_ordered: self.is_ordered(rebuild),
+        }
+    }
+
+    /// Clones the primary if the gate allows it.
+    fn rebuild(&self, state: CopyState, why: &str, target: (&Upstream, Rebuild), evidence: &Evidence) -> Decision {
+        let decision = self.report(state, why);
+        match authorize(Act::Clone, &self.judge(&decision.report, target, evidence), evidence) {
+            Ok(approval) => decision.taking(Step::Clone(approval, target.0.member.node.clone())),
+            Err(refusal) => {
+                let mut decision = self.report(state, &format!("{why}; {}", refusal.explain(self.resource, self.node)));
+                decision.report.refused = Some(refusal);
+                decision
+            }
+        }
+    }
+}
+
+pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Decision {
+    let target = if let Goal::Follow { primary, rebuild } = goal { Some((primary, *rebuild)) } else { None };
+    let decision = match (facts.server, target) {
+        (Server::Foreign, _) => {
+            facts.report(CopyState::Preparing, "the server runs outside hastmon").taking(Step::EndForeign)
+        }
+        (Server::Empty, Some(target)) => facts.rebuild(CopyState::Empty, "it has no data", target, evidence),
+        (Server::Empty, None) => facts.report(CopyState::Empty, ""),
+        (_, Some(target)) if facts.is_ordered(target.1) => {
+            facts.rebuild(CopyState::Preparing, "an operator wants it replaced", target, evidence)
+        }
+        (Server::Down { has_crashed, lasted, helper_age }, _) => {
+            let expects_successor = helper_age < HEARING_TIME || (evidence.has_spare && lasted < SUCCESSOR_WAIT);
+            launch(facts, has_crashed, expects_successor, target, evidence)
+        }
+        (Server::Ending, _) => facts.report(CopyState::Preparing, "waiting for the server to exit"),
+        (Server::Starting, _) => facts.report(CopyState::Preparing, "starting the server"),
+        (Server::Silent { error, hung_for }, _) => {
+            facts.report(CopyState::Failed, error).taking((hung_for >= RESTART_AFTER).then_some(Step::Kill))
+        }
+        (Server::Answering(answer), _) => decide_for_standby(goal, facts, &answer, evidence),
+    };
+    match (goal, facts.server) {
+        (Goal::Stop, Server::Silent { hung_for, .. }) if !hung_for.is_zero() => decision.taking(Step::Kill),
+        (Goal::Stop, Server::Starting | Server::Silent { .. } | Server::Answering(_)) => {
+            facts.report(CopyState::Preparing, "stopping the server").taking(Step::Terminate)
+        }
+        (Goal::Stop, Server::Foreign) => facts.report(CopyState::Down, "the server runs outside hastmon"),
+        (Goal::Observe | Goal::Lead { .. } | Goal::Stop, _) => decision.taking(None),
+        (Goal::Standby | Goal::Follow { .. }, _) => decision,
+    }
+}
+
+/// Truncation also drops acknowledged commits, so it needs proof that the primary has them. Without that proof, the server
+/// recovers all that it has, and is compared afterwards.
+fn launch(
+    facts: &Facts<'_>,
+    has_crashed: bool,
+    expects_successor: bool,
+    target: Option<(&Upstream, Rebuild)>,
+    evidence: &Evidence,
+) -> Decision {
+    let down = facts.report(CopyState::Down, "");
+    let Some(Record { promoted: Some(history), server, .. }) = facts.record.filter(|_| has_crashed) else {
+        return down.taking(Step::Launch(None));
+    };
+    // The end of the log is unknown before the recovery.
+    let position = Some(Position { generation: 0, offset: u64::MAX });
+    let own = Report {
+        position,
+        database: history.database(),
+        ancestry: history.ancestry(Some(*server)),
+        ..Report::default()
+    };
+    match target.map(|target| authorize(Act::Rewind, &facts.judge(&own, target, evidence), evidence)) {
+        Some(Ok(approval)) if approval.ground.is_lossless() => down.taking(Step::Launch(Some(approval))),
+        None | Some(Err(Refusal::Member)) if expects_successor => {
+            facts.report(CopyState::Down, "the server has ended as primary; its recovery waits for the next primary")
+        }
+        _ => down.taking(Step::Launch(None)),
+    }
+}
+
+fn decide_for_standby(goal: &Goal, facts: &Facts<'_>, answer: &Answer<'_>, evidence: &Evidence) -> Decision {
+    let seen = answer.seen;
+    let Some(record) = facts.record else {
+        return facts.report(CopyState::Preparing, "hastmon's record of the data is missing").taking(Step::Terminate);
+    };
+    if !answer.is_prepared {
+        return facts.report(CopyState::Preparing, "starting the server").taking(Step::Prepare);
+    }
+    if let (None, Some(damage)) = (&record.damage, seen.damage(record)) {
+        return facts.report(CopyState::Failed, &damage).taking(Step::RecordDamage(damage));
+    }
+    if let Some(fault) = record.fault() {
+        let Facts { resource, node, .. } = facts;
+        let mut decision = facts.report(
+            CopyState::Diverged,
+            &format!("{fault:.250}. To replace the copy, run on {node}: hastmonctl replica rebuild {resource}"),
+        );
+        decision.report.refused = Some(Refusal::OwnWrites(None));
+        return decision.taking(if record.damage.is_none() {
+            Some(Step::Replay)
+        } else {
+            seen.is_receiving().then_some(Step::Detach)
+        });
+    }
+    if !answer.is_replayed || (!seen.is_applying && (seen.has_backlog() || seen.is_receiving())) {
+        return facts.report(CopyState::Preparing, "its relay log is not applied yet").taking(Step::Replay);
+    }
+    match goal {
+        Goal::Follow { primary, rebuild } => follow(facts, answer, (primary, *rebuild), evidence),
+        Goal::Observe if answer.upstream.map(Receiver::Connected) == Some(seen.receiver) => {
+            facts.report(CopyState::Streaming, "")
+        }
+        Goal::Standby if seen.is_receiving() && answer.silent_for >= SILENCE => {
+            unattached(facts, answer, "").taking(Step::Detach)
+        }
+        Goal::Standby => unattached(facts, answer, "").taking(answer.is_lagging.then_some(Step::EndReaders)),
+        _ => facts.report(CopyState::Standby, ""),
+    }
+}
+
+fn unattached(facts: &Facts<'_>, answer: &Answer<'_>, detail: &str) -> Decision {
+    if answer.is_lagging {
+        facts.report(CopyState::Preparing, "applying its relay log")
+    } else {
+        facts.report(CopyState::Standby, detail)
+    }
+}
+
+fn follow(facts: &Facts<'_>, answer: &Answer<'_>, target: (&Upstream, Rebuild), evidence: &Evidence) -> Decision {
+    let (seen, primary, node) = (answer.seen, target.0, &target.0.member.node);
+    let connecting = match seen.status.text("Last_IO_Error") {
+        "" => unattached(facts, answer, &format!("connecting to {node}")),
+        error => unattached(facts, answer, &format!("cannot replicate from {node}: {error}")),
+    };
+    let Some((server, port)) = server_of(&evidence.primary).zip(primary.port) else { return connecting };
+    let is_attached = answer.upstream == Some(server) && seen.is_applying;
+    if !is_attached && (seen.is_receiving() || seen.has_backlog()) {
+        return connecting.taking(seen.is_receiving().then_some(Step::Detach));
+    }
+    if is_attached && seen.receiver == Receiver::LacksLog {
+        return facts.rebuild(
+            CopyState::Diverged,
+            &format!("{node} no longer has the binary log that it needs"),
+            target,
+            evidence,
+        );
+    }
+    if !is_attached && !facts.judge(&connecting.report, target, evidence).relation.is_contained() {
+        return facts.rebuild(CopyState::Diverged, &format!("it cannot follow {node}"), target, evidence);
+    }
+    let is_streaming = is_attached && seen.receiver == Receiver::Connected(server);
+    let decision = if is_streaming { facts.report(CopyState::Streaming, "") } else { connecting };
+    let Some(order) = answer.order else {
+        return decision.taking((seen.is_receiving() && answer.silent_for >= SILENCE).then_some(Step::Detach));
+    };
+    let acknowledges = order.chosen.as_deref() == Some(facts.node);
+    let is_stuck = !is_streaming && answer.silent_for >= NEXT_HOST_AFTER && !seen.has_backlog();
+    let step = if seen.is_receiving() && seen.acknowledges != acknowledges {
+        Some(Step::Reconnect { acknowledges })
+    } else if !order.admitted.contains(facts.node) {
+        None
+    } else if !is_attached || is_stuck {
+        let later = primary.hosts.iter().skip_while(|host| *host != seen.status.text("Master_Host")).nth(1);
+        let host = later.filter(|_| is_attached).or(primary.hosts.first());
+        host.map(|host| Step::Attach(Source { host: host.clone(), port, server, acknowledges }))
+    } else if !seen.is_receiving() {
+        (seen.status.number("Last_IO_Errno") == 0 || answer.silent_for >= SILENCE)
+            .then_some(Step::Reconnect { acknowledges })
+    } else {
+        (is_streaming && acknowledges && order.lacks_acknowledgement && !seen.has_backlog())
+            .then_some(Step::AcknowledgeAgain)
+    };
+    decision.taking(step)
+}

@@ -1,0 +1,235 @@
+//! The worker's side: promotes the standby, and ends all writes.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::client::{Error, Session, TOO_MANY_CONNECTIONS};
+use super::gtid::History;
+use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT, has_closed_log, process_in, remove_files};
+use super::observe::Observation;
+use super::record::{Record, Stage, new_server_id};
+use super::{accounts, events, launch, risks, standby, unit};
+use crate::program::{now, sleep};
+use crate::watch::Watch;
+use crate::{Part, PartState};
+
+/// The time for each statement of a stop. A primary whose replica does not answer is killed after it.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for a primary with a replica to end its sessions. A longer rollback is left to the next start.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time to wait for a killed server. One that hangs in a system call for longer runs no further instruction either.
+const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// A MariaDB server as a part. It counts as running while it is promoted.
+pub(super) struct Mariadb(pub(super) Instance);
+
+impl Mariadb {
+    /// The replica helper ends readers that use up the connections.
+    fn connect_to_standby(&self) -> Result<Session, Error> {
+        let until = now() + TIMEOUT;
+        loop {
+            match self.0.connect(standby::LONG_TIMEOUT) {
+                Err(error) if error.code == TOO_MANY_CONNECTIONS && now() < until => sleep(POLL_INTERVAL),
+                result => return result,
+            }
+        }
+    }
+
+    fn promote(&self) -> Result<(), String> {
+        let (instance, mut session) = (&self.0, self.connect_to_standby()?);
+        let record = instance.record()?;
+        standby::detach(&mut session)?;
+        // Only a forced promotion chooses a copy with a recorded fault.
+        if record.fault().is_none() {
+            let seen = Observation::read(&mut session, false)?;
+            seen.damage(&record).map_or(Ok(()), Err)?;
+            if seen.is_applying && instance.has(Mark::Replayed) {
+                standby::wait_until_applied(instance, &mut session, &seen.received)?;
+            } else {
+                standby::replay(instance, &mut session)?;
+            }
+        }
+        session.run("STOP SLAVE; RESET SLAVE ALL")?;
+        let mut history = Observation::read(&mut session, false)?.applied;
+        if history == History::default() {
+            history = history.with_unlogged_writes(new_server_id()?);
+            standby::set_history(&mut session, &history)?;
+        }
+        let (id, promoted) = (record.copy().0, Some(history));
+        instance.save(&Record {
+            id,
+            promoted,
+            stage: Stage::Logged,
+            node: record.node,
+            server: record.server,
+            ..Record::default()
+        })?;
+        if let Err(error) = events::take_over(&mut session) {
+            eprintln!("scheduled events may stay disabled; see SHOW EVENTS: {}", error.text);
+            session = self.connect_to_standby()?;
+        }
+        instance.write(Mark::Promoted, "")?;
+        session.run("SET GLOBAL rpl_semi_sync_master_enabled = 1; SET GLOBAL read_only = 0")?;
+        if instance.has(Mark::RunsEvents)
+            && let Err(error) = session.run("SET GLOBAL event_scheduler = ON")
+        {
+            eprintln!("scheduled events do not run: {}", error.text);
+        }
+        instance.write(Mark::Writable, "")
+    }
+
+    /// Shuts the server down, and returns once it has closed its binary log. It then still writes its caches to disk.
+    fn shut_down(&self, within: Duration) -> Result<(), String> {
+        let (instance, mut until) = (&self.0, now() + within);
+        let mut session = instance.connect(DRAIN_TIMEOUT.min(within / 4))?;
+        if Observation::read(&mut session, true)?.waits {
+            // A shutdown releases the commits that wait for the replica, so they must finish first.
+            session.run("BACKUP STAGE START; BACKUP STAGE BLOCK_COMMIT")?;
+            until = until.min(now() + HANDOVER_TIMEOUT);
+        }
+        instance.write(Mark::Ending, "")?;
+        // The shutdown ends this session too.
+        let _ = session.run("SHUTDOWN WAIT FOR ALL SLAVES");
+        while instance.server().main()?.is_some() && !has_closed_log(&instance.line.data) {
+            if now() > until {
+                return Err("its shutdown takes too long".to_owned());
+            }
+            sleep(POLL_INTERVAL);
+        }
+        instance.remove(Mark::Promoted)
+    }
+}
+
+impl Part for Mariadb {
+    fn check(&self) -> Result<(), String> {
+        launch::check(&self.0.line).map(drop)
+    }
+
+    /// The replica reports all other faults.
+    fn check_can_start(&self) -> Result<(), String> {
+        self.0.line.program("mariadb").map(drop)
+    }
+
+    fn warning(&self) -> Option<String> {
+        let line = &self.0.line;
+        line.act(|data| Ok(process_in(data))).ok()??;
+        let mut session = line.log_in(line.load().ok()?.socket(), TIMEOUT).ok()?;
+        let found = [risks::unsafe_tables(&mut session), risks::unsafe_accounts(&mut session)];
+        let texts = found.into_iter().filter_map(|risk| risk.unwrap_or_else(|error| Some(error.text)));
+        texts.reduce(|one, other| format!("{one}. Also, {other}"))
+    }
+
+    fn start(&self) -> Result<(), String> {
+        let _lock = self.0.lock()?;
+        if self.0.server().main()?.is_none() || self.0.has(Mark::Ending) || !self.0.has(Mark::Prepared) {
+            return Err("the server is not running, so there is nothing to promote".to_owned());
+        }
+        if self.0.has(Mark::Writable) { Ok(()) } else { self.promote() }
+    }
+
+    fn is_server(&self) -> bool {
+        true
+    }
+
+    fn stop(&self, within: Duration) -> Result<(), String> {
+        if self.0.may_be_writable()
+            && let Err(why) = self.shut_down(within * 3 / 4)
+            && self.0.may_be_writable()
+        {
+            eprintln!("MariaDB is KILLED, which loses no commit, because it cannot be stopped cleanly: {why}");
+        }
+        self.kill(within / 4)
+    }
+
+    fn kill(&self, within: Duration) -> Result<(), String> {
+        if !self.0.has(Mark::Promoted) {
+            return Ok(());
+        }
+        if let Some(main) = self.0.server().main()? {
+            match rustix::process::kill_process(main, Signal::KILL) {
+                Ok(()) | Err(rustix::io::Errno::SRCH) => {}
+                Err(error) => return Err(format!("cannot kill the server: {error}")),
+            }
+            // A full /run must not make the stop fail.
+            let _ = self.0.write(Mark::Ending, "");
+            let until = now() + EXIT_TIMEOUT.min(within / 2);
+            while self.0.server().main()? == Some(main) && now() < until {
+                sleep(POLL_INTERVAL);
+            }
+        }
+        self.0.remove(Mark::Promoted)
+    }
+
+    fn cut_off(&self, _is_late: bool) {
+        if self.0.has(Mark::Promoted) {
+            self.0.server().signal(Signal::KILL);
+        }
+    }
+
+    /// The state, from files under /run alone. The replica detects a server that hangs.
+    fn status(&self) -> PartState {
+        match self.0.server().main() {
+            _ if !self.0.has(Mark::Promoted) => PartState::Stopped,
+            Ok(None) => PartState::Stopped,
+            Ok(Some(_)) if self.0.has(Mark::Writable) && !self.0.has(Mark::Ending) => PartState::Running,
+            Ok(Some(_)) => PartState::Unclear("a promotion or a stop of the server has not finished".to_owned()),
+            Err(why) => PartState::Unclear(why),
+        }
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        let has_died = self.0.has(Mark::Promoted) && self.0.server().main() == Ok(None);
+        has_died.then(|| format!("the server has exited; last message: {}", self.0.last_errors()))
+    }
+
+    fn watch(&self, runs: bool) -> Watch {
+        #[cfg(target_os = "linux")]
+        let mut watch = crate::role_signal::RoleSignal::new(&self.0.directory).watch(runs);
+        #[cfg(not(target_os = "linux"))]
+        let mut watch = Watch::default();
+        watch.triggers.extend(self.0.server().exit_trigger().filter(|_| runs));
+        watch
+    }
+
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        let (instance, line) = (&self.0, &self.0.line);
+        let settings = line.load()?;
+        let (_lock, has_unit) = (instance.lock()?, unit::serves(line, &settings));
+        if instance.server().main()?.is_some() && !instance.has(Mark::Ending) {
+            let mut session = instance.connect(TIMEOUT)?;
+            session.run("SET GLOBAL rpl_semi_sync_master_enabled = 0")?;
+            accounts::remove_all(&mut session)?;
+            if has_unit {
+                let stage = Stage::GivenBack(Observation::read(&mut session, true)?.applied);
+                instance.save(&Record { stage, promoted: None, ..instance.record()? })?;
+            }
+        }
+        let mut notes = Vec::new();
+        if has_unit {
+            // The mark only spares a repeated call the login.
+            let _ = instance.write(Mark::Ending, "");
+            instance.server().signal(Signal::TERM);
+            while !instance.server().is_gone()? {
+                sleep(POLL_INTERVAL);
+            }
+            // Crash recovery would need the binary log.
+            line.act(|data| if has_closed_log(data) { remove_files(data, "hastmon-") } else { Ok(()) })?;
+            instance.remove_marks()?;
+            unit::give_back()?;
+            notes.push("MariaDB was restarted, and now runs under mariadb.service".to_owned());
+        } else {
+            notes.push(
+                "MariaDB keeps running, but nothing starts it at boot: shut it down, and start it as a service"
+                    .to_owned(),
+            );
+        }
+        if settings.listens_on_loopback() {
+            notes.push(
+                "without hastmon, MariaDB listens only on the loopback address: change bind-address for other clients"
+                    .to_owned(),
+            );
+        }
+        Ok(notes)
+    }
+}

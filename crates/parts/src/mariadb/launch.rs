@@ -1,0 +1,188 @@
+//! Takes a data directory over, and launches its server as a standby.
+
+use std::fs;
+use std::os::unix::fs::lchown;
+use std::path::Path;
+use std::time::Duration;
+
+use hastmon_replica::Approval;
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+
+use super::instance::{
+    Instance, Mark, TIMEOUT, data_entries, first_errors, log_files, process_in, read_record, remove_files,
+};
+use super::record::{Record, Stage, new_server_id};
+use super::relay::RELAY_LOG;
+use super::settings::{Line, Settings};
+use super::{risks, unit};
+use crate::files::{self, Replace, replace_file};
+use crate::job::Job;
+use crate::program::{run, sleep};
+
+/// The limit of open files in MariaDB's own unit.
+const OPEN_FILES: u64 = 32768;
+/// The interval for polling a server that starts or exits.
+const WAIT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Fails unless hastmon can run and clone this server. Changes nothing.
+pub(super) fn check(line: &Line) -> Result<Settings, String> {
+    let settings = line.load()?;
+    settings.check(&line.data)?;
+    for name in ["mariadb", "mariadb-backup", "mbstream"] {
+        line.program(name)?;
+    }
+    let (shown, configured) = (line.data.display(), settings.datadir().display());
+    if !line.data.is_dir() && !settings.has_datadir(&line.data) {
+        return Err(format!("{shown} does not exist, and MariaDB's datadir is {configured}: correct the path"));
+    }
+    let (entries, record, process) =
+        line.act(|data| Ok((data_entries(data)?, read_record(data)?, process_in(data))))?;
+    if entries.iter().any(|name| name == "mysql.ibd") {
+        return Err(format!("{shown} has the data of MySQL, which hastmon cannot replicate: put it on DRBD instead"));
+    }
+    if record.is_none()
+        && !entries.is_empty()
+        && !entries.iter().any(|name| name == "ibdata1" || name == "aria_log_control")
+    {
+        return Err(format!("{shown} is neither empty nor a data directory of MariaDB: correct the path"));
+    }
+    if record.is_none() && process.is_some() {
+        let mut session = line.log_in(settings.socket(), TIMEOUT)?;
+        risks::unsafe_tables(&mut session)?.map_or(Ok(()), Err)?;
+        if session.rows("SHOW ALL SLAVES STATUS")?.iter().any(|source| source.text("Slave_IO_Running") != "No") {
+            return Err(
+                "the server is a replica, and hastmon would end that. Run in MariaDB: STOP ALL SLAVES".to_owned()
+            );
+        }
+        test_options(line, &settings)?.map_or(Ok(()), Err)?;
+    }
+    Ok(settings)
+}
+
+/// The server's complaint about its options, if any. The test reads no data.
+pub(super) fn test_options(line: &Line, settings: &Settings) -> Result<Option<String>, String> {
+    for name in ["ssl_cert", "ssl_key", "ssl_ca", "init_file", "tmpdir", "secure_file_priv"] {
+        for path in settings.values.text(name).split(':').filter(|path| !path.is_empty()) {
+            if let Err(error) = line.act(|data| Ok(rustix::fs::access(data.join(path), rustix::fs::Access::READ_OK)))? {
+                return Ok(Some(format!("{name}: cannot read {path}: {error}")));
+            }
+        }
+    }
+    let mut command = line.tool("mariadbd")?;
+    command
+        .args(line.defaults())
+        .args(["--help", "--verbose", "--skip-log-bin", "--skip-log-error", "--datadir"])
+        .arg(&line.data);
+    let ran = run(&mut command, Some(crate::audit::START_TIMEOUT)).map_err(|error| error.to_string())?;
+    ran.status.ok_or("mariadbd --help has not ended in time")?;
+    Ok((!ran.succeeded()).then(|| first_errors(&ran.errors)))
+}
+
+/// Shuts down a server that hastmon has not launched. One that it has never managed must pass the checks first.
+pub(super) fn end_foreign(line: &Line) -> Result<(), String> {
+    if line.act(read_record)?.is_none() {
+        check(line).map_err(|why| format!("the server is left running outside hastmon: {why}"))?;
+    }
+    let find = || line.act(|data| Ok(process_in(data)));
+    let Some(process) = find()? else { return Ok(()) };
+    kill_process(process, Signal::TERM).map_err(|error| format!("cannot stop the server: {error}"))?;
+    while find()? == Some(process) {
+        sleep(WAIT_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Creates an empty file under the usual name of InnoDB's temporary file, which hastmon's server does not use. Any other
+/// server removes that file, and so reveals that the data may have changed without a binary log.
+pub(super) fn seal(line: &Line, settings: &Settings) -> Result<(), String> {
+    line.act(|data| replace_file(&data.join(settings.temporary_file().0), "", Replace::DURABLE))
+}
+
+/// Launches the server, and waits until it accepts connections. With `truncation`, its crash recovery drops the
+/// transactions that were not committed yet.
+pub(super) fn launch(instance: &Instance, truncation: Option<Approval>) -> Result<(), String> {
+    let (line, server) = (&instance.line, instance.server());
+    let settings = if line.act(read_record)?.is_some() { line.load()? } else { check(line)? };
+    settings.check(&line.data)?;
+    server.kill(TIMEOUT)?;
+    if unit::serves(line, &settings) {
+        unit::take_over(instance)?;
+    }
+    let (id, truncates) = record_launch(instance, &settings, truncation)?;
+    instance.remove_marks()?;
+    instance.write(Mark::Socket, settings.socket())?;
+    instance.write(Mark::ErrorLog, settings.values.text("log_error"))?;
+    if settings.values.is_on("event_scheduler") {
+        instance.write(Mark::RunsEvents, "")?;
+    }
+    let account = line.account()?;
+    if settings.socket().starts_with("/run/mysqld/") && fs::create_dir("/run/mysqld").is_ok() {
+        lchown("/run/mysqld", Some(account.uid), Some(account.gid)).map_err(|error| format!("/run/mysqld: {error}"))?;
+    }
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = OPEN_FILES.min(limit.maximum.unwrap_or(u64::MAX));
+    // The server adapts to a lower limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|soft| soft.max(wanted)), ..limit });
+    let mut argv = vec![line.program("mariadbd")?.display().to_string()];
+    argv.extend(settings.arguments(line));
+    argv.extend([
+        format!("--server-id={id}"),
+        format!("--init-rpl-role={}", if truncates { "SLAVE" } else { "MASTER" }),
+    ]);
+    let mut child = server.launch(&argv, Some(&account), |command| _ = command.env_remove("NOTIFY_SOCKET"))?;
+    let exit = Job::start(move || child.wait().map_err(|error| error.to_string()));
+    while exit.result(WAIT_INTERVAL).is_none() {
+        if Path::new(settings.socket()).exists()
+            && instance.connect(TIMEOUT).err().is_none_or(|error| error.is_answer())
+        {
+            return Ok(());
+        }
+    }
+    Err(format!("the server does not start: {}", instance.last_errors()))
+}
+
+/// Prepares the files for a launch. Returns the new server ID, and whether the truncation still applies.
+fn record_launch(
+    instance: &Instance,
+    settings: &Settings,
+    truncation: Option<Approval>,
+) -> Result<(u32, bool), String> {
+    let line = &instance.line;
+    let is_sealed =
+        line.act(|data| Ok(data.join(settings.temporary_file().0).metadata().is_ok_and(|file| file.len() == 0)))?;
+    let mut record = match line.act(read_record)? {
+        Some(record) if is_sealed || matches!(record.stage, Stage::GivenBack(_)) => record,
+        old => {
+            if old.is_some() {
+                eprintln!(
+                    "a server has run on {} without hastmon, so the data counts as a new database",
+                    line.data.display()
+                );
+            }
+            Record::new(&instance.node, Stage::Outside)?
+        }
+    };
+    let was_promoted = record.promoted.take().is_some();
+    let truncates = was_promoted && truncation.is_some();
+    if truncates || record.node != instance.node {
+        (record.id, record.node) = (super::record::random()?, instance.node.clone());
+    }
+    line.act(|data| {
+        if was_promoted {
+            remove_files(data, RELAY_LOG)?;
+        }
+        // The server does not sync these files, so a power loss can leave them unreadable.
+        for name in ["hastmon-source.info", "hastmon-relay.info"] {
+            files::remove(&data.join(name))?;
+        }
+        let index: Vec<String> = log_files(data, RELAY_LOG)?.iter().map(|name| format!("./{name}\n")).collect();
+        replace_file(&data.join("hastmon-relay.index"), index.concat(), Replace::UNSYNCED)
+    })?;
+    record.server = new_server_id()?;
+    record.standbys.push(record.server);
+    instance.save(&record)?;
+    if !is_sealed {
+        seal(line, settings)?;
+    }
+    Ok((record.server, truncates))
+}

@@ -1,0 +1,104 @@
+//! Reads the state of a running server. None of these queries waits behind a commit that waits for a replica.
+
+use super::client::{Error, Row, Session};
+use super::gtid::History;
+use super::record::Record;
+use super::settings::GUARDED;
+
+/// The primary cannot send the log from the replica's position.
+const LOG_UNAVAILABLE: u64 = 1236;
+
+/// The state of a replica's receiver, which MariaDB calls the I/O thread.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Receiver {
+    #[default]
+    Stopped,
+    Connecting,
+    /// Connected to the server with this ID.
+    Connected(u64),
+    /// The primary no longer has the log that the replica needs.
+    LacksLog,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observation {
+    pub(super) server: u32,
+    pub(super) port: Option<u16>,
+    /// The transactions in the binary log.
+    pub(super) applied: History,
+    /// The last complete transactions in the relay log.
+    pub(super) received: History,
+    pub(super) receiver: Receiver,
+    pub(super) is_applying: bool,
+    pub(super) is_read_only: bool,
+    /// Commits wait for a replica.
+    pub(super) waits: bool,
+    /// The receiver acknowledges commits.
+    pub(super) acknowledges: bool,
+    /// The replication status of a standby, or the counters of semi-synchronous replication on a primary.
+    pub(super) status: Row,
+    /// The statements that restore guarded settings.
+    pub(super) corrections: Vec<String>,
+    /// For a primary without a replica: a time before the beginning of every running statement.
+    pub(super) oldest_statement: Option<std::time::Duration>,
+}
+
+impl Observation {
+    pub(super) fn read(session: &mut Session, is_primary: bool) -> Result<Self, Error> {
+        let status = if is_primary {
+            session.variables("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master%'")?
+        } else {
+            let all = session.rows("SHOW ALL SLAVES STATUS")?;
+            all.into_iter().find(|row| row.text("Connection_name").is_empty()).unwrap_or_default()
+        };
+        let guarded = GUARDED.map(|(name, value)| format!("@@global.{name} = {value} AS {name}")).join(", ");
+        let row = session.row(&format!(
+            "SELECT @@global.server_id AS server, @@port AS port, @@read_only AS read_only, @@rpl_semi_sync_master_enabled AS waits, \
+             @@rpl_semi_sync_slave_enabled AS acknowledges, @@gtid_binlog_state AS history, {guarded}"
+        ))?;
+        let receiver = match status.text("Slave_IO_Running") {
+            "Yes" => Receiver::Connected(status.number("Master_Server_Id")),
+            "No" if status.number("Last_IO_Errno") == LOG_UNAVAILABLE => Receiver::LacksLog,
+            "No" | "" => Receiver::Stopped,
+            _ => Receiver::Connecting,
+        };
+        let changed = GUARDED.iter().filter(|(name, _)| !row.is_on(name));
+        Ok(Self {
+            server: row.text("server").parse().unwrap_or_default(),
+            port: row.text("port").parse().ok(),
+            applied: History::parse(row.text("history"))?,
+            received: History::parse(status.text("Gtid_IO_Pos"))?,
+            receiver,
+            is_applying: status.is_on("Slave_SQL_Running"),
+            is_read_only: !["0", "OFF"].contains(&row.text("read_only")),
+            waits: row.is_on("waits"),
+            acknowledges: row.is_on("acknowledges"),
+            corrections: changed.map(|(name, value)| format!("SET GLOBAL {name} = {value}")).collect(),
+            status,
+            oldest_statement: None,
+        })
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.applied.has_all(&self.received)
+    }
+
+    pub(super) const fn is_receiving(&self) -> bool {
+        matches!(self.receiver, Receiver::Connecting | Receiver::Connected(_))
+    }
+
+    /// The history that the copy has once it has applied its relay log.
+    pub(super) fn history(&self) -> History {
+        self.applied.clone().joined(&self.received)
+    }
+
+    /// Why the data of a standby is not what the primary has sent.
+    pub(super) fn damage(&self, record: &Record) -> Option<String> {
+        if record.standbys.iter().any(|server| self.applied.has_writer(*server)) {
+            return Some("an account with READ_ONLY ADMIN, such as root, has written to this replica".to_owned());
+        }
+        let (name, _) =
+            self.status.0.iter().find(|(name, value)| name.starts_with("Replicate_") && !value.is_empty())?;
+        Some(format!("the filter {} was set on this replica, so it may lack changes", name.to_lowercase()))
+    }
+}

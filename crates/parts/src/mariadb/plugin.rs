@@ -1,0 +1,91 @@
+//! Connects the `mariadb` line to the rest of hastmon.
+
+use std::path::Path;
+
+use hastmon_replica::Replica;
+
+use super::hooks::Mariadb;
+use super::instance::{Instance, read_record};
+use super::replica::MariadbReplica;
+use super::settings::{Line, is_same_directory};
+use crate::Part;
+use crate::disk::DiskWatch;
+use crate::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::process::Launcher;
+use crate::replica::ReplicaSetup;
+
+pub(crate) struct MariadbPlugin<'a> {
+    /// The data directory.
+    pub(crate) path: &'a str,
+    pub(crate) options: &'a [(String, String)],
+}
+
+impl MariadbPlugin<'_> {
+    fn line(&self) -> Line {
+        Line::new(self.path, self.options)
+    }
+}
+
+impl Plugin for MariadbPlugin<'_> {
+    fn hooks(&self, resource: &str, node: &str, launcher: Launcher) -> Result<Box<dyn Part>, String> {
+        Ok(Box::new(Mariadb(Instance::new(self.line(), resource, node, launcher))))
+    }
+
+    fn replica(&self, setup: ReplicaSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String> {
+        // Elsewhere, a thread cannot act as the server's user without affecting the other threads.
+        if !cfg!(target_os = "linux") {
+            return Err("MariaDB is replicated only on Linux".to_owned());
+        }
+        setup.password.as_ref().ok_or("the replication password is derived from the cluster's secret: set `secret`")?;
+        Ok(Box::new(MariadbReplica::new(self.line(), setup, disk)))
+    }
+
+    fn supervision(&self) -> Supervision {
+        Supervision { covers_stuck_steps: true, ends_with_host: true }
+    }
+
+    fn planned_changes(&self) -> Vec<String> {
+        let line = self.line();
+        let (Ok(None), Ok(settings)) = (line.act(read_record), line.load()) else { return Vec::new() };
+        let mut changes = vec![
+            "restart MariaDB once, run it in place of mariadb.service, and add a database and accounts named hastmon"
+                .to_owned(),
+        ];
+        if settings.listens_on_loopback() {
+            changes.push(format!(
+                "make MariaDB listen on port {} of all addresses, because replicas cannot reach its bind-address",
+                settings.port()
+            ));
+        }
+        if settings.values.0.contains_key("log_bin") {
+            changes.push(
+                "begin a new binary log, hastmon-bin, so other readers of the present one need a new copy".to_owned(),
+            );
+        }
+        changes
+    }
+
+    fn exposure(&self) -> Option<&'static str> {
+        let advice = "is not encrypted: set ssl_cert and ssl_key in MariaDB's option files on each data node";
+        (!self.line().load().ok()?.has_tls()).then_some(advice)
+    }
+
+    fn move_fault(&self, to: &str) -> Option<String> {
+        let from = self.path;
+        let moves_data = Path::new(from).join("mysql").exists() && !is_same_directory(Path::new(from), Path::new(to));
+        moves_data.then(|| {
+            format!("the data is in {from}, not in {to}. Correct the path, or move the data of one standby at a time, with hastmonctl reload")
+        })
+    }
+
+    fn advice(&self) -> Advice {
+        let preparation =
+            "Install mariadb-server and mariadb-backup on each data node, and keep the database on one of them";
+        Advice { is_storage: false, preparation, needs_init: false }
+    }
+
+    /// The first start itself tells a used database from an unused one.
+    fn survey(&self, _: bool) -> Result<Survey, String> {
+        Ok(Survey { port: self.line().load().ok().map(|settings| settings.port()), obstacle: None, contents: None })
+    }
+}

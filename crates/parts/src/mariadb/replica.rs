@@ -1,0 +1,363 @@
+//! Observes the copy, takes the steps that `decide` chooses, and reports. All that can wait for the server runs in threads.
+
+mod action;
+mod primary;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
+
+use self::action::Actions;
+use self::primary::Primary;
+use super::audit::{self, Extras};
+use super::client::{DENIED, Error, Session};
+use super::clone::kept_data;
+use super::decide::{Answer, Decision, Facts, RESTART_AFTER, SILENCE, Server, Step, decide};
+use super::gtid::{History, server_of};
+use super::instance::{Instance, Mark, OWN_DIRECTORY, TIMEOUT, data_entries, has_closed_log, process_in, read_record};
+use super::link::{Order, Status, Uplink, locked};
+use super::observe::Observation;
+use super::record::Record;
+use super::settings::Line;
+use super::standby;
+use crate::audit::Auditor;
+use crate::disk::{DiskWatch, Layout};
+use crate::job::Job;
+use crate::kept::{KeptData, size_of};
+use crate::program::now;
+use crate::replica::ReplicaSetup;
+use crate::role_signal::RoleSignal;
+use crate::unchanged::Unchanged;
+
+const LAYOUT: Layout = Layout { places: |data| vec![data.to_owned()], test_file: ".hastmon-disk-test" };
+/// How long a step waits for the server's answer.
+const ANSWER_WAIT: Duration = Duration::from_millis(500);
+/// The time between two steps while all is well, and between two failed logins.
+const IDLE_INTERVAL: Duration = Duration::from_millis(450);
+/// A standby lags if it has not applied what it had received this long ago.
+const MAX_LAG: Duration = Duration::from_secs(2);
+
+/// The result of one query of the server.
+struct Reading {
+    session: Session,
+    seen: Observation,
+    /// The marks from before the query.
+    is_primary: bool,
+    is_prepared: bool,
+    is_replayed: bool,
+}
+
+/// The state that ends with a server process.
+#[derive(Default)]
+struct Running {
+    process: Option<rustix::process::Pid>,
+    session: Option<Session>,
+    query: Option<Job<Result<Reading, Error>>>,
+    error: Option<(Duration, Error)>,
+    /// Since when a query has been unanswered.
+    asked_at: Option<Duration>,
+    last: Option<Report>,
+    primary: Option<Primary>,
+    uplink: Option<Uplink>,
+    order: Option<Order>,
+    traffic: Unchanged<[u64; 2]>,
+    /// Transactions that are not applied yet, and when they were received.
+    unapplied: Option<(History, Duration)>,
+}
+
+/// This node's copy of a MariaDB database.
+pub(super) struct MariadbReplica {
+    instance: Instance,
+    setup: ReplicaSetup,
+    evidence: Evidence,
+    running: Running,
+    actions: Actions,
+    auditor: Auditor,
+    extras: Arc<Mutex<Extras>>,
+    disk: DiskWatch,
+    kept: KeptData,
+    role: RoleSignal,
+    began: Duration,
+    /// When a server last started or ended.
+    changed_at: Duration,
+    idle_until: Duration,
+}
+
+impl Replica for MariadbReplica {
+    fn step(&mut self, goal: &Goal) -> Report {
+        let report = self.try_step(goal).unwrap_or_else(|why| Report {
+            state: CopyState::Failed,
+            detail: Some(why),
+            ..Report::default()
+        });
+        let is_primary = report.state == CopyState::Writable;
+        let is_prepared = !is_primary || report.leader.is_some();
+        // The auditor's test of the other nodes' ports does not log in. MariaDB would log each, and then block this host.
+        let mut report = self.auditor.complete((report, is_prepared), &Evidence::default(), |memory| {
+            let (instance, setup, extras) = (self.instance.clone(), self.setup.clone(), Arc::clone(&self.extras));
+            let ports = self.evidence.ports.clone();
+            locked(&extras).set_goal(goal);
+            move || audit::sample(&instance, (&setup, &ports), &extras, memory)
+        });
+        locked(&self.extras).complete(&mut report, &self.evidence.ports);
+        if let Some(primary) = &self.running.primary {
+            report.audit.findings.extend(primary.finding());
+        }
+        let report = self.disk.complete(report);
+        self.role.update(&report);
+        let is_settled = match &self.running.primary {
+            Some(primary) => is_primary && primary.is_settled(),
+            None => {
+                matches!(report.state, CopyState::Streaming | CopyState::Standby | CopyState::Diverged)
+                    && !self.actions.is_busy()
+            }
+        };
+        self.idle_until = if is_settled && !report.audit.is_pending { now() + IDLE_INTERVAL } else { Duration::ZERO };
+        report
+    }
+
+    fn set_evidence(&mut self, evidence: &Evidence) {
+        self.evidence.clone_from(evidence);
+    }
+
+    fn is_idle(&mut self) -> bool {
+        let is_heard =
+            self.running.uplink.as_ref().is_none_or(|uplink| uplink.order(SILENCE / 2) == self.running.order);
+        now() < self.idle_until && is_heard && self.disk.is_sound()
+    }
+}
+
+impl MariadbReplica {
+    pub(super) fn new(line: Line, setup: ReplicaSetup, disk: DiskWatch) -> Self {
+        let instance = Instance::new(line, &setup.resource, &setup.node, setup.launcher);
+        Self {
+            evidence: Evidence::default(),
+            running: Running::default(),
+            actions: Actions::default(),
+            auditor: Auditor::new(&setup),
+            extras: Arc::default(),
+            kept: kept_data(&instance.line.data),
+            role: RoleSignal::new(&instance.directory),
+            began: now(),
+            changed_at: now(),
+            idle_until: Duration::ZERO,
+            instance,
+            setup,
+            disk,
+        }
+    }
+
+    fn try_step(&mut self, goal: &Goal) -> Result<Report, String> {
+        // A decision must rest on facts from after the last action.
+        if self.running.query.is_none() {
+            self.actions.collect();
+            self.running.primary.iter_mut().for_each(Primary::collect);
+        }
+        let process = self.instance.server().main()?;
+        if self.running.process != process {
+            (self.running, self.changed_at) = (Running { process, ..Running::default() }, now());
+        }
+        let is_ending = self.instance.has(Mark::Ending);
+        let reading =
+            if process.is_some() && !is_ending && !self.actions.is_launching() { self.read(goal) } else { None };
+        let (disk, kept) = (&self.disk, &mut self.kept);
+        let (record, kept) = self.instance.line.act(|data| {
+            disk.set_running(LAYOUT, data, process.is_some());
+            Ok((read_record(data)?, kept.maintain()))
+        })?;
+        let record = record.as_ref();
+        let report = match reading {
+            Some(reading) => self.step_answering(goal, record, reading)?,
+            None if process.is_none() => self.act(goal, record, self.examine_directory(record)?),
+            None if is_ending => {
+                (self.running.query, self.running.primary) = (None, None);
+                self.act(goal, record, Server::Ending)
+            }
+            None => self.step_silent(goal, record),
+        };
+        Ok(Report { kept, ..report })
+    }
+
+    fn examine_directory(&self, record: Option<&Record>) -> Result<Server<'static>, String> {
+        let line = &self.instance.line;
+        let (entries, process, is_clean) =
+            line.act(|data| Ok((data_entries(data)?, process_in(data), has_closed_log(data))))?;
+        if entries.is_empty() || record.is_some_and(Record::is_rebuilding) {
+            crate::postgresql::mounts::check_listed(&line.data.canonicalize().unwrap_or_else(|_| line.data.clone()))?;
+            return Ok(Server::Empty);
+        }
+        let down =
+            Server::Down { has_crashed: !is_clean, lasted: now() - self.changed_at, helper_age: now() - self.began };
+        Ok(if process.is_some() { Server::Foreign } else { down })
+    }
+
+    fn read(&mut self, goal: &Goal) -> Option<Reading> {
+        let running = &mut self.running;
+        if running.query.is_none() && running.error.as_ref().is_none_or(|(at, _)| now() >= *at + IDLE_INTERVAL) {
+            let (instance, session, goal) = (self.instance.clone(), running.session.take(), goal.clone());
+            running.query = Some(Job::start(move || Ok(query(&instance, session, &goal))));
+            running.asked_at.get_or_insert_with(now);
+        }
+        let result = Job::finish(&mut running.query, ANSWER_WAIT)?.unwrap_or_else(|why| Err(why.into()));
+        running.error = result.as_ref().err().map(|error| (now(), error.clone()));
+        result.ok().inspect(|_| running.asked_at = None)
+    }
+
+    fn step_silent(&mut self, goal: &Goal, record: Option<&Record>) -> Report {
+        let error = self.running.error.clone().map(|(_, error)| error);
+        let is_refused = error.as_ref().is_some_and(Error::is_answer);
+        let error = error.map_or_else(|| "the server does not answer".to_owned(), String::from);
+        if !self.instance.has(Mark::Prepared) && !is_refused {
+            return self.act(goal, record, Server::Starting);
+        }
+        let lasted = self.running.asked_at.map_or(Duration::ZERO, |at| now() - at);
+        let last =
+            self.running.last.clone().unwrap_or_else(|| Report { state: CopyState::Preparing, ..Report::default() });
+        if self.instance.has(Mark::Promoted) {
+            // A server that refuses hastmon still serves its clients. Without a spare, a restart is the last resort.
+            let hangs = !is_refused && lasted >= if self.evidence.has_spare { TIMEOUT } else { RESTART_AFTER };
+            let state = if hangs { CopyState::Failed } else { last.state };
+            // The last proof may be for another goal.
+            let leader =
+                last.leader.clone().map(|leader| hastmon_replica::LeaderReport { waits_since: None, ..leader });
+            return Report { state, leader, detail: (lasted >= TIMEOUT / 2).then_some(error), ..last };
+        }
+        if lasted < TIMEOUT {
+            return last;
+        }
+        self.act(
+            goal,
+            record,
+            Server::Silent { error: &error, hung_for: if is_refused { Duration::ZERO } else { lasted } },
+        )
+    }
+
+    fn step_answering(&mut self, goal: &Goal, record: Option<&Record>, reading: Reading) -> Result<Report, String> {
+        self.instance.server().maintain_log();
+        let report = if reading.is_primary {
+            self.running.uplink = None;
+            let primary = match &mut self.running.primary {
+                Some(primary) => primary,
+                none => none.insert(Primary::new(&self.instance, &self.setup, reading.seen.server)?),
+            };
+            let copy = record.map(Record::copy).or(self.running.last.as_ref().and_then(|last| last.copy));
+            Report { copy, ..primary.step(goal, &reading.seen) }
+        } else if let Some(last) =
+            self.running.last.as_ref().filter(|_| matches!(goal, Goal::Lead { .. }) && self.instance.is_locked())
+        {
+            // The worker is promoting the server, whose state is inconsistent meanwhile.
+            last.clone()
+        } else {
+            self.step_standby(goal, record, &reading)
+        };
+        (self.running.session, self.running.last) = (Some(reading.session), Some(report.clone()));
+        Ok(report)
+    }
+
+    fn step_standby(&mut self, goal: &Goal, record: Option<&Record>, reading: &Reading) -> Report {
+        let (running, seen) = (&mut self.running, &reading.seen);
+        match (goal, server_of(&self.evidence.primary)) {
+            (Goal::Follow { primary, .. }, Some(server)) => {
+                running.uplink.take_if(|uplink| uplink.server != server);
+                running.uplink.get_or_insert_with(|| {
+                    Uplink::new(self.setup.channel.clone(), primary.member.node.clone(), server)
+                });
+            }
+            (Goal::Observe, _) => {}
+            _ => running.uplink = None,
+        }
+        let order = running.uplink.as_ref().and_then(|uplink| uplink.order(SILENCE));
+        running.unapplied.take_if(|(received, _)| seen.applied.has_all(received) || !seen.has_backlog());
+        let received_at = running.unapplied.get_or_insert_with(|| (seen.received.clone(), now())).1;
+        let was_busy = self.actions.is_busy();
+        if was_busy {
+            running.traffic = Unchanged::default();
+        }
+        let answer = Answer {
+            seen,
+            is_prepared: reading.is_prepared,
+            is_replayed: reading.is_replayed && self.instance.has(Mark::Replayed),
+            upstream: self.instance.read(Mark::Upstream).parse().ok(),
+            order: order.as_ref(),
+            silent_for: running
+                .traffic
+                .age(["Slave_received_heartbeats", "Read_Master_Log_Pos"].map(|name| seen.status.number(name))),
+            is_lagging: now() >= received_at + MAX_LAG,
+        };
+        let report = self.act(goal, record, Server::Answering(answer));
+        let is_busy = was_busy || self.actions.is_busy();
+        if is_busy {
+            self.running.traffic = Unchanged::default();
+        }
+        if let Some(uplink) = &self.running.uplink {
+            let is_passive = !is_busy && !(seen.acknowledges && seen.is_receiving());
+            uplink.set_status(Status {
+                streams: report
+                    .copy
+                    .zip(report.position.map(|end| end.offset))
+                    .filter(|_| report.state == CopyState::Streaming),
+                passive_under: order.as_ref().filter(|_| is_passive).map(|order| order.id),
+                is_denied: DENIED.map(u64::from).contains(&seen.status.number("Last_IO_Errno")),
+            });
+        }
+        self.running.order = order;
+        report
+    }
+
+    fn act(&mut self, goal: &Goal, record: Option<&Record>, server: Server<'_>) -> Report {
+        let facts = Facts { resource: &self.setup.resource, node: &self.setup.node, record, server, has_room: true };
+        let mut decision = decide(goal, &facts, &self.evidence);
+        // Finding the room reads the whole directory, and matters only for data that may be unique.
+        if !self.actions.is_busy()
+            && matches!(decision.step, Some(Step::Clone(approval, _)) if !approval.ground.is_lossless())
+        {
+            let measure = |data: &std::path::Path| {
+                Ok(kept_data(data).has_room(size_of(data).saturating_sub(size_of(&data.join(OWN_DIRECTORY)))))
+            };
+            decision =
+                decide(goal, &Facts { has_room: self.instance.line.act(measure) == Ok(true), ..facts }, &self.evidence);
+        }
+        let Decision { step, report } = decision;
+        self.actions.take((&self.instance, &self.setup), goal, step, report)
+    }
+}
+
+/// Reads the server's state, after it has corrected the settings that the role and the goal demand.
+fn query(instance: &Instance, session: Option<Session>, goal: &Goal) -> Result<Reading, Error> {
+    let [is_primary, is_prepared, is_replayed] =
+        [Mark::Writable, Mark::Prepared, Mark::Replayed].map(|mark| instance.has(mark));
+    let mut session = session.map_or_else(|| instance.connect(RESTART_AFTER), Ok)?;
+    let mut seen = Observation::read(&mut session, is_primary)?;
+    let mut changes = if *goal == Goal::Observe { Vec::new() } else { seen.corrections.clone() };
+    if !seen.is_read_only
+        && !is_primary
+        && !instance.has(Mark::Promoted)
+        && matches!(goal, Goal::Standby | Goal::Follow { .. })
+    {
+        changes.push("SET GLOBAL read_only = 1".to_owned());
+    }
+    changes
+        .iter()
+        .for_each(|change| eprintln!("a setting that replication needs was changed, and is restored: {change}"));
+    match goal {
+        Goal::Lead { wait_for: Some(copies), .. } if is_primary && seen.waits == copies.is_empty() => {
+            changes.push(format!("SET GLOBAL rpl_semi_sync_master_enabled = {}", !seen.waits));
+        }
+        Goal::Lead { .. } | Goal::Standby if !is_primary => {
+            let full = "SHOW GLOBAL STATUS WHERE Variable_name = 'Threads_connected' AND Value >= @@max_connections";
+            if !session.rows(full)?.is_empty() {
+                standby::end_readers(instance, &mut session)?;
+            }
+        }
+        _ => {}
+    }
+    if !changes.is_empty() {
+        session.run(&changes.join("; "))?;
+        seen = Observation::read(&mut session, is_primary)?;
+    }
+    if is_primary && !seen.waits {
+        seen.oldest_statement = Some(primary::oldest_statement(&mut session)?);
+    }
+    Ok(Reading { session, seen, is_primary, is_prepared, is_replayed })
+}

@@ -1,0 +1,61 @@
+//! Finds the tables and accounts that would break the promise, each with the statement that fixes it.
+
+use super::client::{Error, Session, identifier};
+
+/// The most statements in one message.
+const MAX_NAMED: usize = 3;
+const SYSTEM_DATABASES: &str = "'mysql', 'sys', 'performance_schema', 'information_schema', 'hastmon'";
+/// The bit of `READ_ONLY ADMIN` in `mysql.global_priv`. No view lists the privileges of all roles.
+const READ_ONLY_ADMIN: u64 = 1 << 33;
+
+fn list(statements: &[String]) -> Option<String> {
+    let named = statements.chunks(MAX_NAMED).next()?.join("; ");
+    Some(match statements.len().saturating_sub(MAX_NAMED) {
+        0 => named,
+        more => format!("{named}; and {more} more"),
+    })
+}
+
+/// Describes the tables that lose rows when a replica crashes or restarts.
+pub(super) fn unsafe_tables(session: &mut Session) -> Result<Option<String>, Error> {
+    let tables = session.rows(&format!(
+        "SELECT table_schema AS db, table_name AS name, engine FROM information_schema.tables \
+         WHERE table_schema NOT IN ({SYSTEM_DATABASES}) AND engine IN ('MyISAM', 'MEMORY', 'CSV', 'ARCHIVE') ORDER BY 1, 2"
+    ))?;
+    let (mut engines, mut statements) = (Vec::new(), Vec::new());
+    for table in &tables {
+        engines.extend(Some(table.text("engine")).filter(|engine| !engines.contains(engine)));
+        statements.push(format!(
+            "ALTER TABLE {}.{} ENGINE=InnoDB",
+            identifier(table.text("db")),
+            identifier(table.text("name"))
+        ));
+    }
+    Ok(list(&statements)
+        .map(|fix| format!("{} tables can lose rows in a failover. Run on the primary: {fix}", engines.join(" and "))))
+}
+
+/// Describes the accounts that ignore `read_only`, except for the local administrators.
+pub(super) fn unsafe_accounts(session: &mut Session) -> Result<Option<String>, Error> {
+    let accounts = session.column(&format!(
+        "SELECT grantee FROM information_schema.user_privileges WHERE privilege_type = 'READ_ONLY ADMIN' \
+         AND REPLACE(grantee, '''', '') NOT IN (CURRENT_USER(), 'root@localhost', 'root@127.0.0.1', 'root@::1', 'debian-sys-maint@localhost') \
+         UNION SELECT QUOTE(User) FROM mysql.global_priv WHERE Host = '' AND CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & {READ_ONLY_ADMIN}"
+    ))?;
+    let statements: Vec<String> =
+        accounts.iter().map(|account| format!("REVOKE READ_ONLY ADMIN ON *.* FROM {account}")).collect();
+    Ok(list(&statements)
+        .map(|fix| format!("some accounts can write on a replica, which breaks it. Run on the primary: {fix}")))
+}
+
+/// A database, table or account that the package has not created.
+pub(super) fn sign_of_use(session: &mut Session) -> Result<Option<String>, Error> {
+    let signs = session.column(&format!(
+        "SELECT CONCAT('it has the database ', schema_name) FROM information_schema.schemata \
+         WHERE schema_name NOT IN ({SYSTEM_DATABASES}, 'test', '#mysql50#lost+found') AND schema_name NOT LIKE '#mysql50#.%' \
+         UNION SELECT 'the database test has tables' FROM information_schema.tables WHERE table_schema = 'test' \
+         UNION SELECT CONCAT('it has the account ', User) FROM mysql.global_priv WHERE User NOT LIKE 'hastmon%' \
+         AND User NOT IN ('', 'root', 'PUBLIC', 'mariadb.sys', 'debian-sys-maint', SUBSTRING_INDEX(CURRENT_USER(), '@', 1))"
+    ))?;
+    Ok(signs.into_iter().next())
+}

@@ -1,0 +1,194 @@
+//! The actions on a running standby. None of them discards a transaction that is only in the relay log.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::client::{Error, Session, quote};
+use super::gtid::History;
+use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
+use super::observe::{Observation, Receiver};
+use super::record::{Record, Stage, new_server_id};
+use super::relay::{Backlog, find_backlog};
+use super::{accounts, risks};
+use crate::program::{last_lines, now, sleep};
+use crate::replica::ReplicaSetup;
+
+/// `STOP SLAVE` may have to roll a large transaction back.
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The time that readers may keep a standby without a primary from applying its relay log.
+pub(super) const READER_GRACE: Duration = Duration::from_millis(500);
+/// The seconds between two heartbeats of an idle primary.
+const HEARTBEAT: &str = "0.25";
+
+/// Gives a new server its history and hastmon's accounts.
+pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &ReplicaSetup) -> Result<(), String> {
+    let mut record = instance.record()?;
+    accounts::admit(session, &BTreeSet::new(), "")?;
+    match record.stage.clone() {
+        Stage::Outside => {
+            if let Err(why) = apply_relay_log(instance, session) {
+                eprintln!("the relay log does not fit the data from outside hastmon: {why}");
+            }
+            session.run("STOP SLAVE; RESET SLAVE ALL")?;
+            let is_used = risks::sign_of_use(session)?.is_some();
+            set_history(
+                session,
+                &if is_used { History::default().with_unlogged_writes(new_server_id()?) } else { History::default() },
+            )?;
+            record.stage = if is_used { Stage::Logged } else { Stage::Unused };
+        }
+        Stage::Cloned(history) => {
+            set_history(session, &history)?;
+            record.stage = Stage::Logged;
+        }
+        Stage::GivenBack(history) => {
+            set_history(session, &history.with_unlogged_writes(new_server_id()?))?;
+            record.stage = Stage::Returned;
+        }
+        _ => {}
+    }
+    let applied = Observation::read(session, false)?.applied;
+    record.standbys.retain(|server| *server == record.server || applied.has_writer(*server));
+    instance.save(&record)?;
+    session.run(accounts::CREATE_NOTES)?;
+    accounts::create_check_user(session, setup)?;
+    instance.write(Mark::Prepared, "")
+}
+
+pub(super) fn set_history(session: &mut Session, history: &History) -> Result<(), Error> {
+    session.run(&format!("RESET MASTER; SET GLOBAL gtid_slave_pos = ''; SET GLOBAL gtid_binlog_state = '{history}'"))
+}
+
+/// Applies all that the relay log has, and records whether that has failed.
+pub(super) fn replay(instance: &Instance, session: &mut Session) -> Result<(), String> {
+    instance.remove(Mark::Replayed)?;
+    instance.remove(Mark::Upstream)?;
+    let result =
+        apply_relay_log(instance, session).map_err(|why| format!("it cannot apply the primary's changes: {why}"));
+    let (record, replay_error) = (instance.record()?, result.clone().err());
+    if record.replay_error != replay_error {
+        instance.save(&Record { replay_error, ..record })?;
+    }
+    result.and_then(|()| instance.write(Mark::Replayed, ""))
+}
+
+fn apply_relay_log(instance: &Instance, session: &mut Session) -> Result<(), String> {
+    session.run("STOP SLAVE")?;
+    let Observation { applied, received, .. } = Observation::read(session, false)?;
+    let mut wanted = received;
+    if let Some(Backlog { begin, end, transactions }) = instance.line.act(|data| find_backlog(data, &applied))? {
+        // The server keeps its relay log only without GTID mode. The host is never contacted.
+        session.run(&format!(
+            "CHANGE MASTER TO MASTER_HOST = 'localhost', MASTER_USE_GTID = no, RELAY_LOG_FILE = '{}', RELAY_LOG_POS = {}; \
+             START SLAVE SQL_THREAD UNTIL RELAY_LOG_FILE = '{}', RELAY_LOG_POS = {}",
+            begin.0, begin.1, end.0, end.1
+        ))?;
+        wanted = wanted.joined(&transactions);
+    }
+    wait_until_applied(instance, session, &wanted)?;
+    Ok(session.run("STOP SLAVE; RESET SLAVE ALL")?)
+}
+
+/// Waits for as long as the server applies its relay log.
+pub(super) fn wait_until_applied(instance: &Instance, session: &mut Session, wanted: &History) -> Result<(), String> {
+    let mut readers_until = now() + READER_GRACE;
+    loop {
+        let seen = Observation::read(session, false)?;
+        if seen.applied.has_all(wanted) {
+            return Ok(());
+        }
+        if !seen.is_applying {
+            let error = last_lines(seen.status.text("Last_SQL_Error"));
+            return Err(if error.is_empty() { format!("replication has stopped before {wanted}") } else { error });
+        }
+        if now() > readers_until {
+            end_readers(instance, session)?;
+            readers_until = now() + READER_GRACE;
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+/// Ends the sessions of clients, whose locks or number could hold up a promotion. Never call this on a primary: `KILL`
+/// releases commits that no replica has.
+pub(super) fn end_readers(instance: &Instance, session: &mut Session) -> Result<(), Error> {
+    for row in session.rows("SHOW PROCESSLIST")? {
+        if !["system user", "unauthenticated user", instance.line.user()].contains(&row.text("User"))
+            && !instance.has(Mark::Promoted)
+        {
+            session.kill(row.number("Id"))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn detach(session: &mut Session) -> Result<(), Error> {
+    session.run("STOP SLAVE IO_THREAD")
+}
+
+/// Connects again to the same primary. The relay log stays, because the server is applying it.
+pub(super) fn reconnect(session: &mut Session, acknowledges: bool) -> Result<(), Error> {
+    detach(session)?;
+    if Observation::read(session, false)?.is_applying {
+        session.run(&format!("SET GLOBAL rpl_semi_sync_slave_enabled = {acknowledges}; START SLAVE IO_THREAD"))?;
+    }
+    Ok(())
+}
+
+/// A primary to replicate from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Source {
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) server: u64,
+    pub(super) acknowledges: bool,
+}
+
+/// Connects to a primary. This empties the relay log, so it does nothing while there is a backlog.
+pub(super) fn attach(
+    instance: &Instance,
+    session: &mut Session,
+    setup: &ReplicaSetup,
+    source: &Source,
+) -> Result<(), String> {
+    detach(session)?;
+    if Observation::read(session, false)?.has_backlog() {
+        return Ok(());
+    }
+    let Source { host, port, server, acknowledges } = source;
+    let uses_tls = u8::from(session.row("SELECT @@have_ssl AS tls")?.is_on("tls"));
+    session.run(&format!(
+        "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; \
+         SET GLOBAL rpl_semi_sync_slave_enabled = {acknowledges}; \
+         CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {port}, MASTER_USER = '{}', MASTER_PASSWORD = {}, \
+         MASTER_SSL = {uses_tls}, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_DELAY = 0, \
+         MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = {HEARTBEAT}; START SLAVE",
+        quote(host),
+        accounts::user_of(&instance.node),
+        quote(&accounts::password(setup))
+    ))?;
+    instance.write(Mark::Upstream, &server.to_string())
+}
+
+/// Repeats an acknowledgement that was lost with a connection. A primary takes the file and offset at which a replica
+/// connects as acknowledged, but not its GTID. The next steps replay what arrives meanwhile, and attach as usual.
+pub(super) fn acknowledge_again(instance: &Instance, session: &mut Session) -> Result<(), String> {
+    detach(session)?;
+    let seen = Observation::read(session, false)?;
+    if seen.has_backlog() {
+        return Ok(());
+    }
+    instance.remove(Mark::Replayed)?;
+    session.run(&format!(
+        "STOP SLAVE; CHANGE MASTER TO MASTER_USE_GTID = no, MASTER_LOG_FILE = {}, MASTER_LOG_POS = {}; START SLAVE IO_THREAD",
+        quote(seen.status.text("Relay_Master_Log_File")),
+        seen.status.number("Exec_Master_Log_Pos")
+    ))?;
+    let until = now() + TIMEOUT;
+    while Observation::read(session, false)?.receiver == Receiver::Connecting && now() < until {
+        sleep(POLL_INTERVAL);
+    }
+    // The receiver counts as connected just before the primary has read its request.
+    sleep(READER_GRACE);
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! Turns the distribution's mariadb.service into a stand-in. It starts no server, also at boot, but passes a restart on to
+//! hastmon. Package upgrades and units that require it therefore keep working.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use super::instance::{Instance, Mark};
+use super::settings::{Line, Settings, output};
+use crate::files::{self, Replace, replace_file};
+use crate::program::run;
+
+const UNIT: &str = "mariadb.service";
+const DROP_IN: &str = "/etc/systemd/system/mariadb.service.d/zz-hastmon-replica.conf";
+const SCRIPT: &str = "/run/hastmon/mariadb.sh";
+
+/// Whether the unit would start a server on the data of this line.
+pub(super) fn serves(line: &Line, settings: &Settings) -> bool {
+    let is_installed =
+        ["/lib", "/usr/lib", "/etc"].iter().any(|root| Path::new(root).join("systemd/system").join(UNIT).is_file());
+    if !crate::unit::needs_upkeep() || !is_installed {
+        return false;
+    }
+    match line.defaults() {
+        None => settings.has_datadir(&line.data),
+        Some(_) => Line::new("", &[]).load().is_ok_and(|usual| usual.has_datadir(&line.data)),
+    }
+}
+
+fn systemctl(arguments: &[&str]) -> Result<(), String> {
+    output(Command::new("systemctl").args(arguments)).map(drop)
+}
+
+/// Returns whether the file has changed.
+fn write(path: &str, text: &str) -> Result<bool, String> {
+    let file = Path::new(path);
+    if files::read_text(file).is_ok_and(|found| found == text) {
+        return Ok(false);
+    }
+    let directory = file.parent().map_or(Ok(()), fs::create_dir_all);
+    let written = directory.and_then(|()| replace_file(file, text, Replace { mode: 0o644, ..Replace::DURABLE }));
+    written.map(|()| true).map_err(|error| format!("cannot write {path}: {error}"))
+}
+
+/// Call this while no server runs.
+pub(super) fn take_over(instance: &Instance) -> Result<(), String> {
+    let call = |verb: &str| format!("+/bin/sh -c '[ ! -e {SCRIPT} ] || exec /bin/sh {SCRIPT} {verb}'");
+    let drop_in = format!(
+        "# hastmon runs this server. The unit would start a second writable copy, so it only passes restarts on.\n\
+         # To use the unit again, remove the resource and this file, then run: systemctl daemon-reload\n\
+         [Service]\nType=oneshot\nRemainAfterExit=yes\nRestart=no\nRuntimeDirectoryPreserve=yes\n\
+         ExecStartPre=\nExecStart=\nExecStartPost=\nExecStopPost=\nExecStart={}\nExecStop={}\n",
+        call("start"),
+        call("stop")
+    );
+    if write(DROP_IN, &drop_in)? {
+        systemctl(&["daemon-reload"])?;
+    }
+    let [writable, prepared] = [Mark::Writable, Mark::Prepared].map(|mark| instance.path(mark).display().to_string());
+    let resource = instance.resource.replace('\'', r"'\''");
+    if write(
+        SCRIPT,
+        &format!("resource='{resource}' writable='{writable}' prepared='{prepared}'\n{}", include_str!("unit.sh")),
+    )? {
+        // Only an active unit notices a restart. One that is masked cannot be started, and does no harm.
+        let _ = systemctl(&["start", "--no-block", UNIT]);
+    }
+    Ok(())
+}
+
+/// Starts the server under its unit, now and at each boot.
+pub(super) fn give_back() -> Result<(), String> {
+    for path in [SCRIPT, &format!("{SCRIPT}.stopped")] {
+        files::remove(Path::new(path)).map_err(|error| format!("cannot remove {path}: {error}"))?;
+    }
+    if Path::new(DROP_IN).exists() {
+        // The units that require this one keep running.
+        systemctl(&["stop", "--job-mode=ignore-dependencies", UNIT])?;
+        files::remove(Path::new(DROP_IN)).map_err(|error| format!("cannot remove {DROP_IN}: {error}"))?;
+    }
+    systemctl(&["daemon-reload"])?;
+    match run(Command::new("systemctl").args(["enable", "--now", UNIT]), None) {
+        Ok(ran) if ran.succeeded() => Ok(()),
+        Ok(ran) => Err(format!("cannot start {UNIT}: {}", ran.reason())),
+        Err(error) => Err(format!("cannot run systemctl: {error}")),
+    }
+}
