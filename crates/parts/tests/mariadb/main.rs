@@ -1,0 +1,258 @@
+//! Tests of the `mariadb` part with real servers, without daemons. They need root, loop devices, mariadb-server and
+//! mariadb-backup. `HASTMON_TEST_MARIADB_BIN` names a directory with the programs of another version.
+#![cfg(test)]
+#![cfg(target_os = "linux")]
+
+#[path = "../apart/mod.rs"]
+#[expect(dead_code, reason = "these tests need only the namespaces")]
+mod apart;
+mod cluster;
+
+use std::collections::BTreeSet;
+use std::process::Child;
+
+use hastmon_parts::PartState;
+use hastmon_replica::{Act, CopyState, DiskFault, Rebuild, Refusal};
+
+use self::cluster::{Cluster, Node};
+
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
+const SHOP: &str = "CREATE DATABASE shop; CREATE TABLE shop.orders (id CHAR(36) PRIMARY KEY DEFAULT UUID(), note LONGBLOB); \
+    CREATE USER app@localhost; GRANT ALL ON shop.* TO app@localhost;";
+const ORDER: &str = "INSERT INTO shop.orders () VALUES ();";
+
+/// Not a test: the entry point through which the tests launch a server.
+#[test]
+fn becomes_the_program() {
+    let mut words = std::env::args().skip_while(|word| word != "--").skip(1).peekable();
+    if words.peek().is_some() {
+        panic!("{}", hastmon_parts::process::launch(words));
+    }
+}
+
+fn orders(node: &Node) -> BTreeSet<String> {
+    node.sql("SELECT id FROM shop.orders").lines().map(str::to_owned).collect()
+}
+
+/// Starts clients that print each acknowledged order, and waits until they have written some.
+fn start_load(cluster: &mut Cluster) -> Vec<Child> {
+    let primary = cluster.primary.unwrap();
+    let script = "SET @i=UUID(); INSERT shop.orders SET id=@i; SELECT @i; DO SLEEP(0.02);\n".repeat(800);
+    let before = orders(&cluster.nodes[primary]).len();
+    let clients = (0..3).map(|_| cluster.nodes[primary].begin("app", &script)).collect();
+    cluster.until(primary, |node| orders(node).len() > before + 100);
+    clients
+}
+
+#[track_caller]
+fn assert_no_loss(clients: Vec<Child>, node: &Node) {
+    let printed: Vec<u8> = clients.into_iter().flat_map(|client| client.wait_with_output().unwrap().stdout).collect();
+    let acknowledged: BTreeSet<String> = String::from_utf8(printed).unwrap().lines().map(str::to_owned).collect();
+    println!("{} acknowledged commits", acknowledged.len());
+    assert!(acknowledged.len() > 90);
+    assert_eq!(acknowledged.difference(&orders(node)).count(), 0);
+}
+
+fn wait_for_success(cluster: &mut Cluster, mut client: Child) {
+    cluster.until(A, |_| client.try_wait().unwrap().is_some());
+    let output = client.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn power_losses_of_one_node_and_of_both_lose_no_commit() {
+    let Some(mut cluster) = Cluster::running("power_losses_of_one_node_and_of_both_lose_no_commit", 2) else { return };
+    // The primary is cut off first, so it has commits that it must drop.
+    let clients = start_load(&mut cluster);
+    cluster.nodes[B].end_helper();
+    cluster.nodes[B].sql("STOP SLAVE IO_THREAD");
+    cluster.until(A, Node::has_waiting_commit);
+    cluster.nodes[A].lose_power();
+    cluster.promote(B);
+    assert_no_loss(clients, &cluster.nodes[B]);
+    cluster.join(A);
+    assert_eq!(cluster.nodes[A].acts, [Act::Rewind]);
+    assert_eq!(orders(&cluster.nodes[A]), orders(&cluster.nodes[B]));
+
+    // The replica has commits of every kind only in its relay logs, of which the last is torn.
+    cluster.nodes[A].end_helper();
+    cluster.nodes[A].sql("STOP SLAVE SQL_THREAD; SET GLOBAL max_relay_log_size = 65536");
+    cluster.nodes[B].sql(&format!(
+        "USE shop; CREATE TABLE aria (n INT) ENGINE=Aria; INSERT aria SET n = 7; XA START 'x'; {ORDER} XA END 'x'; XA PREPARE 'x'; \
+         XA COMMIT 'x'; INSERT orders (note) SELECT REPEAT('x', 100000) FROM seq_1_to_9"
+    ));
+    let clients = start_load(&mut cluster);
+    cluster.nodes[A].lose_power();
+    cluster.nodes[B].lose_power();
+    cluster.nodes[A].shell("head -c 300 /dev/zero >>$(ls data/hastmon-relay.0* | tail -n 1)");
+    cluster.promote(A);
+    assert_no_loss(clients, &cluster.nodes[A]);
+    assert_eq!(cluster.nodes[A].sql("SELECT n FROM shop.aria; SELECT COUNT(note) FROM shop.orders"), "7\n9");
+
+    // A primary that has run alone is not truncated.
+    let clients = start_load(&mut cluster);
+    cluster.nodes[A].lose_power();
+    cluster.promote(A);
+    assert_no_loss(clients, &cluster.nodes[A]);
+    cluster.join(B);
+    assert_eq!(orders(&cluster.nodes[A]), orders(&cluster.nodes[B]));
+    cluster.nodes[B].part.cut_off(true);
+    cluster.nodes[A].part.cut_off(false);
+    cluster.until(A, |node| node.part.status() == PartState::Stopped);
+    assert_eq!(cluster.nodes[B].sql("SELECT @@read_only"), "1");
+}
+
+#[test]
+fn server_in_use_is_adopted_and_survives_ordinary_life() {
+    let Some(mut cluster) = Cluster::new("server_in_use_is_adopted_and_survives_ordinary_life", 2) else { return };
+    cluster.nodes[A].install();
+    cluster.nodes[A].shell("cp -a data/. ../b/data");
+    cluster.nodes.iter().for_each(Node::start_by_hand);
+    cluster.nodes[A].sql(&format!("{SHOP} {ORDER} CREATE TABLE shop.old (n INT) ENGINE=MyISAM"));
+    cluster.until(A, |node| node.says("left running"));
+    cluster.nodes[A].sql(cluster.nodes[A].part.check().unwrap_err().split_once("primary: ").unwrap().1);
+    cluster.nodes[A].shell("mariadb-dump --no-defaults -S socket -A --flush-privileges >before.sql");
+    cluster.promote(A);
+    cluster.join(B);
+    assert_eq!((orders(&cluster.nodes[B]).len(), cluster.nodes[B].report.kept.len()), (1, 1));
+    assert_eq!(cluster.nodes[A].sql("SHOW DATABASES"), cluster.nodes[B].sql("SHOW DATABASES"));
+
+    cluster.nodes[A].sql("CREATE TABLE shop.`a b` (n INT) ENGINE=MEMORY; GRANT ALL ON *.* TO admin IDENTIFIED BY 'x'; CREATE ROLE boss; GRANT ALL ON *.* TO boss");
+    cluster.until(A, |node| node.says("MEMORY") && node.says("admin") && node.says("boss"));
+    for warning in &cluster.nodes[A].report.warnings {
+        cluster.nodes[A].sql(warning.text.split_once("primary: ").unwrap().1);
+    }
+    cluster.nodes[A].sql("SET GLOBAL read_only = 1, GLOBAL sync_binlog = 0");
+    cluster.nodes[B].shell("echo no_such_option=1 >>my.cnf");
+    cluster.until(A, |node| node.says("read-only") && node.sql("SELECT @@sync_binlog") == "1");
+    cluster.until(B, |node| node.says("no_such_option"));
+    cluster.nodes[B].shell("sed -i /no_such_option/d my.cnf");
+    cluster.nodes[A].sql("SET GLOBAL read_only = 0");
+
+    // The second dump lacks hastmon's accounts.
+    cluster.nodes[A].shell("mariadb-dump --no-defaults -S socket -A --single-transaction >after.sql; cat after.sql before.sql | mariadb --no-defaults -S socket");
+    cluster.nodes[B].sql("STOP SLAVE");
+    let event = "ON SCHEDULE EVERY 1 SECOND";
+    let client = cluster.nodes[A].begin("app", &format!("CREATE EVENT shop.runs {event} DO INSERT shop.old SET n = 1; CREATE EVENT shop.rests {event} DISABLE DO {ORDER}"));
+    wait_for_success(&mut cluster, client);
+    cluster.until(A, |node| node.sql("SELECT COUNT(*) FROM hastmon.notes") == "1");
+    let is_sound = |node: &Node| {
+        node.report.warnings.is_empty()
+            && node.report.audit.findings.is_empty()
+            && !node.report.audit.is_pending
+            && node.report.audit.error.is_none()
+    };
+    cluster.until(A, is_sound);
+
+    // Readers hold up a change of a table, and use all connections.
+    let mut readers = vec![cluster.nodes[B].begin("app", "BEGIN; SELECT 1 FROM shop.orders; DO SLEEP(600)")];
+    cluster.until(B, |node| node.sql("SHOW PROCESSLIST").contains("User sleep"));
+    cluster.nodes[A].sql("ALTER TABLE shop.orders ADD price INT");
+    readers.extend((0..30).map(|_| cluster.nodes[B].begin("app", "DO SLEEP(600)")));
+    cluster.until(B, |node| node.report.backlog.is_some() && node.report.state == CopyState::Streaming);
+    let clients = start_load(&mut cluster);
+    cluster.switch_over(B);
+    assert_no_loss(clients, &cluster.nodes[B]);
+    readers.iter_mut().for_each(|reader| assert!(!reader.wait().unwrap().success()));
+    assert!(!cluster.nodes[A].acts.contains(&Act::Clone));
+    assert_eq!(
+        cluster.nodes[B].sql("SELECT status, definer FROM mysql.event ORDER BY name"),
+        "DISABLED\tapp@localhost\nENABLED\tapp@localhost"
+    );
+    let runs = cluster.nodes[B].sql("SELECT COUNT(*) FROM shop.old");
+    cluster.until(A, |node| node.sql(&format!("SELECT COUNT(*) > {runs} FROM shop.old")) == "1" && is_sound(node));
+    assert_eq!(cluster.nodes[A].report.audit.differences(&cluster.nodes[B].report.audit), BTreeSet::new());
+
+    cluster.nodes.iter_mut().for_each(Node::end_helper);
+    cluster.nodes[B].part.give_back().unwrap();
+    assert_eq!(cluster.nodes[B].sql(&format!("{ORDER} SELECT User FROM mysql.user WHERE User LIKE 'hastmon%'")), "");
+}
+
+#[test]
+fn only_the_member_acknowledges_among_three_nodes() {
+    let Some(mut cluster) = Cluster::running("only_the_member_acknowledges_among_three_nodes", 3) else { return };
+    cluster.catch_up(C);
+    // The former member keeps acknowledging, because its helper is dead.
+    cluster.nodes[B].end_helper();
+    cluster.join(C);
+    cluster.nodes[C].end_helper();
+    cluster.nodes[C].sql("STOP SLAVE IO_THREAD");
+    let first = cluster.nodes[A].begin("app", ORDER);
+    cluster.until(A, Node::has_waiting_commit);
+    cluster.catch_up(B);
+    assert!(cluster.nodes[A].has_waiting_commit());
+    // The new member has the commit already, so the primary does not ask it for an acknowledgement.
+    cluster.set_waiting(&[B]);
+    wait_for_success(&mut cluster, first);
+    cluster.join(B);
+    assert!(!cluster.nodes[A].says("KILL"));
+
+    cluster.nodes[B].end_helper();
+    cluster.nodes[B].sql("STOP SLAVE IO_THREAD");
+    let mut killed = cluster.nodes[A].begin("app", ORDER);
+    cluster.until(A, Node::has_waiting_commit);
+    cluster.nodes[A].sql("KILL QUERY USER app");
+    killed.wait().unwrap();
+    cluster.until(A, |node| node.says("KILL"));
+    cluster.join(B);
+    cluster.catch_up(C);
+    let clients = start_load(&mut cluster);
+    cluster.nodes[A].lose_power();
+    cluster.promote(B);
+    cluster.join(C);
+    assert_no_loss(clients, &cluster.nodes[C]);
+}
+
+#[test]
+fn broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate() {
+    let Some(mut cluster) = Cluster::running("broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate", 2)
+    else {
+        return;
+    };
+    let member = cluster.nodes[B].report.copy;
+    cluster.nodes[B].sql("SET sql_log_bin = 0; RENAME TABLE shop.orders TO shop.hidden");
+    cluster.nodes[A].sql(ORDER);
+    cluster.until(B, |node| {
+        node.report.state == CopyState::Diverged && node.report.copy != member && node.says("shop.orders")
+    });
+    cluster.nodes[B].sql("SET sql_log_bin = 0; RENAME TABLE shop.hidden TO shop.orders");
+    cluster.catch_up(B);
+    assert_eq!(cluster.nodes[B].report.copy, member);
+
+    // The primary purges its logs while the replica is away.
+    cluster.set_waiting(&[]);
+    cluster.nodes[B].lose_power();
+    cluster.nodes[A].sql(&format!("{ORDER} {}", "UPDATE shop.orders SET note = REPEAT(UUID(), 150000);".repeat(6)));
+    cluster.until(A, |node| !node.sql("SHOW BINARY LOGS").contains("000001"));
+    (cluster.nodes[B].is_on, cluster.nodes[B].rebuild) = (true, Rebuild::Forbidden);
+    cluster.until(B, |node| node.report.refused == Some(Refusal::Member));
+    cluster.nodes[B].rebuild = Rebuild::IfNeeded;
+    cluster.catch_up(B);
+
+    cluster.nodes[B].sql(ORDER);
+    cluster.until(B, |node| node.report.state == CopyState::Diverged && node.says("replica rebuild"));
+    cluster.nodes[B].end_helper();
+    cluster.nodes[B].shell("kill $(cat pid); while [ -e pid ]; do sleep 0.2; done");
+    cluster.nodes[B].start_by_hand();
+    assert_eq!(
+        cluster.nodes[A].sql("SHOW DATABASES LIKE '%hastmon'"),
+        cluster.nodes[B].sql("SHOW DATABASES LIKE '%hastmon'")
+    );
+    cluster.nodes[B].is_on = true;
+    cluster.until(B, |node| node.report.refused == Some(Refusal::Unrelated));
+    assert_eq!((orders(&cluster.nodes[B]).len(), &cluster.nodes[B].acts[..]), (3, &[Act::Clone][..]));
+    cluster.nodes[B].rebuild = Rebuild::Replace(cluster.nodes[B].member().copy);
+    cluster.join(B);
+    assert_eq!(orders(&cluster.nodes[A]), orders(&cluster.nodes[B]));
+
+    cluster.nodes[A]
+        .shell("for size in 32M 1M 64K; do while fallocate -l $size $(mktemp data/fillerXXXXXX); do :; done; done");
+    cluster.nodes[A].shell("cat /dev/zero >data/filler || true");
+    cluster.until(A, |node| node.report.disk == Some(DiskFault::Full));
+    cluster.nodes[A].part.stop(cluster::LIMIT).unwrap();
+    cluster.promote(B);
+    cluster.nodes[A].shell("rm data/filler*");
+    cluster.join(A);
+}
