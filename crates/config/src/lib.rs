@@ -55,6 +55,7 @@ mod line;
 mod locations;
 #[cfg(test)]
 mod manual_tests;
+mod mariadb;
 mod mask;
 mod masked_text;
 #[cfg(test)]

@@ -237,6 +237,7 @@ parameters![
     ([Postgresql], "postgresql", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/postgresql/15/main", CONTEXTUAL),
     (PgSetting, "pg_setting", ValueKind::Part, &[Resource], "max_connections 200", CONTEXTUAL),
     (PgHba, "pg_hba", ValueKind::Part, &[Resource], "host app app 192.0.2.0/24 scram-sha-256", CONTEXTUAL),
+    ([Mariadb], "mariadb", ValueKind::Part, &[Resource, ResourceNode], "/var/lib/mysql", CONTEXTUAL),
     ([Redis], "redis", ValueKind::Part, &[Resource, ResourceNode], "/etc/redis/redis.conf", CONTEXTUAL),
     ([Drbd], "drbd", ValueKind::Part, &[Resource, ResourceNode], "/dev/vg0/files", CONTEXTUAL),
     ([Directory], "directory", ValueKind::Part, &[Resource], "/srv/uploads", CONTEXTUAL),

@@ -32,6 +32,7 @@ mod idle;
 mod job;
 pub mod journal;
 mod kept;
+mod mariadb;
 pub mod marker;
 mod named;
 mod names;
@@ -66,6 +67,7 @@ pub fn plugin_of(part: &config::Part) -> Option<Box<dyn plugin::Plugin + '_>> {
     let config::Part::Replicated { kind, path, options } = part else { return None };
     Some(match kind {
         ReplicatedKind::Postgresql => Box::new(postgresql::PostgresqlPlugin { path, options }),
+        ReplicatedKind::Mariadb => Box::new(mariadb::MariadbPlugin { path, options }),
         ReplicatedKind::Redis => Box::new(redis::RedisPlugin { path, options }),
         ReplicatedKind::Directory => return None,
         ReplicatedKind::Drbd => Box::new(drbd_plugin::DrbdPlugin { path, options }),

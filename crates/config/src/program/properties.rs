@@ -92,6 +92,17 @@ const DIRECTORY: Row = Row {
     },
 };
 
+const MARIADB: Row = Row {
+    usage: "mariadb DIRECTORY [NAME=VALUE ...]",
+    parse: super::super::mariadb::parse,
+    json_key: "path",
+    path_holds_data: true,
+    takes_server_lines: false,
+    exclusive_key: database_key,
+    unsupported_mode: Some(("MariaDB supports only `replication sync` and `strict`", None)),
+    properties: Properties { replication_modes: &[Sync, Strict], needs_secret: true, needs_journal: false, ..DATABASE },
+};
+
 impl ReplicatedKind {
     pub(in super::super) const fn row(self) -> Row {
         match self {
@@ -105,6 +116,7 @@ impl ReplicatedKind {
                 unsupported_mode: None,
                 properties: Properties { replication_modes: ALL_MODES, needs_secret: true, ..DATABASE },
             },
+            Self::Mariadb => MARIADB,
             Self::Redis => Row {
                 usage: "redis CONFIG_FILE [NAME=VALUE ...]",
                 parse: path_and_options,

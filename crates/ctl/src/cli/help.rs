@@ -218,7 +218,7 @@ hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--redis FILE] [--drbd DEVICE [--mount DIR]] [--resource NAME]
                [--directory DIR] [--witness NAME=ADDR] [--fence PATH]
                [--compose DIR] [--local-path PATH]
-               [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
+               [--mariadb DIR] [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\
 With --deploy, checks all hosts through ssh, shows a plan, sets them up, and

@@ -64,6 +64,7 @@ pub struct SetupArgs {
     /// Name of the resource
     #[arg(long, value_name = "NAME", default_value = "web")]
     #[arg(default_value_if("postgresql", clap::builder::ArgPredicate::IsPresent, "db"))]
+    #[arg(default_value_if("mariadb", clap::builder::ArgPredicate::IsPresent, "db"))]
     #[arg(default_value_if("redis", clap::builder::ArgPredicate::IsPresent, "cache"))]
     pub resource: String,
     /// Floating address of the resource
@@ -72,6 +73,9 @@ pub struct SetupArgs {
     /// PostgreSQL data directory to replicate
     #[arg(long, value_name = "DIR")]
     pub postgresql: Option<String>,
+    /// MariaDB data directory to replicate
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["postgresql", "redis", "drbd", "mount"])]
+    pub mariadb: Option<String>,
     /// Configuration of a Redis server to replicate
     #[arg(long, value_name = "FILE", conflicts_with_all = ["postgresql", "drbd", "mount"])]
     pub redis: Option<String>,
@@ -129,6 +133,7 @@ impl SetupArgs {
         for &kind in ReplicatedKind::ALL {
             let paths = match kind {
                 ReplicatedKind::Postgresql => self.postgresql.as_slice(),
+                ReplicatedKind::Mariadb => self.mariadb.as_slice(),
                 ReplicatedKind::Redis => self.redis.as_slice(),
                 ReplicatedKind::Drbd => self.drbd.as_slice(),
                 ReplicatedKind::Directory => self.directories.as_slice(),

@@ -18,7 +18,7 @@ _hastmonctl() {
         *:-c|*:--config|*:-n|*:--node)
             [ $((i + 1)) -lt "$COMP_CWORD" ] && options+=("$word" "${COMP_WORDS[i+1]}")
             ((i++)) ;;
-        *:-o|*:--output|*:--exec|*:--unit|*:--optional-unit|setup:--check|setup:--require|setup:--route|*:--compose|*:--local-path|*:--process|*:--postgresql|*:--redis|*:--drbd|*:--mount|*:--directory|*:--address|*:--fence|*:--witness|*:--host|*:--instance|*:--package|*:--before-start|*:--host-is-off|*:--ssh|*:--ssh-user|setup:--wait|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
+        *:-o|*:--output|*:--exec|*:--unit|*:--optional-unit|setup:--check|setup:--require|setup:--route|*:--compose|*:--local-path|*:--process|*:--postgresql|*:--mariadb|*:--redis|*:--drbd|*:--mount|*:--directory|*:--address|*:--fence|*:--witness|*:--host|*:--instance|*:--package|*:--before-start|*:--host-is-off|*:--ssh|*:--ssh-user|setup:--wait|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
         *:-*) ;;
         *) if [ -z "$command" ]; then command=$word; else ((count++)); fi ;;
         esac
@@ -47,7 +47,7 @@ _hastmonctl() {
             reload) choice+=' --dry-run' ;;
             dump) choice+=' --short -o --output' ;;
             import) choice+=' --host --witness -o --output' ;;
-            setup) choice+=' --witness --instance --fence --address --unit --optional-unit --compose --local-path --process --postgresql --redis --drbd --mount --directory --exec --check --require --route --resource --deploy --package --ssh --ssh-user --dry-run --yes --set-aside --host-is-off --wait' ;;
+            setup) choice+=' --witness --instance --fence --address --unit --optional-unit --compose --local-path --process --postgresql --mariadb --redis --drbd --mount --directory --exec --check --require --route --resource --deploy --package --ssh --ssh-user --dry-run --yes --set-aside --host-is-off --wait' ;;
             postgresql) choice+=' --yes --link --dry-run --all-nodes --ssh --before-start --host-is-off' ;;
             test-exec|replica) choice+=' --yes' ;;
             drill) choice+=' --rounds -y --yes --json' ;;

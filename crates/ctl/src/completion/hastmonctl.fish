@@ -58,6 +58,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l compose -r -F -
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l local-path -r -F -d 'Path that stays on each host'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l mount -r -F -d 'Where to mount it'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l postgresql -r -d 'PostgreSQL data directory'
+complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l mariadb -r -F -d 'MariaDB data directory'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l redis -r -F -d 'Configuration of a Redis server'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l unit -x -d 'Systemd unit to run'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l optional-unit -x -d 'Unit whose failure moves nothing'

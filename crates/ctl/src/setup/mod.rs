@@ -173,7 +173,8 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
     let others = others.chain(wanted.optional_unit.iter().map(line("optional unit")));
     let others = wanted.stacks.iter().map(|stack| compose::line(stack)).chain(others);
     let replicated = wanted.replicated_parts().into_iter().map(|part| part.to_string());
-    if advice(wanted).iter().any(|advice| advice.is_storage) {
+    // MariaDB has no connection option with which clients avoid a server that is still read-only.
+    if advice(wanted).iter().any(|advice| advice.is_storage) || wanted.mariadb.is_some() {
         // Clients must not reach a file server before it has its exports.
         let filesystem = wanted.mount.iter().map(line("filesystem /dev/drbd0"));
         return replicated.chain(filesystem).chain(others).chain(addresses).collect();

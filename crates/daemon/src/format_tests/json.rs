@@ -100,6 +100,7 @@ fn replicated_parts_have_exactly_the_released_json() {
     for &kind in ReplicatedKind::ALL {
         let json = match kind {
             ReplicatedKind::Postgresql => r#"{"Postgresql":{"directory":"/a","options":[["b","c"]]}}"#,
+            ReplicatedKind::Mariadb => r#"{"Mariadb":{"path":"/a","options":[["b","c"]]}}"#,
             ReplicatedKind::Redis => r#"{"Redis":{"config":"/a","options":[["b","c"]]}}"#,
             ReplicatedKind::Directory => r#"{"Directory":{"path":"/a","options":[["b","c"]]}}"#,
             ReplicatedKind::Drbd => r#"{"Drbd":{"disk":"/a","options":[["b","c"]]}}"#,

@@ -65,7 +65,7 @@ mod launch;
 mod leader;
 mod limits;
 mod local_wal;
-mod mounts;
+pub(crate) mod mounts;
 mod need;
 mod origin;
 mod password;

@@ -39,7 +39,7 @@ pub(super) fn check(instance: &Instance, marks: &Marks) -> Result<(), String> {
 }
 
 /// Fails if `path`, which has no symbolic links, belongs on a disk in /etc/fstab that is not mounted.
-pub(super) fn check_listed(path: &Path) -> Result<(), String> {
+pub(crate) fn check_listed(path: &Path) -> Result<(), String> {
     require(path, &mount_point(&files::text(Path::new("/etc/fstab")), path), "its line in /etc/fstab")
 }
 
