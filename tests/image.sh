@@ -1,5 +1,7 @@
+#!/usr/bin/env bash
 # Boots hosts from tests/image, for the functions of tests/pages.sh, which must be sourced first. HASTMON_BIN is a directory with hastmon and
 # hastmonctl; without it, they are built.
+# shellcheck disable=SC2034,SC2154 # The variables are shared with tests/pages.sh.
 export HASTMON_HOSTS_SUITE=trixie
 # Container engines need these system calls, and the settings of the host's own network.
 export HASTMON_HOSTS_OPTIONS='--system-call-filter=bpf --system-call-filter=@keyring' SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
@@ -33,3 +35,7 @@ await() { # COMMAND...
         sleep 0.5
     done
 }
+
+# Gives a host its own PostgreSQL, as an installation does.
+new_postgresql() { on "$1" sh -c 'pg_dropcluster 17 main && pg_createcluster --locale C.UTF-8 17 main -- --no-sync && systemctl enable -q --now postgresql' >/dev/null; }
+close_firewall() { on "$1" sh -c 'ufw logging off && ufw allow 22/tcp && ufw --force enable && systemctl enable -q ufw' >/dev/null; }

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""A web application for docs/application.md: POST / stores a note, and GET / lists all notes.
+"""A web application for README.md: POST / stores a note, and GET / lists all notes.
 
 It starts without its database, and connects again for each request. $DATABASE is the connection string.
 """
