@@ -2,6 +2,7 @@
 
 use alloc::borrow::Cow;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,8 @@ use super::format::quote;
 use super::problem::Problem;
 use super::words::path_and_options;
 
-const USAGE: &str = "compose DIRECTORY [engine=docker|podman] [file=NAME[:NAME ...]] [unhealthy=restart|report]";
+const USAGE: &str =
+    "compose DIRECTORY [engine=docker|podman] [file=NAME[:NAME ...]] [optional=SERVICE,...] [unhealthy=restart|report]";
 
 /// A program that runs containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,11 +32,16 @@ pub struct ComposeLine {
     pub engine: Option<ContainerEngine>,
     /// The names of the Compose files, separated by colons, if they are not the usual ones.
     pub files: Option<String>,
+    /// The services whose failure never moves the resource.
+    pub optional: Vec<String>,
     /// An unhealthy container is only reported.
     pub keeps_unhealthy: bool,
 }
 
 impl ComposeLine {
+    /// In the output of `status`, this follows the name of a stack that runs, but has a container to start again.
+    pub const RUNS_IN_PART: &str = "runs, but ";
+
     /// Parses the words after the keyword. The path of a Compose file stands for its directory with `file=`.
     pub(super) fn parse<'t>(words: &'t [Cow<'t, str>]) -> Result<Self, (usize, Problem<'t>)> {
         let (path, rest) = words.split_first().ok_or((0, Problem::IncompletePart { form: USAGE }))?;
@@ -49,6 +56,7 @@ impl ComposeLine {
             match (name.as_str(), value.as_str()) {
                 ("engine", "docker") => line.engine = Some(ContainerEngine::Docker),
                 ("engine", "podman") => line.engine = Some(ContainerEngine::Podman),
+                ("optional", names) => line.optional = names.split(',').map(Into::into).collect(),
                 ("unhealthy", "restart" | "report") => line.keeps_unhealthy = value == "report",
                 // Compose takes the directory of its first file as that of the stack.
                 ("file", files) if line.files.is_none() && !files.is_empty() && !files.contains('/') => {
@@ -72,6 +80,9 @@ impl fmt::Display for ComposeLine {
         if let Some(files) = &self.files {
             write!(f, " file={}", quote(files))?;
         }
+        if !self.optional.is_empty() {
+            write!(f, " optional={}", quote(&self.optional.join(",")))?;
+        }
         f.write_str(if self.keeps_unhealthy { " unhealthy=report" } else { "" })
     }
 }
@@ -83,7 +94,7 @@ mod tests {
     #[test]
     fn line_round_trips_and_refuses_unknown_options() {
         let shown = |line: &str| Program::from_lines(line).and_then(|program| program.lines());
-        let full = "compose \"/srv/my shop\" engine=podman file=a.yml:b.yml unhealthy=report";
+        let full = "compose \"/srv/my shop\" engine=podman file=a.yml:b.yml optional=mail unhealthy=report";
         assert_eq!(shown(full).as_deref(), Some(full));
         assert_eq!(shown("compose /srv/x/prod.yml\nlocal_path /y").as_deref(), Some("compose /srv/x file=prod.yml"));
         for line in ["compose", "compose x", "compose /x engine=lxc", "compose /x file=../y", "unit x\nlocal_path x"] {

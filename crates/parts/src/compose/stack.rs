@@ -13,7 +13,7 @@ use super::images::{self, Image};
 use super::judge::Judgement;
 use super::model::{Model, Project, Service};
 use super::record::{Fact, Record};
-use crate::container::{CHECK_INTERVAL, Container, groups};
+use crate::container::{CHECK_INTERVAL, Container, State, groups};
 use crate::footprint::Footprint;
 use crate::program::{last_lines, now, sleep};
 use crate::watch::Watch;
@@ -25,6 +25,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time for an orderly exit when Compose cannot stop the containers. The engines have the same default.
 const GRACE: Duration = Duration::from_secs(10);
+/// The time that an engine needs to learn the exit code of a container.
+const EXIT_DELAY: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Stack {
@@ -59,7 +61,11 @@ impl Part for Stack {
         if will_arrive && !self.engine.has_file() {
             return Ok(());
         }
-        self.images_of(&self.model(&containers)?.services).map(drop)
+        let services = self.model(&containers)?.services;
+        match self.engine.0.optional.iter().find(|name| services.iter().all(|service| service.name != **name)) {
+            Some(name) => Err(format!("the stack has no service {name}: correct optional=")),
+            None => self.images_of(&services).map(drop),
+        }
     }
 
     fn check_can_start(&self) -> Result<(), String> {
@@ -104,6 +110,15 @@ impl Part for Stack {
         self.record.write(Fact::Controlled, &true)
     }
 
+    fn runs_unmanaged(&self) -> bool {
+        !self.record.has(Fact::Controlled)
+            && self.engine.containers(after(STATUS_TIMEOUT)).is_ok_and(|all| all.iter().any(Container::is_alive))
+    }
+
+    fn adopt(&self) -> Result<(), String> {
+        self.take_control()
+    }
+
     fn release(&self) -> Result<(), String> {
         self.record.remove(Fact::Controlled)
     }
@@ -134,10 +149,14 @@ impl Part for Stack {
         if !found.any_is_alive || !found.missing.is_empty() {
             return self.up(&containers);
         }
+        if !found.minor.is_empty() {
+            // The next status reports a failure.
+            let _ = self.restart(&found.minor);
+        }
         if found.failed.is_empty() {
             return Ok(());
         }
-        self.while_starting(|| self.engine.run(&["restart"], &ids(found.failed), None)).map(drop)
+        self.restart(&found.failed)
     }
 
     fn stop(&self, within: Duration) -> Result<(), String> {
@@ -234,7 +253,7 @@ impl Stack {
     }
 
     fn judge<'a>(&self, services: &'a [Service], containers: &'a [Container]) -> Judgement<'a> {
-        Judgement::of(services, containers, self.engine.0.keeps_unhealthy)
+        Judgement::of(services, containers, &self.engine.0)
     }
 
     fn model(&self, containers: &[Container]) -> Result<Model, String> {
@@ -298,7 +317,11 @@ impl Stack {
     /// Lists the containers and records them. Under hastmon's control it also removes their restart policies, which
     /// come back whenever somebody runs `compose up`.
     fn observe(&self, until: Option<Duration>) -> Result<Vec<Container>, String> {
-        let containers = self.engine.containers(until)?;
+        let mut containers = self.engine.containers(until)?;
+        if containers.iter().any(|container| container.state == State::Exited(None)) {
+            sleep(EXIT_DELAY.min(until.map_or(EXIT_DELAY, |until| until.saturating_sub(now()) / 2)));
+            containers = self.engine.containers(until).unwrap_or(containers);
+        }
         self.record.write(Fact::Ids, &ids(&containers))?;
         let with_policy = ids(containers.iter().filter(|container| container.restart.is_some()));
         if !with_policy.is_empty() && self.record.has(Fact::Controlled) {
@@ -326,6 +349,10 @@ impl Stack {
         self.record.write(Fact::MayStart, &true)?;
         let result = start();
         self.record.remove(Fact::MayStart).and(result)
+    }
+
+    fn restart(&self, containers: &[&Container]) -> Result<(), String> {
+        self.while_starting(|| self.engine.run(&["restart"], &ids(containers.iter().copied()), None)).map(drop)
     }
 
     /// Creates the containers, and starts them only when they are on record and have no restart policy.
