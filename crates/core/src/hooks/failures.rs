@@ -11,7 +11,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Part, Program};
+use crate::config::{ComposeLine, Part, Program};
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome, SignalName};
 use crate::reason::message::{HIDDEN, Message};
 
@@ -99,9 +99,10 @@ fn part_of_line<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
     parts.iter().find(|part| line.starts_with(&format!("{part}: ")))
 }
 
-/// The optional part that a line of output comes from.
+/// The optional part that a line of output comes from, or the stack that lacks only an optional container.
 pub(crate) fn optional_part_of<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
-    part_of_line(program, line).filter(|part| part.is_optional())
+    let runs_in_part = |part: &Part| matches!(part, Part::Compose(_)) && line.starts_with(&format!("{part}: {}", ComposeLine::RUNS_IN_PART));
+    part_of_line(program, line).filter(|part| part.is_optional() || runs_in_part(part))
 }
 
 /// How much is left of a resource that does not run as a whole.
