@@ -88,7 +88,7 @@ impl Supervisor {
             });
             cx.out.extend(call.map(|call| Action::CallRoute(Box::new(call))));
         }
-        self.follow_primary(cx);
+        self.route_follows_primary(cx);
         self.poll_new_primary(cx);
         let (serves, reports) = (duty == Some(Duty::Hold) && self.serves_clients(), self.route_reports());
         if self.routes.rescue.observe(now, serves, &reports, waits) {
@@ -105,7 +105,7 @@ impl Supervisor {
     }
 
     /// Learns from the primary where the routes point, and resets the clients that they have left on this standby.
-    fn follow_primary(&mut self, cx: &mut Context<'_>) {
+    fn route_follows_primary(&mut self, cx: &mut Context<'_>) {
         let mut old = core::mem::take(&mut self.routes.strays);
         for tracker in &self.routes.trackers {
             let own = tracker.report();
