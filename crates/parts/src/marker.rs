@@ -15,7 +15,12 @@ impl Marker {
     /// The marker of `resource` on `node`.
     #[must_use]
     pub fn new(resource: &str, node: &str) -> Self {
-        Self(Journal::new(resource, node, "marker"))
+        Self::with_key(resource, node, "marker")
+    }
+
+    /// A marker for another purpose, which `key` names.
+    pub(crate) fn with_key(resource: &str, node: &str, key: &str) -> Self {
+        Self(Journal::new(resource, node, key))
     }
 
     fn set(&self, runs: bool) -> Result<(), String> {

@@ -169,6 +169,13 @@ impl Place {
         Err(refusal(format!("{} is a hard link in a directory of user {holder}: remove it", self.path.display())))
     }
 
+    /// Opens the directory.
+    pub(crate) fn open_directory(&self) -> io::Result<File> {
+        let directory = openat(&self.directory, &self.name, DIRECTORY, Mode::empty())?;
+        self.check_control(fstat(&directory)?.st_uid)?;
+        Ok(directory.into())
+    }
+
     /// Removes the file.
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.check_directory()?;

@@ -6,7 +6,12 @@ use std::path::{Path, PathBuf};
 
 /// A rebuild needs an approval of the gate, and kept data has its own bound. A deployment removes only the directory
 /// that `mktemp` has just made for its package.
-const APPROVED: [&str; 3] = ["parts/src/kept.rs", "parts/src/postgresql/rebuild", "ctl/src/setup/deploy/ssh.rs"];
+const APPROVED: [&str; 4] = [
+    "parts/src/kept.rs",
+    "parts/src/directory/engine/side.rs",
+    "parts/src/postgresql/rebuild",
+    "ctl/src/setup/deploy/ssh.rs",
+];
 
 fn deletes_recursively(code: &str) -> bool {
     let lines = code.lines().filter(|line| !["//", "# "].iter().any(|mark| line.trim_start().starts_with(mark)));

@@ -20,7 +20,7 @@ const SHARE_DIVISOR: u64 = 4;
 
 /// The order in which entries are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(crate) enum Rank {
     /// Goes when less than the reserve is free.
     Redundant,
     /// Goes when less than half of the reserve is free.
@@ -31,17 +31,17 @@ pub(super) enum Rank {
 
 /// One directory of kept data.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
-    pub(super) rank: Rank,
-    pub(super) bytes: u64,
-    pub(super) age: Duration,
+pub(crate) struct Facts {
+    pub(crate) rank: Rank,
+    pub(crate) bytes: u64,
+    pub(crate) age: Duration,
 }
 
 /// The bytes of a file system. The default stands for an unknown size, which gives no room and removes nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Disk {
-    pub(super) size: u64,
-    pub(super) free: u64,
+pub(crate) struct Disk {
+    pub(crate) size: u64,
+    pub(crate) free: u64,
 }
 
 impl Disk {
@@ -52,20 +52,20 @@ impl Disk {
 
 /// The limit that an entry exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Limit {
+pub(crate) enum Limit {
     Age,
     Number,
     Space,
 }
 
 /// Whether `bytes` more leave the reserve free.
-pub(super) fn leaves_reserve(disk: Disk, bytes: u64) -> bool {
+pub(crate) fn leaves_reserve(disk: Disk, bytes: u64) -> bool {
     disk.free >= bytes.saturating_add(disk.reserve())
 }
 
 /// Whether an entry of this size fits, if necessary without the redundant ones. A small entry may use the reserve, so
 /// that a failover needs no operator, but only if [`next_removal`] would let it stay.
-pub(super) fn has_room(entries: &[Facts], disk: Disk, bytes: u64) -> bool {
+pub(crate) fn has_room(entries: &[Facts], disk: Disk, bytes: u64) -> bool {
     let redundant = entries.iter().filter(|entry| entry.rank == Rank::Redundant);
     let free = redundant.fold(disk.free, |free, entry| free.saturating_add(entry.bytes));
     let removed_below = if bytes < disk.reserve() / NEGLIGIBLE_DIVISOR { 0 } else { disk.reserve() / 2 };
@@ -74,7 +74,7 @@ pub(super) fn has_room(entries: &[Facts], disk: Disk, bytes: u64) -> bool {
 
 /// The index of the entry to remove next. `entries` has the oldest first. Only redundant entries make way for the
 /// `planned` bytes, which are not written yet.
-pub(super) fn next_removal(entries: &[Facts], disk: Disk, planned: u64) -> Option<(usize, Limit)> {
+pub(crate) fn next_removal(entries: &[Facts], disk: Disk, planned: u64) -> Option<(usize, Limit)> {
     let ranked = |rank| entries.iter().enumerate().filter(move |(_, entry)| entry.rank == rank);
     // The first attempt at a rebuild has set the original data aside, so later attempts go before it.
     let order = || ranked(Rank::Redundant).chain(ranked(Rank::MaybeUnique)).chain(ranked(Rank::Unfinished).rev());

@@ -1,0 +1,189 @@
+//! Compares the files of two nodes that have no common history.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hastmon_replica::human_bytes;
+
+use super::content::{fingerprint, number_of};
+use super::decide::Likeness;
+use super::dir::Stat;
+use super::index::{Entry, Kind, State, mix};
+use super::key::Key;
+use super::roots::Access;
+use super::store::{PAGE, Shared};
+use super::wire::{Peer, Request};
+use crate::job::Job;
+use crate::program::now;
+
+/// Up to this total size, content is compared, which takes a few seconds. Above it, sizes and times are.
+const MAX_EXACT_BYTES: u64 = 512 << 20;
+/// The number of names in a message, and the length of each.
+const MAX_EXAMPLES: usize = 3;
+const MAX_EXAMPLE_CHARS: usize = 40;
+/// A comparison is repeated after this multiple of its duration, and no sooner than the minimum.
+const PAUSE_FACTOR: u32 = 20;
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+
+/// A number of files, with a few of their names.
+#[derive(Default)]
+pub(super) struct Examples {
+    pub(super) count: u64,
+    names: Vec<String>,
+}
+
+impl Examples {
+    pub(super) fn add(&mut self, key: &Key) {
+        self.count += 1;
+        if self.names.len() < MAX_EXAMPLES {
+            let path = String::from_utf8_lossy(key.in_tree().1).replace(char::is_control, "?");
+            let skipped = path.chars().count().saturating_sub(MAX_EXAMPLE_CHARS);
+            let end: String = path.chars().skip(skipped).collect();
+            self.names.push(if skipped > 0 { format!("...{end}") } else { end });
+        }
+    }
+}
+
+impl std::fmt::Display for Examples {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let more = if self.count > self.names.len() as u64 { ", ..." } else { "" };
+        if self.count == 0 { f.write_str("0") } else { write!(f, "{} ({}{more})", self.count, self.names.join(", ")) }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Comparison {
+    pub(super) checksum: u64,
+    pub(super) peer: Option<String>,
+    /// The store's count of local changes when the comparison began.
+    pub(super) local_count: u64,
+    files: u64,
+    bytes: u64,
+    peer_files: u64,
+    only_here: Examples,
+    different: Examples,
+}
+
+impl Comparison {
+    /// The primary's service may have changed files since it began with `first_checksum`.
+    pub(super) fn likeness(&self, first_checksum: Option<u64>) -> Likeness {
+        match self.only_here.count + self.different.count {
+            1.. if first_checksum != Some(self.checksum) => Likeness::Different,
+            _ if self.bytes <= MAX_EXACT_BYTES => Likeness::Proven,
+            _ => Likeness::Probable,
+        }
+    }
+
+    pub(super) fn describe(&self, node: &str) -> Option<String> {
+        let Self { files, only_here, different, .. } = self;
+        let (peer, only_there) = (self.peer.as_ref()?, self.peer_files.saturating_sub(files - only_here.count));
+        let size = human_bytes(self.bytes);
+        Some(format!(
+            "files on {node}: {files} ({size}), only on {node}: {only_here}, different: {different}, only on {peer}: {only_there}"
+        ))
+    }
+}
+
+fn print(access: &mut Access, key: &Key, stat: &Stat, is_exact: bool) -> io::Result<u64> {
+    let (dir, name) = access.locate(key)?;
+    let of = |name: &[u8], stat: &Stat| match stat.kind().is_file() && !is_exact {
+        true => Ok(mix(&[stat.size(), stat.0.stx_mtime.tv_sec.cast_unsigned()])),
+        false => fingerprint(&dir, name, stat),
+    };
+    // Two databases may differ only in their logs.
+    let log = [name, b"-wal"].concat();
+    let logged = dir.stat(&log).ok().flatten().filter(|it| it.size() > 0).map_or(Ok(0), |it| of(&log, &it))?;
+    Ok(mix(&[of(name, stat)?, logged]))
+}
+
+/// The reply to [`Request::Compare`].
+pub(super) fn answer(shared: &Shared, files: &[(Key, u64)], is_exact: bool) -> io::Result<(u64, Vec<Option<u64>>)> {
+    let store = Some(shared.store()).filter(|store| store.is_ready).ok_or(io::ErrorKind::ResourceBusy)?;
+    let (mut access, count) = (store.access(), store.index.files());
+    drop(store);
+    let one = |(key, size): &(Key, u64)| {
+        let stat = access.stat(key).ok().flatten().filter(|_| shared.roots.includes(key, false))?;
+        Some(if stat.size() == *size { print(&mut access, key, &stat, is_exact).unwrap_or(0) } else { 0 })
+    };
+    Ok((count, files.iter().map(one).collect()))
+}
+
+/// Calls `each` for all files, a page at a time. The last page is empty.
+fn for_pages(shared: &Shared, mut each: impl FnMut(&mut Access, Vec<(Key, Stat)>) -> io::Result<()>) -> io::Result<()> {
+    let (mut access, mut cursor) = (shared.store().access(), None);
+    let is_file = |entry: &Entry| entry.kind != Kind::Directory && entry.state != State::Missing;
+    loop {
+        let keys: Vec<_> =
+            shared.store().index.after(cursor.as_ref(), &is_file).take(PAGE).map(|(key, _)| key).collect();
+        cursor = keys.last().cloned();
+        let mut page = Vec::new();
+        for key in keys {
+            page.extend(access.stat(&key)?.map(|stat| (key, stat)));
+        }
+        each(&mut access, page)?;
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn compare(shared: &Shared, peer: Option<String>) -> io::Result<Comparison> {
+    let mut link = peer.as_ref().map(|peer| Peer::new(&shared.setup.channel, peer).connect()).transpose()?;
+    let mut found = Comparison { peer, local_count: shared.store().local_count, ..Comparison::default() };
+    for_pages(shared, |_, page| {
+        found.bytes = page.iter().fold(found.bytes, |sum, (_, stat)| sum.saturating_add(stat.size()));
+        Ok(())
+    })?;
+    let is_exact = found.bytes <= MAX_EXACT_BYTES;
+    for_pages(shared, |access, page| {
+        let mut theirs: Vec<Option<u64>> = Vec::new();
+        if let Some(link) = &mut link {
+            let files = page.iter().map(|(key, stat)| (key.clone(), stat.size())).collect();
+            (found.peer_files, theirs) = link.call(&Request::Compare { files, is_exact })?;
+        }
+        for (at, (key, stat)) in page.iter().enumerate() {
+            // A file that cannot be read equals no other.
+            let own = print(access, key, stat, is_exact).unwrap_or_else(|_| super::random());
+            (found.files, found.checksum) = (found.files + 1, mix(&[found.checksum, number_of(key.bytes()), own]));
+            match theirs.get(at).copied().flatten() {
+                None => found.only_here.add(key),
+                Some(other) if other != own => found.different.add(key),
+                Some(_) => {}
+            }
+        }
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// Keeps a comparison up to date in the background.
+#[derive(Default)]
+pub(super) struct Comparer {
+    pub(super) last: Option<Comparison>,
+    job: Option<Job<Comparison>>,
+    peer: Option<String>,
+    began: Duration,
+    not_before: Duration,
+}
+
+impl Comparer {
+    pub(super) const fn is_running(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Without a peer, only the checksum is computed.
+    pub(super) fn turn(&mut self, shared: &Arc<Shared>, peer: Option<&String>) {
+        if let Some(result) = Job::finish(&mut self.job, Duration::ZERO) {
+            self.last = result.ok().or(self.last.take());
+            self.not_before = now() + (now().saturating_sub(self.began) * PAUSE_FACTOR).max(MIN_PAUSE);
+        }
+        let is_stale =
+            peer.is_some() || self.last.as_ref().is_none_or(|it| it.local_count != shared.store().local_count);
+        if self.job.is_none() && is_stale && (now() >= self.not_before || self.peer.as_ref() != peer) {
+            (self.peer, self.began) = (peer.cloned(), now());
+            let (shared, peer) = (Arc::clone(shared), peer.cloned());
+            self.job = Some(Job::start(move || compare(&shared, peer).map_err(|error| error.to_string())));
+        }
+    }
+}

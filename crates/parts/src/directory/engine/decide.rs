@@ -1,0 +1,218 @@
+//! Decides whether a copy may follow a primary, and which of its files must be kept first. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hastmon_replica::{
+    Act, Ancestry, Approval, Branch, CopyId, Evidence, Facts, MAX_BRANCHES, Origin, Position, Rebuild, Refusal,
+    Relation, authorize,
+};
+use serde::{Deserialize, Serialize};
+
+use super::index::{Count, Entry, Kind, State, Version};
+use super::key::Key;
+
+/// Fewer missing files than this are no sign of an accident, unless none is left.
+const MANY_FILES: u64 = 10;
+
+/// Tells a tree's directory from another one at the same path. Device numbers change at a boot, so they are not used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Identity {
+    /// A hash of its inode number and time of birth. `None` while the directory does not exist.
+    pub(super) directory: Option<u64>,
+    /// The number of names in the path of its mount point. An unmount lowers it.
+    pub(super) mount_depth: usize,
+}
+
+/// The time of one writer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Term {
+    pub(super) branch: Branch,
+    /// The writer's [`Record::whole`] when it was promoted.
+    pub(super) whole: u64,
+}
+
+/// The durable facts about a copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) copy: u64,
+    /// Shared by all copies of the same files. `None` until this one has led or followed.
+    pub(super) family: Option<u64>,
+    /// The checksum of the files with which the family began.
+    pub(super) first_checksum: Option<u64>,
+    pub(super) terms: Vec<Term>,
+    pub(super) offset: u64,
+    /// Like `offset`, but it also waits for files that are reported as locked or restless.
+    pub(super) whole: u64,
+    /// The ID of the newest branch from which the copy may have files.
+    pub(super) source: Option<u64>,
+    pub(super) is_writer: bool,
+    /// The epoch of the lease under which the copy became the writer.
+    pub(super) epoch: u64,
+    pub(super) identities: BTreeMap<Key, Identity>,
+    /// The trees that this copy or its primary has, and that have not been copied completely.
+    pub(super) partial: BTreeSet<Key>,
+}
+
+/// The result of comparing the files of a copy that has no common history with the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Likeness {
+    /// The primary has the same content.
+    Proven,
+    /// The primary has files of the same sizes and times.
+    Probable,
+    Different,
+}
+
+/// The conditions under which a copy follows a primary.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Joining {
+    pub(super) approval: Approval,
+    /// The primary may never have had the versions after this offset.
+    shared: u64,
+    likeness: Likeness,
+}
+
+impl Record {
+    pub(super) fn position(&self) -> Position {
+        Position { generation: self.terms.last().map_or(0, |term| term.branch.generation), offset: self.offset }
+    }
+
+    pub(super) fn ancestry(&self) -> Ancestry {
+        let branches = self.terms.iter().map(|term| term.branch).collect();
+        Ancestry { branches, origin: Origin::Cluster, ..Ancestry::default() }
+    }
+
+    /// Makes the copy the writer of a new branch with the random `id`.
+    pub(super) fn promote(&mut self, epoch: u64, id: u64) {
+        let branch = Branch { generation: epoch.max(self.position().generation), begin: self.offset, id: Some(id) };
+        self.terms.push(Term { branch, whole: if self.partial.is_empty() { self.whole } else { 0 } });
+        self.terms.drain(..self.terms.len().saturating_sub(MAX_BRANCHES));
+        self.family.get_or_insert(id);
+        self.partial.clear();
+        (self.is_writer, self.epoch, self.source, self.whole) = (true, epoch, Some(id), self.offset);
+    }
+
+    /// The offset up to which `primary` descends from every version that this copy has.
+    fn shared_with(&self, primary: &Self) -> u64 {
+        let (mut end, mut later) = (u64::MAX, self.whole);
+        let own = self.terms.iter().rev().map(|term| (term.branch.id, term.whole));
+        // The source may be newer than the position.
+        for (id, whole) in [(self.source, self.whole)].into_iter().chain(own) {
+            if let Some(at) = primary.terms.iter().position(|term| term.branch.id == id) {
+                return primary
+                    .terms
+                    .iter()
+                    .skip(at + 1)
+                    .map(|term| term.whole)
+                    .fold(end.min(primary.offset), u64::min);
+            }
+            later = later.min(whole);
+            end = later;
+        }
+        0
+    }
+
+    /// Asks the gate whether this copy may follow `primary`. `likeness` counts only between different families.
+    pub(super) fn decide(
+        &self,
+        primary: &Self,
+        likeness: Likeness,
+        rebuild: Rebuild,
+        evidence: &Evidence,
+    ) -> Result<Joining, Refusal> {
+        let (is_related, is_ordered) = (self.family == primary.family, rebuild == Rebuild::Replace(CopyId(self.copy)));
+        let likeness = if is_related { Likeness::Different } else { likeness };
+        let relation = match likeness {
+            // This is the rest of a first copy or a rebuild, which was approved when it began.
+            _ if is_related && self.terms.is_empty() => Relation::Behind,
+            _ if is_related => self.ancestry().compare(self.offset, &primary.ancestry(), primary.offset),
+            Likeness::Different => Relation::Unrelated,
+            Likeness::Proven | Likeness::Probable => Relation::Behind,
+        };
+        let act = match relation {
+            _ if is_ordered => Act::Clone,
+            Relation::Same | Relation::Behind => Act::Follow,
+            _ => Act::Rewind,
+        };
+        let facts = Facts {
+            is_empty: false,
+            relation,
+            origin: if is_related { Origin::Cluster } else { Origin::OutsidePrimary },
+            position: Some(self.position()),
+            has_left_set: rebuild != Rebuild::Forbidden,
+            // Files are set aside by renaming them.
+            has_room: true,
+            is_ordered,
+        };
+        let shared = if is_related { self.shared_with(primary) } else { 0 };
+        Ok(Joining { approval: authorize(act, &facts, evidence)?, shared, likeness })
+    }
+
+    /// Makes the copy a follower. One that goes back in time becomes the copy `new_id`, without a position.
+    pub(super) fn join(&mut self, primary: &Self, joining: &Joining, new_id: u64) {
+        let is_rebuilt = joining.approval.act != Act::Follow;
+        if is_rebuilt {
+            self.copy = new_id;
+        }
+        if is_rebuilt || self.family != primary.family {
+            (self.terms, self.offset, self.whole) = (Vec::new(), 0, 0);
+            self.partial.extend(self.identities.keys().cloned());
+        }
+        self.whole = self.whole.min(joining.shared);
+        self.partial.retain(|tree| self.identities.contains_key(tree));
+        self.partial.extend(primary.identities.keys().filter(|tree| !self.identities.contains_key(*tree)).cloned());
+        (self.family, self.first_checksum) = (primary.family, primary.first_checksum);
+        (self.is_writer, self.source) = (false, primary.source);
+    }
+
+    /// Records that the changes of `primary` up to `offset` are on disk.
+    pub(super) fn advance(&mut self, primary: &Self, offset: u64, whole: Option<u64>) {
+        self.terms.clone_from(&primary.terms);
+        (self.offset, self.whole) = (self.offset.max(offset), self.whole.max(whole.unwrap_or(0)));
+        self.partial.retain(|tree| !(self.identities.contains_key(tree) && primary.identities.contains_key(tree)));
+    }
+}
+
+impl Joining {
+    /// The entry with which a file begins to follow.
+    pub(super) fn classify(&self, entry: Entry) -> Entry {
+        let state = match entry.state {
+            State::Missing => State::Missing,
+            _ if self.likeness == Likeness::Proven => State::Touched,
+            // An operator who orders a rebuild does not trust the versions.
+            _ if self.approval.act == Act::Clone => State::Changed,
+            State::Clean if entry.offset > self.shared => State::Unsent,
+            State::Touched if entry.offset > self.shared => State::Changed,
+            state => state,
+        };
+        Entry { state, ..entry }
+    }
+}
+
+/// The entry of a file that was changed on a node that is not recording. `seen` is `None` if the file is gone.
+pub(super) fn after_local_change(old: Option<Entry>, seen: Option<Entry>) -> Option<Entry> {
+    let Some(old) = old else { return seen };
+    let Some(seen) = seen else {
+        return (old.version != Version::default()).then_some(Entry { state: State::Missing, ..old });
+    };
+    let is_alike = (old.kind, old.shape) == (seen.kind, seen.shape);
+    let state =
+        if is_alike && matches!(old.state, State::Clean | State::Touched) { State::Touched } else { State::Changed };
+    Some(Entry { version: old.version, offset: old.offset, state, ..seen })
+}
+
+/// Whether a file may have content that the primary never had, before it is removed or replaced by version `new`.
+pub(super) fn may_be_unique(local: &Entry, new: Option<Version>) -> bool {
+    match local.state {
+        State::Changed | State::Unsent => true,
+        // Two images of one database need not have the same bytes.
+        State::Touched => new == Some(local.version) && local.kind != Kind::Database,
+        State::Clean | State::Missing => false,
+    }
+}
+
+/// Whether so many files were deleted while the service did not run here that the tree must not become the source.
+pub(super) const fn is_emptied(count: Count) -> bool {
+    count.missing > count.present && (count.missing >= MANY_FILES || count.present == 0)
+}

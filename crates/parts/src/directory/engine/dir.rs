@@ -1,0 +1,183 @@
+//! An open directory. Each operation takes one name and follows no link, so a user cannot lead it elsewhere.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Statx, StatxFlags, StatxTimestamp};
+use rustix::io::Errno;
+
+use super::index::{mix, short_mix};
+use super::time_of_day;
+use crate::files;
+
+/// Copies leave a fiftieth of a disk free, but no more than this, for the state directory or a database on it.
+const MAX_RESERVE: u64 = 256 << 20;
+const RESERVE_DIVISOR: u64 = 50;
+
+/// The status of a file.
+#[derive(Clone, Copy)]
+pub(super) struct Stat(pub(super) Statx);
+
+fn nanoseconds(time: StatxTimestamp) -> u64 {
+    time.tv_sec.cast_unsigned().wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec.into())
+}
+
+impl Stat {
+    fn at(directory: BorrowedFd<'_>, name: &[u8]) -> io::Result<Self> {
+        let how = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH | AtFlags::NO_AUTOMOUNT;
+        Ok(Self(fs::statx(directory, name, how, StatxFlags::BASIC_STATS | StatxFlags::BTIME | StatxFlags::MNT_ID)?))
+    }
+
+    pub(super) fn of(file: impl AsFd) -> io::Result<Self> {
+        Self::at(file.as_fd(), b"")
+    }
+
+    pub(super) fn kind(&self) -> FileType {
+        FileType::from_raw_mode(self.0.stx_mode.into())
+    }
+
+    pub(super) const fn size(&self) -> u64 {
+        self.0.stx_size
+    }
+
+    /// The size without holes.
+    pub(super) fn allocated(&self) -> u64 {
+        self.0.stx_blocks.saturating_mul(512).min(self.size())
+    }
+
+    /// Identifies the inode, even if its number is reused.
+    pub(super) fn inode(&self) -> u64 {
+        mix(&[self.0.stx_ino, nanoseconds(self.0.stx_btime)])
+    }
+
+    pub(super) fn shape(&self) -> u32 {
+        short_mix(&[self.size(), nanoseconds(self.0.stx_mtime)])
+    }
+
+    pub(super) fn stamp(&self) -> u32 {
+        let Statx { stx_ino, stx_ctime, stx_mode, stx_uid, stx_gid, stx_nlink, .. } = self.0;
+        let owner = (u64::from(stx_uid) << 32) | u64::from(stx_gid);
+        short_mix(&[stx_ino, nanoseconds(stx_ctime), self.shape().into(), stx_mode.into(), owner, stx_nlink.into()])
+    }
+
+    /// The time since the last change. The clock may have been set back since.
+    pub(super) fn age(&self) -> Duration {
+        time_of_day().abs_diff(Duration::from_nanos(nanoseconds(self.0.stx_ctime)))
+    }
+
+    /// A file can be renamed only between directories for which this is equal.
+    pub(super) const fn mount(&self) -> (u64, u32, u32) {
+        (self.0.stx_mnt_id, self.0.stx_dev_major, self.0.stx_dev_minor)
+    }
+}
+
+/// Turns the errors into `None` which say that no such file is there.
+pub(super) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP)) => {
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Dir(Arc<File>);
+
+impl AsFd for Dir {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl Dir {
+    pub(super) fn new(directory: File) -> Self {
+        Self(Arc::new(directory))
+    }
+
+    pub(super) fn file(&self) -> &File {
+        &self.0
+    }
+
+    /// A path for calls that take no descriptor. It is valid while this value lives.
+    pub(super) fn path(&self, name: &[u8]) -> PathBuf {
+        Path::new(&format!("/proc/self/fd/{}", self.0.as_raw_fd())).join(OsStr::from_bytes(name))
+    }
+
+    pub(super) fn stat(&self, name: &[u8]) -> io::Result<Option<Stat>> {
+        if_present(Stat::at(self.as_fd(), name))
+    }
+
+    pub(super) fn enter(&self, name: &[u8]) -> io::Result<Self> {
+        let how = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        Ok(Self::new(fs::openat(self, name, how, Mode::empty())?.into()))
+    }
+
+    /// Creates a private directory, unless the name exists. Returns whether it is new.
+    pub(super) fn make(&self, name: &[u8]) -> io::Result<bool> {
+        match fs::mkdirat(self, name, Mode::RWXU) {
+            Err(Errno::EXIST) => Ok(false),
+            made => Ok(made.map(|()| true)?),
+        }
+    }
+
+    /// Opens a regular file.
+    pub(super) fn open(&self, name: &[u8], how: OFlags) -> io::Result<File> {
+        files::open_at(self, OsStr::from_bytes(name).as_ref(), how | OFlags::NOFOLLOW, Mode::RUSR | Mode::WUSR)
+    }
+
+    pub(super) fn read(&self, name: &[u8]) -> io::Result<File> {
+        self.open(name, OFlags::RDONLY)
+    }
+
+    pub(super) fn create(&self, name: &[u8]) -> io::Result<File> {
+        self.open(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
+    }
+
+    pub(super) fn unlink(&self, name: &[u8]) -> io::Result<()> {
+        if_present(fs::unlinkat(self, name, AtFlags::empty()).map_err(Into::into)).map(drop)
+    }
+
+    pub(super) fn remove_empty(&self, name: &[u8]) -> io::Result<()> {
+        Ok(fs::unlinkat(self, name, AtFlags::REMOVEDIR)?)
+    }
+
+    pub(super) fn rename(&self, name: &[u8], to: &Self, new: &[u8]) -> io::Result<()> {
+        Ok(fs::renameat(self, name, to, new)?)
+    }
+
+    pub(super) fn link(&self, name: &[u8], to: &Self, new: &[u8]) -> io::Result<()> {
+        Ok(fs::linkat(self, name, to, new, AtFlags::empty())?)
+    }
+
+    pub(super) fn names(&self) -> io::Result<Names> {
+        Ok(Names(fs::Dir::read_from(self)?))
+    }
+
+    /// Fails unless `bytes` can be written without filling the disk.
+    pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        let disk = fs::fstatvfs(self)?;
+        let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / RESERVE_DIVISOR).min(MAX_RESERVE);
+        let fits = disk.f_blocks == 0 || disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes.saturating_add(reserve);
+        if fits { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
+    }
+}
+
+/// The names in a directory.
+pub(super) struct Names(fs::Dir);
+
+impl Iterator for Names {
+    type Item = io::Result<Vec<u8>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut names = self.0.by_ref().map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
+        names.find(|name: &Self::Item| !matches!(name.as_deref(), Ok(b"." | b"..")))
+    }
+}

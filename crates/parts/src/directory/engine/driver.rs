@@ -1,0 +1,317 @@
+//! The thread that keeps a copy at its goal. It may wait for a disk or a peer, which a step must not.
+
+mod identity;
+mod report;
+
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use hastmon_replica::{Evidence, FilesReport, Goal, Report};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+pub(super) use self::report::summarize;
+use super::compare::Comparer;
+use super::decide::Record;
+use super::join::Pull;
+use super::log::Log;
+use super::scan::Scanner;
+use super::side::{INCOMING, Inventory, STAGING, Side};
+use super::store::{Shared, Store};
+use super::wire::{Link, Peer};
+use super::{lock, random, recover, serve, sqlite};
+use crate::job::Job;
+use crate::program::{now, sleep};
+
+/// The longest time between two turns. An unmounted or replaced tree is noticed within it.
+const TICK: Duration = Duration::from_secs(1);
+/// The pause after a turn, in which notifications gather and other threads get the store.
+const BREATH: Duration = Duration::from_millis(2);
+/// The interval for polling a comparison or a recovery.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Kept files and problems are checked this often.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(3);
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Order {
+    pub(super) goal: Goal,
+    pub(super) evidence: Evidence,
+    pub(super) is_serving: bool,
+}
+
+/// The values that the steps and the driver exchange.
+#[derive(Default)]
+pub(super) struct Desk {
+    pub(super) order: Option<Order>,
+    /// The order that the report answers.
+    pub(super) answered: Option<Order>,
+    pub(super) report: Report,
+    pub(super) reported_at: Duration,
+    /// Set while the driver may be changing the trees.
+    pub(super) pulls_from: Option<Arc<Peer>>,
+    pub(super) is_closed: bool,
+}
+
+pub(super) struct Mailbox {
+    pub(super) desk: Mutex<Desk>,
+    pub(super) reported: Condvar,
+    /// An eventfd that wakes the driver.
+    pub(super) wake: OwnedFd,
+}
+
+/// A full pass that the daemon has requested.
+#[derive(Clone, Copy)]
+struct PassRequest {
+    number: u64,
+    /// The service had stopped before the pass began.
+    is_last: bool,
+}
+
+pub(super) struct Driver {
+    shared: Arc<Shared>,
+    scanner: Scanner,
+    pull: Option<Pull>,
+    comparer: Comparer,
+    is_loaded: bool,
+    /// A full pass has ended since the trees were last accepted.
+    has_passed: bool,
+    /// Why a tree is not the one that the index describes.
+    fault: Option<String>,
+    /// An operator has accepted the trees as the running pass finds them.
+    is_confirmed: bool,
+    pass: Option<PassRequest>,
+    answers: FilesReport,
+    recovery: Option<Job<String>>,
+    inventory: Inventory,
+    upkeep: Option<Job<Inventory>>,
+    next_upkeep: Duration,
+    next_identification: Duration,
+}
+
+impl Driver {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            shared,
+            scanner: Scanner::default(),
+            pull: None,
+            comparer: Comparer::default(),
+            is_loaded: false,
+            has_passed: false,
+            fault: None,
+            is_confirmed: false,
+            pass: None,
+            answers: FilesReport::default(),
+            recovery: None,
+            inventory: Inventory::default(),
+            upkeep: None,
+            next_upkeep: Duration::ZERO,
+            next_identification: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn run(mut self, mailbox: &Mailbox) {
+        sqlite::remove_leftovers();
+        while !lock(&mailbox.desk).is_closed {
+            let (order, mut due) = (lock(&mailbox.desk).order.clone(), now() + TICK);
+            if let Some(order) = order {
+                if order.goal == Goal::Stop && !order.is_serving {
+                    self.stop(order.evidence.is_removed);
+                } else {
+                    self.examine(&order);
+                    self.follow(&order, mailbox);
+                    self.run_jobs(&order);
+                    due = due.min(self.next_due());
+                }
+                let report = self.report(&order);
+                let mut desk = lock(&mailbox.desk);
+                desk.report = Report { approved: desk.report.approved, ..report };
+                desk.pulls_from = self.pull.as_ref().map(|pull| Arc::clone(&pull.peer));
+                (desk.answered, desk.reported_at) = (Some(order), now());
+                mailbox.reported.notify_all();
+            }
+            self.wait(mailbox, due);
+        }
+        self.stop(false);
+    }
+
+    fn next_due(&self) -> Duration {
+        let jobs = (self.comparer.is_running() || self.recovery.is_some()).then(|| now() + POLL_INTERVAL);
+        let scan = self.fault.is_none().then(|| self.scanner.next_due());
+        [jobs, scan, self.pull.as_ref().map(Pull::next_due)].into_iter().flatten().min().unwrap_or(Duration::MAX)
+    }
+
+    fn wait(&self, mailbox: &Mailbox, until: Duration) {
+        sleep(BREATH);
+        let bell = self.pull.as_ref().and_then(|pull| pull.follower.as_ref()).map(|follower| follower.bell());
+        let all = [Some(mailbox.wake.as_fd()), self.scanner.notifier.descriptor(), bell].into_iter().flatten();
+        let mut all: Vec<_> = all.map(|one| PollFd::from_borrowed_fd(one, PollFlags::IN)).collect();
+        let _ = poll(&mut all, Timespec::try_from(until.saturating_sub(now())).ok().as_ref());
+        let _ = rustix::io::read(&mailbox.wake, &mut [0_u8; 8]);
+    }
+
+    /// Ends all copying. It resumes after a full pass.
+    fn suspend(&mut self, store: &mut Store) {
+        (self.scanner, self.pull, self.has_passed) = (Scanner::default(), None, false);
+        (store.is_ready, store.is_recording) = (false, false);
+        store.feeds.clear();
+        store.problems.clear();
+    }
+
+    fn stop(&mut self, is_removed: bool) {
+        let shared = Arc::clone(&self.shared);
+        let mut store = shared.store();
+        self.suspend(&mut store);
+        if is_removed && !store.record.identities.is_empty() && store.log.remove().is_ok() {
+            let record = Record { copy: random(), ..Record::default() };
+            *store = Store::new(shared.roots.clone(), record, Log::new(&shared.setup.state_dir));
+        }
+    }
+
+    /// Brings the index and the record up to date.
+    fn examine(&mut self, order: &Order) {
+        let shared = Arc::clone(&self.shared);
+        let mut store = shared.store();
+        if !self.is_loaded {
+            if let Err(error) = store.load() {
+                self.fault = Some(format!("cannot read the index in {}: {error}", shared.setup.state_dir.display()));
+                return;
+            }
+            // An earlier process may have skipped a busy file.
+            (self.is_loaded, store.has_skipped) = (true, order.is_serving);
+        }
+        let asked = order.evidence.files.full_pass.filter(|number| Some(*number) != self.answers.full_pass);
+        if let Some(number) = asked.filter(|number| self.pass.is_none_or(|pass| pass.number != *number)) {
+            self.pass = Some(PassRequest { number, is_last: !order.is_serving });
+            self.scanner.restart();
+        }
+        self.check_trees(&mut store, order);
+        if order.is_serving {
+            self.promote(&mut store, &order.goal);
+        }
+        if self.fault.is_some() {
+            self.answers.full_pass = self.pass.take().map(|pass| pass.number).or(self.answers.full_pass);
+        } else if self.scanner.turn(&mut store) {
+            self.end_pass(&mut store, order);
+        }
+        store.is_ready = self.has_passed && !(store.record.is_writer && identity::emptied(&store).is_some());
+        store.commit();
+    }
+
+    fn promote(&mut self, store: &mut Store, goal: &Goal) {
+        let epoch = if let Goal::Lead { epoch, .. } = goal { *epoch } else { store.record.epoch };
+        if !store.record.is_writer || store.record.epoch != epoch {
+            if store.record.family.is_none() {
+                store.record.first_checksum = self.comparer.last.as_ref().map(|comparison| comparison.checksum);
+            }
+            store.record.promote(epoch, random());
+            store.feeds.clear();
+        }
+        if !store.is_recording && self.fault.is_none() {
+            store.adopt();
+            store.is_recording = true;
+        }
+    }
+
+    /// After the last pass, changes are only marked. The position then stands still, so that a standby can reach it.
+    fn end_pass(&mut self, store: &mut Store, order: &Order) {
+        if std::mem::take(&mut self.is_confirmed) {
+            identity::accept_missing(store);
+        }
+        let (request, is_first) = (self.pass.take(), !std::mem::replace(&mut self.has_passed, true));
+        let is_due = request.is_some() || (is_first && !matches!(order.goal, Goal::Follow { .. }));
+        if store.record.is_writer && !store.is_recording && is_due && identity::emptied(store).is_none() {
+            store.adopt();
+        }
+        if let Some(request) = request {
+            self.answers.full_pass = Some(request.number);
+            if request.is_last && store.record.is_writer {
+                store.has_news |= std::mem::take(&mut store.has_skipped);
+                store.commit();
+                store.is_recording = false;
+            }
+        }
+    }
+
+    fn follow(&mut self, order: &Order, mailbox: &Mailbox) {
+        let rebuild = match &order.goal {
+            _ if order.is_serving || !self.has_passed => None,
+            Goal::Follow { primary, rebuild } => {
+                self.pull.take_if(|pull| pull.primary.member != primary.member);
+                self.pull.get_or_insert_with(|| Pull::new(&self.shared, primary.clone())).primary.clone_from(primary);
+                Some(*rebuild)
+            }
+            Goal::Observe => Some(hastmon_replica::Rebuild::Forbidden),
+            _ => None,
+        };
+        let Some((rebuild, pull)) = rebuild.zip(self.pull.as_mut()) else {
+            self.pull = None;
+            return;
+        };
+        // A new `Pull` only connects in its first turn, so the desk names it before it can change a tree.
+        if let Some(approval) = pull.turn(&self.shared, rebuild, &order.evidence, self.comparer.last.as_ref()) {
+            lock(&mailbox.desk).report.approved = Some((approval.act, approval.ground));
+        }
+    }
+
+    fn run_jobs(&mut self, order: &Order) {
+        let primary = self.pull.as_ref().filter(|pull| pull.needs_comparison).map(|pull| &pull.peer.node);
+        let rival = primary.or(order.evidence.files.rivals.first());
+        if self.has_passed && (rival.is_some() || self.shared.store().record.family.is_none()) {
+            self.comparer.turn(&self.shared, rival);
+        } else {
+            self.comparer = Comparer::default();
+        }
+        let (ended, answered) = (Job::finish(&mut self.recovery, Duration::ZERO), self.answers.recovered.as_ref());
+        if let Some(number) = order.evidence.files.recover.filter(|number| answered.is_none_or(|it| it.0 != *number)) {
+            if let Some(result) = ended {
+                (self.answers.recovered, self.next_upkeep) = (Some((number, result)), Duration::ZERO);
+            } else if self.recovery.is_none() {
+                self.recovery = Some(self.start_recovery(order.is_serving));
+            }
+        }
+        if self.upkeep.is_none() && now() >= self.next_upkeep {
+            self.shared.store().problems.keys().for_each(|key| self.scanner.revisit(key.clone()));
+            (self.upkeep, self.next_upkeep) = (Some(self.start_upkeep(order.is_serving)), now() + UPKEEP_INTERVAL);
+        }
+        if let Some(Ok(inventory)) = Job::finish(&mut self.upkeep, BREATH) {
+            self.inventory = inventory;
+        }
+    }
+
+    fn start_recovery(&self, is_serving: bool) -> Job<String> {
+        let (shared, primary) = (Arc::clone(&self.shared), self.pull.as_ref().map(|pull| pull.peer.node.clone()));
+        let work = move || {
+            let link = match primary {
+                Some(node) => Peer::new(&shared.setup.channel, &node).connect()?,
+                None if is_serving => {
+                    let (near, far) = UnixStream::pair()?;
+                    serve::spawn(Arc::clone(&shared), far)?;
+                    Link::new(near)?
+                }
+                None => return Err(io::Error::other("this node follows no primary")),
+            };
+            recover::run(&shared, link)
+        };
+        Job::start(move || {
+            work().map_err(|error| format!("cannot bring all files back: {error}. The rest is still kept"))
+        })
+    }
+
+    fn start_upkeep(&self, is_serving: bool) -> Job<Inventory> {
+        let (shared, earlier) = (Arc::clone(&self.shared), self.inventory.clone());
+        let is_full = self.pull.as_ref().and_then(|pull| pull.follower.as_ref()).is_some_and(|it| it.backlog.is_full());
+        Job::start(move || {
+            let (mut access, mut inventory) = (shared.store().access(), Inventory::default());
+            for root in shared.roots.0.iter() {
+                // Whatever fails is tried again the next time.
+                if let Ok(side) = Side::open(&mut access, &root.key, &shared.setup.state_dir, false) {
+                    let _ = side.clear(if is_serving { STAGING } else { INCOMING });
+                    let _ = inventory.add(&earlier, root, &side, is_full);
+                }
+            }
+            Ok(inventory)
+        })
+    }
+}

@@ -1,0 +1,96 @@
+//! Notices a tree that was unmounted, replaced or emptied, before that can look like deleted files.
+
+use std::io;
+
+use hastmon_replica::{Act, CopyId, Facts, Goal, Rebuild, authorize};
+
+use super::{Driver, Order};
+use crate::directory::engine::decide::{Identity, is_emptied};
+use crate::directory::engine::index::{Kind, State};
+use crate::directory::engine::roots::{Root, open_path};
+use crate::directory::engine::store::{Store, observe};
+use crate::program::now;
+
+/// A refused tree is compared with the index again after this multiple of the time that it took.
+const PAUSE_FACTOR: u32 = 20;
+
+/// The problem, if most files of a tree were deleted while the service did not run here.
+pub(super) fn emptied(store: &Store) -> Option<String> {
+    let root = store.roots.0.iter().find(|root| is_emptied(store.index.count(&root.key)))?;
+    let (missing, path) = (store.index.count(&root.key).missing, root.tree.path.display());
+    Some(format!("{missing} files of {path} have vanished while the service did not run here"))
+}
+
+pub(super) fn accept_missing(store: &mut Store) {
+    if store.record.is_writer {
+        store.adopt();
+    } else {
+        store.revise(&|entry| entry.state == State::Missing, &mut |store, key, _| store.set(key, None));
+    }
+}
+
+/// Whether another directory can take a tree's place without an operator.
+fn is_harmless(store: &Store, root: &Root, known: Identity, found: Identity, follows: bool) -> bool {
+    let (count, is_unmounted) = (store.index.count(&root.key), found.mount_depth < known.mount_depth);
+    let is_empty = || match open_path(&root.tree.path).and_then(|dir| dir.names()) {
+        Ok(mut names) => names.all(|name| name.is_ok_and(|name| root.excludes.covers(&name, true))),
+        Err(_) => found.directory.is_none(),
+    };
+    if count.present + count.missing == 0 || (follows && is_empty()) {
+        return !is_unmounted;
+    }
+    // The tree was moved to another disk, with all its files.
+    let mut access = store.access();
+    access.identities.insert(root.key.clone(), found);
+    let mut files = store.index.below(&root.key).filter(|(_, entry)| entry.kind != Kind::Directory);
+    files.all(|(key, old)| {
+        observe(&mut access, &key, None).is_ok_and(|new| new.is_some_and(|new| new.shape == old.shape))
+    })
+}
+
+impl Driver {
+    pub(super) fn check_trees(&mut self, store: &mut Store, order: &Order) {
+        let is_confirmed = authorize(Act::DropDamaged, &Facts::default(), &order.evidence).is_ok();
+        if is_confirmed && !self.is_confirmed && (self.fault.is_some() || emptied(store).is_some()) {
+            self.is_confirmed = true;
+            self.scanner.restart();
+        } else if self.fault.is_some() && now() < self.next_identification {
+            return;
+        }
+        let (start, roots) = (now(), store.roots.clone());
+        let checked = roots.0.iter().map(|root| {
+            self.check_tree(store, root, &order.goal)
+                .unwrap_or_else(|error| Some(format!("cannot be opened: {error}")))
+                .map(|what| format!("{} {what}", root.tree.path.display()))
+        });
+        self.fault = checked.flatten().reduce(|first, _| first);
+        if self.fault.is_some() {
+            self.suspend(store);
+            self.is_confirmed = false;
+            self.next_identification = now() + now().saturating_sub(start) * PAUSE_FACTOR;
+        }
+    }
+
+    /// Returns what has happened to a tree that is refused.
+    fn check_tree(&mut self, store: &mut Store, root: &Root, goal: &Goal) -> io::Result<Option<String>> {
+        let known = store.record.identities.get(&root.key).copied();
+        if known.map(|known| known.directory) == Some(root.directory()?) {
+            return Ok(None);
+        }
+        let found = root.identify()?;
+        let rebuild = if let Goal::Follow { rebuild, .. } = goal { Some(*rebuild) } else { None };
+        let is_ordered = self.is_confirmed || rebuild == Some(Rebuild::Replace(CopyId(store.record.copy)));
+        match known {
+            _ if store.record.family.is_none() => {}
+            None if store.record.is_writer => store.has_news = true,
+            None => _ = store.record.partial.insert(root.key.clone()),
+            Some(known) if is_ordered || is_harmless(store, root, known, found, rebuild.is_some()) => {}
+            Some(known) if found.mount_depth < known.mount_depth => return Ok(Some("is no longer mounted".to_owned())),
+            Some(_) if found.directory.is_none() => return Ok(Some("is missing".to_owned())),
+            Some(_) => return Ok(Some("was replaced by another directory".to_owned())),
+        }
+        store.record.identities.insert(root.key.clone(), found);
+        self.suspend(store);
+        Ok(None)
+    }
+}

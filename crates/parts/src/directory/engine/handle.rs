@@ -1,0 +1,118 @@
+//! The steps of a copy. They pass the goal to the driver and return its report, and never wait for a disk or a peer.
+
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report, WarningKind};
+use rustix::event::{EventfdFlags, eventfd};
+
+use super::decide::Record;
+use super::driver::{Desk, Driver, Mailbox, Order, summarize};
+use super::log::Log;
+use super::roots::{Root, Roots};
+use super::store::{Shared, Store};
+use super::wire::SERVICE;
+use super::{lock, random, serve};
+use crate::directory::{Tree, mark};
+use crate::program::now;
+use crate::replica::ReplicaSetup;
+
+/// How long a step waits for the answer to a new goal.
+const ANSWER_WAIT: Duration = Duration::from_millis(500);
+/// A driver that has not reported for this long is stuck. Syncing a busy disk takes less.
+const STUCK_TIME: Duration = Duration::from_secs(60);
+
+struct Handle {
+    shared: Arc<Shared>,
+    mailbox: Arc<Mailbox>,
+    driver: Option<JoinHandle<()>>,
+    evidence: Evidence,
+    last: Report,
+}
+
+pub(in crate::directory) fn start(setup: ReplicaSetup, trees: &[Tree]) -> io::Result<Box<dyn Replica>> {
+    let roots = Roots(trees.iter().map(|tree| Root::new(tree, trees, &setup.state_dir)).collect());
+    let log = Log::new(&setup.state_dir);
+    let mut record = log.record()?.unwrap_or_else(|| Record { copy: random(), ..Record::default() });
+    record.partial.retain(|tree| roots.of(tree).is_ok() || !record.identities.contains_key(tree));
+    record.identities.retain(|tree, _| roots.of(tree).is_ok());
+    let (mark, streams) = (mark(&setup.resource, &setup.node), setup.channel.listen(SERVICE));
+    let store = Mutex::new(Store::new(roots.clone(), record.clone(), log));
+    let shared = Arc::new(Shared { setup, roots, mark, store, offers: Mutex::default() });
+    let desk =
+        Mutex::new(Desk { report: summarize(&record, shared.is_serving()), reported_at: now(), ..Desk::default() });
+    let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+    let mailbox = Arc::new(Mailbox { desk, reported: Condvar::new(), wake });
+    let (for_streams, driver, for_driver) =
+        (Arc::downgrade(&shared), Driver::new(Arc::clone(&shared)), Arc::clone(&mailbox));
+    thread::Builder::new().spawn(move || serve::accept(&streams, &for_streams))?;
+    let driver = Some(thread::Builder::new().spawn(move || driver.run(&for_driver))?);
+    Ok(Box::new(Handle { shared, mailbox, driver, evidence: Evidence::default(), last: Report::default() }))
+}
+
+impl Handle {
+    fn wake(&self) {
+        let _ = rustix::io::write(&self.mailbox.wake, &1_u64.to_ne_bytes());
+    }
+}
+
+impl Replica for Handle {
+    fn step(&mut self, goal: &Goal) -> Report {
+        let order = Order { goal: goal.clone(), evidence: self.evidence.clone(), is_serving: self.shared.is_serving() };
+        let is_alike = |other: &Option<Order>| {
+            other.as_ref().is_some_and(|it| it.goal == *goal && it.is_serving == order.is_serving)
+        };
+        let mut desk = lock(&self.mailbox.desk);
+        match (&desk.pulls_from, goal) {
+            (Some(peer), Goal::Follow { primary, .. }) if primary.member.node == peer.node => {}
+            (None, _) | (_, Goal::Observe) => {}
+            // The driver may be waiting for a primary that is gone.
+            (Some(peer), _) => peer.close(),
+        }
+        let earlier = desk.order.replace(order.clone());
+        if earlier != desk.order {
+            self.wake();
+        }
+        if !is_alike(&earlier) {
+            let waited = self.mailbox.reported.wait_timeout_while(desk, ANSWER_WAIT, |desk| !is_alike(&desk.answered));
+            desk = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        self.last = desk.report.clone();
+        desk.report.approved = None;
+        let mut report = self.last.clone();
+        if desk.pulls_from.is_some() && matches!(goal, Goal::Lead { .. }) {
+            report.state = CopyState::Preparing;
+        } else if report.state == CopyState::Writable && !order.is_serving {
+            report.state = CopyState::Standby;
+        }
+        let is_stuck = now() > desk.reported_at + STUCK_TIME;
+        report.warn(WarningKind::Files, is_stuck.then(|| "copying hangs: check the disks, and see dmesg".to_owned()));
+        report
+    }
+
+    fn set_evidence(&mut self, evidence: &Evidence) {
+        self.evidence.clone_from(evidence);
+    }
+
+    fn is_idle(&mut self) -> bool {
+        let desk = lock(&self.mailbox.desk);
+        let is_serving = |order: &Order| match order.goal {
+            Goal::Lead { .. } => self.shared.is_serving(),
+            _ => false,
+        };
+        desk.report == self.last && desk.answered.as_ref().is_some_and(|order| order.is_serving == is_serving(order))
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let mut desk = lock(&self.mailbox.desk);
+        desk.is_closed = true;
+        desk.pulls_from.iter().for_each(|peer| peer.close());
+        drop(desk);
+        self.wake();
+        let _ = self.driver.take().map(JoinHandle::join);
+    }
+}

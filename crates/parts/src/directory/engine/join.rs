@@ -1,0 +1,134 @@
+//! Connects a standby to its primary, asks the gate, and keeps the follower running.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hastmon_replica::{Act, Approval, CopyId, Evidence, Rebuild, Refusal, Upstream};
+
+use super::compare::Comparison;
+use super::decide::Likeness;
+use super::follow::{Connection, Follower};
+use super::random;
+use super::store::{Changed, Shared};
+use super::wire::Peer;
+use crate::backoff::Backoff;
+use crate::job::Job;
+use crate::program::now;
+
+/// The pause between two connections. A new primary is ready within moments.
+const RETRY: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
+/// The interval for polling a connection that is being opened.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A standby's relation to one primary.
+pub(super) struct Pull {
+    pub(super) primary: Upstream,
+    pub(super) peer: Arc<Peer>,
+    pub(super) follower: Option<Follower>,
+    pub(super) refused: Option<Refusal>,
+    pub(super) failure: Option<String>,
+    /// The files must be compared with the primary's, because they have no common history.
+    pub(super) needs_comparison: bool,
+    connecting: Option<Job<Connection>>,
+    pause: Duration,
+    retry_at: Duration,
+}
+
+impl Pull {
+    pub(super) fn new(shared: &Shared, primary: Upstream) -> Self {
+        Self {
+            peer: Peer::new(&shared.setup.channel, &primary.member.node),
+            primary,
+            follower: None,
+            refused: None,
+            failure: None,
+            needs_comparison: false,
+            connecting: None,
+            pause: Duration::ZERO,
+            retry_at: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn next_due(&self) -> Duration {
+        match &self.follower {
+            Some(follower) => follower.next_due(),
+            None if self.connecting.is_some() => now() + POLL_INTERVAL,
+            None => self.retry_at,
+        }
+    }
+
+    /// Returns the approval of a rebuild that has begun.
+    pub(super) fn turn(
+        &mut self,
+        shared: &Arc<Shared>,
+        rebuild: Rebuild,
+        evidence: &Evidence,
+        comparison: Option<&Comparison>,
+    ) -> Option<Approval> {
+        if rebuild == Rebuild::Replace(CopyId(shared.store().record.copy)) {
+            self.follower = None;
+        }
+        if let Some(follower) = &mut self.follower {
+            match follower.turn(shared) {
+                Ok(()) => (self.pause, self.failure) = (Duration::ZERO, None),
+                Err(error) => self.retry(Some(error.to_string())),
+            }
+        } else if let Some(result) = Job::finish(&mut self.connecting, Duration::ZERO) {
+            match result.and_then(|connection| self.join(shared, connection, rebuild, evidence, comparison)) {
+                Ok(Some(approval)) => return Some(approval).filter(|approval| approval.act != Act::Follow),
+                other => self.retry(other.err()),
+            }
+        } else if self.connecting.is_none() && now() >= self.retry_at {
+            self.peer = Peer::new(&shared.setup.channel, &self.primary.member.node);
+            let peer = Arc::clone(&self.peer);
+            self.connecting = Some(Job::start(move || Connection::open(&peer).map_err(|error| error.to_string())));
+        }
+        None
+    }
+
+    fn retry(&mut self, failure: Option<String>) {
+        self.pause = RETRY.after(self.pause);
+        (self.follower, self.failure, self.retry_at) = (None, failure, now() + self.pause);
+    }
+
+    /// `None` while the copy waits for a comparison or for the gate.
+    fn join(
+        &mut self,
+        shared: &Arc<Shared>,
+        connection: Connection,
+        rebuild: Rebuild,
+        evidence: &Evidence,
+        comparison: Option<&Comparison>,
+    ) -> Result<Option<Approval>, String> {
+        let (theirs, mut store) = (&connection.hello.record, shared.store());
+        if CopyId(theirs.copy) != self.primary.member.copy || theirs.position().generation < self.primary.generation {
+            return Err("it does not have the copy of the present primary".to_owned());
+        }
+        self.needs_comparison = store.record.family != theirs.family && store.index.files() > 0;
+        let likeness = match comparison.filter(|it| it.peer.as_ref() == Some(&self.peer.node)) {
+            _ if !self.needs_comparison => Likeness::Proven,
+            Some(it) if it.local_count == store.local_count => it.likeness(theirs.first_checksum),
+            None if !matches!(rebuild, Rebuild::Replace(_)) => return Ok(None),
+            _ => Likeness::Different,
+        };
+        let verdict = store.record.decide(theirs, likeness, rebuild, evidence);
+        self.refused = verdict.err();
+        let Ok(joining) = verdict else { return Ok(None) };
+        store.revise(&|entry| joining.classify(*entry) != *entry, &mut |store, key, entry| {
+            store.set(key, Some(joining.classify(entry)));
+        });
+        // The marks must be on disk before the record that no longer shows the need for them.
+        store.commit();
+        store.record.join(theirs, &joining, random());
+        (store.is_recording, store.local) = (false, Changed::default());
+        store.feeds.clear();
+        store.commit();
+        if let Some((why, _)) = &store.unsaved {
+            return Err(format!("cannot write to {}: {why}", shared.setup.state_dir.display()));
+        }
+        drop(store);
+        self.needs_comparison = false;
+        self.follower = Some(Follower::new(shared, Arc::clone(&self.peer), connection, joining.approval));
+        Ok(Some(joining.approval))
+    }
+}

@@ -1,0 +1,166 @@
+//! Stores the record and the index in the state directory, as lines of JSON. Later lines replace earlier ones.
+//!
+//! A power loss can damage only the lines after the last sync. They are skipped, so their files look changed.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::OFlags;
+use serde::{Deserialize, Serialize};
+
+use super::decide::Record;
+use super::dir::if_present;
+use super::index::{Entry, Index, Kind, State, Version};
+use super::key::Key;
+use crate::files;
+
+/// The file is rewritten when it has twice its necessary size, and this much more.
+const SLACK_BYTES: u64 = 4 << 20;
+/// Lines are collected up to this size before they are written.
+const BUFFER_BYTES: usize = 256 << 10;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Line {
+    Record(Record),
+    /// The key, then the fields of an [`Entry`] in their order.
+    Set(Key, Version, u64, [u32; 3], Kind, State, bool),
+    Unset(Key),
+    /// A copied file with this shape is about to be renamed into place. After a crash, it is no local change.
+    Expect(Key, u32),
+}
+
+impl Line {
+    pub(super) fn of(key: Key, entry: Option<Entry>) -> Self {
+        match entry {
+            Some(it) => {
+                Self::Set(key, it.version, it.offset, [it.inode, it.shape, it.stamp], it.kind, it.state, it.is_linked)
+            }
+            None => Self::Unset(key),
+        }
+    }
+
+    /// The newline comes first, so that it ends a torn line.
+    fn write(&self, to: &mut Vec<u8>) {
+        to.push(b'\n');
+        // These types always serialize, and a vector takes every write.
+        let _ = serde_json::to_writer(to, self);
+    }
+}
+
+pub(super) struct Log {
+    path: PathBuf,
+    /// `None` if the file lacks lines, and must be rewritten.
+    file: Option<File>,
+    buffer: Vec<u8>,
+    necessary_bytes: u64,
+}
+
+impl Log {
+    pub(super) fn new(state_dir: &Path) -> Self {
+        Self { path: state_dir.join("index"), file: None, buffer: Vec::new(), necessary_bytes: 0 }
+    }
+
+    fn read(&self, prefix: &[u8], each: &mut dyn FnMut(Line)) -> io::Result<()> {
+        let Some(file) = if_present(files::open(&self.path, OFlags::RDONLY))? else { return Ok(()) };
+        for line in BufReader::with_capacity(BUFFER_BYTES, file).split(b'\n') {
+            let line = line?;
+            if line.starts_with(prefix) {
+                serde_json::from_slice(&line).into_iter().for_each(&mut *each);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads only the record, which is quick.
+    pub(super) fn record(&self) -> io::Result<Option<Record>> {
+        let mut last = None;
+        self.read(br#"{"Record""#, &mut |line| {
+            if let Line::Record(record) = line {
+                last = Some(record);
+            }
+        })?;
+        Ok(last)
+    }
+
+    /// Reads the entries of the trees in `record`, and the files that were expected.
+    pub(super) fn load(&mut self, record: &Record) -> io::Result<(Index, BTreeMap<Key, u32>)> {
+        let (mut index, mut expected, mut lines, mut has_others) = (Index::default(), BTreeMap::new(), 1, false);
+        self.read(b"", &mut |line| {
+            lines += 1;
+            match line {
+                Line::Set(key, ..) if !record.identities.contains_key(key.in_tree().0) => has_others = true,
+                Line::Set(key, version, offset, [inode, shape, stamp], kind, state, is_linked) => {
+                    expected.remove(&key);
+                    let entry =
+                        Entry { version, offset, inode, shape, stamp, kind, state, is_linked, is_closed: false };
+                    index.set(&key, Some(entry));
+                }
+                Line::Unset(key) => index.set(&key, None),
+                Line::Expect(key, shape) => _ = expected.insert(key, shape),
+                Line::Record(_) => {}
+            }
+        })?;
+        self.file = files::open(&self.path, OFlags::WRONLY | OFlags::APPEND).ok().filter(|_| !has_others);
+        self.necessary_bytes = self.length() / lines * index.files();
+        Ok((index, expected))
+    }
+
+    fn length(&self) -> u64 {
+        self.file.as_ref().and_then(|file| file.metadata().ok()).map_or(0, |found| found.len())
+    }
+
+    pub(super) fn append(&mut self, line: &Line) {
+        line.write(&mut self.buffer);
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        self.file.take_if(|file| file.write_all(&self.buffer).is_err());
+        self.buffer.clear();
+    }
+
+    /// Makes the appended lines durable. A failure is made up for by the next [`save`](Self::save).
+    pub(super) fn sync(&mut self) {
+        self.flush();
+        self.file.take_if(|file| file.sync_data().is_err());
+    }
+
+    pub(super) fn save(&mut self, record: &Record, index: &Index) -> io::Result<()> {
+        self.append(&Line::Record(record.clone()));
+        self.sync();
+        if self.file.is_some() && self.length() < 2 * self.necessary_bytes + SLACK_BYTES {
+            return Ok(());
+        }
+        let temporary = self.path.with_extension("new");
+        let result = self.rewrite(&temporary, record, index);
+        let _ = files::remove(&temporary);
+        self.necessary_bytes = self.length();
+        if self.file.is_some() { Ok(()) } else { result }
+    }
+
+    fn rewrite(&mut self, temporary: &Path, record: &Record, index: &Index) -> io::Result<()> {
+        let mut file = BufWriter::new(files::open(temporary, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?);
+        let (entries, mut text) = (index.after(None, &|_| true), Vec::new());
+        for line in entries.map(|(key, entry)| Line::of(key, Some(entry))).chain([Line::Record(record.clone())]) {
+            text.clear();
+            line.write(&mut text);
+            file.write_all(&text)?;
+        }
+        let file = file.into_inner()?;
+        file.sync_all()?;
+        self.file = None;
+        fs::rename(temporary, &self.path)?;
+        files::sync_directory(&self.path.with_file_name("."))?;
+        self.file = Some(file);
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self) -> io::Result<()> {
+        self.file = None;
+        files::remove(&self.path)
+    }
+}

@@ -1,0 +1,195 @@
+//! Reads and sets a file's owner, mode, time, ACLs and extended attributes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{fchown, lchown};
+
+use nix::unistd::Group;
+use rustix::fs::{self, AtFlags, FileType, Mode, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+use super::dir::{Dir, Stat};
+use super::key::Bytes;
+use crate::account::{Account, find_group};
+
+/// The kernel stores an ACL in such an attribute: a header, then for each entry a tag, permissions and an ID.
+const ACL_PREFIX: &[u8] = b"system.posix_acl_";
+const ACL_HEADER: usize = 4;
+const ACL_ENTRY: usize = 8;
+const ACL_USER: u8 = 2;
+const ACL_GROUP: u8 = 8;
+/// The host's policy labels each new file, and may refuse another label.
+const LABEL: &[u8] = b"security.selinux";
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Class {
+    User,
+    Group,
+}
+
+/// Remembers look-ups in the user database.
+#[derive(Default)]
+pub(super) struct Owners {
+    names: BTreeMap<(Class, u32), Option<String>>,
+    numbers: BTreeMap<(Class, String), u32>,
+    unknown: BTreeSet<(Class, String)>,
+}
+
+impl Owners {
+    fn name(&mut self, class: Class, id: u32) -> Option<String> {
+        let find = || match class {
+            Class::User => Some(Account::find(&id.to_string()).ok()??.name),
+            Class::Group => Some(Group::from_gid(id.into()).ok()??.name),
+        };
+        self.names.entry((class, id)).or_insert_with(find).clone()
+    }
+
+    fn number(&mut self, class: Class, name: &str) -> io::Result<Option<u32>> {
+        let key = (class, name.to_owned());
+        if !self.numbers.contains_key(&key) && !self.unknown.contains(&key) {
+            let found = match class {
+                Class::User => Account::find(name).map(|user| user.map(|user| user.uid)),
+                Class::Group => find_group(name),
+            };
+            match found.map_err(io::Error::other)? {
+                Some(id) => _ = self.numbers.insert(key.clone(), id),
+                None => _ = self.unknown.insert(key.clone()),
+            }
+        }
+        Ok(self.numbers.get(&key).copied())
+    }
+
+    /// A user or group of the primary that this host lacks. Its files keep their number.
+    pub(super) fn stranger(&self) -> Option<String> {
+        let (class, name) = self.unknown.first()?;
+        Some(format!("{} {name}", if *class == Class::User { "user" } else { "group" }))
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Meta {
+    mode: u32,
+    owner: (u32, u32),
+    modified: (i64, u32),
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    attributes: Vec<(Bytes, Bytes)>,
+    /// The sender's names for the IDs of the owner and in the ACLs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    names: Vec<(Class, u32, String)>,
+}
+
+fn attribute_names(file: &File) -> io::Result<Vec<Vec<u8>>> {
+    let mut list = match fs::flistxattr(file, &mut [0_u8; 0]) {
+        Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
+        length => vec![0_u8; length?],
+    };
+    fs::flistxattr(file, list.as_mut_slice())?;
+    Ok(list.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
+}
+
+impl Meta {
+    /// Without extended attributes and names.
+    pub(super) fn basic(Stat(stat): &Stat) -> Self {
+        let (owner, modified) = ((stat.stx_uid, stat.stx_gid), (stat.stx_mtime.tv_sec, stat.stx_mtime.tv_nsec));
+        Self { mode: stat.stx_mode.into(), owner, modified, attributes: Vec::new(), names: Vec::new() }
+    }
+
+    pub(super) fn of(file: &File, stat: &Stat) -> io::Result<Self> {
+        let mut meta = Self::basic(stat);
+        for name in attribute_names(file)? {
+            let mut value = vec![0_u8; fs::fgetxattr(file, &*name, &mut [0_u8; 0])?];
+            let length = fs::fgetxattr(file, &*name, value.as_mut_slice())?;
+            value.truncate(length);
+            meta.attributes.push((Bytes(name), Bytes(value)));
+        }
+        Ok(meta)
+    }
+
+    fn map_ids(&mut self, map: &mut dyn FnMut(Class, u32) -> u32) {
+        self.owner = (map(Class::User, self.owner.0), map(Class::Group, self.owner.1));
+        for (_, acl) in self.attributes.iter_mut().filter(|(name, _)| name.0.starts_with(ACL_PREFIX)) {
+            for entry in acl.0.get_mut(ACL_HEADER..).unwrap_or_default().as_chunks_mut::<ACL_ENTRY>().0 {
+                let [tag, _, _, _, id @ ..] = entry;
+                let class = match *tag {
+                    ACL_USER => Class::User,
+                    ACL_GROUP => Class::Group,
+                    _ => continue,
+                };
+                *id = map(class, u32::from_le_bytes(*id)).to_le_bytes();
+            }
+        }
+    }
+
+    /// Adds this host's names, so that the receiver can use its own numbers.
+    pub(super) fn add_names(&mut self, owners: &mut Owners) {
+        let mut names = Vec::new();
+        self.map_ids(&mut |class, id| {
+            if id != 0 {
+                names.extend(owners.name(class, id).map(|name| (class, id, name)));
+            }
+            id
+        });
+        self.names = names;
+    }
+
+    /// Replaces the sender's numbers by those of this host.
+    pub(super) fn localize(&mut self, owners: &mut Owners) -> io::Result<()> {
+        let mut numbers = BTreeMap::new();
+        for (class, id, name) in std::mem::take(&mut self.names) {
+            numbers.insert((class, id), owners.number(class, &name)?.unwrap_or(id));
+        }
+        self.map_ids(&mut |class, id| numbers.get(&(class, id)).copied().unwrap_or(id));
+        Ok(())
+    }
+
+    fn times(&self) -> Timestamps {
+        Timestamps {
+            last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+            last_modification: Timespec { tv_sec: self.modified.0, tv_nsec: self.modified.1.into() },
+        }
+    }
+
+    pub(super) fn set_time(&self, file: &File) -> io::Result<()> {
+        Ok(fs::futimens(file, &self.times())?)
+    }
+
+    /// The owner comes first, because changing it clears capabilities and the set-user-ID bit.
+    pub(super) fn apply(&self, file: &File) -> io::Result<()> {
+        fchown(file, Some(self.owner.0), Some(self.owner.1))?;
+        for name in attribute_names(file)? {
+            if name != LABEL && self.attributes.iter().all(|(wanted, _)| wanted.0 != name) {
+                fs::fremovexattr(file, &*name)?;
+            }
+        }
+        for (Bytes(name), Bytes(value)) in &self.attributes {
+            if let Some(error) =
+                fs::fsetxattr(file, &**name, value, XattrFlags::empty()).err().filter(|_| name != LABEL)
+            {
+                return Err(io::Error::new(error.kind(), format!("cannot set {}: {error}", name.escape_ascii())));
+            }
+        }
+        fs::fchmod(file, Mode::from_raw_mode(self.mode))?;
+        self.set_time(file)
+    }
+
+    /// Creates a link, FIFO or device. No other user may be able to write to `private`.
+    pub(super) fn create_special(
+        &self,
+        private: &Dir,
+        name: &[u8],
+        target: &[u8],
+        device: (u32, u32),
+    ) -> io::Result<()> {
+        let kind = FileType::from_raw_mode(self.mode);
+        if kind == FileType::Symlink {
+            fs::symlinkat(target, private, name)?;
+        } else {
+            fs::mknodat(private, name, kind, Mode::empty(), fs::makedev(device.0, device.1))?;
+            fs::chmodat(private, name, Mode::from_raw_mode(self.mode), AtFlags::empty())?;
+        }
+        lchown(private.path(name), Some(self.owner.0), Some(self.owner.1))?;
+        Ok(fs::utimensat(private, name, &self.times(), AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}

@@ -1,0 +1,146 @@
+//! Opens the directories of the trees. Nothing stays open while a copy is idle, because that would prevent an unmount.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::io::Errno;
+
+use super::decide::Identity;
+use super::dir::{Dir, Stat, if_present};
+use super::key::Key;
+use crate::directory::Tree;
+use crate::directory::exclude::Excludes;
+use crate::names::resource_file_name;
+use crate::place::Place;
+
+pub(super) const OTHER_MOUNT: &str =
+    "it is another file system. Exclude it, or mount it elsewhere with its own directory line";
+
+pub(super) struct Root {
+    pub(super) key: Key,
+    pub(super) tree: Tree,
+    pub(super) excludes: Excludes,
+}
+
+pub(super) fn open_path(path: &Path) -> io::Result<Dir> {
+    Place::find(path)?.open_directory().map(Dir::new)
+}
+
+impl Root {
+    /// Other trees and hastmon's own state are excluded if they lie within this tree.
+    pub(super) fn new(tree: &Tree, all: &[Tree], state_dir: &Path) -> Self {
+        let mut tree = tree.clone();
+        // The users in a volume are those of the container, whatever this host calls their numbers.
+        tree.options.numeric_owners |= !tree.name.starts_with('/');
+        for other in all.iter().map(|other| other.path.as_path()).chain(state_dir.ancestors().take(2)) {
+            if let Some(inner) = other.strip_prefix(&tree.path).ok().filter(|_| other != tree.path) {
+                tree.options.excludes.push(format!("/{}", glob::Pattern::escape(&inner.to_string_lossy())));
+            }
+        }
+        let key = Key::default().join(resource_file_name(&tree.name).as_bytes());
+        Self { key, excludes: Excludes::new(&tree.options.excludes), tree }
+    }
+
+    /// The top of the file system that has the tree, or would have it.
+    pub(super) fn mount_point(&self) -> io::Result<PathBuf> {
+        let real = self.tree.path.ancestors().find_map(|path| path.canonicalize().ok()).ok_or(Errno::NOENT)?;
+        let top = open_path(Path::new("/"))?;
+        let mount = |path: &Path| top.stat(path.as_os_str().as_bytes()).ok().flatten().map(|stat| stat.mount());
+        let own = mount(&real);
+        Ok(real.ancestors().take_while(|path| mount(path) == own).last().unwrap_or(&real).to_owned())
+    }
+
+    /// The directory that is at the tree's path now, as in [`Identity::directory`].
+    pub(super) fn directory(&self) -> io::Result<Option<u64>> {
+        Ok(if_present(open_path(&self.tree.path).and_then(Stat::of))?.map(|stat| stat.inode()))
+    }
+
+    pub(super) fn identify(&self) -> io::Result<Identity> {
+        Ok(Identity { directory: self.directory()?, mount_depth: self.mount_point()?.components().count() })
+    }
+
+    /// A path for messages. It is never opened.
+    pub(super) fn path_of(&self, key: &Key) -> PathBuf {
+        key.names().fold(self.tree.path.clone(), |path, name| path.join(OsStr::from_bytes(name)))
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Roots(pub(super) Arc<[Root]>);
+
+impl Roots {
+    pub(super) fn of(&self, key: &Key) -> io::Result<&Root> {
+        let tree = key.in_tree().0;
+        let found = self.0.iter().find(|root| root.key.bytes() == tree);
+        found.ok_or_else(|| io::Error::other("the nodes have different directory lines"))
+    }
+
+    /// Whether this node replicates the file.
+    pub(super) fn includes(&self, key: &Key, is_directory: bool) -> bool {
+        self.of(key).is_ok_and(|root| !root.excludes.covers(key.in_tree().1, is_directory))
+    }
+
+    /// The path as one line of text.
+    pub(super) fn show(&self, key: &Key) -> String {
+        let path = self.of(key).map(|root| root.path_of(key)).unwrap_or_default();
+        path.to_string_lossy().replace(char::is_control, "?")
+    }
+}
+
+/// Access to the trees for one piece of work.
+pub(super) struct Access {
+    pub(super) roots: Roots,
+    pub(super) identities: BTreeMap<Key, Identity>,
+    last: Option<(Key, Dir)>,
+}
+
+impl Access {
+    pub(super) const fn new(roots: Roots, identities: BTreeMap<Key, Identity>) -> Self {
+        Self { roots, identities, last: None }
+    }
+
+    /// Call this after a directory was renamed or removed.
+    pub(super) fn forget(&mut self) {
+        self.last = None;
+    }
+
+    /// Opens a directory. A replaced tree is an error, and never looks like deleted files.
+    pub(super) fn directory(&mut self, key: &Key) -> io::Result<Dir> {
+        if let Some((_, dir)) = self.last.as_ref().filter(|(last, _)| last == key) {
+            return Ok(dir.clone());
+        }
+        let root = self.roots.of(key)?;
+        let top = if_present(open_path(&root.tree.path))?;
+        let stat = top.as_ref().map(Stat::of).transpose()?;
+        if stat.map(|stat| stat.inode()) != self.identities.get(&root.key).and_then(|known| known.directory) {
+            return Err(io::Error::other("the directory was unmounted or replaced"));
+        }
+        let (mut dir, stat) = top.zip(stat).ok_or(Errno::NOENT)?;
+        for name in key.names() {
+            dir = dir.enter(name)?;
+            if Stat::of(&dir)?.mount() != stat.mount() {
+                return Err(io::Error::other(OTHER_MOUNT));
+            }
+        }
+        self.last = Some((key.clone(), dir.clone()));
+        Ok(dir)
+    }
+
+    /// The directory that has a file, and its name there.
+    pub(super) fn locate<'k>(&mut self, key: &'k Key) -> io::Result<(Dir, &'k [u8])> {
+        let (parent, name) = key.split();
+        match &self.last {
+            _ if parent.is_empty() => Ok((self.directory(key)?, b".")),
+            Some((last, dir)) if last.bytes() == parent => Ok((dir.clone(), name)),
+            _ => Ok((self.directory(&key.parent())?, name)),
+        }
+    }
+
+    pub(super) fn stat(&mut self, key: &Key) -> io::Result<Option<Stat>> {
+        if_present(self.locate(key))?.map_or(Ok(None), |(dir, name)| dir.stat(name))
+    }
+}

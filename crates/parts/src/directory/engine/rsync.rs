@@ -1,0 +1,56 @@
+//! Copies one large file with rsync, which sends only the blocks that differ, and so also resumes. rsync never sees a
+//! path in a tree: it reads a descriptor that hastmon has opened, and writes in a private directory.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::{Command, Stdio};
+
+use super::dir::Dir;
+use super::wire::Link;
+use crate::program::{PATH, last_lines};
+
+const SOURCE: &str = "/proc/self/fd/3";
+/// In place of ssh: sends the sender's command line, and then joins rsync to the stream.
+const REMOTE_SHELL: &str = r#"sh -c 'echo "$*" >&3; exec 4<&0 2>/dev/null; cat <&4 >&3 & exec cat <&3'"#;
+
+fn command(redirections: &str, link: &Link, is_sparse: bool) -> io::Result<Command> {
+    let mut command = Command::new("/bin/sh");
+    command.env_clear().env("PATH", PATH).args(["-c", &format!(r#"exec rsync "$@" {redirections}"#), "sh"]);
+    command.args(["--copy-links", "--ignore-times", "--inplace", "--timeout=600"]);
+    // Without compression, holes would cross the network as zeros.
+    command.args(is_sparse.then_some("-Sz"));
+    command.stdin(OwnedFd::from(link.socket.try_clone()?)).stderr(Stdio::piped());
+    Ok(command)
+}
+
+fn run(command: &mut Command) -> io::Result<()> {
+    let ended = command.output()?;
+    if ended.status.success() {
+        return Ok(());
+    }
+    let errors = String::from_utf8_lossy(&ended.stderr);
+    Err(io::Error::other(format!("rsync failed ({}): {}", ended.status, last_lines(&errors))))
+}
+
+/// Of the receiver's command line, only the letters that name its capabilities are used.
+pub(super) fn send(link: &mut Link, file: &File, is_sparse: bool) -> io::Result<()> {
+    link.reply(&())?;
+    io::Write::flush(&mut link.output)?;
+    // rsync's own data follows the line at once, so nothing may be read ahead.
+    link.input = io::BufReader::with_capacity(1, link.socket.try_clone()?);
+    let line = String::from_utf8_lossy(&link.line()?).into_owned();
+    let letters = line.split_once("e.").unwrap_or_default().1.chars().take_while(char::is_ascii_alphabetic);
+    let capabilities = format!("-e.{}", String::from_iter(letters));
+    let mut command = command("3<&1 1>&0", link, is_sparse)?;
+    run(command.args(["--server", "--sender", &capabilities, ".", SOURCE]).stdout(file.try_clone()?))
+}
+
+/// Updates the file `name` in place.
+pub(super) fn receive(link: &Link, private: &Dir, name: &[u8], is_sparse: bool) -> io::Result<()> {
+    let mut command = command("3<&0 </dev/null", link, is_sparse)?;
+    command.args(["--blocking-io", "--rsh", REMOTE_SHELL, &format!("primary:{SOURCE}")]).arg(OsStr::from_bytes(name));
+    run(command.current_dir(private.path(b".")).stdout(Stdio::null()))
+}

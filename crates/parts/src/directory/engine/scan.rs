@@ -1,0 +1,198 @@
+//! Keeps the index up to date: from notifications, by reading new directories, and by a slow full pass. Reading is
+//! done in slices, so that a new upload never waits for a whole pass.
+
+use std::io;
+use std::time::Duration;
+
+use super::dir::{Names, if_present};
+use super::index::{Kind, State, mix};
+use super::key::Key;
+use super::notify::Notifier;
+use super::roots::Access;
+use super::store::{Cause, Store, observe};
+use super::wire::Rename;
+use crate::program::now;
+
+/// The length of one slice.
+const SLICE: Duration = Duration::from_millis(50);
+/// The pause after a full pass is this multiple of its duration, so that passes take under 0.1 % of a processor.
+const PAUSE_FACTOR: u32 = 1200;
+const MIN_PAUSE: Duration = Duration::from_secs(30);
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
+/// Without notifications, passes are the only way to find changes, and are this many times as frequent.
+const BLIND_SPEEDUP: u32 = 30;
+
+/// A directory that is being read.
+struct Reading {
+    key: Key,
+    names: Names,
+    /// The sum of the [`weight`]s of the entries that were found.
+    found: u64,
+}
+
+fn weight(name: &[u8], inode: u32) -> u64 {
+    mix(&[name.len() as u64, inode.into()])
+}
+
+/// A walk through some directories and all that is below them.
+#[derive(Default)]
+struct Walk {
+    left: Vec<Key>,
+    reading: Option<Reading>,
+    is_blind: bool,
+}
+
+impl Walk {
+    const fn is_done(&self) -> bool {
+        self.left.is_empty() && self.reading.is_none()
+    }
+
+    fn advance(&mut self, store: &mut Store, notifier: &mut Notifier) {
+        let (mut access, until) = (store.access(), now() + SLICE);
+        while now() < until {
+            let (result, key) = if let Some(reading) = self.reading.take() {
+                let key = reading.key.clone();
+                (self.read(store, &mut access, reading, until), key)
+            } else if let Some(key) = self.left.pop() {
+                (self.open(store, &mut access, notifier, &key), key)
+            } else {
+                return;
+            };
+            if let Err(error) = if_present(result) {
+                store.report(&key, &error);
+            }
+        }
+    }
+
+    fn open(&mut self, store: &mut Store, access: &mut Access, notifier: &mut Notifier, key: &Key) -> io::Result<()> {
+        if store.examine(access, key, Cause::default())?.is_some_and(|entry| entry.kind == Kind::Directory) {
+            let dir = access.directory(key)?;
+            self.is_blind |= notifier.watch(key, &dir).is_err();
+            // The directory may have changed before it was watched.
+            store.examine(access, key, Cause::default())?;
+            self.reading = Some(Reading { key: key.clone(), names: dir.names()?, found: 0 });
+        }
+        Ok(())
+    }
+
+    fn read(
+        &mut self,
+        store: &mut Store,
+        access: &mut Access,
+        mut reading: Reading,
+        until: Duration,
+    ) -> io::Result<()> {
+        while let Some(name) = reading.names.next().transpose()? {
+            let key = reading.key.join(&name);
+            if let Ok(Some(entry)) = store.examine(access, &key, Cause::default()) {
+                reading.found = reading.found.wrapping_add(weight(&name, entry.inode));
+                self.left.extend((entry.kind == Kind::Directory).then_some(key));
+            }
+            if now() >= until {
+                self.reading = Some(reading);
+                return Ok(());
+            }
+        }
+        // The sums show whether any name has vanished, without a list of all names in memory.
+        let known = || store.index.children(&reading.key).filter(|(_, entry)| entry.state != State::Missing);
+        if known().fold(0_u64, |sum, (name, entry)| sum.wrapping_add(weight(name, entry.inode))) != reading.found {
+            let all = known().map(|(name, entry)| (reading.key.join(name), *entry));
+            let gone: Vec<_> = all.filter(|(key, old)| matches!(observe(access, key, Some(*old)), Ok(None))).collect();
+            gone.iter().for_each(|(key, _)| _ = store.examine(access, key, Cause::default()));
+        }
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Scanner {
+    pub(super) notifier: Notifier,
+    arrivals: Walk,
+    /// The running full pass, and the time that it has taken.
+    pass: Option<(Walk, Duration)>,
+    next_pass: Duration,
+    /// Every change since the last full pass has caused a notification, as far as the kernel can tell.
+    is_complete: bool,
+}
+
+impl Scanner {
+    /// Begins a full pass, in place of a running one.
+    pub(super) fn restart(&mut self) {
+        (self.pass, self.next_pass) = (None, Duration::ZERO);
+    }
+
+    /// Examines a name again, with all that is below it.
+    pub(super) fn revisit(&mut self, key: Key) {
+        self.arrivals.left.push(key);
+    }
+
+    /// Whether some directory cannot be watched.
+    pub(super) const fn is_blind(&self) -> bool {
+        self.arrivals.is_blind
+    }
+
+    pub(super) fn next_due(&self) -> Duration {
+        if self.pass.is_some() || !self.arrivals.is_done() || self.notifier.has_lost_events {
+            return Duration::ZERO;
+        }
+        self.notifier.next_due().map_or(self.next_pass, |due| due.min(self.next_pass))
+    }
+
+    /// Does one slice of work. Returns whether a full pass has ended.
+    pub(super) fn turn(&mut self, store: &mut Store) -> bool {
+        self.take_events(store, now());
+        if !self.arrivals.is_done() {
+            let was_blind = self.is_blind();
+            self.arrivals.advance(store, &mut self.notifier);
+            self.notifier.has_lost_events |= self.is_blind() && !was_blind;
+        }
+        let has_ended = self.continue_pass(store);
+        let is_scanning = !self.arrivals.is_done() || (self.pass.is_some() && !self.is_complete);
+        if std::mem::replace(&mut store.is_scanning, is_scanning) && !is_scanning {
+            store.ring();
+        }
+        has_ended
+    }
+
+    fn take_events(&mut self, store: &mut Store, due: Duration) {
+        self.notifier.read();
+        self.is_complete &= !self.notifier.has_lost_events;
+        let mut access = store.access();
+        for (from, to) in std::mem::take(&mut self.notifier.renames) {
+            if store.is_recording
+                && from.in_tree().0 == to.in_tree().0
+                && store.index.get(&to).is_none()
+                && let Some(old) = store.index.get(&from).filter(|old| old.kind != Kind::Database)
+                && observe(&mut access, &to, None).is_ok_and(|new| new.is_some_and(|new| new.inode == old.inode))
+                && let Some(digest) = store.index.digest(&from)
+            {
+                store.rename(&Rename { from, to, digest });
+            }
+        }
+        for (key, cause) in self.notifier.take_due(due) {
+            // The store has recorded any error.
+            let _ = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
+        }
+        self.arrivals.left.append(&mut self.notifier.arrivals);
+    }
+
+    fn continue_pass(&mut self, store: &mut Store) -> bool {
+        let start = now();
+        if self.pass.is_none() && (std::mem::take(&mut self.notifier.has_lost_events) || start >= self.next_pass) {
+            let left = store.roots.0.iter().map(|root| root.key.clone()).collect();
+            self.pass = Some((Walk { left, ..Walk::default() }, Duration::ZERO));
+        }
+        let Some((walk, took)) = &mut self.pass else { return false };
+        walk.advance(store, &mut self.notifier);
+        *took += now().saturating_sub(start);
+        if !walk.is_done() {
+            return false;
+        }
+        let pause = took.saturating_mul(PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        self.next_pass = now() + if walk.is_blind { pause / BLIND_SPEEDUP } else { pause };
+        (self.arrivals.is_blind, self.is_complete) = (walk.is_blind, !walk.is_blind);
+        self.pass = None;
+        self.take_events(store, Duration::MAX);
+        true
+    }
+}

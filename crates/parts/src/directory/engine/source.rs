@@ -1,0 +1,239 @@
+//! Reads files for a standby, and sends each only in a state that it has really had.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, ErrorKind, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::fs::{FileType, readlinkat, syncfs};
+
+use super::backlog::{Lane, SETTLE_TIME, Trouble};
+use super::content::{FEW_FILES, Layout, digest};
+use super::dir::{Dir, Stat, if_present};
+use super::index::{Entry, Kind};
+use super::key::{Bytes, Key};
+use super::meta::{Meta, Owners};
+use super::roots::Access;
+use super::sqlite::{self, Database};
+use super::store::{MAX_PROBLEMS, Shared, Skipped};
+use super::wire::{Answer, Ask, Body, Label, Link, Request};
+use super::{lock, random};
+use crate::program::{now, sleep};
+
+/// A new file up to this size is sent whole, which takes less time than starting rsync.
+const MAX_NEW_BYTES: u64 = 8 << 20;
+/// The same for a changed file, of which rsync would send only a part.
+const MAX_CHANGED_BYTES: u64 = 1 << 20;
+/// One reply ends after this much data, so that the next upload does not wait long.
+const MAX_REPLY_BYTES: usize = 32 << 20;
+/// The kernel has written a file to its disk this long after the last change.
+const WRITEBACK_TIME: Duration = Duration::from_secs(120);
+/// A database that has not changed for this long is unlikely to change while it is read, so it needs no image.
+const REST_TIME: Duration = Duration::from_secs(10);
+
+/// Describes anything but a regular file.
+pub(super) fn describe(dir: &Dir, name: &[u8], stat: &Stat) -> io::Result<(Meta, Body)> {
+    let target = match stat.kind() {
+        FileType::Directory => {
+            let inner = dir.enter(name)?;
+            return Ok((Meta::of(inner.file(), &Stat::of(&inner)?)?, Body::Directory));
+        }
+        FileType::Symlink => readlinkat(dir, name, [])?.into_bytes(),
+        _ => Vec::new(),
+    };
+    Ok((
+        Meta::basic(stat),
+        Body::Special { target: Bytes(target), device: (stat.0.stx_rdev_major, stat.0.stx_rdev_minor) },
+    ))
+}
+
+/// A regular file that is being sent.
+struct Opened {
+    file: Arc<File>,
+    before: Stat,
+    /// A program may be in the middle of writing it.
+    is_in_flux: bool,
+    is_database: bool,
+}
+
+impl Opened {
+    /// Call this after reading. It first waits for a writer to continue, if there may be one.
+    fn is_unchanged(&self) -> io::Result<bool> {
+        if self.is_in_flux {
+            sleep(SETTLE_TIME.saturating_sub(self.before.age()));
+        }
+        Ok(Stat::of(&self.file)?.stamp() == self.before.stamp())
+    }
+
+    /// A log changes all the time, but a copy is valid if the file still begins with it.
+    const fn may_have_grown(&self) -> bool {
+        !self.is_database && self.before.size() > 0
+    }
+}
+
+/// Answers one request for files.
+pub(super) struct Source<'a> {
+    shared: &'a Shared,
+    access: Access,
+    owners: Owners,
+    lane: Lane,
+    is_serving: bool,
+    syncs: usize,
+    synced_trees: BTreeSet<Vec<u8>>,
+    /// The data or the file that belongs to the present answer.
+    data: Vec<u8>,
+    offered: Option<(u64, Opened)>,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(shared: &'a Shared, lane: Lane) -> Self {
+        let (access, is_serving) = (shared.store().access(), shared.is_serving());
+        let (owners, synced_trees, data) = Default::default();
+        Self { shared, access, owners, lane, is_serving, syncs: 0, synced_trees, data, offered: None }
+    }
+
+    /// The entries must be from before the files are read, so that no content is older than its version.
+    pub(super) fn send(&mut self, link: &mut Link, asks: &[Ask], entries: &[Option<Entry>]) -> io::Result<()> {
+        let (mut sent, mut results) = (0, Vec::new());
+        for (ask, entry) in asks.iter().zip(entries) {
+            let mut answer = match entry {
+                None => Answer::Absent,
+                Some(_) if sent >= MAX_REPLY_BYTES => Answer::Deferred(Lane::Quick),
+                Some(entry) => match if_present(self.read(ask, entry)) {
+                    Ok(Some(answer)) => answer,
+                    Err(error) if error.kind() != ErrorKind::UnexpectedEof => {
+                        Answer::Failed(Trouble::Error(error.to_string()))
+                    }
+                    _ => Answer::Failed(Trouble::Restless),
+                },
+            };
+            if let Answer::Found(_, meta, _) = &mut answer
+                && !self.shared.roots.of(&ask.key)?.tree.options.numeric_owners
+            {
+                meta.add_names(&mut self.owners);
+            }
+            link.reply(&answer)?;
+            sent += self.data.len();
+            link.output.write_all(&std::mem::take(&mut self.data))?;
+            match answer {
+                Answer::Failed(trouble) => results.push((&ask.key, Some(trouble))),
+                Answer::Deferred(_) => {}
+                _ => results.push((&ask.key, None)),
+            }
+            if let Some((ticket, opened)) = self.offered.take() {
+                lock(&self.shared.offers).insert(ticket, Arc::clone(&opened.file));
+                let verified = self.verify(link, &opened);
+                lock(&self.shared.offers).remove(&ticket);
+                verified?;
+            }
+        }
+        self.note(results);
+        Ok(())
+    }
+
+    fn note(&self, results: Vec<(&Key, Option<Trouble>)>) {
+        let mut store = self.shared.store();
+        for (key, trouble) in results {
+            let first = store.skipped.remove(key).map_or_else(now, |earlier| earlier.first);
+            store.has_skipped |= trouble.is_some();
+            if let Some(trouble) = trouble.filter(|_| store.skipped.len() < MAX_PROBLEMS) {
+                store.skipped.insert(key.clone(), Skipped { trouble, first, last: now() });
+            }
+        }
+    }
+
+    fn verify(&self, link: &mut Link, opened: &Opened) -> io::Result<()> {
+        let Request::Verify { length } = serde_json::from_slice(&link.line()?)? else {
+            return Err(ErrorKind::InvalidData.into());
+        };
+        if opened.is_unchanged()? {
+            return link.reply(&None::<()>);
+        }
+        self.shared.store().has_skipped = true;
+        sleep(SETTLE_TIME);
+        let start = (opened.may_have_grown() && length >= opened.before.size()).then(|| digest(&opened.file, length));
+        link.reply(&Some(start.and_then(Result::ok).unwrap_or_default()))
+    }
+
+    fn read(&mut self, ask: &Ask, entry: &Entry) -> io::Result<Answer> {
+        let label = Label { version: entry.version, offset: entry.offset, is_linked: entry.is_linked };
+        let (dir, name) = self.access.locate(&ask.key)?;
+        if matches!(entry.kind, Kind::Directory | Kind::Special) {
+            let is_same_kind =
+                |stat: &Stat| !stat.kind().is_file() && stat.kind().is_dir() == (entry.kind == Kind::Directory);
+            let stat = dir.stat(name)?.filter(is_same_kind).ok_or(ErrorKind::UnexpectedEof)?;
+            return describe(&dir, name, &stat).map(|(meta, body)| Answer::Found(label, meta, body));
+        }
+        let file = Arc::new(dir.read(name)?);
+        let before = Stat::of(&file)?;
+        let (meta, is_as_indexed) = (Meta::of(&file, &before)?, before.stamp() == entry.stamp);
+        if is_as_indexed && ask.has.is_some_and(|has| has.has_content_of(entry.version)) {
+            return Ok(Answer::Found(label, meta, Body::Same));
+        }
+        let is_settled = before.age() >= SETTLE_TIME || (is_as_indexed && (entry.is_closed || !self.is_serving));
+        let (database, is_database) = (Database { dir: &dir, name, file: &file }, sqlite::is_database(&file, &before));
+        let is_unused = is_settled && (before.age() >= REST_TIME || !self.is_serving);
+        let needs_image = is_database && !(is_unused && database.is_at_rest()?);
+        let limit = if ask.has.is_some() { MAX_CHANGED_BYTES } else { MAX_NEW_BYTES };
+        let mut layout = Layout::of(&file, &before)?;
+        if self.lane == Lane::Quick && (layout.bytes() > limit || needs_image || !is_settled) {
+            // A database must not wait behind a batch of videos.
+            return Ok(Answer::Deferred(if layout.bytes() > limit && !is_database { Lane::Large } else { Lane::Busy }));
+        }
+        let opened = if needs_image {
+            let root = self.shared.roots.of(&ask.key)?;
+            let has_tree_owner = self.access.stat(&root.key)?.is_some_and(|top| top.0.stx_uid == before.0.stx_uid);
+            let image = match database.image(has_tree_owner.then(|| root.path_of(&ask.key)).as_deref())? {
+                None => return Ok(Answer::Failed(Trouble::Locked)),
+                // A planned move takes the database as it is.
+                Some(image) if self.is_serving && image.is_damaged()? => return Ok(Answer::Failed(Trouble::Damaged)),
+                Some(image) => image.file()?,
+            };
+            let before = Stat::of(&image)?;
+            layout = Layout::of(&image, &before)?;
+            Opened { file: Arc::new(image), before, is_in_flux: false, is_database }
+        } else {
+            self.sync(&ask.key, &file, &before);
+            Opened { file, before, is_in_flux: !is_settled, is_database }
+        };
+        if layout.bytes() > limit {
+            let (ticket, bytes) = (random(), layout.bytes());
+            self.offered = Some((ticket, opened));
+            return Ok(Answer::Found(label, meta, Body::Rsync { ticket, bytes, is_sparse: bytes < layout.size }));
+        }
+        Ok(match self.read_whole(&opened, &layout)? {
+            true => Answer::Found(label, meta, Body::Inline(layout)),
+            false if self.lane == Lane::Quick => Answer::Deferred(Lane::Busy),
+            false => Answer::Failed(Trouble::Restless),
+        })
+    }
+
+    /// Returns whether the data is valid.
+    fn read_whole(&mut self, opened: &Opened, layout: &Layout) -> io::Result<bool> {
+        let read = || {
+            let mut data = Vec::with_capacity(usize::try_from(layout.bytes()).unwrap_or_default());
+            layout.read(&opened.file, &mut data).map(|()| data)
+        };
+        let data = read()?;
+        let is_valid = opened.is_unchanged()? || (opened.is_in_flux && opened.may_have_grown() && read()? == data);
+        if is_valid {
+            self.data = data;
+        }
+        Ok(is_valid)
+    }
+
+    /// After a sync, a power loss cannot leave other content under the same version, and the next write through a
+    /// memory mapping changes the file's times again. If the disk fails, the standby needs the file all the more.
+    fn sync(&mut self, key: &Key, file: &File, stat: &Stat) {
+        if stat.age() >= WRITEBACK_TIME {
+            return;
+        }
+        self.syncs += 1;
+        if self.syncs <= FEW_FILES {
+            let _ = file.sync_data();
+        } else if self.synced_trees.insert(key.in_tree().0.to_vec()) {
+            let _ = syncfs(file);
+        }
+    }
+}

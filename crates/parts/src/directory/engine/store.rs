@@ -1,0 +1,240 @@
+//! The state that the threads of a copy share. Only the driver changes the index and the record.
+
+mod examine;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+pub(super) use self::examine::{Cause, observe};
+use super::backlog::{PATIENCE, Trouble};
+use super::decide::Record;
+use super::index::{Entry, Index, State, Version, mix};
+use super::key::Key;
+use super::log::{Line, Log};
+use super::roots::{Access, Roots};
+use super::wire::Rename;
+use super::{lock, random};
+use crate::marker::Marker;
+use crate::program::now;
+use crate::replica::ReplicaSetup;
+
+/// With more changed names than this, all names are compared instead. That bounds the memory.
+const MAX_CHANGED: usize = 20_000;
+/// The number of entries that are handled at a time.
+pub(super) const PAGE: usize = 1000;
+/// The number of problems that are remembered. `status` shows only a few.
+pub(super) const MAX_PROBLEMS: usize = 64;
+
+/// A bounded set of changed names.
+#[derive(Default)]
+pub(super) struct Changed {
+    pub(super) keys: BTreeSet<Key>,
+    pub(super) has_overflowed: bool,
+}
+
+impl Changed {
+    fn add(&mut self, key: &Key) {
+        self.has_overflowed |= self.keys.len() >= MAX_CHANGED;
+        if self.has_overflowed { self.keys.clear() } else { _ = self.keys.insert(key.clone()) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && !self.has_overflowed
+    }
+}
+
+/// The changes that one standby has not asked for yet.
+#[derive(Default)]
+pub(super) struct Feed {
+    pub(super) changed: Changed,
+    pub(super) renames: Vec<Rename>,
+    /// A byte on this non-blocking socket wakes the standby.
+    pub(super) bell: Option<UnixStream>,
+}
+
+/// A file that could not be sent.
+pub(super) struct Skipped {
+    pub(super) trouble: Trouble,
+    pub(super) first: Duration,
+    pub(super) last: Duration,
+}
+
+pub(super) struct Store {
+    pub(super) roots: Roots,
+    pub(super) record: Record,
+    pub(super) index: Index,
+    pub(super) log: Log,
+    /// Changes on the disk become new versions. Otherwise they are only marked in the index.
+    pub(super) is_recording: bool,
+    /// The index has all files, so other nodes may rely on it.
+    pub(super) is_ready: bool,
+    /// New directories are still being read, and may have the files that have vanished elsewhere.
+    pub(super) is_scanning: bool,
+    pub(super) feeds: BTreeMap<u64, Feed>,
+    /// The names that were only marked, and the number of such marks.
+    pub(super) local: Changed,
+    pub(super) local_count: u64,
+    /// The names that cannot be examined, each with its warning.
+    pub(super) problems: BTreeMap<Key, String>,
+    pub(super) skipped: BTreeMap<Key, Skipped>,
+    /// A standby's position may have passed a busy file.
+    pub(super) has_skipped: bool,
+    /// Why the record is not on disk, and when to try again.
+    pub(super) unsaved: Option<(String, Duration)>,
+    /// The next commit raises the offset.
+    pub(super) has_news: bool,
+    /// The inodes with several names that have changed since the last commit.
+    pub(super) linked: BTreeSet<u32>,
+    expected: BTreeMap<Key, u32>,
+    /// The record as it is on disk, unless entries have changed since.
+    saved: Option<Record>,
+    /// Makes the versions of the next commit unique.
+    salt: u64,
+}
+
+impl Store {
+    pub(super) fn new(roots: Roots, record: Record, log: Log) -> Self {
+        Self {
+            roots,
+            record,
+            index: Index::default(),
+            log,
+            is_recording: false,
+            is_ready: false,
+            is_scanning: false,
+            feeds: BTreeMap::new(),
+            local: Changed::default(),
+            local_count: 0,
+            problems: BTreeMap::new(),
+            skipped: BTreeMap::new(),
+            has_skipped: false,
+            unsaved: None,
+            has_news: false,
+            linked: BTreeSet::new(),
+            expected: BTreeMap::new(),
+            saved: None,
+            salt: random(),
+        }
+    }
+
+    pub(super) fn load(&mut self) -> io::Result<()> {
+        (self.index, self.expected) = self.log.load(&self.record)?;
+        // The process may have ended between some entries and their commit.
+        let is_uncommitted = |entry: &Entry| entry.offset > self.record.offset;
+        self.has_news = self.record.is_writer && self.index.after(None, &is_uncommitted).next().is_some();
+        Ok(())
+    }
+
+    pub(super) fn access(&self) -> Access {
+        Access::new(self.roots.clone(), self.record.identities.clone())
+    }
+
+    pub(super) fn set(&mut self, key: &Key, entry: Option<Entry>) {
+        self.index.set(key, entry);
+        self.log.append(&Line::of(key.clone(), entry));
+        self.saved = None;
+    }
+
+    /// Records a change of the writer, for the standbys to fetch.
+    fn publish(&mut self, key: &Key, entry: Option<Entry>) {
+        let offset = self.record.offset + 1;
+        self.set(key, entry.map(|entry| Entry { offset, state: State::Clean, ..entry }));
+        self.feeds.values_mut().for_each(|feed| feed.changed.add(key));
+        self.has_news = true;
+    }
+
+    /// Hard links that are examined for the same commit get the same version.
+    fn new_version(&self, entry: &Entry) -> Version {
+        Version(mix(&[self.salt, entry.inode.into(), entry.stamp.into(), entry.shape.into()]))
+    }
+
+    /// Calls `each` for the entries that pass a test.
+    pub(super) fn revise(&mut self, test: &dyn Fn(&Entry) -> bool, each: &mut dyn FnMut(&mut Self, &Key, Entry)) {
+        let mut cursor = None;
+        loop {
+            let mut page: Vec<_> = self.index.after(cursor.as_ref(), test).take(PAGE).collect();
+            page.iter().for_each(|(key, entry)| each(self, key, *entry));
+            let Some((last, _)) = page.pop() else { return };
+            cursor = Some(last);
+        }
+    }
+
+    /// Turns all local changes into versions.
+    pub(super) fn adopt(&mut self) {
+        let offset = self.record.offset;
+        self.revise(
+            &|entry| entry.state != State::Clean || entry.offset > offset,
+            &mut |store, key, entry| match entry.state {
+                State::Missing => store.publish(key, None),
+                State::Clean | State::Unsent => store.publish(key, Some(entry)),
+                _ => store.publish(key, Some(Entry { version: store.new_version(&entry), ..entry })),
+            },
+        );
+        self.local = Changed::default();
+    }
+
+    /// Moves the entries of a file or directory that was renamed.
+    pub(super) fn rename(&mut self, rename: &Rename) {
+        let Rename { from, to, .. } = rename;
+        let change = if self.is_recording { Self::publish } else { Self::set };
+        let mut page = Vec::from_iter(self.index.get(from).map(|entry| (from.clone(), entry)));
+        while !page.is_empty() {
+            for (key, entry) in page {
+                change(self, &key, None);
+                change(self, &key.moved(from, to), Some(entry));
+            }
+            page = self.index.below(from).take(PAGE).collect();
+        }
+        for feed in self.feeds.values_mut().filter(|feed| feed.renames.len() < MAX_CHANGED) {
+            feed.renames.push(rename.clone());
+        }
+    }
+
+    /// Saves all changes, and wakes the standbys. Replication goes on if the state directory cannot be written.
+    pub(super) fn commit(&mut self) {
+        self.examine_links();
+        let has_news = std::mem::take(&mut self.has_news);
+        if has_news {
+            self.record.offset += 1;
+            (self.record.whole, self.salt) = (self.record.offset, random());
+        }
+        if self.saved.as_ref() != Some(&self.record) && self.unsaved.as_ref().is_none_or(|(_, retry)| now() >= *retry) {
+            let result = self.log.save(&self.record, &self.index);
+            self.saved = result.is_ok().then(|| self.record.clone());
+            self.unsaved = result.err().map(|error| (error.to_string(), now() + PATIENCE));
+        }
+        if has_news {
+            self.ring();
+        }
+    }
+
+    pub(super) fn ring(&self) {
+        // A full socket has woken the standby already.
+        self.feeds.values().filter_map(|feed| feed.bell.as_ref()).for_each(|mut bell| _ = bell.write(&[0]));
+    }
+}
+
+/// One node's copy.
+pub(super) struct Shared {
+    pub(super) setup: ReplicaSetup,
+    pub(super) roots: Roots,
+    pub(super) mark: Marker,
+    pub(super) store: Mutex<Store>,
+    /// The open files that standbys are about to fetch with rsync, by ticket.
+    pub(super) offers: Mutex<BTreeMap<u64, Arc<File>>>,
+}
+
+impl Shared {
+    pub(super) fn store(&self) -> MutexGuard<'_, Store> {
+        lock(&self.store)
+    }
+
+    /// Whether the service may write here.
+    pub(super) fn is_serving(&self) -> bool {
+        crate::Part::status(&self.mark).is_up()
+    }
+}

@@ -1,0 +1,185 @@
+//! Compares one name on the disk with its entry in the index.
+
+use std::io;
+
+use rustix::fs::{FileType, fstatfs};
+
+use super::{MAX_PROBLEMS, PAGE, Store};
+use crate::directory::engine::backlog::Trouble;
+use crate::directory::engine::decide::after_local_change;
+use crate::directory::engine::dir::{Stat, if_present};
+use crate::directory::engine::index::{Entry, Kind, State, Version, short_mix};
+use crate::directory::engine::key::{Key, SIDECARS};
+use crate::directory::engine::roots::{Access, OTHER_MOUNT};
+use crate::directory::engine::sqlite;
+use crate::directory::servers;
+
+/// The type of tmpfs, where a write through a memory mapping need not change a file's times.
+const TMPFS: i128 = 0x0102_1994;
+
+/// What notifications have said about a name. The default is a scan, which knows nothing.
+#[derive(Clone, Copy, Default)]
+pub(in crate::directory::engine) struct Cause {
+    pub(crate) is_written: bool,
+    /// The last event has closed the file after writing, or has renamed it to this name.
+    pub(crate) is_closed: bool,
+    /// The file was open for writing, so it may have been changed through a memory mapping.
+    pub(crate) was_open: bool,
+    /// No event was lost, so without the other signs the content has not changed.
+    pub(crate) is_complete: bool,
+}
+
+/// The file as it is now, as an entry without a version. `None` if it is absent, excluded or a socket.
+pub(in crate::directory::engine) fn observe(
+    access: &mut Access,
+    key: &Key,
+    old: Option<Entry>,
+) -> io::Result<Option<Entry>> {
+    let Some((dir, name)) = if_present(access.locate(key))? else { return Ok(None) };
+    let Some(stat) = dir.stat(name)? else { return Ok(None) };
+    let (mut shape, mut stamp) = (stat.shape(), stat.stamp());
+    let kind = match (stat.kind(), old) {
+        (kind, _) if kind == FileType::Socket || !access.roots.includes(key, kind.is_dir()) => return Ok(None),
+        (FileType::Directory, _) if stat.mount() != Stat::of(&dir)?.mount() => {
+            return Err(io::Error::other(OTHER_MOUNT));
+        }
+        (FileType::Directory, _) => Kind::Directory,
+        (FileType::RegularFile, Some(old)) if old.stamp == stamp => old.kind,
+        (FileType::RegularFile, _) if sqlite::has_pages(&stat) => match if_present(dir.read(name))? {
+            Some(file) if sqlite::is_database(&file, &stat) => Kind::Database,
+            _ => Kind::File,
+        },
+        (FileType::RegularFile, _) => Kind::File,
+        _ => Kind::Special,
+    };
+    if kind == Kind::Database
+        && let Some(log) = sqlite::sidecar(&dir, name, "-wal")?
+        && let Some(log) = Some(Stat::of(log)?).filter(|log| log.size() > 0)
+    {
+        [shape, stamp] = [shape, stamp].map(|own| short_mix(&[own.into(), log.shape().into()]));
+    }
+    let (inode, is_linked) = (short_mix(&[stat.inode()]), kind != Kind::Directory && stat.0.stx_nlink > 1);
+    let (version, state) = (Version::default(), State::Changed);
+    Ok(Some(Entry { version, offset: 0, inode, shape, stamp, kind, state, is_linked, is_closed: false }))
+}
+
+fn is_on_tmpfs(access: &mut Access, key: &Key) -> bool {
+    access.locate(key).is_ok_and(|(dir, _)| fstatfs(dir).is_ok_and(|disk| i128::from(disk.f_type) == TMPFS))
+}
+
+impl Store {
+    /// Brings an entry up to date, and returns it if the file exists. After an error, the entry is as it was.
+    pub(in crate::directory::engine) fn examine(
+        &mut self,
+        access: &mut Access,
+        key: &Key,
+        cause: Cause,
+    ) -> io::Result<Option<Entry>> {
+        if let Some(database) = key.database() {
+            let is_written = cause.is_written && key.bytes().ends_with(b"-wal");
+            if self
+                .examine(access, &database, Cause { is_written, ..Cause::default() })?
+                .is_some_and(|it| it.kind == Kind::Database)
+            {
+                self.forget(key);
+                return Ok(None);
+            }
+        }
+        let old = self.index.present(key);
+        let seen = observe(access, key, old).inspect_err(|error| self.report(key, error))?;
+        self.note_server(key, seen.is_some());
+        let (was, is) = (old.map(|old| old.kind), seen.map(|seen| seen.kind));
+        // The change time is too coarse to show every write.
+        let is_forced = self.is_recording
+            && is.is_some()
+            && (cause.is_written || (cause.was_open && is == Some(Kind::File) && is_on_tmpfs(access, key)));
+        if !is_forced && old.map(|old| old.stamp) == seen.map(|seen| seen.stamp) {
+            return Ok(old);
+        }
+        if was == Some(Kind::Directory) && is != was {
+            self.lose_content(key);
+        }
+        if is == Some(Kind::Database) && is != was {
+            SIDECARS.iter().for_each(|suffix| self.forget(&key.with_suffix(suffix)));
+        }
+        self.change(key, seen, cause);
+        Ok(self.index.present(key))
+    }
+
+    pub(in crate::directory::engine) fn report(&mut self, key: &Key, error: &io::Error) {
+        if self.problems.len() < MAX_PROBLEMS {
+            self.problems.insert(key.clone(), Trouble::Error(error.to_string()).explain(&self.roots.show(key)));
+        }
+    }
+
+    /// A data directory that appears later is still copied, so that a switchover does not lose it.
+    fn note_server(&mut self, key: &Key, exists: bool) {
+        self.problems.remove(key);
+        if exists && servers::may_be_sign(key.split().1) && self.problems.len() < MAX_PROBLEMS {
+            let why = self.roots.of(key).ok().and_then(|root| servers::refusal(&root.tree.path, &root.path_of(key)));
+            self.problems.extend(why.map(|why| (key.clone(), why.replace(char::is_control, "?"))));
+        }
+    }
+
+    /// Drops the entry of a name that is not replicated.
+    fn forget(&mut self, key: &Key) {
+        match self.index.get(key) {
+            Some(_) if self.is_recording => self.publish(key, None),
+            Some(_) => self.set(key, None),
+            None => {}
+        }
+    }
+
+    fn lose_content(&mut self, directory: &Key) {
+        loop {
+            let present = self.index.below(directory).filter(|(_, entry)| entry.state != State::Missing);
+            let page: Vec<_> = present.take(100 * PAGE).map(|(key, _)| key).collect();
+            if page.is_empty() {
+                return;
+            }
+            page.iter().for_each(|key| self.change(key, None, Cause::default()));
+        }
+    }
+
+    fn change(&mut self, key: &Key, seen: Option<Entry>, cause: Cause) {
+        let old = self.index.get(key);
+        self.linked.extend(old.iter().chain(&seen).filter(|entry| entry.is_linked).map(|entry| entry.inode));
+        if self.is_recording {
+            return self.publish(key, seen.map(|seen| self.with_new_version(old, seen, cause)));
+        }
+        let new = match (old, seen) {
+            (Some(old), None) if !self.roots.includes(key, old.kind == Kind::Directory) => None,
+            (_, Some(seen)) if self.expected.remove(key) == Some(seen.shape) => {
+                Some(Entry { state: State::Touched, ..seen })
+            }
+            _ => after_local_change(old, seen),
+        };
+        self.set(key, new);
+        self.local.add(key);
+        self.local_count += 1;
+    }
+
+    fn with_new_version(&self, old: Option<Entry>, seen: Entry, cause: Cause) -> Entry {
+        let (mut version, same_file) = (self.new_version(&seen), old.filter(|old| old.inode == seen.inode));
+        // A `chown -R` or a rename must not send all content again.
+        if let Some(old) = same_file.filter(|old| old.shape == seen.shape && !old.is_linked && !seen.is_linked)
+            && cause.is_complete
+            && !(cause.is_written || cause.was_open)
+        {
+            version = version.with_content_of(old.version);
+        }
+        Entry { version, is_closed: cause.is_closed && same_file.is_none(), ..seen }
+    }
+
+    /// A notification names only one of a file's hard links.
+    pub(super) fn examine_links(&mut self) {
+        if self.linked.is_empty() {
+            return;
+        }
+        let (inodes, mut access) = (std::mem::take(&mut self.linked), self.access());
+        self.revise(&|entry| inodes.contains(&entry.inode), &mut |store, key, _| {
+            let _ = store.examine(&mut access, key, Cause { is_written: true, ..Cause::default() });
+        });
+        self.linked.clear();
+    }
+}

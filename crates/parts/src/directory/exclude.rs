@@ -1,0 +1,51 @@
+//! Decides which names of a tree stay on their host.
+
+use glob::{MatchOptions, Pattern};
+
+/// hastmon's own directory at the top of a file system.
+pub(super) const PRIVATE_NAME: &str = ".hastmon";
+
+#[derive(Clone)]
+struct Rule {
+    pattern: Pattern,
+    needs_directory: bool,
+}
+
+/// The `exclude` patterns of one tree.
+#[derive(Clone)]
+pub(super) struct Excludes(Vec<Rule>);
+
+impl Excludes {
+    /// A text that is no valid pattern stands for itself.
+    pub(super) fn new(patterns: &[String]) -> Self {
+        let rule = |text: &String| {
+            let (depth, body) = (if text.starts_with('/') { "" } else { "**/" }, text.trim_matches('/'));
+            let compile = |body: &str| Pattern::new(&format!("{depth}{body}")).ok();
+            let pattern = compile(body).or_else(|| compile(&Pattern::escape(body)))?;
+            Some(Rule { pattern, needs_directory: text.ends_with('/') })
+        };
+        Self(patterns.iter().filter_map(rule).collect())
+    }
+
+    /// Whether a path within the tree, or a directory above it, is excluded.
+    pub(super) fn covers(&self, path: &[u8], mut is_directory: bool) -> bool {
+        let top = path.split(|byte| *byte == b'/').next().unwrap_or_default();
+        if top == PRIVATE_NAME.as_bytes() || top == b"lost+found" {
+            return true;
+        }
+        if self.0.is_empty() {
+            return false;
+        }
+        let how = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
+        let text = String::from_utf8_lossy(path);
+        let mut rest = &*text;
+        while !rest.is_empty() {
+            if self.0.iter().any(|rule| (is_directory || !rule.needs_directory) && rule.pattern.matches_with(rest, how))
+            {
+                return true;
+            }
+            (rest, is_directory) = (rest.rsplit_once('/').map_or("", |(parent, _)| parent), true);
+        }
+        false
+    }
+}
