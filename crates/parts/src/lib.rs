@@ -18,6 +18,7 @@ mod container;
 #[cfg(target_os = "linux")]
 mod control_group;
 pub mod detached;
+pub mod directory;
 pub mod disk;
 #[cfg(target_os = "linux")]
 pub mod drbd;
@@ -69,7 +70,7 @@ pub fn plugin_of(part: &config::Part) -> Option<Box<dyn plugin::Plugin + '_>> {
         ReplicatedKind::Postgresql => Box::new(postgresql::PostgresqlPlugin { path, options }),
         ReplicatedKind::Mariadb => Box::new(mariadb::MariadbPlugin { path, options }),
         ReplicatedKind::Redis => Box::new(redis::RedisPlugin { path, options }),
-        ReplicatedKind::Directory => return None,
+        ReplicatedKind::Directory => Box::new(directory::DirectoryPlugin { path, options }),
         ReplicatedKind::Drbd => Box::new(drbd_plugin::DrbdPlugin { path, options }),
     })
 }
