@@ -20,11 +20,13 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use hastmon_core::config::Part;
+use hastmon_core::config::directory::DirectoryOptions;
 use hastmon_host::helper::parts;
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
 use hastmon_parts::channel::Channel;
 use hastmon_parts::detached::DetachMark;
+use hastmon_parts::directory::{self, Tree};
 use hastmon_parts::disk::DiskWatch;
 use hastmon_parts::plugin_of;
 use hastmon_parts::replica::ReplicaSetup;
@@ -200,7 +202,9 @@ fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Ou
             report.warnings.iter_mut().for_each(|warning| warning.text = without_secrets(setup, &warning.text));
             report.audit.findings.iter_mut().for_each(|finding| finding.text = without_secrets(setup, &finding.text));
             let is_down = matches!(report.state, CopyState::Down | CopyState::Empty);
-            if is_ending && (is_detached || opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_)))) {
+            if is_ending
+                && (is_detached || opened.is_err() || is_down || matches!(report.refused, Some(Refusal::OnlyCopy(_))))
+            {
                 return;
             }
             let now = clock::now();
@@ -259,7 +263,17 @@ fn take_lock(directory: &Path) -> io::Result<File> {
     Ok(lock)
 }
 
+fn tree_of(part: &Part) -> Option<Tree> {
+    let Part::Replicated { path, options, .. } = part else { return None };
+    Some(Tree {
+        name: path.clone(),
+        path: hastmon_parts::volume::resolve(path),
+        options: DirectoryOptions::of(options),
+    })
+}
+
 fn build(setup: HelperSetup, disk: DiskWatch, channel: Channel) -> Result<Box<dyn Replica>, String> {
+    let trees: Vec<Tree> = setup.directories.iter().filter_map(tree_of).collect();
     let HelperSetup { part, resource, node, peers, own_hosts, addresses, state_dir, synchronous, password, .. } = setup;
     let launcher = parts::launcher;
     let setup = ReplicaSetup {
@@ -276,6 +290,9 @@ fn build(setup: HelperSetup, disk: DiskWatch, channel: Channel) -> Result<Box<dy
     };
     if let Part::ReplicatedExec(path) = part {
         return Ok(Box::new(ScriptReplica::new(path, setup)));
+    }
+    if part.has_files() {
+        return directory::replica(setup, trees, disk);
     }
     let plugin = plugin_of(&part).ok_or_else(|| format!("{part} does not replicate"))?;
     plugin.replica(setup, disk)

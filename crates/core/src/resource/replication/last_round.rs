@@ -61,8 +61,8 @@ impl Replicas {
     /// The present set with a higher floor for files. A node whose disk has failed can neither be relied on to send them
     /// nor take the resource back, so its move counts as a failover.
     pub(in crate::resource) fn set_with_final_floor(&self, facts: &Facts<'_>) -> Option<InSyncSet> {
-        self.files.last_round?.full_pass().filter(|_| facts.holds_lease && !self.has_failed_disk_anywhere())?;
-        let files_floor = self.files_report()?.position.filter(|position| position.generation > 0)?;
+        let can_send = facts.holds_lease && !self.has_failed_disk_anywhere();
+        let files_floor = self.final_files_position().filter(|position| can_send && position.generation > 0)?;
         let set = facts.in_sync.newest().filter(|set| set.member_on(facts.me).is_some())?;
         (set.files_floor < files_floor).then(|| InSyncSet { files_floor, ..set.clone() })
     }
