@@ -6,6 +6,9 @@ Summary: Runs a service on one node of a small cluster, never on two
 License: BSD-2-Clause
 # The programs are statically linked.
 AutoReqProv: no
+# Only replicated directories need these.
+Recommends: rsync
+Recommends: sqlite
 
 # Package the files unchanged, with a compression that every rpm version can read.
 %global __os_install_post %{nil}

@@ -307,6 +307,9 @@ impl Supervisor {
     pub(crate) fn operation_timeout(&self, operation: &Operation) -> Duration {
         let settings = &self.settings;
         let hooks = match operation {
+            Operation::Restrict(_) | Operation::BeginMaintenance(_) if settings.exec.has_files() => {
+                settings.stop_timeout + crate::replication::LAST_ROUND_TIME
+            }
             Operation::Restrict(_) | Operation::BeginMaintenance(_) => settings.stop_timeout,
             Operation::LiftMaintenanceStop | Operation::EndMaintenance => Duration::ZERO,
             Operation::Lift(Scope::Everywhere) => settings.start_timeout,
@@ -382,6 +385,10 @@ impl Supervisor {
                 State::Failed => Progress::Failed(format!("stop has failed on {name}, and it MAY STILL RUN there")),
                 _ => Progress::Waiting(format!("the change is recorded, but the state on {name} is still {state}")),
             };
+        }
+        let has_lease = |of: &&NodeState<'_>| is_barred(of.name) && of.bound == Some(of.name);
+        if let Some(NodeState { name, .. }) = states.iter().find(has_lease).filter(|_| self.program().has_files()) {
+            return Progress::Waiting(format!("it has stopped, but {name} still sends its last files"));
         }
         let is_unconfirmed =
             |node: &str| is_barred(node) && !states.iter().any(|of| of.name == node && of.has_recorded);

@@ -31,6 +31,7 @@ mod applications;
 mod client_hold;
 mod clients;
 mod database;
+mod directory;
 mod disks;
 mod documented_clients;
 mod faults;

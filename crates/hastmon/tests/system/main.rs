@@ -18,6 +18,7 @@ mod command_line;
 #[cfg(test)]
 mod container;
 #[cfg(test)]
+mod directory;
 #[cfg(test)]
 mod docs;
 #[cfg(test)]
