@@ -1,5 +1,5 @@
 //! The operator's actions that do not count as a human's help: running the commands that `cluster` prints after "Next:",
-//! undoing the own order, and removing an edit that was not applied.
+//! undoing the own order, reviewing files that were set aside, and removing an edit that was not applied.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,9 +88,26 @@ impl<'a> Operator<'a> {
                     cluster.order(self.host(scene), words);
                     self.notes.extend((!words.starts_with("explain")).then(|| format!("advised: {words}")));
                 }
+                self.review_files(cluster, &view);
                 advised = now();
             }
             pause(ASK_INTERVAL);
+        }
+    }
+
+    /// Brings back the files that were set aside, and moves the conflicting ones away, as docs/directory.md says.
+    fn review_files(&mut self, cluster: &Cluster, view: &Value) {
+        let (problems, words) = (view["problems"].to_string(), "replica recover wiki");
+        for node in cluster.site.nodes().filter(|node| problems.contains(&format!("{}: hastmonctl {words}", node.name)))
+        {
+            let code = cluster.order(node.name, words);
+            self.notes.push(format!("recovered on {} ({code:?})", node.name));
+            if code == Some(0) {
+                let kept = "/var/lib/hastmon/files-wiki/trees/*/set-aside/*";
+                node.shell(&format!(
+                    "for old in {kept}; do [ ! -e $old ] || mv $old $(mktemp -dp /var/lib); done; sync -f /var/lib"
+                ));
+            }
         }
     }
 
