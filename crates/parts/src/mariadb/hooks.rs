@@ -1,12 +1,15 @@
 //! The worker's side: promotes the standby, and ends all writes.
 
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use super::client::{Error, Session, TOO_MANY_CONNECTIONS};
 use super::gtid::History;
-use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT, has_closed_log, process_in, remove_files};
+use super::instance::{
+    Instance, Mark, OWN_DIRECTORY, POLL_INTERVAL, TIMEOUT, has_closed_log, process_in, remove_files,
+};
 use super::observe::Observation;
 use super::record::{Record, Stage, new_server_id};
 use super::{accounts, events, launch, risks, standby, unit};
@@ -99,6 +102,15 @@ impl Mariadb {
         }
         instance.remove(Mark::Promoted)
     }
+}
+
+/// Moves hastmon's directory out of the data directory, where a plain server would list it as a database.
+fn move_kept_data(data: &Path) -> Option<String> {
+    let (inside, beside) = (data.join(OWN_DIRECTORY), crate::files::sibling(data, "", OWN_DIRECTORY));
+    let place = if std::fs::rename(&inside, &beside).is_ok() { beside } else { inside };
+    place
+        .exists()
+        .then(|| format!("old data that hastmon has set aside is in {}: remove it unless you need it", place.display()))
 }
 
 impl Part for Mariadb {
@@ -216,6 +228,7 @@ impl Part for Mariadb {
             // Crash recovery would need the binary log.
             line.act(|data| if has_closed_log(data) { remove_files(data, "hastmon-") } else { Ok(()) })?;
             instance.remove_marks()?;
+            notes.extend(move_kept_data(&line.data));
             unit::give_back()?;
             notes.push("MariaDB was restarted, and now runs under mariadb.service".to_owned());
         } else {

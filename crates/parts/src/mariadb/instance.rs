@@ -32,6 +32,8 @@ pub(super) enum Mark {
     ErrorLog,
     /// The administrator's settings turn the event scheduler on.
     RunsEvents,
+    /// Holds the configured `slave_parallel_mode`.
+    ParallelMode,
     /// The server knows its history, and has hastmon's accounts.
     Prepared,
     /// The relay log has nothing beyond the position that the server reports.
@@ -70,6 +72,7 @@ impl Instance {
             Mark::Socket => "socket",
             Mark::ErrorLog => "error-log",
             Mark::RunsEvents => "runs-events",
+            Mark::ParallelMode => "parallel-mode",
             Mark::Prepared => "prepared",
             Mark::Replayed => "replayed",
             Mark::Upstream => "upstream",

@@ -112,6 +112,7 @@ pub(super) fn launch(instance: &Instance, truncation: Option<Approval>) -> Resul
     instance.remove_marks()?;
     instance.write(Mark::Socket, settings.socket())?;
     instance.write(Mark::ErrorLog, settings.values.text("log_error"))?;
+    instance.write(Mark::ParallelMode, settings.get("slave_parallel_mode").unwrap_or("optimistic"))?;
     if settings.values.is_on("event_scheduler") {
         instance.write(Mark::RunsEvents, "")?;
     }

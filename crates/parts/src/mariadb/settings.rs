@@ -27,7 +27,7 @@ const FORCED: &str = "--read-only --skip-slave-start --log-slave-updates --gtid-
     --relay-log=hastmon-relay --relay-log-index=hastmon-relay.index --relay-log-purge=1 --relay-log-recovery=0 \
     --relay-log-info-file=hastmon-relay.info --master-info-file=hastmon-source.info --slave-net-timeout=5 \
     --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-slave-kill-conn-timeout=1 \
-    --ignore-db-dirs=.hastmon";
+    --ignore-db-dirs=.hastmon --ignore-db-dirs=lost+found";
 /// With one thread, a replica syncs each commit separately, and falls behind a primary with several writers.
 const REPLAY_THREADS: u8 = 4;
 /// The age at which binary logs are removed, unless one is configured. Debian has the same.
@@ -159,7 +159,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    fn get(&self, name: &str) -> Option<&str> {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.values.0.get(name).map(String::as_str)
     }
 

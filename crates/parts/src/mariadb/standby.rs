@@ -77,6 +77,8 @@ fn apply_relay_log(instance: &Instance, session: &mut Session) -> Result<(), Str
     let Observation { applied, received, .. } = Observation::read(session, false)?;
     let mut wanted = received;
     if let Some(Backlog { begin, end, transactions }) = instance.line.act(|data| find_backlog(data, &applied))? {
+        // Parallel replay gives up its work at a torn event, and `UNTIL` can crash it.
+        session.run("SET GLOBAL slave_parallel_mode = none")?;
         // The server keeps its relay log only without GTID mode. The host is never contacted.
         session.run(&format!(
             "CHANGE MASTER TO MASTER_HOST = 'localhost', MASTER_USE_GTID = no, RELAY_LOG_FILE = '{}', RELAY_LOG_POS = {}; \
@@ -86,7 +88,8 @@ fn apply_relay_log(instance: &Instance, session: &mut Session) -> Result<(), Str
         wanted = wanted.joined(&transactions);
     }
     wait_until_applied(instance, session, &wanted)?;
-    Ok(session.run("STOP SLAVE; RESET SLAVE ALL")?)
+    let mode = quote(&instance.read(Mark::ParallelMode));
+    Ok(session.run(&format!("STOP SLAVE; RESET SLAVE ALL; SET GLOBAL slave_parallel_mode = {mode}"))?)
 }
 
 /// Waits for as long as the server applies its relay log.

@@ -283,6 +283,8 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.nodes.iter().for_each(|node| println!("{}: {:?}", node.name, node.report));
             println!("{}", shell("tail -n 15 /var/log/hastmon/* || true"));
+        } else {
+            assert_eq!(shell("grep -rh -A 30 'got signal 11' /var/log/hastmon || true"), "");
         }
     }
 }

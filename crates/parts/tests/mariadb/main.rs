@@ -108,7 +108,7 @@ fn power_losses_of_one_node_and_of_both_lose_no_commit() {
 fn server_in_use_is_adopted_and_survives_ordinary_life() {
     let Some(mut cluster) = Cluster::new("server_in_use_is_adopted_and_survives_ordinary_life", 2) else { return };
     cluster.nodes[A].install();
-    cluster.nodes[A].shell("cp -a data/. ../b/data");
+    cluster.nodes[A].shell("rmdir data/lost+found; cp -a data/. ../b/data");
     cluster.nodes.iter().for_each(Node::start_by_hand);
     cluster.nodes[A].sql(&format!("{SHOP} {ORDER} CREATE TABLE shop.old (n INT) ENGINE=MyISAM"));
     cluster.until(A, |node| node.says("left running"));
@@ -236,10 +236,7 @@ fn broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate() {
     cluster.nodes[B].end_helper();
     cluster.nodes[B].shell("kill $(cat pid); while [ -e pid ]; do sleep 0.2; done");
     cluster.nodes[B].start_by_hand();
-    assert_eq!(
-        cluster.nodes[A].sql("SHOW DATABASES LIKE '%hastmon'"),
-        cluster.nodes[B].sql("SHOW DATABASES LIKE '%hastmon'")
-    );
+
     cluster.nodes[B].is_on = true;
     cluster.until(B, |node| node.report.refused == Some(Refusal::Unrelated));
     assert_eq!((orders(&cluster.nodes[B]).len(), &cluster.nodes[B].acts[..]), (3, &[Act::Clone][..]));
