@@ -59,7 +59,9 @@ impl Mariadb {
             history = history.with_unlogged_writes(new_server_id()?);
             standby::set_history(&mut session, &history)?;
         }
-        let (id, promoted) = (record.copy().0, Some(history));
+        // A backup takes this as its position until the server has written a transaction itself.
+session.run("SET GLOBAL gtid_slave_pos = let (id, promoted) =gtid_binlog_pos")?;
+let (id, promoted) = (record.copy().0, Some(history));
         instance.save(&Record {
             id,
             promoted,
