@@ -183,4 +183,6 @@ fn host_that_has_just_lost_its_gateway_does_not_take_the_address() {
     expect(world, &[PowerLoss(A)], &[]);
     world.apply(gateway(TargetBehaviour::Works));
     world.until(LONG * 3, "b has it", |world| world.runs_on(B));
+    world.apply(gateway(TargetBehaviour::Silent));
+    world.until(LONG * 3, "b gives it up", |world| !world.runs_on(B));
 }

@@ -11,7 +11,7 @@ pub(crate) const FENCE_STAGGER_BEATS: u32 = 2;
 
 /// With `allow_address_on_both`: the longest time between two attempts to reach a missing peer. A standby whose attempt
 /// is refused waits as long again for the primary's daemon to be restarted.
-pub(crate) const PEER_RETRY_TIME: Duration = Duration::from_millis(250);
+pub(crate) const PEER_RETRY_TIME: Duration = Duration::from_millis(200);
 /// With `allow_address_on_both`: how long a worker keeps the addresses after the death of its daemon. The standby has
 /// them by then.
 pub(crate) const ORPHANED_ADDRESS_TIME: Duration = PEER_RETRY_TIME.saturating_mul(3);

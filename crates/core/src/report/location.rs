@@ -66,6 +66,10 @@ pub(crate) fn locate(now: Instant, supervisor: &Supervisor, detail: &StatusDetai
     if let Some(holder) = holders.into_iter().find(|holder| *holder != detail.node && live_status(holder).is_none()) {
         return Location::MayRun(holder.to_string());
     }
+    // An operator may have taken over on the other of two nodes, whatever the in-sync set here says.
+    if supervisor.takeover_advice(now).is_some() {
+        return Location::Unknown;
+    }
     let needed = if redundancy::offline_peer(supervisor).is_some() { 1 } else { detail.needed };
     // Only a copy in the in-sync set is promoted, and only a primary changes that set.
     let are_members_heard = || {

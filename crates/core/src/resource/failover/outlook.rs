@@ -266,6 +266,9 @@ fn why_no_quorum(now: Instant, supervisor: &Supervisor, lease: &Quorum, primary:
     if left >= needed {
         return None;
     }
+    if lost.is_empty() && is_counted && supervisor.pair_mode().is_some() {
+        return Some("two hosts need an operator for a takeover; a witness makes it automatic".into());
+    }
     // Give the reason for peers that are connected only under previous settings. Their configuration differs, and
     // nothing else shows that.
     lost.extend(lease.unreachable(settings).filter(|(node, _)| counts(node)).map(|(node, why)| {

@@ -169,7 +169,7 @@ impl Supervisor {
     fn prepare_address_takeover(&mut self, cx: &mut Context<'_>, peer: &str) -> bool {
         // A peer that refuses the session is alive, and may have the addresses under another name.
         let is_refused = self.quorum().is_some_and(|quorum| quorum.is_refused_by(&self.settings, peer));
-        if is_refused || !self.are_requirements_sound() {
+        if is_refused || self.parts_fault().is_some() || !self.are_requirements_sound() {
             return false;
         }
         self.inbound.withdraw_vote(cx, &self.settings, peer);
@@ -214,8 +214,11 @@ impl Supervisor {
             }
             Some(_) => " Replication is asynchronous, so the last writes may be missing.".into(),
         };
+        // A peer that has outlasted this node may have a durable casting vote (A8).
+        let is_unheard = self.inbound.fence.never_heard().is_some();
+        let stays = if is_unheard { format!(" and stays off until it can reach {me}") } else { String::new() };
         Some(format!(
-            "{peer} is silent and may be serving.{loss} Make sure that {peer} is off, then run on {me}: hastmonctl role --force primary {name}"
+            "{peer} is silent and may be serving.{loss} Make sure that {peer} is off{stays}, then run on {me}: hastmonctl role --force primary {name}"
         ))
     }
 

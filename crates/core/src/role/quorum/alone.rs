@@ -52,6 +52,12 @@ impl Quorum {
         }
     }
 
+    /// Whether the peer is out of contact, and may therefore have taken the addresses.
+    pub(crate) fn may_have_rival(&self) -> bool {
+        let is_silent = self.assumed_peer().is_some() && self.departed_peer.is_none() && self.reachable() == 1;
+        is_silent && self.alone.allowed_by == Some(PairMode::AddressOnBoth)
+    }
+
     fn other_voter(&self) -> Option<&str> {
         self.lease.claim.voters().iter().find(|node| *node != self.lease.claim.me())
     }
