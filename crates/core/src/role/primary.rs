@@ -564,8 +564,11 @@ fn has_application(exec: &Program) -> bool {
     matches!(exec, Program::Parts(parts) if parts.iter().any(is_application))
 }
 
-/// Clients cannot reach this primary, and could reach an eligible standby.
+/// Clients cannot reach this primary, and could reach an eligible standby or a peer that has taken the addresses.
 fn why_leave_network(base: &RoleShared, quorum: &Quorum) -> Option<GiveUpReason> {
+    if let Some(unmet) = base.host.requirement.as_ref().filter(|_| quorum.may_have_rival()) {
+        return Some(GiveUpReason::Ineligible(unmet.to_string()));
+    }
     let why = base.host.network.as_ref()?;
     let is_better = |heard: &HeartbeatReply| is_eligible_peer(heard) && heard.readiness.reaches_network;
     quorum.replies().any(|(_, heard)| is_better(heard)).then(|| GiveUpReason::NetworkLost(why.clone()))
