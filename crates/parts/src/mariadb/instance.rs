@@ -203,6 +203,11 @@ pub(super) fn data_entries(data: &Path) -> io::Result<Vec<String>> {
     Ok(names(data)?.into_iter().filter(|name| !is_of_host(name)).collect())
 }
 
+/// Whether these entries hold no data. A server whose directory was emptied still writes two files when it exits.
+pub(super) fn has_no_data(entries: &[String]) -> bool {
+    entries.iter().all(|name| name == "ib_buffer_pool" || name == "hastmon-bin.state")
+}
+
 pub(super) fn remove_files(directory: &Path, prefix: &str) -> io::Result<()> {
     names(directory)?
         .iter()

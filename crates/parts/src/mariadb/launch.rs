@@ -9,7 +9,7 @@ use hastmon_replica::Approval;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 
 use super::instance::{
-    Instance, Mark, TIMEOUT, data_entries, first_errors, log_files, process_in, read_record, remove_files,
+    Instance, Mark, TIMEOUT, data_entries, first_errors, has_no_data, log_files, process_in, read_record, remove_files,
 };
 use super::record::{Record, Stage, new_server_id};
 use super::relay::RELAY_LOG;
@@ -41,7 +41,7 @@ pub(super) fn check(line: &Line) -> Result<Settings, String> {
         return Err(format!("{shown} has the data of MySQL, which hastmon cannot replicate: put it on DRBD instead"));
     }
     if record.is_none()
-        && !entries.is_empty()
+        && !has_no_data(&entries)
         && !entries.iter().any(|name| name == "ibdata1" || name == "aria_log_control")
     {
         return Err(format!("{shown} is neither empty nor a data directory of MariaDB: correct the path"));

@@ -15,7 +15,9 @@ use super::client::{DENIED, Error, Session};
 use super::clone::kept_data;
 use super::decide::{Answer, Decision, Facts, RESTART_AFTER, SILENCE, Server, Step, decide};
 use super::gtid::{History, server_of};
-use super::instance::{Instance, Mark, OWN_DIRECTORY, TIMEOUT, data_entries, has_closed_log, process_in, read_record};
+use super::instance::{
+    Instance, Mark, OWN_DIRECTORY, TIMEOUT, data_entries, has_closed_log, has_no_data, process_in, read_record,
+};
 use super::link::{Order, Status, Uplink, locked};
 use super::observe::Observation;
 use super::record::Record;
@@ -183,7 +185,7 @@ impl MariadbReplica {
         let line = &self.instance.line;
         let (entries, process, is_clean) =
             line.act(|data| Ok((data_entries(data)?, process_in(data), has_closed_log(data))))?;
-        if entries.is_empty() || record.is_some_and(Record::is_rebuilding) {
+        if has_no_data(&entries) || record.is_some_and(Record::is_rebuilding) {
             crate::postgresql::mounts::check_listed(&line.data.canonicalize().unwrap_or_else(|_| line.data.clone()))?;
             return Ok(Server::Empty);
         }
@@ -212,8 +214,13 @@ impl MariadbReplica {
             return self.act(goal, record, Server::Starting);
         }
         let lasted = self.running.asked_at.map_or(Duration::ZERO, |at| now() - at);
-        let last =
-            self.running.last.clone().unwrap_or_else(|| Report { state: CopyState::Preparing, ..Report::default() });
+        // A new helper must not take a primary for failed because its first answer is late.
+        let state = if self.instance.has(Mark::Writable) { CopyState::Writable } else { CopyState::Preparing };
+        let last = self.running.last.clone().unwrap_or_else(|| Report {
+            state,
+            copy: record.map(Record::copy),
+            ..Report::default()
+        });
         if self.instance.has(Mark::Promoted) {
             // A server that refuses hastmon still serves its clients. Without a spare, a restart is the last resort.
             let hangs = !is_refused && lasted >= if self.evidence.has_spare { TIMEOUT } else { RESTART_AFTER };

@@ -101,7 +101,8 @@ pub(super) fn wait_until_applied(instance: &Instance, session: &mut Session, wan
             return Ok(());
         }
         if !seen.is_applying {
-            let error = last_lines(seen.status.text("Last_SQL_Error"));
+            // The statement may contain a password.
+            let error = last_lines(seen.status.text("Last_SQL_Error").split(" Query: ").next().unwrap_or_default());
             return Err(if error.is_empty() { format!("replication has stopped before {wanted}") } else { error });
         }
         if now() > readers_until {
