@@ -156,6 +156,8 @@ pub struct CopyDetail {
     pub is_in_sync: bool,
     /// The configuration keeps the copy out of the in-sync set.
     pub is_replica_only: bool,
+    /// The copy streams, but the one place for a replica in the in-sync set is taken.
+    pub is_reserve: bool,
     /// How many bytes the copy is behind the primary.
     pub lag: Option<u64>,
     /// The copy consists of directories.

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 /// A rebuild needs an approval of the gate, and kept data has its own bound. A deployment removes only the directory
 /// that `mktemp` has just made for its package.
-const APPROVED: [&str; 4] = [
+const APPROVED: [&str; 5] = [
     "parts/src/kept.rs",
     "parts/src/directory/engine/side.rs",
+    "parts/src/mariadb/clone.rs",
     "parts/src/postgresql/rebuild",
     "ctl/src/setup/deploy/ssh.rs",
 ];

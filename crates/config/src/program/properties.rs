@@ -166,6 +166,16 @@ impl Program {
         parts.iter().filter(|part| part.has_files())
     }
 
+    /// Whether the database lets only one replica be in sync.
+    pub fn has_one_synchronous_replica(&self) -> bool {
+        matches!(self.database(), Some(Part::Replicated { kind: ReplicatedKind::Mariadb, .. }))
+    }
+
+    /// Whether the offsets of the database count transactions instead of bytes.
+    pub fn counts_transactions(&self) -> bool {
+        matches!(self.database(), Some(Part::Replicated { kind: ReplicatedKind::Mariadb, .. }))
+    }
+
     /// Whether any part is a `directory`.
     pub fn has_files(&self) -> bool {
         self.file_parts().next().is_some()

@@ -190,7 +190,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
             (Role::Primary | Role::Witness, _) => {}
         }
     }
-    obstacles.retain(|(node, _)| !settings.is_replica_only(node));
+    obstacles.retain(|(node, _)| !settings.is_replica_only(node) && !supervisor.is_reserve(now, node));
     obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why.message()));
     // Nodes in the role `init` may be intentional if another node can take over.
     let next = public!("hastmonctl role secondary {} there", settings.name);

@@ -57,6 +57,7 @@ impl CopyDetail {
             (true, true) => ", in sync",
             (true, false) => ", within max_lag",
             (false, _) if self.is_replica_only => ", replica only",
+            (false, _) if self.is_reserve => ", in reserve",
             (false, true) => ", NOT in sync",
             (false, false) => ", NOT within max_lag",
         };
@@ -94,7 +95,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             state: report.map(|report| report.state),
             detail: match (status, primary) {
                 (Some(status), Some(primary)) if status.is_disputed => {
-                    describe_dispute(&supervisor.settings().name, (node, status), primary)
+                    describe_dispute(supervisor, (node, status), primary)
                 }
                 _ => report.and_then(|report| report.detail.clone()),
             },
@@ -105,6 +106,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
                 && !(has_only_files && status.is_some_and(|status| !files::are_current(status, set)))
                 && position.zip(set).is_none_or(|(position, set)| position.offset >= set.floor),
             is_replica_only: supervisor.settings().is_replica_only(node),
+            is_reserve: supervisor.is_reserve(now, node),
             needs_operator: status.is_some_and(|status| status.needs_operator),
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
             disk: report.and_then(|report| report.disk),
@@ -112,7 +114,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             findings: report.map(findings).unwrap_or_default(),
             is_held: report.is_some_and(|report| report.is_held),
             is_pending: report.is_some_and(|report| report.audit.is_pending),
-            lag: status.and_then(|status| status.lag),
+            lag: status.and_then(|status| status.lag).filter(|lag| *lag == 0 || !program.counts_transactions()),
             missing_for: own.removed.iter().find(|(removed, _)| removed == node).map(|(_, age)| *age),
         }
     };
@@ -133,12 +135,17 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
     Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, files, force_warning })
 }
 
+fn log_length(supervisor: &Supervisor, length: u64) -> String {
+    if supervisor.program().counts_transactions() { format!("{length} transactions") } else { human_bytes(length) }
+}
+
 /// Says what a copy and the primary each have that the other lacks, and names the command for each choice.
 fn describe_dispute(
-    resource: &str,
+    supervisor: &Supervisor,
     (node, status): (&str, &ReplicaStatus),
     (primary, of_primary): (&str, &ReplicaStatus),
 ) -> Option<String> {
+    let resource = &supervisor.settings().name;
     if status.is_chosen {
         return Some(format!("an operator has chosen it, and it waits until {primary} has stopped"));
     }
@@ -147,7 +154,7 @@ fn describe_dispute(
         (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends))
             if fork != Position::default() && own.files.is_none() =>
         {
-            let [own, theirs] = [ends.0, ends.1].map(|end| human_bytes(end.offset.saturating_sub(fork.offset)));
+            let [own, theirs] = [ends.0, ends.1].map(|end| log_length(supervisor, end.offset.saturating_sub(fork.offset)));
             format!("Since they diverged, the log has grown by {own} on {node}, and by {theirs} on {primary}")
         }
         _ => format!("Only {primary} has the writes that it has taken since they diverged"),
@@ -190,7 +197,7 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
                 .filter(|own| own.ancestry.generations.is_empty() && own.files.is_none())
                 .and_then(|own| own.position);
             let behind = position.map(|position| set.floor.saturating_sub(position.offset)).filter(|bytes| *bytes > 0);
-            let amount = behind.map_or(String::new(), |bytes| format!(", at least {}", human_bytes(bytes)));
+            let amount = behind.map_or(String::new(), |bytes| format!(", at least {}", log_length(supervisor, bytes)));
             let when = own.missing_for.map_or(String::new(), |span| match span.as_secs() {
                 seconds @ ..120 => format!(" of the last {seconds} seconds"),
                 seconds => format!(" of the last {} minutes", seconds.div_ceil(60)),
@@ -309,7 +316,7 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
             .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());
         return sentences;
     }
-    for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync && !copy.is_replica_only) {
+    for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync && !copy.is_replica_only && !copy.is_reserve) {
         let since = missing_for.map(|span| format!(" since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
         sentences.push(format!("{node} is missing writes{} and may not take over.", since.unwrap_or_default()));
     }

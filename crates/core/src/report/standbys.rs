@@ -68,7 +68,7 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
         };
         Some(Verdict { node: name.clone(), causes })
     };
-    settings.nodes.iter().filter(|name| !settings.is_replica_only(name)).filter_map(verdict).collect()
+    settings.nodes.iter().filter(|name| !settings.is_replica_only(name) && !supervisor.is_reserve(now, name)).filter_map(verdict).collect()
 }
 
 /// The most specific cause comes first, because a headline shows only that one.

@@ -534,6 +534,7 @@ fn redundancy_problems(
     let is_complete = detail.reachable.is_some_and(|reachable| reachable >= detail.voters);
     if is_complete
         && !supervisor.settings().is_replica_only(&detail.node)
+        && !supervisor.is_reserve(now, &detail.node)
         && detail.takeover_time.is_none()
         && detail.pause.is_none()
     {

@@ -298,6 +298,20 @@ impl Supervisor {
         Some(Box::new(self.replicas.as_ref()?.status(&self.replication_facts(now))))
     }
 
+    /// Whether a node's copy is outside the in-sync set only because its database allows one synchronous replica.
+    pub(crate) fn is_reserve(&self, now: Instant, node: &str) -> bool {
+        let set = self.inbound().in_sync().newest().filter(|_| self.program().has_one_synchronous_replica());
+        if !set.is_some_and(|set| set.members.len() > 1 && set.member_on(node).is_none()) {
+            return false;
+        }
+        let report = if node == self.inbound().me() {
+            self.copy_report()
+        } else {
+            self.shown_status(now, node).and_then(|status| status.report.as_ref())
+        };
+        report.is_some_and(|report| report.state == hastmon_replica::CopyState::Streaming)
+    }
+
     /// A peer's status, if it is recent enough to be shown.
     pub(crate) fn shown_status(&self, now: Instant, node: &str) -> Option<&ReplicaStatus> {
         self.replicas.as_ref()?.shown_status(&self.replication_facts(now), node)

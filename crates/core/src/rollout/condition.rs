@@ -29,7 +29,7 @@ pub struct Condition {
     pub(crate) is_busy: bool,
     /// The node is not a witness, not drained, and not `replica_only`.
     pub(crate) may_run: bool,
-    /// The copy is never in sync.
+    /// The copy is not expected to be in sync.
     pub(crate) is_replica_only: bool,
     /// The nodes of the resource that this node does not hear.
     pub(crate) unheard: BTreeSet<String>,
@@ -86,7 +86,7 @@ impl Condition {
         let routes = detail.routes.iter().filter(|(node, route)| node == me && route.is_primary);
         let awaited_route = routes.filter_map(|(_, route)| route.why_not_arrived(me)).next();
         Self {
-            is_replica_only,
+            is_replica_only: is_replica_only || copy.is_some_and(|copy| copy.is_reserve),
             findings: copy.map(|copy| copy.findings.clone()).unwrap_or_default(),
             is_pending: copy.is_some_and(|copy| copy.is_pending),
             needs_operator: copy.is_some_and(|copy| copy.needs_operator),

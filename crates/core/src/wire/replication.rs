@@ -278,6 +278,7 @@ fn with_copies(list: List, prefix: &str, i: usize, copies: &[CopyDetail]) -> Lis
             .with_flag(&name("held"), copy.is_held)
             .with_str(&name("on"), &copy.node)
             .with_flag(&name("replica_only"), copy.is_replica_only)
+            .with_flag(&name("reserve"), copy.is_reserve)
             .with_flag(&name("refused"), copy.needs_operator)
             .with_flag(&name("in_sync"), copy.is_in_sync)
             .with_some(copy.state, |list, state| list.with_str(&name("state"), state.as_str()))
@@ -301,6 +302,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             warnings,
             is_in_sync: fields.flag(&name("in_sync")),
             is_replica_only: fields.flag(&name("replica_only")),
+            is_reserve: fields.flag(&name("reserve")),
             needs_operator: fields.flag(&name("refused")),
             kept: kept(fields, &name("kept")),
             disk: fields.str(&name("disk")).and_then(DiskFault::from_name),

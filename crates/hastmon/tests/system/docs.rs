@@ -25,10 +25,11 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
 /// The pages that need systemd, a real power loss, a database or Patroni. Other tests run their commands.
-const TUTORIAL_PAGES: [&str; 10] = [
+const TUTORIAL_PAGES: [&str; 11] = [
     "docs/encryption.md",
     "docs/recovery.md",
     "docs/drbd.md",
+    "docs/mariadb.md",
     "docs/tutorial.md",
     "docs/migrating.md",
     "docs/shared-witness.md",
