@@ -60,7 +60,7 @@ impl Mariadb {
             standby::set_history(&mut session, &history)?;
         }
         // A backup takes this as its position until the server has written a transaction itself.
-        session.run("SET GLOBAL gtid_slave_pos = let (id, promoted) =gtid_binlog_pos")?;
+        session.run("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")?;
         let (id, promoted) = (record.copy().0, Some(history));
         instance.save(&Record {
             id,
