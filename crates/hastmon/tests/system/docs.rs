@@ -25,7 +25,7 @@ use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
 /// The pages that need systemd, a real power loss, a database or Patroni. Other tests run their commands.
-const TUTORIAL_PAGES: [&str; 11] = [
+const TUTORIAL_PAGES: [&str; 12] = [
     "docs/encryption.md",
     "docs/recovery.md",
     "docs/drbd.md",
