@@ -30,6 +30,8 @@ mod join;
 mod key;
 mod log;
 mod meta;
+#[cfg(test)]
+mod model_tests;
 mod notify;
 mod pause;
 mod recover;

@@ -49,3 +49,19 @@ impl Excludes {
         false
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_as_those_of_rsync() {
+        let excludes = Excludes::new(&["*.tmp", "/cache", "logs/", "a/b", "[odd"].map(String::from));
+        for path in ["x.tmp", "d/.x.tmp", "cache", "cache/f", "d/logs/f", "d/a/b", "[odd", ".hastmon/f"] {
+            assert!(excludes.covers(path.as_bytes(), false), "{path}");
+        }
+        for path in ["", "x.tmpl", "d/cache", "caches", "logs", "xa/b"] {
+            assert!(!excludes.covers(path.as_bytes(), false), "{path}");
+        }
+    }
+}

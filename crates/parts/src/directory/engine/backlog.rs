@@ -199,9 +199,9 @@ impl Backlog {
         }
     }
 
-    /// Takes up to `most` names to remove, the content of a directory first. A renamed file must always exist under one
+    /// Up to `most` names to remove, the content of a directory first. A renamed file must always exist under one
     /// of its names, so removals wait for new files, unless those need the space.
-    pub(super) fn take_removals(&mut self, most: usize, now: Duration) -> Vec<Key> {
+    pub(super) fn due_removals(&self, most: usize, now: Duration) -> Vec<Key> {
         if self.removals.is_empty() || (self.is_listing() && !self.is_full()) {
             return Vec::new();
         }

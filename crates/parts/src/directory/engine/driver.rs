@@ -216,6 +216,7 @@ impl Driver {
 
     /// After the last pass, changes are only marked. The position then stands still, so that a standby can reach it.
     fn end_pass(&mut self, store: &mut Store, order: &Order) {
+        store.expected.clear();
         if std::mem::take(&mut self.is_confirmed) {
             identity::accept_missing(store);
         }

@@ -14,7 +14,7 @@ use super::index::{Entry, Kind, State, Version};
 use super::install::{Installer, Twins};
 use super::key::Key;
 use super::lock;
-use super::log::Line;
+
 use super::side::{STAGING, Side};
 use super::store::{PAGE, Shared, Store};
 use super::wire::{Ask, Changes, Hello, Link, Listed, Peer, Request};
@@ -142,7 +142,7 @@ impl Follower {
         };
         let all = asks.into_iter().map(|ask| ask.key).zip(fetched).chain(ended).collect();
         let mut store = shared.store();
-        let has_removed = self.install(shared, &mut store, all, may_remove)?;
+        let has_more = self.install(shared, &mut store, all, may_remove)?;
         if let Some(offset) = self.backlog.reached(now()) {
             store.record.advance(&self.connection.hello.record, offset, self.backlog.whole());
         }
@@ -154,7 +154,7 @@ impl Follower {
                     .and_then(|it| it.clear(STAGING));
             }
         }
-        let idle_until = if has_removed || self.may_list() { now() } else { now() + IDLE_INTERVAL };
+        let idle_until = if has_more || self.may_list() { now() } else { now() + IDLE_INTERVAL };
         self.next_round = self.backlog.next_due().map_or(idle_until, |due| due.min(idle_until));
         Ok(())
     }
@@ -174,6 +174,7 @@ impl Follower {
     fn enter_changes(&mut self, shared: &Shared, changes: Changes) -> io::Result<()> {
         let mut store = shared.store();
         if !changes.renames.is_empty() {
+            store.announce(changes.renames.iter().map(|rename| (rename.from.clone(), None)).collect());
             let mut installer = self.installer(shared, &mut store)?;
             // If a rename fails, the files are fetched again.
             changes.renames.iter().for_each(|rename| _ = installer.rename(rename));
@@ -245,7 +246,7 @@ impl Follower {
         keys.into_iter().map(|key| Ask { has: store.index.present(&key).map(version), key }).collect()
     }
 
-    /// Returns whether anything was removed.
+    /// Returns whether further removals are due.
     fn install(
         &mut self,
         shared: &Shared,
@@ -253,18 +254,16 @@ impl Follower {
         all: Vec<(Key, Fetched)>,
         may_remove: bool,
     ) -> io::Result<bool> {
-        let mut expects_any = false;
+        let removals = if may_remove { self.backlog.due_removals(PAGE, now()) } else { Vec::new() };
+        let mut expected: Vec<_> = removals.iter().map(|key| (key.clone(), None)).collect();
         for (key, fetched) in &all {
             if let Ok((_, Content::New(staged))) = fetched
                 && let Some(stat) = staged.dir.stat(&staged.name)?
             {
-                store.log.append(&Line::Expect(key.clone(), stat.shape()));
-                expects_any = true;
+                expected.push((key.clone(), Some(stat.shape())));
             }
         }
-        if expects_any {
-            store.log.sync();
-        }
+        store.announce(expected);
         let mut installer = self.installer(shared, store)?;
         for (key, fetched) in all {
             let outcome = match fetched.map(|(label, content)| installer.install(&key, label, content, &mut self.twins))
@@ -275,8 +274,7 @@ impl Follower {
             };
             self.backlog.finish(&key, outcome, now());
         }
-        let removals = if may_remove { self.backlog.take_removals(PAGE, now()) } else { Vec::new() };
-        for key in removals.iter() {
+        for key in &removals {
             let result = if key.is_root() { Ok(()) } else { installer.remove(key) };
             self.backlog.finish_removal(key, result.err().as_ref().map(trouble_of), now());
         }
@@ -284,7 +282,7 @@ impl Follower {
         if self.twins.len() as u64 > store.index.files() + PAGE as u64 {
             self.twins.retain(|version, key| store.index.get(key).is_some_and(|entry| entry.version == *version));
         }
-        Ok(!removals.is_empty())
+        Ok(may_remove && !self.backlog.due_removals(1, now()).is_empty())
     }
 
     fn start_transfers(&mut self, store: &Store) {

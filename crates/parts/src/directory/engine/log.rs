@@ -27,8 +27,9 @@ pub(super) enum Line {
     /// The key, then the fields of an [`Entry`] in their order.
     Set(Key, Version, u64, [u32; 3], Kind, State, bool),
     Unset(Key),
-    /// A copied file with this shape is about to be renamed into place. After a crash, it is no local change.
-    Expect(Key, u32),
+    /// A file with this shape is about to be installed, or the name to be removed. After a crash before the next record,
+    /// that is no local change.
+    Expect(Key, Option<u32>),
 }
 
 impl Line {
@@ -85,21 +86,20 @@ impl Log {
     }
 
     /// Reads the entries of the trees in `record`, and the files that were expected.
-    pub(super) fn load(&mut self, record: &Record) -> io::Result<(Index, BTreeMap<Key, u32>)> {
+    pub(super) fn load(&mut self, record: &Record) -> io::Result<(Index, BTreeMap<Key, Option<u32>>)> {
         let (mut index, mut expected, mut lines, mut has_others) = (Index::default(), BTreeMap::new(), 1, false);
         self.read(b"", &mut |line| {
             lines += 1;
             match line {
                 Line::Set(key, ..) if !record.identities.contains_key(key.in_tree().0) => has_others = true,
                 Line::Set(key, version, offset, [inode, shape, stamp], kind, state, is_linked) => {
-                    expected.remove(&key);
                     let entry =
                         Entry { version, offset, inode, shape, stamp, kind, state, is_linked, is_closed: false };
                     index.set(&key, Some(entry));
                 }
                 Line::Unset(key) => index.set(&key, None),
                 Line::Expect(key, shape) => _ = expected.insert(key, shape),
-                Line::Record(_) => {}
+                Line::Record(_) => expected.clear(),
             }
         })?;
         self.file = files::open(&self.path, OFlags::WRONLY | OFlags::APPEND).ok().filter(|_| !has_others);

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{fchown, lchown};
 
 use nix::unistd::Group;
+use rustix::buffer::spare_capacity;
 use rustix::fs::{self, AtFlags, FileType, Mode, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,8 @@ use super::dir::{Dir, Stat};
 use super::key::Bytes;
 use crate::account::{Account, find_group};
 
+/// The kernel's limit for one attribute, and for the list of their names.
+const MAX_ATTRIBUTE_BYTES: usize = 64 << 10;
 /// The kernel stores an ACL in such an attribute: a header, then for each entry a tag, permissions and an ID.
 const ACL_PREFIX: &[u8] = b"system.posix_acl_";
 const ACL_HEADER: usize = 4;
@@ -81,11 +84,11 @@ pub(super) struct Meta {
 }
 
 fn attribute_names(file: &File) -> io::Result<Vec<Vec<u8>>> {
-    let mut list = match fs::flistxattr(file, &mut [0_u8; 0]) {
-        Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
-        length => vec![0_u8; length?],
-    };
-    fs::flistxattr(file, list.as_mut_slice())?;
+    let mut list = Vec::with_capacity(MAX_ATTRIBUTE_BYTES);
+    match fs::flistxattr(file, spare_capacity(&mut list)) {
+        Ok(_) | Err(Errno::NOTSUP) => {}
+        Err(error) => return Err(error.into()),
+    }
     Ok(list.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
 }
 
@@ -99,9 +102,9 @@ impl Meta {
     pub(super) fn of(file: &File, stat: &Stat) -> io::Result<Self> {
         let mut meta = Self::basic(stat);
         for name in attribute_names(file)? {
-            let mut value = vec![0_u8; fs::fgetxattr(file, &*name, &mut [0_u8; 0])?];
-            let length = fs::fgetxattr(file, &*name, value.as_mut_slice())?;
-            value.truncate(length);
+            let mut value = Vec::with_capacity(MAX_ATTRIBUTE_BYTES);
+            fs::fgetxattr(file, &*name, spare_capacity(&mut value))?;
+            value.shrink_to_fit();
             meta.attributes.push((Bytes(name), Bytes(value)));
         }
         Ok(meta)
@@ -191,5 +194,26 @@ impl Meta {
         }
         lchown(private.path(name), Some(self.owner.0), Some(self.owner.1))?;
         Ok(fs::utimensat(private, name, &self.times(), AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_owners_get_the_numbers_of_the_receiver_and_others_keep_theirs() {
+        let acl = |id: u8| {
+            let entries = [2, 0, 0, 0, ACL_USER, 0, 6, 0, id, 0, 0, 0, ACL_GROUP, 0, 6, 0, 77, 0, 0, 0];
+            vec![(Bytes(b"system.posix_acl_access".into()), Bytes(entries.into()))]
+        };
+        let mut meta = Meta { mode: 0, owner: (77, 100_999), modified: (0, 0), attributes: acl(77), names: Vec::new() };
+        let (mut sender, mut receiver) = (Owners::default(), Owners::default());
+        sender.names.insert((Class::User, 77), Some("root".into()));
+        sender.names.insert((Class::Group, 77), Some("no-such-group".into()));
+        meta.add_names(&mut sender);
+        meta.localize(&mut receiver).unwrap();
+        assert_eq!((meta.owner, meta.attributes), ((0, 100_999), acl(0)));
+        assert_eq!(receiver.stranger().unwrap(), "group no-such-group");
     }
 }

@@ -16,9 +16,10 @@ const SOURCE: &str = "/proc/self/fd/3";
 /// In place of ssh: sends the sender's command line, and then joins rsync to the stream.
 const REMOTE_SHELL: &str = r#"sh -c 'echo "$*" >&3; exec 4<&0 2>/dev/null; cat <&4 >&3 & exec cat <&3'"#;
 
-fn command(redirections: &str, link: &Link, is_sparse: bool) -> io::Result<Command> {
+/// `start` has the redirections and the first options. rsync counts an option twice that comes before `--server`.
+fn command(start: &str, link: &Link, is_sparse: bool) -> io::Result<Command> {
     let mut command = Command::new("/bin/sh");
-    command.env_clear().env("PATH", PATH).args(["-c", &format!(r#"exec rsync "$@" {redirections}"#), "sh"]);
+    command.env_clear().env("PATH", PATH).args(["-c", &format!(r#"exec rsync {start} "$@""#), "sh"]);
     command.args(["--copy-links", "--ignore-times", "--inplace", "--timeout=600"]);
     // Without compression, holes would cross the network as zeros.
     command.args(is_sparse.then_some("-Sz"));
@@ -44,8 +45,8 @@ pub(super) fn send(link: &mut Link, file: &File, is_sparse: bool) -> io::Result<
     let line = String::from_utf8_lossy(&link.line()?).into_owned();
     let letters = line.split_once("e.").unwrap_or_default().1.chars().take_while(char::is_ascii_alphabetic);
     let capabilities = format!("-e.{}", String::from_iter(letters));
-    let mut command = command("3<&1 1>&0", link, is_sparse)?;
-    run(command.args(["--server", "--sender", &capabilities, ".", SOURCE]).stdout(file.try_clone()?))
+    let mut command = command("3<&1 1>&0 --server --sender", link, is_sparse)?;
+    run(command.args([&capabilities, ".", SOURCE]).stdout(file.try_clone()?))
 }
 
 /// Updates the file `name` in place.

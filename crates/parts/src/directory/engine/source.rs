@@ -173,7 +173,8 @@ impl<'a> Source<'a> {
         }
         let is_settled = before.age() >= SETTLE_TIME || (is_as_indexed && (entry.is_closed || !self.is_serving));
         let (database, is_database) = (Database { dir: &dir, name, file: &file }, sqlite::is_database(&file, &before));
-        let is_unused = is_settled && (before.age() >= REST_TIME || !self.is_serving);
+        // An image is checked, so a damaged database does not replace the standby's good one.
+        let is_unused = is_settled && (!self.is_serving || (before.age() >= REST_TIME && ask.has.is_none()));
         let needs_image = is_database && !(is_unused && database.is_at_rest()?);
         let limit = if ask.has.is_some() { MAX_CHANGED_BYTES } else { MAX_NEW_BYTES };
         let mut layout = Layout::of(&file, &before)?;

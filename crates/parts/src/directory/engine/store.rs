@@ -89,7 +89,7 @@ pub(super) struct Store {
     pub(super) has_news: bool,
     /// The inodes with several names that have changed since the last commit.
     pub(super) linked: BTreeSet<u32>,
-    expected: BTreeMap<Key, u32>,
+    pub(super) expected: BTreeMap<Key, Option<u32>>,
     /// The record as it is on disk, unless entries have changed since.
     saved: Option<Record>,
     /// Makes the versions of the next commit unique.
@@ -137,6 +137,15 @@ impl Store {
         self.index.set(key, entry);
         self.log.append(&Line::of(key.clone(), entry));
         self.saved = None;
+    }
+
+    /// Announces a standby's next changes on disk. See [`Line::Expect`].
+    pub(super) fn announce(&mut self, changes: Vec<(Key, Option<u32>)>) {
+        if !changes.is_empty() {
+            changes.into_iter().for_each(|(key, shape)| self.log.append(&Line::Expect(key, shape)));
+            self.log.sync();
+            self.saved = None;
+        }
     }
 
     /// Records a change of the writer, for the standbys to fetch.

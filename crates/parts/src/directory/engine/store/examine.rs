@@ -149,7 +149,8 @@ impl Store {
         }
         let new = match (old, seen) {
             (Some(old), None) if !self.roots.includes(key, old.kind == Kind::Directory) => None,
-            (_, Some(seen)) if self.expected.remove(key) == Some(seen.shape) => {
+            (_, None) if self.expected.iter().any(|(top, shape)| shape.is_none() && key.is_within(top)) => None,
+            (_, Some(seen)) if self.expected.remove(key) == Some(Some(seen.shape)) => {
                 Some(Entry { state: State::Touched, ..seen })
             }
             _ => after_local_change(old, seen),
