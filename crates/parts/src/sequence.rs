@@ -189,6 +189,7 @@ mod tests {
     fn optional_part_may_fail_to_start_but_not_to_stop() {
         let (mut parts, _) = parts("address");
         parts[1].is_optional = true;
+        parts[0].part.start().unwrap();
         start(&parts, WITHIN).unwrap();
         assert_eq!(status(&parts), (PartState::Running, vec!["address: does not run: killed".to_string()]));
         assert!(stop(&parts, WITHIN).is_err());

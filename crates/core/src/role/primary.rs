@@ -541,7 +541,7 @@ impl Primary {
     /// longer delays the start. Only two peers are waited for indefinitely: a former primary that has not stopped the
     /// resource, and a primary that runs it because an operator has forced it.
     fn why_wait_for_peer(&self, now: Instant, base: &RoleShared, quorum: &Quorum) -> Option<String> {
-        if let Some(node) = quorum.unstopped_peer().filter(|_| !quorum.is_forced()) {
+        if let Some(node) = quorum.unstopped_peer().or(quorum.found_running_peer()).filter(|_| !quorum.is_forced()) {
             return Some(format!("{node} has not stopped it yet"));
         }
         let (remote, role, state) = quorum.running_peer()?;
