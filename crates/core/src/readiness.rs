@@ -131,6 +131,8 @@ pub struct Readiness {
     pub images: Vec<String>,
     /// The node has just given the resource up, because it did not start or kept exiting there.
     pub has_given_up: bool,
+    /// The service ran on the node before it became a resource, and the node awaits its first lease.
+    pub was_found_running: bool,
     /// Why optional parts do not run on the node, which is primary.
     pub optional: Option<Message>,
     /// A check has failed on the node recently.

@@ -24,7 +24,12 @@ pub(super) fn wait(name: &str, least: Duration, mut look: impl FnMut() -> Verdic
     let (mut lasted, mut looked_at) = (BTreeMap::<Duration, Duration>::new(), began);
     loop {
         let (limit, text) = match look() {
-            Verdict::Passed => return Ok(()),
+            Verdict::Passed => {
+                if is_announced {
+                    eprintln!("  done: {name}");
+                }
+                return Ok(());
+            }
             Verdict::Failed(why) => return Err(printable::line(&why)),
             Verdict::AwaitsOperator(why) => {
                 log::warn!("{name} does not run, because {why}. Next: hastmonctl explain {name}");

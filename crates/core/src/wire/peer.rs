@@ -432,6 +432,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let list = list
         .with_flag("reaches_network", reasons.reaches_network)
         .with_flag("check_failed", reasons.check_failed)
+        .with_flag("found_running", reasons.was_found_running)
         .with_flag("gave_up", reasons.has_given_up)
         .with_flag("slow_disk", reasons.has_slow_disk)
         .with_flag("unstopped", reasons.is_unstopped)
@@ -481,6 +482,7 @@ fn decode_readiness(list: &List) -> Readiness {
         parts: message("parts"),
         trouble: message("trouble"),
         optional: message("optional"),
+        was_found_running: list.flag("found_running"),
         has_given_up: list.flag("gave_up"),
         next_start: message("next_start"),
         replica: replication::status(list),

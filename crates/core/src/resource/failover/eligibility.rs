@@ -125,10 +125,15 @@ impl Supervisor {
                 || (self.program().has_files() && self.files_report().is_none())
                 || self.carryover.network.is_in_doubt,
             is_worker_silent: self.stuck_for(now).is_some(),
-            was_found_running: !self.carryover.has_held && self.carryover.found_running_until.is_some_and(|until| now < until),
+            was_found_running: self.was_found_running(now),
             by_operator: self.is_primary_by_operator(),
             copy: self.copy_facts(now),
         }
+    }
+
+    /// Whether the service ran here before it became a resource, and the first election is not over.
+    pub(super) fn was_found_running(&self, now: Instant) -> bool {
+        !self.carryover.has_held && self.carryover.found_running_until.is_some_and(|until| now < until)
     }
 
     /// Whether this node may become primary. Legacy peers have no such test.
@@ -151,6 +156,9 @@ impl Supervisor {
             return Some(StaysSecondary::Paused);
         }
         if self.primary.is_some() || self.legacy.as_ref().is_some_and(|legacy| legacy.served.is_some()) {
+            return Some(StaysSecondary::Connected);
+        }
+        if self.quorum().and_then(Quorum::found_running_peer).is_some() {
             return Some(StaysSecondary::Connected);
         }
         if matches!(self.worker, WorkerProcess::Exiting { .. }) || self.leaving {

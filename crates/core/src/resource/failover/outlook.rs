@@ -93,6 +93,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         probes: supervisor.shared_probes(),
         recorded_restrictions: supervisor.recorded_restrictions(),
         check_failed: supervisor.has_check_failed(now),
+        was_found_running: supervisor.was_found_running(now),
         has_given_up: supervisor.holds_off(now).is_some()
             && matches!(
                 supervisor.role_since(),

@@ -166,6 +166,11 @@ impl Quorum {
         })
     }
 
+    /// A peer on which the service ran before it became a resource, and still runs without the lease.
+    pub(crate) fn found_running_peer(&self) -> Option<&str> {
+        self.replies().find(|(_, reply)| reply.readiness.was_found_running).map(|(node, _)| node)
+    }
+
     /// Whether a reachable peer would take over the resource if this node gave it up.
     pub(crate) fn has_standby(&self) -> bool {
         self.peers.iter().filter_map(|peer| peer.reply.as_ref()).any(is_eligible_peer)
