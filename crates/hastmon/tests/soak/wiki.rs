@@ -24,7 +24,7 @@ pub(crate) const CRON_GUARD: &str = "/var/lib/cron-guard";
 pub(crate) fn install(node: &Machine) {
     node.save("/var/lib/wiki.py", include_str!("wiki.py"));
     node.save("/var/lib/wiki-worker", &format!("[ ! -e {WORKER_FAILS} ] && exec {WORKER_TITLE}\n"));
-    node.save(CRON_GUARD, "exec setpriv --reuid 65534 --regid 65534 --clear-groups hastmonctl is-primary wiki\n");
+    node.save(CRON_GUARD, "exec setpriv --reuid 65534 --regid 65534 --clear-groups hastmonctl is-primary --control /var/run/hastmonctl wiki\n");
     node.shell(&format!("install -d -o 65534 -g 65534 {TREE}"));
     if node.name == "a" {
         node.shell(&format!("cd {TREE}; install -d -o 65534 -g 65534 uploads; echo wiki >name"));
