@@ -11,6 +11,9 @@ use hastmon_core::config::{Part, Resource, word};
 use hastmon_parts::plugin_of;
 use rustix::process::Pid;
 
+/// hastmon itself connects now and then, to read the server's certificate.
+const MIN_CLOSED: usize = 3;
+
 /// One line of `ss -Htxanp`.
 struct Socket<'a> {
     state: &'a str,
@@ -56,6 +59,18 @@ fn local_clients(sockets: &[Socket<'_>], is_server: impl Fn(i32) -> bool) -> BTr
     sockets.iter().filter(leads_there).filter_map(|socket| socket.process).filter(|pid| !is_server(*pid)).collect()
 }
 
+/// The number of connections through localhost that have ended in the last minute. A web application opens one for each
+/// request, and so is rarely seen connected.
+fn closed_connections(sockets: &[Socket<'_>], is_server: impl Fn(i32) -> bool) -> usize {
+    let listeners = sockets.iter().filter(|it| it.state == "LISTEN" && it.process.is_some_and(&is_server));
+    let ports = listeners.filter_map(|it| port(it.local));
+    let ends: Vec<String> = ports.flat_map(|port| [format!("127.0.0.1:{port}"), format!("[::1]:{port}")]).collect();
+    sockets
+        .iter()
+        .filter(|it| it.state == "TIME-WAIT" && ends.iter().any(|end| end == it.local || end == it.peer))
+        .count()
+}
+
 /// `own` are the processes that move with the database.
 pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Option<String> {
     let database = parts.iter().find(|part| part.properties().start_only_promotes)?;
@@ -69,10 +84,13 @@ pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Optio
     let listing = String::from_utf8_lossy(&listing.stdout);
     let sockets: Vec<Socket<'_>> = listing.lines().filter_map(Socket::parse).collect();
     let link = |pid: i32, name: &str| fs::read_link(format!("/proc/{pid}/{name}")).ok();
+    let mut closed = 0;
     let clients = if let Some(data) = database.data_location() {
         // All processes of such a server work in its data directory.
         let data = Path::new(data).canonicalize().ok()?;
-        local_clients(&sockets, |pid| link(pid, "cwd").as_ref() == Some(&data))
+        let is_server = |pid: i32| link(pid, "cwd").as_ref() == Some(&data);
+        closed = closed_connections(&sockets, is_server);
+        local_clients(&sockets, is_server)
     } else {
         let number = plugin_of(database)?.survey(true).ok()?.port?.to_string();
         let listener = sockets.iter().find(|it| it.state == "LISTEN" && port(it.local) == Some(number.as_str()))?;
@@ -87,7 +105,16 @@ pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Optio
             programs.insert(program);
         }
     }
-    let first = word(programs.first()?).to_string();
+    let first = programs.first().map_or_else(|| "PROGRAM".to_owned(), |program| word(program).to_string());
+    if programs.is_empty() {
+        // A closed connection has no process, so it counts only if nothing in the resource could have made it.
+        let may_be_known = parts.iter().any(|part| !part.is_address() && !part.is_replicated())
+            || !(resource.checks.is_empty() && resource.requirements.is_empty() && resource.local_paths.is_empty());
+        if may_be_known || closed < MIN_CLOSED {
+            return None;
+        }
+        programs.insert(format!("{closed} connections in the last minute"));
+    }
     Some(format!(
         "clients on localhost cannot write while the database runs on another node ({}): point them at {address}, or add \
          their `unit` line to this resource, or add `local_path {first}` if it is meant to use each host's own server",
@@ -106,9 +133,11 @@ mod tests {
             u_str ESTAB 0 0 * 71 * 70 users:(("php",pid=2,fd=3))
             tcp ESTAB 0 0 [::ffff:127.0.0.1]:4000 [::ffff:127.0.0.1]:5432 users:(("java",pid=3,fd=3))
             tcp ESTAB 0 0 192.0.2.1:4000 192.0.2.10:5432 users:(("good",pid=4,fd=3))
+            tcp TIME-WAIT 0 0 127.0.0.1:4001 127.0.0.1:5432
             u_str ESTAB 0 0 * 80 * 81 users:(("postgres",pid=1,fd=1))
             u_str ESTAB 0 0 /run/journal 81 * 80 users:(("journal",pid=5,fd=3))"#;
         let sockets: Vec<_> = listing.lines().filter_map(Socket::parse).collect();
         assert_eq!(local_clients(&sockets, |pid| pid == 1), BTreeSet::from([2, 3]));
+        assert_eq!(closed_connections(&sockets, |pid| pid == 1), 1);
     }
 }
