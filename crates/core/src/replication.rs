@@ -92,7 +92,11 @@ pub struct ReplicaStatus {
 impl ReplicaStatus {
     /// The status of the node's directories, with or without a database.
     pub(crate) fn of_files(&self) -> Option<&Self> {
-        self.files.as_deref().or_else(|| self.report.as_ref()?.files.as_ref().map(|_| self))
+        self.files.as_deref().or_else(|| self.has_only_files().then_some(self))
+    }
+
+    pub(crate) fn has_only_files(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.files.is_some())
     }
 
     pub(crate) fn state(&self) -> Option<CopyState> {

@@ -182,6 +182,15 @@ fn lines_change_without_a_restart_and_stale_files_are_promoted_only_by_force() {
     wait_for("b has the new directory", || !site.path("b", "uploads/round").exists());
 
     cluster.wait_in_sync();
+    site.write("a", "uploads/round", "last");
+    site.wait_file("b", "uploads/round", "last");
+    fs::rename(site.path("a", "uploads"), site.path("a", "older")).unwrap();
+    site.wait_shown("a", "status", "hastmonctl replica confirm");
+    cluster.ctl("a", &["switchover"]);
+    site.wait_file("a", "uploads/round", "last");
+    cluster.ctl(cluster.wait_in_sync(), &["switchover"]);
+
+    cluster.wait_in_sync();
     lab.power_off("b");
     site.wait_shown("w", "status", "NOT within max_lag");
     lab.power_off("a");

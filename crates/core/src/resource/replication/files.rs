@@ -137,7 +137,9 @@ impl Replicas {
     pub(super) fn check_files(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
         let is_writable = self.report().is_some_and(|own| own.state == CopyState::Writable);
         let is_running = facts.holds_lease && (is_writable || facts.state() == Some(State::Run));
-        if !facts.program.has_files() || is_running || facts.runs_by_force {
+        // The voters do not judge files, so a forced node may win the lease before it starts.
+        let is_forced = facts.runs_by_force || (facts.holds_lease && self.forced.at.is_some());
+        if !facts.program.has_files() || is_running || is_forced {
             return Ok(());
         }
         let own =
