@@ -198,6 +198,8 @@ pub(super) fn next_starts(now: Instant, supervisor: &Supervisor) -> impl Iterato
 /// The causes that no other problem reports, and the faults that would make the primary a bad standby later.
 pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let mut problems = Vec::new();
+    let mut files = detail.replication.iter().flat_map(|data| data.file_copies());
+    let has_lost_source = files.any(|copy| copy.needs_operator && copy.state == Some(CopyState::Writable));
     for Verdict { node, causes } in &detail.standbys {
         let mut copies = detail.replication.iter().flat_map(|data| data.copies.iter().chain(&data.files));
         let has_failed =
@@ -206,7 +208,7 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
             Cause::Takeover => false,
             // The missing vote is reported too, but only after the effect on the data.
             Cause::Unreachable => detail.replication.is_some(),
-            Cause::Replication => !has_failed,
+            Cause::Replication => !has_failed && !has_lost_source,
             _ => true,
         });
         problems.extend(new.enumerate().map(|(index, cause)| {

@@ -95,6 +95,7 @@ impl Quorum {
         let is_checking = matches!(reply.state, State::Unknown | State::Stopping) && reply.readiness.script.is_none();
         let is_catching_up = reply.readiness.replica.as_ref().is_some_and(|replica| match replica.state() {
             Some(CopyState::Streaming) => reply.readiness.has(NoTakeover::Data),
+            Some(CopyState::Standby) if replica.has_only_files() => reply.readiness.has(NoTakeover::Data),
             Some(CopyState::Empty | CopyState::Diverged | CopyState::Failed) => false,
             _ => true,
         });
@@ -130,7 +131,9 @@ impl Quorum {
                 Some(format!("{node} cannot run it: {why}"))
             }
             Some(reply) => {
-                let state = reply.readiness.replica.as_ref()?.state().filter(|state| *state != CopyState::Streaming)?;
+                // The preparation of a handover judges directories, because a primary may have lost its own.
+                let replica = reply.readiness.replica.as_ref().filter(|replica| !replica.has_only_files())?;
+                let state = replica.state().filter(|state| *state != CopyState::Streaming)?;
                 Some(format!("the replica on {node} is not receiving data from this node ({state})"))
             }
         }
