@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_core::config::DEFAULT_CONTROL;
 use hastmon_host::os::{clock, sysexits};
 use hastmon_host::store::file_name::beside;
 use hastmon_parts::detached::DetachMark;
@@ -19,7 +20,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn is_primary(args: &CtlArgs, name: &str) -> Result<u8, ControlError> {
-    let (path, until) = (beside(&control_in_use(args)?, "primary"), clock::now() + TIMEOUT);
+    let control = match control_in_use(args) {
+        // The daemon may use another file, which this user cannot read.
+        Err(ControlError::Load(_)) => DEFAULT_CONTROL.into(),
+        found => found?,
+    };
+    let (path, until) = (beside(&control, "primary"), clock::now() + TIMEOUT);
     let (node, all) = loop {
         match ask(&path) {
             Ok(answer) => break answer,

@@ -48,6 +48,10 @@ impl RoleMachine {
     /// Begins a waiting change once the worker is free.
     pub(super) fn check_addresses(&mut self) {
         let Some(pending) = self.addresses.as_mut().filter(|_| self.base.shutdown.is_none()) else { return };
+        // During the change the parts are in no order that could be compared.
+        if matches!(pending.stage, Stage::Running(_)) && self.base.state == State::Run {
+            return;
+        }
         let may_start = self.quorum.is_none() || self.base.worker.may_start(self.now);
         match AddressChange::between(&self.base.resource.exec, &pending.wanted.exec) {
             Some(change) if self.base.state == State::Run => {
