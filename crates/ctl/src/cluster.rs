@@ -154,6 +154,7 @@ fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
         Health::Forced => (Severity::Warning, "FORCED"),
         Health::Starting => (Severity::Warning, "starting"),
         Health::Stopping => (Severity::Warning, "stopping"),
+        Health::Stopped if resource.maintenance == Some(hastmon_core::restriction::Maintenance::Detach) => (Severity::Warning, "detached"),
         Health::Stopped => (Severity::Warning, "stopped"),
         Health::Failing => (Severity::Critical, "FAILING"),
         Health::Down => (Severity::Critical, "DOWN"),

@@ -17,6 +17,7 @@ use hastmon_core::wire::operation::Operation;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::sysexits;
 use hastmon_host::script::printable;
+use hastmon_parts::detached::DetachMark;
 
 use self::database::Database;
 use self::journal::Record;
@@ -45,7 +46,7 @@ pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, 
     check_statements(&db, wanted)?;
     if wanted.task == PostgresqlTask::Undo
         && let Ok(detail) = db.detail()
-        && let Some(why) = hastmon_parts::detached::DetachMark::new(&wanted.resource, &detail.node).obstacle()
+        && let Some(why) = DetachMark::new(&wanted.resource, &detail.node).obstacle()
     {
         return Err(unchanged(why));
     }
@@ -233,7 +234,12 @@ fn begin(args: &CtlArgs, db: &Database, task: Maintenance, wanted: &PostgresqlAr
     let (server, work) = db.task_of(&record, wanted)?;
     let prepared = server.prepare(&work).map_err(unchanged)?;
     record.is_other_database = prepared.is_other_database;
-    let warning = printable::text(&prepared.warning) + "\n";
+    let others = match task {
+        Maintenance::Detach if DetachMark::new(name, &detail.node).is_set() => " The other parts keep running.",
+        Maintenance::Detach => " The resource's other parts, such as its address, stay stopped.",
+        _ => "",
+    };
+    let warning = printable::text(&prepared.warning) + others + "\n";
     if wanted.yes || wanted.dry_run {
         print(&warning)?;
     }

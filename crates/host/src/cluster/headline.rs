@@ -2,6 +2,8 @@
 
 use hastmon_core::types::Role;
 
+use hastmon_core::restriction::Maintenance;
+
 use super::causes::and_more;
 use super::view::{Cause, ClusterView, Health, Problem, ResourceView, Severity, some_of};
 
@@ -40,6 +42,7 @@ fn services(resources: &[ResourceView]) -> (String, Vec<&str>) {
     for (health, what) in OUTAGES {
         let names = with(&|it| it.health == health);
         if !names.is_empty() {
+            let what = if names == with(&|it| it.maintenance == Some(Maintenance::Detach)) { "detached" } else { what };
             let others = match with(&|it| matches!(it.health, Health::Healthy | Health::Forced)).as_slice() {
                 [] => String::new(),
                 [only] => format!(" ({only} runs)"),

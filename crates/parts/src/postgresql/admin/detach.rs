@@ -34,8 +34,7 @@ pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
         lines += "synchronous_standby_names = ''\n";
     }
     files::replace(&instance.path(Entry::DetachConfig), &lines)?;
-    Ok("The server on this node will be restarted WITHOUT replication and failover. The resource's other parts, such as \
-        its address, keep running only with: hastmonctl detach"
+    Ok("The server on this node will be restarted WITHOUT replication and failover."
         .to_owned())
 }
 
