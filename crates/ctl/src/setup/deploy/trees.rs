@@ -1,42 +1,60 @@
 //! Chooses the host whose directories `setup --deploy` keeps. The others usually have only the files of a package.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::{self, Read as _};
+use std::path::Path;
 
 use hastmon_core::report::replication::human_bytes;
+use rustix::fs::{Mode, OFlags};
 
 use super::protocol::{Facts, Tree};
 
 /// Counting stops here, because the plan only has to show which host is in use.
 const MAX_COUNTED: u64 = 10_000;
+/// Only this much is read for a comparison. A package's files are far smaller.
+const MAX_HASHED_BYTES: u64 = 16 << 20;
 
 /// A directory whose files give way to those of another host.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Replacement {
     pub(super) host: String,
     pub(super) resource: String,
-    /// The line of the plan.
-    pub(super) text: String,
+    /// The line of the plan. An equal directory has none, and gives way only in case the service still changes it.
+    pub(super) text: Option<String>,
 }
 
 /// Counts the files of a `directory` part on this host. It follows no link below the directory.
 pub(super) fn survey(resource: &str, directory: &str) -> Tree {
-    let mut tree = Tree { resource: resource.into(), directory: directory.into(), files: 0, bytes: 0 };
-    let mut pending: Vec<PathBuf> = vec![hastmon_parts::volume::resolve(directory)];
+    let mut tree = Tree { resource: resource.into(), directory: directory.into(), files: 0, bytes: 0, digest: Some(0) };
+    let root = hastmon_parts::volume::resolve(directory);
+    let mut pending = vec![root.clone()];
     while let Some(path) = pending.pop() {
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
             match entry.metadata() {
-                _ if tree.files == MAX_COUNTED => return tree,
+                _ if tree.files == MAX_COUNTED => return Tree { digest: None, ..tree },
                 Ok(found) if found.is_dir() => pending.push(entry.path()),
                 found => {
                     tree.files += 1;
                     tree.bytes = tree.bytes.saturating_add(found.map_or(0, |found| found.len()));
+                    let sum = tree.digest.filter(|_| tree.bytes <= MAX_HASHED_BYTES);
+                    tree.digest = sum.and_then(|sum| Some(sum.wrapping_add(hash(&root, &entry).ok()?)));
                 }
             }
         }
     }
     tree
+}
+
+fn hash(root: &Path, entry: &fs::DirEntry) -> io::Result<u64> {
+    let (path, mut content, mut hasher) = (entry.path(), Vec::new(), DefaultHasher::new());
+    if entry.file_type()?.is_file() {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        File::from(rustix::fs::open(&path, flags, Mode::empty())?).take(MAX_HASHED_BYTES).read_to_end(&mut content)?;
+    }
+    (path.strip_prefix(root).ok(), fs::read_link(&path).ok(), content).hash(&mut hasher);
+    Ok(hasher.finish())
 }
 
 fn amount(tree: &Tree) -> String {
@@ -78,6 +96,7 @@ pub(super) fn choose(hosts: &[(&str, &Facts)], databases: &[(String, String)]) -
                     "{name}: REPLACE {directory} ({own}) with that of {keeper} ({}), and set aside the files that differ",
                     amount(wanted)
                 );
+                let text = Some(text).filter(|_| tree.digest.is_none() || tree.digest != wanted.digest);
                 replacements.push(Replacement { host: name.to_string(), resource: resource.into(), text });
             }
         }
@@ -91,9 +110,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn digest_depends_on_names_and_contents_only() {
+        let digest = |name: &str, text: &str| {
+            let lab = tempfile::tempdir().unwrap();
+            fs::write(lab.path().join(name), text).unwrap();
+            survey("r", lab.path().to_str().unwrap()).digest.unwrap()
+        };
+        let others = [digest("a", "1"), digest("a", "2"), digest("b", "1")];
+        assert_eq!(others.map(|other| other == digest("a", "1")), [true, false, false]);
+    }
+
+    #[test]
     fn files_of_the_cluster_or_the_database_or_the_first_host_are_kept() {
         let host = |files, has_served| Facts {
-            trees: vec![Tree { resource: "r".into(), directory: "/d".into(), files, bytes: 0 }],
+            trees: vec![Tree { resource: "r".into(), directory: "/d".into(), files, bytes: 0, digest: None }],
             databases: vec![Database { resource: "r".into(), directory: "/db".into(), ..Database::default() }],
             has_served,
             ..Facts::default()
