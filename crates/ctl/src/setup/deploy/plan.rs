@@ -221,7 +221,7 @@ impl Plan {
                     .map(|path| format!("{name}: copy the token file {path} from this host")),
             );
         }
-        lines.extend(self.replacements.iter().map(|it| it.text.clone()));
+        lines.extend(self.replacements.iter().filter_map(|it| it.text.clone()));
         lines.extend((!self.start.is_empty()).then(|| format!("start hastmon on {}", self.start.join(", then "))));
         if let Some(name) = &self.apply_on {
             let diff =

@@ -121,6 +121,8 @@ pub(super) struct Tree {
     pub(super) directory: String,
     pub(super) files: u64,
     pub(super) bytes: u64,
+    /// A hash of the names and contents of a small directory.
+    pub(super) digest: Option<u64>,
 }
 
 /// The end of the wait.
