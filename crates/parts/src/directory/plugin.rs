@@ -92,7 +92,7 @@ impl Part for Line {
     }
 
     fn give_back(&self) -> Result<Vec<String>, String> {
-        self.mark.stop(Duration::ZERO).map(|()| vec!["its files stay, and are no longer copied".to_owned()])
+        Ok(vec!["its files stay on all hosts, and copying ends when the line is removed".to_owned()])
     }
 
     fn start(&self) -> Result<(), String> {

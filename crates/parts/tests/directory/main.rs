@@ -40,7 +40,7 @@ fn files_arrive_as_they_were_and_a_planned_move_loses_nothing() {
     pair.converge();
     assert_eq!(sh("stat -c %i b/moved/e/f b/big"), inodes, "renamed files were copied again");
     for change in [
-        "echo more >>one; echo new >moved/e/g; echo more >>big; truncate -s 30M big",
+        "echo more >>one; echo new >moved/e/g; echo more >>big; truncate -s 10M big",
         "ln moved/e/f three; rm one; setfacl -k moved; setfattr -x user.x big",
         "rm -r kind link; echo file >kind; mkdir link; echo 7 >link/f",
         "touch -r kind ../time; echo FILE >kind; touch -r ../time kind",
@@ -81,7 +81,8 @@ fn files_that_the_primary_lacks_are_set_aside_and_come_back() {
     pair.converge();
     sh("echo edited >b/old; rm b/same");
     pair.converge();
-    assert_eq!(sh("cd b.state/trees/app/set-aside/*; grep . *"), "both:b\ndefault:1\nold:edited");
+    assert_eq!(sh("cd b.state/trees/app/replaced/*; grep . *"), "both:b\ndefault:1");
+    assert_eq!(sh("cd b.state/trees/app/set-aside/*; grep -r ."), "old:edited");
     pair.promote(B);
     let before = pair.reports[A].position;
     sh("mkdir a/up; echo late >a/up/load; chown -R 4711 a/up; echo late >a/both; echo new | tee b/both b/old");

@@ -47,6 +47,8 @@ pub(super) struct Record {
     /// The ID of the newest branch from which the copy may have files.
     pub(super) source: Option<u64>,
     pub(super) is_writer: bool,
+    /// An operator has ordered the running rebuild, and so does not want the files that it replaces.
+    pub(super) is_replacing: bool,
     /// The epoch of the lease under which the copy became the writer.
     pub(super) epoch: u64,
     pub(super) identities: BTreeMap<Key, Identity>,
@@ -90,6 +92,7 @@ impl Record {
         self.terms.drain(..self.terms.len().saturating_sub(MAX_BRANCHES));
         self.family.get_or_insert(id);
         self.partial.clear();
+        self.is_replacing = false;
         (self.is_writer, self.epoch, self.source, self.whole) = (true, epoch, Some(id), self.offset);
     }
 
@@ -152,6 +155,7 @@ impl Record {
     /// Makes the copy a follower. One that goes back in time becomes the copy `new_id`, without a position.
     pub(super) fn join(&mut self, primary: &Self, joining: &Joining, new_id: u64) {
         let is_rebuilt = joining.approval.act != Act::Follow;
+        self.is_replacing |= joining.approval.act == Act::Clone;
         if is_rebuilt {
             self.copy = new_id;
         }
@@ -169,6 +173,7 @@ impl Record {
     /// Records that the changes of `primary` up to `offset` are on disk.
     pub(super) fn advance(&mut self, primary: &Self, offset: u64, whole: Option<u64>) {
         self.terms.clone_from(&primary.terms);
+        self.is_replacing &= whole.is_none();
         (self.offset, self.whole) = (self.offset.max(offset), self.whole.max(whole.unwrap_or(0)));
         self.partial.retain(|tree| !(self.identities.contains_key(tree) && primary.identities.contains_key(tree)));
     }

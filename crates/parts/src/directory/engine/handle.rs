@@ -60,6 +60,10 @@ impl Handle {
 
 impl Replica for Handle {
     fn step(&mut self, goal: &Goal) -> Report {
+        if *goal == Goal::Stop && self.evidence.is_removed {
+            // No hook stops a service that was detached. Its mark would make this node a writer if the line returns.
+            let _ = crate::Part::stop(&self.shared.mark, Duration::ZERO);
+        }
         let order = Order { goal: goal.clone(), evidence: self.evidence.clone(), is_serving: self.shared.is_serving() };
         let is_alike = |other: &Option<Order>| {
             other.as_ref().is_some_and(|it| it.goal == *goal && it.is_serving == order.is_serving)

@@ -102,6 +102,7 @@ impl<'a> Installer<'a> {
             create_directories(&root.tree.path, Mode::from_raw_mode(0o755))?;
             self.store.record.identities.insert(key.clone(), root.identify()?);
             self.access = self.store.access();
+            self.store.new_roots.push(key.clone());
             syncfs(self.access.directory(key)?)?;
         } else {
             self.remove(key)?;
@@ -222,6 +223,7 @@ impl<'a> Installer<'a> {
     /// The directory in which to keep a file. Its name is free there, and no older journal lies beside it.
     fn place_for(&mut self, shelf: Shelf, key: &Key) -> io::Result<Dir> {
         let parent = key.parent();
+        let shelf = if shelf == Shelf::SetAside && self.store.record.is_replacing { Shelf::Replaced } else { shelf };
         let place = match self.last_place.take() {
             Some((last_shelf, last, place)) if last_shelf == shelf && last == parent => place,
             _ => {
@@ -239,7 +241,7 @@ impl<'a> Installer<'a> {
     fn keep(&mut self, key: &Key, shelf: Shelf) -> io::Result<()> {
         let (place, (dir, name)) = (self.place_for(shelf, key)?, self.access.locate(key)?);
         dir.rename(name, &place, name)?;
-        if shelf == Shelf::SetAside { place.file().sync_all() } else { Ok(()) }
+        if shelf != Shelf::Deleted { place.file().sync_all() } else { Ok(()) }
     }
 
     /// Takes a name out of the tree, with all that is below it. Every file is kept.

@@ -4,6 +4,8 @@
 use std::io;
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
+
 use super::dir::{Names, if_present};
 use super::index::{Kind, State, mix};
 use super::key::Key;
@@ -15,12 +17,16 @@ use crate::program::now;
 
 /// The length of one slice.
 const SLICE: Duration = Duration::from_millis(50);
-/// The pause after a full pass is this multiple of its duration, so that passes take under 0.1 % of a processor.
+/// The pause after a full pass is this multiple of its processor time, so that passes take under 0.1 % of a processor.
 const PAUSE_FACTOR: u32 = 1200;
 const MIN_PAUSE: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
 /// Without notifications, passes are the only way to find changes, and are this many times as frequent.
 const BLIND_SPEEDUP: u32 = 30;
+
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
 
 /// A directory that is being read.
 struct Reading {
@@ -108,7 +114,7 @@ impl Walk {
 pub(super) struct Scanner {
     pub(super) notifier: Notifier,
     arrivals: Walk,
-    /// The running full pass, and the time that it has taken.
+    /// The running full pass, and the processor time that it has taken.
     pass: Option<(Walk, Duration)>,
     next_pass: Duration,
     /// Every change since the last full pass has caused a notification, as far as the kernel can tell.
@@ -174,17 +180,18 @@ impl Scanner {
             let _ = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
         }
         self.arrivals.left.append(&mut self.notifier.arrivals);
+        self.arrivals.left.append(&mut store.new_roots);
     }
 
     fn continue_pass(&mut self, store: &mut Store) -> bool {
-        let start = now();
-        if self.pass.is_none() && (std::mem::take(&mut self.notifier.has_lost_events) || start >= self.next_pass) {
+        if self.pass.is_none() && (std::mem::take(&mut self.notifier.has_lost_events) || now() >= self.next_pass) {
             let left = store.roots.0.iter().map(|root| root.key.clone()).collect();
             self.pass = Some((Walk { left, ..Walk::default() }, Duration::ZERO));
         }
         let Some((walk, took)) = &mut self.pass else { return false };
+        let start = processor_time();
         walk.advance(store, &mut self.notifier);
-        *took += now().saturating_sub(start);
+        *took += processor_time().saturating_sub(start);
         if !walk.is_done() {
             return false;
         }

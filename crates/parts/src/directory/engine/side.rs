@@ -4,6 +4,7 @@
 //! - `staging` and `incoming`: files that are being received by a standby, and by the primary
 //! - `deleted/TIME`: files that the primary has deleted
 //! - `set-aside/TIME`: files that the primary may never have had
+//! - `replaced/TIME`: such files, if an operator has chosen the other side
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -44,6 +45,7 @@ const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 pub(super) enum Shelf {
     Deleted,
     SetAside,
+    Replaced,
 }
 
 impl Shelf {
@@ -51,6 +53,7 @@ impl Shelf {
         match self {
             Self::Deleted => "deleted",
             Self::SetAside => "set-aside",
+            Self::Replaced => "replaced",
         }
     }
 }
@@ -128,7 +131,7 @@ impl Side {
                 dir.make(name)?;
                 let model = access.directory(&original)?;
                 Meta::of(model.file(), &Stat::of(&model)?)?.apply(dir.enter(name)?.file())?;
-                if shelf == Shelf::SetAside {
+                if shelf != Shelf::Deleted {
                     dir.file().sync_all()?;
                 }
             }
@@ -147,6 +150,14 @@ pub(super) fn vacate(dir: &Dir, name: &[u8]) -> io::Result<()> {
     if_present(dir.rename(name, dir, &older)).map(drop)
 }
 
+/// Whether a name is more than a few levels of empty directories, which an operator leaves behind.
+fn has_files(parent: &Dir, name: &[u8], depth: usize) -> bool {
+    /// Bounds the stack and the open files.
+    const MAX_DEPTH: usize = 32;
+    let Some(dir) = parent.enter(name).ok().filter(|_| depth < MAX_DEPTH) else { return true };
+    dir.names().map_or(true, |mut names| names.any(|name| name.map_or(true, |name| has_files(&dir, &name, depth + 1))))
+}
+
 /// The kept files of all trees.
 #[derive(Clone, Default)]
 pub(super) struct Inventory {
@@ -158,12 +169,10 @@ pub(super) struct Inventory {
 impl Inventory {
     /// Enforces the bounds for one tree, and adds what stays. `is_full`: new files do not fit.
     pub(super) fn add(&mut self, earlier: &Self, root: &Root, side: &Side, is_full: bool) -> io::Result<()> {
-        for shelf in [Shelf::Deleted, Shelf::SetAside] {
+        for shelf in [Shelf::Deleted, Shelf::SetAside, Shelf::Replaced] {
             let Some(dir) = if_present(side.enter(shelf.name(), false))? else { continue };
             let (path, mut all, mut facts) = (side.path.join(shelf.name()), batches(&dir)?, Vec::new());
-            all.retain(|(name, _)| {
-                dir.enter(name.as_bytes()).and_then(|it| it.names()).is_ok_and(|mut it| it.next().is_some())
-            });
+            all.retain(|(name, _)| has_files(&dir, name.as_bytes(), 0));
             for (name, age) in &all {
                 let start = now();
                 let size = match earlier.sizes.get(&path.join(name)) {
@@ -203,7 +212,7 @@ fn next_removal(
 ) -> Option<(usize, &'static str)> {
     let oldest = batches.first()?.age;
     match shelf {
-        Shelf::SetAside => {
+        Shelf::SetAside | Shelf::Replaced => {
             bound::next_removal(batches, Disk::default(), 0).map(|(index, _)| (index, "too many are kept"))
         }
         Shelf::Deleted if oldest > keep + keep / BATCHES => Some((0, "they have expired")),

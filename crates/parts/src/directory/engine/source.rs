@@ -11,7 +11,7 @@ use rustix::fs::{FileType, readlinkat, syncfs};
 use super::backlog::{Lane, SETTLE_TIME, Trouble};
 use super::content::{FEW_FILES, Layout, digest};
 use super::dir::{Dir, Stat, if_present};
-use super::index::{Entry, Kind};
+use super::index::{Entry, Kind, short_mix};
 use super::key::{Bytes, Key};
 use super::meta::{Meta, Owners};
 use super::roots::Access;
@@ -168,7 +168,8 @@ impl<'a> Source<'a> {
         let file = Arc::new(dir.read(name)?);
         let before = Stat::of(&file)?;
         let (meta, is_as_indexed) = (Meta::of(&file, &before)?, before.stamp() == entry.stamp);
-        if is_as_indexed && ask.has.is_some_and(|has| has.has_content_of(entry.version)) {
+        let is_same_file = (short_mix(&[before.inode()]), before.shape()) == (entry.inode, entry.shape);
+        if is_same_file && ask.has.is_some_and(|has| has.has_content_of(entry.version)) {
             return Ok(Answer::Found(label, meta, Body::Same));
         }
         let is_settled = before.age() >= SETTLE_TIME || (is_as_indexed && (entry.is_closed || !self.is_serving));

@@ -74,6 +74,8 @@ pub(super) struct Store {
     pub(super) is_ready: bool,
     /// New directories are still being read, and may have the files that have vanished elsewhere.
     pub(super) is_scanning: bool,
+    /// The trees that this standby has created, and that are not watched yet.
+    pub(super) new_roots: Vec<Key>,
     pub(super) feeds: BTreeMap<u64, Feed>,
     /// The names that were only marked, and the number of such marks.
     pub(super) local: Changed,
@@ -106,6 +108,7 @@ impl Store {
             is_recording: false,
             is_ready: false,
             is_scanning: false,
+            new_roots: Vec::new(),
             feeds: BTreeMap::new(),
             local: Changed::default(),
             local_count: 0,

@@ -38,6 +38,9 @@ fn progress(store: &Store, follower: &Follower, primary: &str) -> String {
     if !store.record.identities.keys().eq(hello.record.identities.keys()) {
         return format!("this node and {primary} have different directory lines. Run: hastmonctl apply");
     }
+    if follower.backlog.is_listing() && store.index.files() >= hello.files {
+        return format!("comparing the files with those on {primary}");
+    }
     let total = hello.files.max(1);
     let done =
         if follower.backlog.is_listing() { store.index.files().min(total) } else { total.saturating_sub(left as u64) };
