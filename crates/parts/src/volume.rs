@@ -1,9 +1,14 @@
-//! Finds the directory of a container volume, such as `docker:shop_data`. The engine is not asked, so that copying goes
+//! Finds the directory of a container volume, such as `docker:shop_data`. The lookup needs no engine, so that copying goes
 //! on while it is down. The `compose` part checks that the engine agrees.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
-use crate::files;
+use crate::{files, program};
+
+/// The time for an engine to create a volume, also just after a boot.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The directory that a configured path or volume stands for on this host. It need not exist.
 #[must_use]
@@ -15,6 +20,17 @@ pub fn resolve(path: &str) -> PathBuf {
     };
     // Administrators move an engine to another disk with a link.
     root.canonicalize().unwrap_or(root).join("volumes").join(name).join("_data")
+}
+
+/// Has the engine create a missing volume before it is filled. Docker would otherwise do that at the first takeover, and
+/// give the directory to root. A failure is ignored, because Docker adopts the directories that it finds at its start.
+pub(crate) fn create_if_missing(path: &str) {
+    if let Some((engine @ ("docker" | "podman"), name)) = path.split_once(':')
+        && !resolve(path).exists()
+    {
+        let mut command = Command::new(engine);
+        let _ = program::run(command.env("PATH", program::PATH).args(["volume", "create", name]), Some(CREATE_TIMEOUT));
+    }
 }
 
 fn docker_root() -> Option<PathBuf> {

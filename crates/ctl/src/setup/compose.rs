@@ -22,6 +22,9 @@ pub(super) fn line(typed: &str) -> String {
 pub(super) fn add_directories(wanted: &mut SetupArgs, lines: &[String]) {
     // The validation of the file reports an invalid line.
     if let Some(Program::Parts(parts)) = Program::from_lines(&lines.join("\n")) {
-        wanted.directories.extend(left_behind::directories_of_stacks(&parts, &wanted.local_paths));
+        for directory in left_behind::directories_of_stacks(&parts, &wanted.local_paths) {
+            eprintln!("{0} will be replicated. To keep it on each host instead: --local-path {0}", word(&directory));
+            wanted.directories.push(directory);
+        }
     }
 }
