@@ -99,6 +99,7 @@ impl<'a> Installer<'a> {
     fn create_directory(&mut self, key: &Key) -> io::Result<()> {
         if key.is_root() {
             let root = self.store.roots.of(key)?;
+            crate::volume::create_if_missing(&root.tree.name);
             create_directories(&root.tree.path, Mode::from_raw_mode(0o755))?;
             self.store.record.identities.insert(key.clone(), root.identify()?);
             self.access = self.store.access();
