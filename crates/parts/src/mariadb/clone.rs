@@ -92,7 +92,8 @@ fn send_backup(instance: &Instance, mut socket: &UnixStream) -> Result<History, 
     let status = observe()?.status;
     if status.number("Rpl_semi_sync_master_wait_sessions") > 0 && status.number("Rpl_semi_sync_master_clients") == 0 {
         return Err(
-            "commits that wait for a replica block the backup: use `replication sync` until it is done".to_owned()
+            "commits that wait for a replica block the backup; if this lasts, use `replication sync` meanwhile"
+                .to_owned(),
         );
     }
     let [major, minor, _] = line.load()?.version;

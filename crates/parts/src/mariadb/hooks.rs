@@ -75,7 +75,8 @@ impl Mariadb {
             session = self.connect_to_standby()?;
         }
         instance.write(Mark::Promoted, "")?;
-        session.run("SET GLOBAL rpl_semi_sync_master_enabled = 1; SET GLOBAL read_only = 0")?;
+        let read_only = instance.has(Mark::AwaitsClone);
+        session.run(&format!("SET GLOBAL rpl_semi_sync_master_enabled = 1; SET GLOBAL read_only = {read_only}"))?;
         if instance.has(Mark::RunsEvents)
             && let Err(error) = session.run("SET GLOBAL event_scheduler = ON")
         {

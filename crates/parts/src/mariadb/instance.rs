@@ -23,7 +23,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// hastmon's own directory in the data directory. Data that is set aside there stays on its file system.
 pub(super) const OWN_DIRECTORY: &str = ".hastmon";
 
-/// A file under /run. All of them describe the latest launch.
+/// A file under /run. It describes the latest launch.
 #[derive(Clone, Copy)]
 pub(super) enum Mark {
     /// Holds the path of the server's socket.
@@ -46,6 +46,8 @@ pub(super) enum Mark {
     Writable,
     /// The server was told to exit.
     Ending,
+    /// The next promotion leaves the server read-only until it has a replica. This mark outlasts a launch.
+    AwaitsClone,
 }
 
 #[derive(Clone)]
@@ -79,6 +81,7 @@ impl Instance {
             Mark::Promoted => "promoted",
             Mark::Writable => "writable",
             Mark::Ending => "ending",
+            Mark::AwaitsClone => return files::sibling(&self.directory, "", ".awaits-clone"),
         })
     }
 

@@ -363,6 +363,11 @@ fn query(instance: &Instance, session: Option<Session>, goal: &Goal) -> Result<R
         session.run(&changes.join("; "))?;
         seen = Observation::read(&mut session, is_primary)?;
     }
+    let can_commit = !seen.waits || seen.status.number("Rpl_semi_sync_master_clients") > 0;
+    if is_primary && can_commit && matches!(goal, Goal::Lead { .. }) && instance.has(Mark::AwaitsClone) {
+        session.run("SET GLOBAL read_only = 0")?;
+        instance.remove(Mark::AwaitsClone)?;
+    }
     if is_primary && !seen.waits {
         seen.oldest_statement = Some(primary::oldest_statement(&mut session)?);
     }

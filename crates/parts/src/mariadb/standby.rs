@@ -171,6 +171,7 @@ pub(super) fn attach(
         accounts::user_of(&instance.node),
         quote(&accounts::password(setup))
     ))?;
+    instance.remove(Mark::AwaitsClone)?;
     instance.write(Mark::Upstream, &server.to_string())
 }
 

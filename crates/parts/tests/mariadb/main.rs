@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::process::Child;
 
 use hastmon_parts::PartState;
-use hastmon_replica::{Act, CopyState, DiskFault, Rebuild, Refusal};
+use hastmon_replica::{Act, CopyId, CopyState, DiskFault, Member, Rebuild, Refusal};
 
 use self::cluster::{Cluster, Node};
 
@@ -252,4 +252,28 @@ fn broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate() {
     cluster.promote(B);
     cluster.nodes[A].shell("rm data/filler*");
     cluster.join(A);
+}
+
+#[test]
+fn strict_primary_is_cloned_although_commits_wait() {
+    let Some(mut cluster) = Cluster::new("strict_primary_is_cloned_although_commits_wait", 2) else { return };
+    cluster.nodes[B].is_on = false;
+    cluster.nodes[A].install();
+    cluster.promote(A);
+    cluster.nodes[A].sql(SHOP);
+    cluster.wait_for = Some(vec![Member { node: "nobody".to_owned(), copy: CopyId(0) }]);
+    cluster.until(A, |node| node.sql("SELECT @@rpl_semi_sync_master_enabled") == "1");
+    let mut waiting = cluster.nodes[A].begin("app", ORDER);
+    cluster.until(A, |node| node.says("commits wait"));
+    cluster.nodes[B].is_on = true;
+    cluster.until(A, |node| node.part.status() == PartState::Stopped);
+    assert!(!waiting.wait().unwrap().success());
+    cluster.primary = None;
+    cluster.until(A, |node| node.report.state == CopyState::Standby);
+    cluster.nodes[A].part.start().unwrap();
+    assert_eq!(cluster.nodes[A].sql("SELECT @@read_only"), "1");
+    cluster.primary = Some(A);
+    cluster.join(B);
+    let client = cluster.nodes[A].begin("app", ORDER);
+    wait_for_success(&mut cluster, client);
 }

@@ -75,7 +75,9 @@ impl Actions {
                 instance.server().signal(if step == Step::Kill { Signal::KILL } else { Signal::TERM });
             }
             Some(step) if !self.is_busy() && self.failure.as_ref().is_none_or(|failure| now() >= failure.retry_at) => {
-                if let Step::Launch(Some(approval)) | Step::Clone(approval, _) = &step {
+                if let Step::Launch(Some(approval)) | Step::Clone(approval, _) = &step
+                    && self.failure.is_none()
+                {
                     report.approved = (approval.ground != Ground::Empty).then_some((approval.act, approval.ground));
                 }
                 self.progress = Arc::default();

@@ -9,7 +9,7 @@ use hastmon_replica::{Check, CopyState, Finding, Goal, LeaderReport, Member, Rep
 use crate::channel::Stream;
 use crate::job::Job;
 use crate::mariadb::client::{Error, Session};
-use crate::mariadb::instance::{Instance, TIMEOUT};
+use crate::mariadb::instance::{Instance, Mark, TIMEOUT};
 use crate::mariadb::leader::{Facts, Leader};
 use crate::mariadb::link::Downlinks;
 use crate::mariadb::observe::Observation;
@@ -86,6 +86,9 @@ impl Primary {
 
     pub(super) fn step(&mut self, goal: &Goal, seen: &Observation) -> Report {
         for stream in self.clone_requests.try_iter() {
+            if matches!(goal, Goal::Lead { .. }) {
+                self.make_way_for_clone(seen);
+            }
             let instance = self.instance.clone();
             Job::start(move || clone::serve(&instance, &stream.socket));
         }
@@ -108,6 +111,18 @@ impl Primary {
         }
         self.warn(seen, &mut report);
         report
+    }
+
+    /// With `replication strict`, commits wait for a replica whose backup waits for them. Only the end of the server
+    /// ends them without an acknowledgement.
+    fn make_way_for_clone(&self, seen: &Observation) {
+        let is_stuck = self.stalled_for >= STALL_LIMIT && counter(seen, "clients") == 0;
+        if is_stuck && !self.instance.has(Mark::AwaitsClone) && self.instance.write(Mark::AwaitsClone, "").is_ok() {
+            eprintln!(
+                "waiting commits block the clone that they need, so MariaDB is KILLED, and is read-only until it has a replica"
+            );
+            self.instance.server().signal(rustix::process::Signal::KILL);
+        }
     }
 
     fn lead(&mut self, wait_for: &[Member], seen: &Observation) -> LeaderReport {
