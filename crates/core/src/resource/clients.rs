@@ -7,7 +7,6 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use super::{Context, Supervisor};
-use crate::client_hold::CONSOLE_TIMEOUT;
 use crate::config::ProxyControl;
 use crate::io::action::Action;
 use crate::io::clients::{ClientOrder, ClientReport};
@@ -21,6 +20,8 @@ use crate::types::Role;
 const SETUP_TIME: Duration = Duration::from_secs(15);
 /// The new primary has this long to make the proxies reconnect and release them, before the old one releases them.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(2);
+/// The longest wait for the proxies to report their caches. It allows for two logins that run out of time.
+const CACHE_REPORT_TIME: Duration = Duration::from_secs(8);
 
 /// A stop that waits for the client hold.
 #[derive(Debug)]
@@ -174,7 +175,7 @@ impl Supervisor {
             _ if self.has_outdated_resolvers() => Caches::InResolvers,
             Caches::InResolvers => {
                 self.order(cx, ClientOrder::ReadCaches);
-                Caches::InProxies(cx.now + CONSOLE_TIMEOUT * 2)
+                Caches::InProxies(cx.now + CACHE_REPORT_TIME)
             }
             Caches::InProxies(until) if cx.now < until => Caches::InProxies(until),
             Caches::InProxies(_) | Caches::Expired => Caches::Expired,
