@@ -252,11 +252,25 @@ fn simulate(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn planned_moves_lose_no_file_and_failovers_only_recent_ones() {
-    simulate(0..6);
+    simulate(0..3);
+}
+
+#[test]
+fn primary_that_dies_in_its_last_round_leaves_an_ordinary_failover() {
+    let mut run = Run::new(0);
+    let primary = run.served.0;
+    (run.is_stalled, run.may_lose) = (true, true);
+    run.run_for(STEP);
+    run.world.apply(Fault::SetRole(primary, Role::Secondary));
+    run.run_for(PASS_TIME * 3);
+    run.require(run.served.0 == primary && !run.world.runs_on(primary), "the last round is not running");
+    run.world.apply(Fault::PowerLoss(primary));
+    run.run_for(Duration::from_secs(30));
+    run.require(run.served.0 != primary, "no node has taken over");
 }
 
 #[test]
 #[ignore = "many seeds, for the long tier"]
 fn files_keep_their_promise_with_many_seeds() {
-    simulate(6..60);
+    simulate(3..60);
 }

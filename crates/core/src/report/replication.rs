@@ -58,6 +58,7 @@ impl CopyDetail {
             (true, false) => ", within max_lag",
             (false, _) if self.is_replica_only => ", replica only",
             (false, _) if self.is_reserve => ", in reserve",
+            (false, _) if self.has_files && self.state.is_none() && self.missing_for.is_none() => "",
             (false, true) => ", NOT in sync",
             (false, false) => ", NOT within max_lag",
         };

@@ -97,6 +97,10 @@ impl Replicas {
         let (now, max_lag) = (facts.now, facts.managed_part().and(facts.program.max_file_lag())?);
         if let Some(own) = self.written_position() {
             self.files.note(now, own, max_lag);
+            // The changes in a directory that is gone can never be sent, and must not bar the copies that are left.
+            if self.files_report()?.refused.is_some() {
+                self.files.samples.clear();
+            }
             while self.files.samples.front().is_some_and(|(at, _)| now.since(*at) >= max_lag) {
                 self.files.overdue = self.files.samples.pop_front()?.1;
             }

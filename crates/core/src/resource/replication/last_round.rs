@@ -1,20 +1,21 @@
 //! The last round of a primary with directories, whatever made it stop.
 //!
-//! After the stop, the primary keeps the lease, makes a full pass, and raises the floor for files to its final position.
-//! A standby that lacks any change is therefore not promoted, even if the wait for it ends early.
+//! After the stop, the primary keeps the lease, makes a full pass, and waits for a standby. Only then does it raise the
+//! floor for files to its final position. A standby that lacks any change is therefore not promoted after the release,
+//! but a primary that dies during the round leaves an ordinary failover.
 
 use alloc::format;
 
 use super::{Facts, Replicas};
 use crate::event::Event;
 use crate::lease::in_sync::InSyncSet;
-use crate::replication::{CopyState, DiskFault, LAST_ROUND_TIME, Position, ReplicaStatus};
+use crate::replication::{CopyState, DiskFault, LAST_ROUND_TIME, Position, ReplicaStatus, Report};
 use crate::resource::Context;
 use crate::role::RoleMachine;
 use crate::time::{Duration, Instant};
 use crate::types::State;
 
-/// The wait for a standby that is not connected, and the whole round if this node's disk has failed.
+/// The wait for a standby that is not connected, and the whole round if this node has lost its files.
 const SHORT_TIME: Duration = Duration::from_secs(5);
 /// The standbys are asked for their positions this often, because clients wait meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -54,15 +55,35 @@ impl Replicas {
         own.position.filter(|_| own.files.as_ref().is_some_and(|files| files.full_pass == Some(full_pass)))
     }
 
-    fn has_failed_disk_anywhere(&self) -> bool {
-        self.has_failed_disk() || self.files_report().and_then(|own| own.disk).is_some_and(DiskFault::is_failure)
+    /// A node whose disk has failed, or whose directory is gone, can neither be relied on to send files nor take the
+    /// resource back. Its move counts as a failover.
+    fn has_lost_files(&self) -> bool {
+        let is_lost = |own: &Report| own.refused.is_some() || own.disk.is_some_and(DiskFault::is_failure);
+        self.has_failed_disk() || self.files_report().is_some_and(is_lost)
     }
 
-    /// The present set with a higher floor for files. A node whose disk has failed can neither be relied on to send them
-    /// nor take the resource back, so its move counts as a failover.
+    /// Whether the last files have arrived, or will not.
+    fn is_transfer_over(&self, facts: &Facts<'_>) -> bool {
+        let Some(LastRound::Running { began, .. }) = self.files.last_round else { return false };
+        let (waited, successor) = (facts.now.since(began), facts.any_machine.and_then(RoleMachine::successor));
+        let limit = if self.has_lost_files() { SHORT_TIME } else { LAST_ROUND_TIME };
+        waited >= limit
+            || self.final_files_position().is_some_and(|end| !self.awaits_files(facts, successor, end, waited))
+    }
+
+    /// Whether every standby has reached the floor, or else every node that is heard knows it.
+    fn has_floor_spread(&self, facts: &Facts<'_>) -> bool {
+        let Some(own) = facts.in_sync.newest() else { return true };
+        let position = |node: &str| self.recent_status(facts, node)?.of_files()?.position();
+        let mut sets = facts.settings.nodes.iter().filter_map(|node| self.recent_status(facts, node)?.set.as_ref());
+        facts.settings.data_nodes().all(|node| node == facts.me || position(node) >= Some(own.files_floor))
+            || sets.all(|set| set.id() != own.id() || set.files_floor >= own.files_floor)
+    }
+
+    /// The present set with the final floor for files, once that is due.
     pub(in crate::resource) fn set_with_final_floor(&self, facts: &Facts<'_>) -> Option<InSyncSet> {
-        let can_send = facts.holds_lease && !self.has_failed_disk_anywhere();
-        let files_floor = self.final_files_position().filter(|position| can_send && position.generation > 0)?;
+        let is_due = facts.holds_lease && self.is_transfer_over(facts) && !self.has_lost_files();
+        let files_floor = self.final_files_position().filter(|position| is_due && position.generation > 0)?;
         let set = facts.in_sync.newest().filter(|set| set.member_on(facts.me).is_some())?;
         (set.files_floor < files_floor).then(|| InSyncSet { files_floor, ..set.clone() })
     }
@@ -91,12 +112,11 @@ impl Replicas {
         let is_due = facts.now >= poll_at;
         let poll_at = if is_due { facts.now + POLL_INTERVAL } else { poll_at };
         self.files.last_round = Some(LastRound::Running { full_pass, began, poll_at });
-        let (waited, end) = (facts.now.since(began), self.final_files_position());
-        let limit = if self.has_failed_disk_anywhere() { SHORT_TIME } else { LAST_ROUND_TIME };
-        if waited < limit && end.is_none_or(|end| self.awaits_files(facts, machine.successor(), end, waited)) {
+        let is_over = self.is_transfer_over(facts) && self.has_floor_spread(facts);
+        if !is_over && facts.now.since(began) < LAST_ROUND_TIME + SHORT_TIME {
             return is_due;
         }
-        self.log_unsent_files(cx, facts, end);
+        self.log_unsent_files(cx, facts, self.final_files_position());
         self.files.last_round = None;
         true
     }
