@@ -8,7 +8,7 @@ use crate::support::lab::Lab;
 use crate::support::plan::Plan;
 use crate::support::time::{assert_stays, wait_for, wait_some};
 
-const ADDRESS: &str = "10.77.0.154/24";
+const ADDRESS: &str = "10.77.0.154/32";
 
 fn holders(lab: &Lab) -> Vec<&'static str> {
     let has_it = |node: &&str| run(lab.hosts().command(node, "ip").arg("address")).stdout.contains(ADDRESS);
