@@ -112,10 +112,9 @@ fn only_the_host_that_was_shut_down_last_starts_alone() {
 #[test]
 fn primary_stops_if_only_one_host_has_the_setting() {
     for host in [A, B] {
-        let cluster = cluster(PrimaryContinues, None);
-        let world = &mut running(&cluster, 0);
-        let config = Cluster { pair: None, ..cluster }.config_with(host.0, |at| at != W.0);
-        expect(world, &[Fault::Voters(host, 1, Box::new(config))], &[A]);
+        let world = &mut running(&cluster(PrimaryContinues, None), 0);
+        world.kernel.host_mut(host).config.resources[0].pair.primary_needs_peer = None;
+        expect(world, &[Fault::Hangup(host)], &[A]);
         expect(world, &PARTITION, &[]);
     }
 }

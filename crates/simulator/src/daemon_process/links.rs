@@ -67,7 +67,8 @@ impl SimLinks {
                         return Some(Input::LinkUp(id, message));
                     }
                 },
-                None if link.is_up || link.hello.is_some() => LinkError::Failed(kernel.close_reason(end)?.to_string()),
+                None if link.hello.is_some() => LinkError::NotListening(kernel.close_reason(end)?.to_string()),
+                None if link.is_up => LinkError::Failed(kernel.close_reason(end)?.to_string()),
                 None => LinkError::HandshakeFailed(kernel.close_reason(end)?.to_string()),
             },
         };
