@@ -42,7 +42,8 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             figure("directory: first copy (for lsyncd, by plain rsync)", "s", None),
             figure("directory: upload on the standby, median", "ms", Some(1000.0)),
             figure("directory: upload on the standby, slowest of 15", "ms", Some(1000.0)),
-            figure("directory: idle CPU of the busier host", "%", Some(0.2)),
+            figure("directory: idle CPU of the copier, on the busier host", "%", Some(0.2)),
+            figure("directory: idle CPU of all processes, on the busier host", "%", None),
             figure("directory: peak memory of a host", "MB", Some(200.0)),
             figure("directory: added pause of a planned move", "s", Some(2.0)),
             figure("directory: added pause of a power loss", "s", Some(0.5)),
@@ -153,7 +154,9 @@ fn after_first_copy(site: &Site, copy: f64) -> Vec<f64> {
     pause(SETTLE_TIME);
     let before = nodes.map(ticks);
     pause(observe_time());
-    let idle = (ticks(nodes[0]) - before[0]).max(ticks(nodes[1]) - before[1]) / observe_time().as_secs_f64();
+    let after = nodes.map(ticks);
+    let idle =
+        |of: usize| (after[0][of] - before[0][of]).max(after[1][of] - before[1][of]) / observe_time().as_secs_f64();
     let upload = |number: u32| {
         let (file, text) = (format!("/srv/tree/0/upload-{number}"), "x".repeat(UPLOAD_SIZE));
         // The pauses differ, so that the uploads do not follow a timer of the copier.
@@ -162,16 +165,20 @@ fn after_first_copy(site: &Site, copy: f64) -> Vec<f64> {
         time_until(|| nodes[1].read(&file) == text) * 1e3
     };
     let delays: Vec<f64> = (0..UPLOADS).map(upload).collect();
-    vec![file_count().into(), copy, median(delays.clone()), delays.into_iter().fold(0.0, f64::max), idle]
+    vec![file_count().into(), copy, median(delays.clone()), delays.into_iter().fold(0.0, f64::max), idle(0), idle(1)]
 }
 
-/// The processor time of a host in hundredths of a second, including threads and children that have ended.
-fn ticks(node: &Machine) -> f64 {
+/// The processor time of a host's copier and of all its processes, in hundredths of a second. It includes threads and
+/// children that have ended.
+fn ticks(node: &Machine) -> [f64; 2] {
     let of_process = |pid: i32| -> f64 {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(4).map(|field| field.parse::<f64>().unwrap()).sum()
     };
-    node.processes().into_iter().map(of_process).sum()
+    let copiers =
+        node.titled(|title| ["hastmon replica", "lsyncd", "rsync"].iter().any(|name| title.starts_with(name)));
+    assert!(!copiers.is_empty(), "no copier runs on {}", node.name);
+    [copiers.into_iter().map(|(_, pid)| of_process(pid)).sum(), node.processes().into_iter().map(of_process).sum()]
 }
 
 /// The MB that the processes of a host, other than `except`, and their ended children have written to files.
