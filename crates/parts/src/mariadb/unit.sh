@@ -20,9 +20,15 @@ else
 fi
 touch "$stopped"
 hastmonctl "$@" "$resource" &
+job=$!
 # The restart may start units that wait for this one, so this script waits only for the server.
-while kill -0 $! 2>/dev/null; do
+for _ in $(seq 240); do
     [ -z "$(find "$ready" -newer "$stopped" 2>/dev/null)" ] || exit 0
-    sleep 0.2
+    if [ -n "$job" ] && ! kill -0 "$job" 2>/dev/null; then
+        wait "$job"
+        job=
+    fi
+    sleep 0.5
 done
-wait $!
+echo "MariaDB is not back after two minutes. See: hastmonctl status $resource"
+exit 1
