@@ -94,7 +94,7 @@ impl Replica for MariadbReplica {
             ..Report::default()
         });
         let is_primary = report.state == CopyState::Writable;
-        let is_prepared = !is_primary || report.leader.is_some();
+        let is_prepared = !is_primary || self.running.last.as_ref().is_none_or(|last| last.leader.is_some());
         // The auditor's test of the other nodes' ports does not log in. MariaDB would log each, and then block this host.
         let mut report = self.auditor.complete((report, is_prepared), &Evidence::default(), |memory| {
             let (instance, setup, extras) = (self.instance.clone(), self.setup.clone(), Arc::clone(&self.extras));
@@ -225,10 +225,8 @@ impl MariadbReplica {
             // A server that refuses hastmon still serves its clients. Without a spare, a restart is the last resort.
             let hangs = !is_refused && lasted >= if self.evidence.has_spare { TIMEOUT } else { RESTART_AFTER };
             let state = if hangs { CopyState::Failed } else { last.state };
-            // The last proof may be for another goal.
-            let leader =
-                last.leader.clone().map(|leader| hastmon_replica::LeaderReport { waits_since: None, ..leader });
-            return Report { state, leader, detail: (lasted >= TIMEOUT / 2).then_some(error), ..last };
+            // With old offsets, the replica would appear stalled, and leave the set when it is needed most.
+            return Report { state, leader: None, detail: (lasted >= TIMEOUT / 2).then_some(error), ..last };
         }
         if lasted < TIMEOUT {
             return last;

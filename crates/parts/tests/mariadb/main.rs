@@ -98,6 +98,10 @@ fn power_losses_of_one_node_and_of_both_lose_no_commit() {
     assert_no_loss(clients, &cluster.nodes[A]);
     cluster.join(B);
     assert_eq!(orders(&cluster.nodes[A]), orders(&cluster.nodes[B]));
+    // A hung primary must not repeat old offsets of its replica.
+    cluster.nodes[A].shell("kill -STOP $(cat pid)");
+    cluster.until(A, |node| node.says("does not answer"));
+    assert_eq!(cluster.nodes[A].report.leader, None);
     cluster.nodes[B].part.cut_off(true);
     cluster.nodes[A].part.cut_off(false);
     cluster.until(A, |node| node.part.status() == PartState::Stopped);
