@@ -5,6 +5,7 @@
 #[path = "../apart/mod.rs"]
 mod apart;
 mod pair;
+mod recovery;
 
 use std::collections::BTreeSet;
 use std::fs;

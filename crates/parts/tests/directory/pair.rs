@@ -51,7 +51,7 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// The trees are `a` and `b` in the working directory.
+    /// The trees are `a` and `b` in the working directory, and also `a.more` and `b.more` if those exist.
     pub(crate) fn new() -> Self {
         let evidence = [(); 2].map(|()| Evidence { coverage: Some(Coverage::default()), ..Evidence::default() });
         let (channels, goals) = (Channel::in_process(NAMES), [Goal::Standby, Goal::Standby]);
@@ -85,7 +85,9 @@ impl Pair {
         };
         fs::create_dir_all(&setup.state_dir).unwrap();
         let options = DirectoryOptions { excludes: vec!["*.local".into()], ..DirectoryOptions::default() };
-        let trees = vec![Tree { name: "/app".into(), path, options }];
+        let more = Tree { name: "/more".into(), path: path.with_extension("more"), options: options.clone() };
+        let mut trees = vec![Tree { name: "/app".into(), path, options }];
+        trees.extend(more.path.exists().then_some(more));
         self.copies[node] = Some(directory::replica(setup, trees, DiskWatch::default()).unwrap());
     }
 

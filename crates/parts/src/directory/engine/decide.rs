@@ -8,7 +8,7 @@ use hastmon_replica::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::index::{Count, Entry, Kind, State, Version};
+use super::index::{Count, Entry, Index, Kind, State, Version};
 use super::key::Key;
 
 /// Fewer missing files than this are no sign of an accident, unless none is left.
@@ -205,6 +205,17 @@ pub(super) fn after_local_change(old: Option<Entry>, seen: Option<Entry>) -> Opt
     let state =
         if is_alike && matches!(old.state, State::Clean | State::Touched) { State::Touched } else { State::Changed };
     Some(Entry { version: old.version, offset: old.offset, state, ..seen })
+}
+
+/// The offset up to which a standby still has every version that it has received. If the standby is promoted with changed,
+/// deleted or restored files, the other nodes have the only copies of those versions, and must keep them.
+pub(super) fn intact_until(index: &Index) -> u64 {
+    let is_lost = |entry: &Entry| {
+        matches!(entry.state, State::Changed | State::Missing)
+            && entry.kind != Kind::Directory
+            && entry.version != Version::default()
+    };
+    index.after(None, &is_lost).map(|(_, entry)| entry.offset.saturating_sub(1)).min().unwrap_or(u64::MAX)
 }
 
 /// Whether a file may have content that the primary never had, before it is removed or replaced by version `new`.

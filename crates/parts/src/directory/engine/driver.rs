@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 pub(super) use self::report::summarize;
 use super::compare::Comparer;
-use super::decide::Record;
+use super::decide::{Record, intact_until};
 use super::join::Pull;
 use super::log::Log;
 use super::scan::Scanner;
@@ -79,6 +79,9 @@ pub(super) struct Driver {
     has_passed: bool,
     /// Why a tree is not the one that the index describes.
     fault: Option<String>,
+    has_failed_disk: bool,
+    /// The goal of the last turn was to lead.
+    was_leading: bool,
     /// An operator has accepted the trees as the running pass finds them.
     is_confirmed: bool,
     pass: Option<PassRequest>,
@@ -100,6 +103,8 @@ impl Driver {
             is_loaded: false,
             has_passed: false,
             fault: None,
+            has_failed_disk: false,
+            was_leading: false,
             is_confirmed: false,
             pass: None,
             answers: FilesReport::default(),
@@ -136,9 +141,14 @@ impl Driver {
         self.stop(false);
     }
 
+    /// Whether a refused tree keeps all trees from being read.
+    const fn is_halted(&self) -> bool {
+        self.fault.is_some() && !self.has_passed
+    }
+
     fn next_due(&self) -> Duration {
         let jobs = (self.comparer.is_running() || self.recovery.is_some()).then(|| now() + POLL_INTERVAL);
-        let scan = self.fault.is_none().then(|| self.scanner.next_due());
+        let scan = (!self.is_halted()).then(|| self.scanner.next_due());
         [jobs, scan, self.pull.as_ref().map(Pull::next_due)].into_iter().flatten().min().unwrap_or(Duration::MAX)
     }
 
@@ -186,11 +196,16 @@ impl Driver {
             self.pass = Some(PassRequest { number, is_last: !order.is_serving });
             self.scanner.restart();
         }
+        // Later changes are those of the starting service.
+        let was_leading = std::mem::replace(&mut self.was_leading, matches!(order.goal, Goal::Lead { .. }));
+        if self.was_leading && !was_leading && !store.record.is_writer {
+            store.record.whole = store.record.whole.min(intact_until(&store.index));
+        }
         self.check_trees(&mut store, order);
         if order.is_serving {
             self.promote(&mut store, &order.goal);
         }
-        if self.fault.is_some() {
+        if self.is_halted() {
             self.answers.full_pass = self.pass.take().map(|pass| pass.number).or(self.answers.full_pass);
         } else if self.scanner.turn(&mut store) {
             self.end_pass(&mut store, order);
@@ -228,6 +243,7 @@ impl Driver {
         if let Some(request) = request {
             self.answers.full_pass = Some(request.number);
             if request.is_last && store.record.is_writer {
+                self.has_failed_disk = identity::has_failed_disk(store);
                 store.has_news |= std::mem::take(&mut store.has_skipped);
                 store.commit();
                 store.is_recording = false;
@@ -273,6 +289,7 @@ impl Driver {
             }
         }
         if self.upkeep.is_none() && now() >= self.next_upkeep {
+            self.has_failed_disk = self.has_failed_disk && identity::has_failed_disk(&self.shared.store());
             self.shared.store().problems.keys().for_each(|key| self.scanner.revisit(key.clone()));
             (self.upkeep, self.next_upkeep) = (Some(self.start_upkeep(order.is_serving)), now() + UPKEEP_INTERVAL);
         }

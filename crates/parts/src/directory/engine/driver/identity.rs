@@ -3,6 +3,8 @@
 use std::io;
 
 use hastmon_replica::{Act, CopyId, Facts, Goal, Rebuild, authorize};
+use rustix::fs::fsync;
+use rustix::io::Errno;
 
 use super::{Driver, Order};
 use crate::directory::engine::decide::{Identity, is_emptied};
@@ -19,6 +21,12 @@ pub(super) fn emptied(store: &Store) -> Option<String> {
     let root = store.roots.0.iter().find(|root| is_emptied(store.index.count(&root.key)))?;
     let (missing, path) = (store.index.count(&root.key).missing, root.tree.path.display());
     Some(format!("{missing} files of {path} have vanished while the service did not run here"))
+}
+
+/// Whether a tree's file system has failed. Its names may still be cached, although no file can be read.
+pub(super) fn has_failed_disk(store: &Store) -> bool {
+    let mut tops = store.roots.0.iter().filter_map(|root| open_path(&root.tree.path).ok());
+    tops.any(|top| matches!(fsync(top), Err(Errno::IO | Errno::ROFS)))
 }
 
 pub(super) fn accept_missing(store: &mut Store) {
@@ -63,9 +71,18 @@ impl Driver {
                 .unwrap_or_else(|error| Some(format!("cannot be opened: {error}")))
                 .map(|what| format!("{} {what}", root.tree.path.display()))
         });
-        self.fault = checked.flatten().reduce(|first, _| first);
-        if self.fault.is_some() {
+        let faults: Vec<String> = checked.flatten().collect();
+        // The service still writes to its other trees, so those are still sent.
+        let goes_on = self.has_passed
+            && store.record.is_writer
+            && faults.len() < roots.0.len()
+            && !matches!(order.goal, Goal::Follow { .. });
+        let is_over = self.fault.is_some() && faults.is_empty();
+        self.fault = faults.into_iter().next();
+        if is_over || (self.fault.is_some() && !goes_on) {
             self.suspend(store);
+        }
+        if self.fault.is_some() {
             self.is_confirmed = false;
             self.next_identification = now() + now().saturating_sub(start) * PAUSE_FACTOR;
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hastmon_replica::{
-    Act, Ancestry, Branch, CopyId, CopyState, FilesReport, Goal, Origin, Position, Refusal, Report, Warning,
+    Act, Ancestry, Branch, CopyId, CopyState, DiskFault, FilesReport, Goal, Origin, Position, Refusal, Report, Warning,
     WarningKind,
 };
 
@@ -58,6 +58,7 @@ impl Driver {
             report.position = Some(Position { generation: 0, offset: 1 });
         }
         report.files = Some(FilesReport { is_partial: !store.record.partial.is_empty(), ..self.answers.clone() });
+        report.disk = self.has_failed_disk.then_some(DiskFault::Unwritable);
         report.kept = self.inventory.kept.iter().map(|(_, kept)| kept.clone()).collect();
         let follows = self.pull.as_ref().is_some_and(|pull| pull.follower.is_some() || pull.refused.is_some());
         let fault = self.fault.clone().or_else(|| identity::emptied(&store).filter(|_| !follows));
@@ -67,7 +68,7 @@ impl Driver {
         } else if let Some(fault) = fault {
             report.refused = Some(Refusal::OnlyCopy(Act::DropDamaged));
             report.detail = Some(format!(
-                "{fault}, so nothing is copied. Put the files back. To go on with what is there now, run on {node}: \
+                "{fault}, so that directory is not copied. Put the files back. To go on with what is there now, run on {node}: \
                  hastmonctl replica confirm {resource}"
             ));
             if !order.is_serving {

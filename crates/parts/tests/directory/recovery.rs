@@ -1,0 +1,61 @@
+//! Trees that were restored or replaced, and disks that have failed.
+
+use hastmon_replica::{CopyState, DiskFault, Goal, Rebuild};
+
+use crate::pair::{A, B, Pair, differences, is_isolated, sh};
+
+#[test]
+fn promoted_standby_with_older_files_erases_no_newer_one() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; echo newest | tee a/restored a/lost a/same");
+    let mut pair = Pair::running();
+    pair.converge();
+    pair.demote(A);
+    (pair.copies[B], pair.goals[B]) = (None, Goal::Standby);
+    sh("echo old >b/restored; rm b/lost");
+    pair.boot(B);
+    pair.reach(B, CopyState::Standby);
+    pair.promote(B);
+    pair.follow(A, Rebuild::IfNeeded);
+    pair.converge();
+    assert_eq!(sh("cd a.state/trees/app/set-aside/*; grep . *"), "lost:newest\nrestored:newest");
+}
+
+#[test]
+fn replaced_tree_does_not_stop_the_others() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a a.more b.more; echo 1 >a.more/key");
+    let mut pair = Pair::running();
+    sh("mv a.more old; mkdir a.more");
+    pair.says(A, "was replaced");
+    sh("echo 2 >old/key; echo 3 >a/upload");
+    pair.converge();
+    sh("mv -T old a.more");
+    pair.wait(|[a, b]| a.position == b.position && sh("cat b.more/key") == "2");
+    sh("mv a.more old");
+    pair.says(A, "is missing");
+    sh("echo 4 >a/last");
+    pair.hand_over(A);
+    assert_eq!(differences(), "");
+    assert_eq!(sh("cat b.more/key"), "2");
+}
+
+#[test]
+fn last_pass_reports_a_failed_disk() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; truncate -s 20M /run/a; mkfs.ext4 -q /run/a; mount -o loop /run/a a; echo 1 >a/f");
+    let mut pair = Pair::running();
+    // EXT4_IOC_SHUTDOWN
+    sh(r#"python3 -c 'import fcntl, os; fcntl.ioctl(os.open("a", 0), 0x8004587D, bytes(4))'"#);
+    pair.demote(A);
+    pair.evidence[A].files.full_pass = Some(1);
+    pair.wait(|[a, _]| a.files.as_ref().unwrap().full_pass == Some(1));
+    assert_eq!(pair.reports[A].disk, Some(DiskFault::Unwritable));
+    assert_eq!(sh("cat b/f"), "1");
+}
