@@ -30,4 +30,6 @@ pub struct FilesReport {
     pub recovered: Option<(u64, Result<String, String>)>,
     /// Some directory has not been copied completely yet, so only an operator may promote this copy.
     pub is_partial: bool,
+    /// This copy has been the primary's, and has followed no other since.
+    pub is_writer: bool,
 }

@@ -35,6 +35,7 @@ impl Supervisor {
             has_active_worker: self.active_worker().is_some(),
             is_starting_or_stopping: self.current.machine().is_some_and(RoleMachine::is_starting_or_stopping),
             is_paused: self.is_paused(),
+            is_restricted: self.why_barred().is_some(),
             is_leaving: self.leaving,
             is_removed: self.leaving && !self.daemon_stopping,
             holds_lease: self.holds_lease(now),

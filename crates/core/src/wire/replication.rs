@@ -110,6 +110,7 @@ fn with_report(list: List, report: &Report) -> List {
         .with_flag("copy_unverified", report.is_unverified)
         .with_flag("copy_files", report.files.is_some())
         .with_flag("copy_partial", report.is_partial())
+        .with_flag("copy_writer", report.files.as_ref().is_some_and(|files| files.is_writer))
         .with_flag("copy_held", report.is_held)
         .with_flag("copy_busy", report.is_busy)
         .with_flag("copy_no_slots", report.has_no_slots)
@@ -138,9 +139,11 @@ fn report(list: &List) -> Option<Report> {
         backlog: list.u64("copy_backlog"),
         size: list.u64("copy_size"),
         is_unverified: list.flag("copy_unverified"),
-        files: list
-            .flag("copy_files")
-            .then(|| FilesReport { is_partial: list.flag("copy_partial"), ..FilesReport::default() }),
+        files: list.flag("copy_files").then(|| FilesReport {
+            is_partial: list.flag("copy_partial"),
+            is_writer: list.flag("copy_writer"),
+            ..FilesReport::default()
+        }),
         is_held: list.flag("copy_held"),
         is_busy: list.flag("copy_busy"),
         has_no_slots: list.flag("copy_no_slots"),

@@ -112,6 +112,12 @@ fn chosen_files_move_with_the_service_and_those_of_a_failed_host_come_back() {
     assert_eq!(site.assert_complete(), "b");
     assert!(site.stored().contains("last-") && !site.path("b", "uploads/half.tmp").exists());
 
+    cluster.ctl("b", &["stop"]);
+    site.write("b", "keys/key", "changed during the stop");
+    cluster.ctl("a", &["start"]);
+    assert_eq!(site.assert_complete(), "b");
+    site.wait_file("a", "keys/key", "changed during the stop");
+
     lab.hosts().isolate("b");
     site.write("b", "uploads/late", "never sent");
     lab.power_off("b");

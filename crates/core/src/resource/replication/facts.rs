@@ -28,6 +28,8 @@ pub(in crate::resource) struct Facts<'a> {
     pub has_active_worker: bool,
     pub is_starting_or_stopping: bool,
     pub is_paused: bool,
+    /// A stop or a drain keeps the resource from this node.
+    pub is_restricted: bool,
     /// The daemon is shutting down, or the resource was removed from the configuration.
     pub is_leaving: bool,
     pub is_removed: bool,

@@ -26,6 +26,8 @@ const SAMPLES_PER_MAX_LAG: u32 = 64;
 const MAX_SAMPLES: usize = 1024;
 /// A switchover lets its target catch up to this lag first, because clients would wait for the rest.
 const SWITCHOVER_LAG: Duration = Duration::from_secs(2);
+/// After `start`, the last primary gets this many heartbeats to learn of it and to say that it is eligible.
+const START_BEATS: u32 = 3;
 
 /// The state of this node's directories.
 #[derive(Debug, Default)]
@@ -39,6 +41,8 @@ pub(super) struct Files {
     samples: VecDeque<(Instant, Position)>,
     /// On the primary: its newest position that is older than `max_lag`.
     overdue: Position,
+    /// When a stop or a drain last kept the resource from this node.
+    restricted_at: Option<Instant>,
 }
 
 impl Files {
@@ -95,6 +99,9 @@ impl Replicas {
     /// Notes the primary's position, for the floor and for the lag.
     pub(in crate::resource) fn sample_files(&mut self, facts: &Facts<'_>) -> Option<()> {
         let (now, max_lag) = (facts.now, facts.managed_part().and(facts.program.max_file_lag())?);
+        if facts.is_restricted {
+            self.files.restricted_at = Some(now);
+        }
         if let Some(own) = self.written_position() {
             self.files.note(now, own, max_lag);
             // The changes in a directory that is gone can never be sent, and must not bar the copies that are left.
@@ -161,6 +168,22 @@ impl Replicas {
             _ => return Ok(()),
         };
         Err(Obstacle::Unfit(why.into()))
+    }
+
+    /// Whether the last primary goes first after a stop. An operator may have upgraded or restored its files meanwhile,
+    /// and those changes are not sent before it starts.
+    pub(super) fn awaits_last_writer(&self, facts: &Facts<'_>, head_start: Duration) -> bool {
+        let waited = self.files.restricted_at.map(|at| facts.now.since(at)).filter(|waited| *waited < head_start);
+        let Some((waited, own)) = waited.zip(self.files_report()) else { return false };
+        let is_last_writer = |theirs: &Report| {
+            theirs.files.as_ref().is_some_and(|files| files.is_writer)
+                && theirs.state == CopyState::Standby
+                && theirs.position >= own.position
+        };
+        self.recent_copies(facts).any(|(node, status)| {
+            status.of_files().and_then(|files| files.report.as_ref()).is_some_and(is_last_writer)
+                && (waited < facts.settings.heartbeat_interval * START_BEATS || facts.is_eligible_node(node))
+        })
     }
 
     /// Before any primary has had files, they decide among the nodes that the database allows.

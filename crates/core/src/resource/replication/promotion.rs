@@ -186,9 +186,9 @@ impl Replicas {
             .as_deref()
             .filter(|peer| self.recent_status(facts, peer).is_none_or(|status| status.is_alone || status.set.is_none()))
         {
-            Some(peer) if !self.knows_peers_set && !facts.has_casting_vote && !is_disabled(Rule::HeardPeer) => Err(Obstacle::Unfit(format!(
-                "{peer} may have accepted writes alone while this node was off; start {peer}"
-            ))),
+            Some(peer) if !self.knows_peers_set && !facts.has_casting_vote && !is_disabled(Rule::HeardPeer) => Err(
+                Obstacle::Unfit(format!("{peer} may have accepted writes alone while this node was off; start {peer}")),
+            ),
             _ => Ok(()),
         }
     }
@@ -317,6 +317,9 @@ impl Replicas {
         let is_chosen = facts.reserved_for == me || facts.votes_for == me;
         let head_start = facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
         if !is_chosen && facts.now < self.barred_at + head_start && self.was_primary_elsewhere(facts) {
+            return true;
+        }
+        if !is_chosen && self.awaits_last_writer(facts, head_start) {
             return true;
         }
         if is_chosen || facts.now >= facts.silent_at + head_start {

@@ -57,7 +57,11 @@ impl Driver {
             report.ancestry = Ancestry { branches, origin: Origin::OutsidePrimary, checksum, ..Ancestry::default() };
             report.position = Some(Position { generation: 0, offset: 1 });
         }
-        report.files = Some(FilesReport { is_partial: !store.record.partial.is_empty(), ..self.answers.clone() });
+        report.files = Some(FilesReport {
+            is_partial: !store.record.partial.is_empty(),
+            is_writer: store.record.is_writer,
+            ..self.answers.clone()
+        });
         report.disk = self.has_failed_disk.then_some(DiskFault::Unwritable);
         report.kept = self.inventory.kept.iter().map(|(_, kept)| kept.clone()).collect();
         let follows = self.pull.as_ref().is_some_and(|pull| pull.follower.is_some() || pull.refused.is_some());
