@@ -50,11 +50,12 @@ fn ids<'a>(containers: impl IntoIterator<Item = &'a Container>) -> Vec<String> {
 
 impl Part for Stack {
     fn check(&self) -> Result<(), String> {
-        let other = self.engine.alternative().and_then(|podman| podman.containers(after(QUERY_TIMEOUT)).ok());
+        let containers = self.engine.containers(after(QUERY_TIMEOUT))?;
+        let other = self.engine.alternative().filter(|_| containers.is_empty() && groups::any_exists());
+        let other = other.and_then(|podman| podman.containers(after(QUERY_TIMEOUT)).ok());
         if other.is_some_and(|containers| containers.iter().any(Container::is_alive)) {
             return Err("Podman runs the stack, but this host has Docker too: add engine=podman".to_owned());
         }
-        let containers = self.engine.containers(after(QUERY_TIMEOUT))?;
         self.check_volumes()?;
         let will_arrive =
             self.is_on_mount || self.replicated.iter().any(|path| self.engine.directory().starts_with(path));
@@ -69,7 +70,7 @@ impl Part for Stack {
     }
 
     fn check_can_start(&self) -> Result<(), String> {
-        let answer = self.engine.containers(after(QUERY_TIMEOUT));
+        let answer = self.engine.containers(after(STATUS_TIMEOUT));
         let images = if let Some(services) = self.running_services() {
             // The status reports the faults of a running stack.
             answer.and_then(|containers| self.images_in_use(services, &containers)).unwrap_or_default()
