@@ -29,6 +29,8 @@ pub(super) const SERVICE: &str = "mariadb backup";
 const CHUNK_BYTES: u64 = 1 << 20;
 /// A transfer that makes no progress for this long is given up. A backup may wait for a lock meanwhile.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The same for a standby that reads nothing. Near its end, a backup blocks the primary's commits.
+const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Serialize, Deserialize)]
 enum Header {
@@ -105,7 +107,7 @@ fn send_backup(instance: &Instance, mut socket: &UnixStream) -> Result<History, 
         format!("--databases-exclude={OWN_DIRECTORY} lost+found"),
     ]);
     let mut transfer = || {
-        socket.set_write_timeout(Some(STALL_TIMEOUT))?;
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
         let (mut tool, mut chunk) = (Tool::spawn(&mut command)?, Vec::new());
         let mut output = tool.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         // The standby keeps its data until the backup has produced something.
@@ -154,7 +156,8 @@ pub(super) fn fetch(
     let history = unpack(line.tool("mbstream")?.arg("-x").arg("-C").arg(&line.data), &mut input, progress);
     let history = history.map_err(|error| error.to_string())?;
     let mut prepare = line.tool("mariadb-backup")?;
-    prepare.args(["--no-defaults", "--prepare"]).arg(format!("--target-dir={}", line.data.display()));
+    // This reads only the backup's own option file, which has the page size and the plugins.
+    prepare.arg("--prepare").arg(format!("--target-dir={}", line.data.display()));
     let prepared = run(&mut prepare, None).map_err(|error| error.to_string())?;
     if !prepared.succeeded() {
         return Err(format!("mariadb-backup --prepare: {}", prepared.reason()));

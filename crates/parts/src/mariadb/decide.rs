@@ -116,9 +116,10 @@ impl Facts<'_> {
             (report.position, report.database, report.port) = (Some(history.position()), history.database(), seen.port);
             report.ancestry = history.ancestry(None);
             report.backlog = is_lagging.then(|| seen.status.number("Relay_Log_Space"));
+            let has_written = |record: &Record| record.stage == Stage::Returned || record.has_own_writes(&seen.applied);
             if has_fault {
                 report.ancestry.origin = Origin::Unknown;
-            } else if self.record.is_some_and(|record| record.stage == Stage::Returned) {
+            } else if self.record.is_some_and(has_written) {
                 report.ancestry.origin = Origin::OutsidePrimary;
             }
         }

@@ -66,6 +66,7 @@ impl Mariadb {
             id,
             promoted,
             stage: Stage::Logged,
+            has_served_last: true,
             node: record.node,
             server: record.server,
             ..Record::default()
@@ -140,7 +141,18 @@ impl Part for Mariadb {
         if self.0.server().main()?.is_none() || self.0.has(Mark::Ending) || !self.0.has(Mark::Prepared) {
             return Err("the server is not running, so there is nothing to promote".to_owned());
         }
-        if self.0.has(Mark::Writable) { Ok(()) } else { self.promote() }
+        if self.0.has(Mark::Writable) {
+            return Ok(());
+        }
+        match self.promote() {
+            // A backup may hold a global lock.
+            Err(why) if !self.0.has(Mark::Promoted) => {
+                eprintln!("the promotion has failed, and is repeated without the sessions of clients: {why}");
+                standby::end_readers(&self.0, &mut self.connect_to_standby()?)?;
+                self.promote()
+            }
+            result => result,
+        }
     }
 
     fn is_server(&self) -> bool {

@@ -21,6 +21,8 @@ use crate::program::{run, sleep};
 
 /// The limit of open files in MariaDB's own unit.
 const OPEN_FILES: u64 = 32768;
+/// Each backup by `mariadb-backup` has one of these files.
+const BACKUP_NOTES: [&str; 2] = ["xtrabackup_info", "mariadb_backup_info"];
 /// The interval for polling a server that starts or exits.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -95,7 +97,26 @@ pub(super) fn end_foreign(line: &Line) -> Result<(), String> {
 /// Creates an empty file under the usual name of InnoDB's temporary file, which hastmon's server does not use. Any other
 /// server removes that file, and so reveals that the data may have changed without a binary log.
 pub(super) fn seal(line: &Line, settings: &Settings) -> Result<(), String> {
-    line.act(|data| replace_file(&data.join(settings.temporary_file().0), "", Replace::DURABLE))
+    line.act(|data| {
+        for note in BACKUP_NOTES.iter().map(|name| data.join(name)).filter(|note| note.exists()) {
+            fs::rename(&note, note.with_extension("restored"))?;
+        }
+        replace_file(&data.join(settings.temporary_file().0), "", Replace::DURABLE)
+    })
+}
+
+/// A backup that was copied over the data leaves the empty file and the binary log in place, but adds its note.
+fn is_sealed(data: &Path, settings: &Settings) -> bool {
+    data.join(settings.temporary_file().0).metadata().is_ok_and(|file| file.len() == 0)
+        && !BACKUP_NOTES.iter().any(|name| data.join(name).exists())
+}
+
+/// Raises the limit that the server and `mariadb-backup` inherit. A backup opens all tables at once.
+pub(super) fn allow_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = OPEN_FILES.min(limit.maximum.unwrap_or(u64::MAX));
+    // The server adapts to a lower limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|soft| soft.max(wanted)), ..limit });
 }
 
 /// Launches the server, and waits until it accepts connections. With `truncation`, its crash recovery drops the
@@ -120,10 +141,6 @@ pub(super) fn launch(instance: &Instance, truncation: Option<Approval>) -> Resul
     if settings.socket().starts_with("/run/mysqld/") && fs::create_dir("/run/mysqld").is_ok() {
         lchown("/run/mysqld", Some(account.uid), Some(account.gid)).map_err(|error| format!("/run/mysqld: {error}"))?;
     }
-    let limit = getrlimit(Resource::Nofile);
-    let wanted = OPEN_FILES.min(limit.maximum.unwrap_or(u64::MAX));
-    // The server adapts to a lower limit.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|soft| soft.max(wanted)), ..limit });
     let mut argv = vec![line.program("mariadbd")?.display().to_string()];
     argv.extend(settings.arguments(line));
     argv.extend([
@@ -149,14 +166,13 @@ fn record_launch(
     truncation: Option<Approval>,
 ) -> Result<(u32, bool), String> {
     let line = &instance.line;
-    let is_sealed =
-        line.act(|data| Ok(data.join(settings.temporary_file().0).metadata().is_ok_and(|file| file.len() == 0)))?;
+    let is_sealed = line.act(|data| Ok(is_sealed(data, settings)))?;
     let mut record = match line.act(read_record)? {
         Some(record) if is_sealed || matches!(record.stage, Stage::GivenBack(_)) => record,
         old => {
             if old.is_some() {
                 eprintln!(
-                    "a server has run on {} without hastmon, so the data counts as a new database",
+                    "the data in {} was restored or has run without hastmon, so it counts as a new database",
                     line.data.display()
                 );
             }

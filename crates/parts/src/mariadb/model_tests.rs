@@ -35,7 +35,7 @@ fn pick(choices: &mut usize, count: usize) -> usize {
 #[test]
 fn no_step_discards_an_acknowledged_commit_or_attaches_a_diverged_copy() {
     let mut taken = BTreeSet::new();
-    for mut choices in 0..4 * 4 * 4 * 256 {
+    for mut choices in 0..4 * 4 * 4 * 512 {
         let [own_count, their_count, acknowledged] = [(); 3].map(|()| pick(&mut choices, 4));
         let [is_member, has_crashed, has_backlog, has_own_write, is_other, has_written, is_applying, is_lossless] =
             [(); 8].map(|()| pick(&mut choices, 2) == 1);
@@ -61,6 +61,7 @@ fn no_step_discards_an_acknowledged_commit_or_attaches_a_diverged_copy() {
         let promoted = has_crashed.then(|| history(&[FIRST]));
         let record =
             Record { stage: Stage::Logged, server: OLD, standbys: vec![STANDBY], promoted, ..Record::default() };
+        let record = Record { has_served_last: pick(&mut choices, 2) == 1 && !has_backlog, ..record };
         let applied = if has_backlog { &own[..1] } else { &own[..] };
         let seen =
             Observation { applied: history(applied), received: history(&own), is_applying, ..Observation::default() };
@@ -96,6 +97,17 @@ fn no_step_discards_an_acknowledged_commit_or_attaches_a_diverged_copy() {
         ));
     }
     assert_eq!(taken.len(), 5, "{taken:?}");
+}
+
+#[test]
+fn own_write_is_damage_only_once_the_copy_replicates() {
+    let seen = Observation { applied: history(&[FIRST, STANDBY]), ..Observation::default() };
+    let restarted = Record { server: STANDBY, standbys: vec![STANDBY], has_served_last: true, ..Record::default() };
+    let half_promoted = Record { standbys: Vec::new(), promoted: Some(history(&[FIRST])), ..restarted.clone() };
+    assert_eq!(seen.damage(&restarted), None);
+    let attached = restarted.attached();
+    assert!(seen.damage(&attached).is_some());
+    assert_eq!(half_promoted.attached(), attached);
 }
 
 /// A replica whose messages are delayed in both directions.

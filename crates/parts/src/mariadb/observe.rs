@@ -94,7 +94,7 @@ impl Observation {
 
     /// Why the data of a standby is not what the primary has sent.
     pub(super) fn damage(&self, record: &Record) -> Option<String> {
-        if record.standbys.iter().any(|server| self.applied.has_writer(*server)) {
+        if record.has_own_writes(&self.applied) && !record.has_served_last {
             return Some("an account with READ_ONLY ADMIN, such as root, has written to this replica".to_owned());
         }
         let (name, _) =

@@ -39,6 +39,9 @@ pub(super) struct Record {
     pub(super) server: u32,
     /// The server IDs of launches that were not promoted. A transaction with one of them was written on a replica.
     pub(super) standbys: Vec<u32>,
+    /// The copy has not replicated since it last served clients. Accounts that ignore `read_only` keep writing while it
+    /// restarts, and that only continues its history.
+    pub(super) has_served_last: bool,
     /// The history at the promotion of the latest launch.
     pub(super) promoted: Option<History>,
     /// Why the copy differs from what it has acknowledged. Only a rebuild or a forced promotion ends that.
@@ -50,6 +53,20 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn new(node: &str, stage: Stage) -> Result<Self, String> {
         Ok(Self { node: node.to_owned(), id: random()?, stage, ..Self::default() })
+    }
+
+    /// Whether a launch that was not promoted has written a part of this history.
+    pub(super) fn has_own_writes(&self, history: &History) -> bool {
+        self.standbys.iter().any(|server| history.has_writer(*server))
+    }
+
+    /// The record of a copy that replicates. This undoes an interrupted promotion, after which the next launch would
+    /// discard the relay log.
+    pub(super) fn attached(mut self) -> Self {
+        if self.promoted.take().is_some() {
+            self.standbys.push(self.server);
+        }
+        Self { has_served_last: false, ..self }
     }
 
     pub(super) fn fault(&self) -> Option<&String> {

@@ -132,6 +132,7 @@ impl Replica for MariadbReplica {
 
 impl MariadbReplica {
     pub(super) fn new(line: Line, setup: ReplicaSetup, disk: DiskWatch) -> Self {
+        super::launch::allow_open_files();
         let instance = Instance::new(line, &setup.resource, &setup.node, setup.launcher);
         Self {
             evidence: Evidence::default(),

@@ -239,6 +239,10 @@ impl Settings {
         if self.get("expire_logs_days").or(self.get("binlog_expire_logs_seconds")).is_none() {
             all.push(format!("--expire-logs-days={EXPIRY_DAYS}"));
         }
+        if self.get("log_bin_trust_function_creators").is_none() {
+            // With a binary log, triggers and functions would need the SUPER privilege. A log of rows does not run them.
+            all.push("--log-bin-trust-function-creators=1".to_owned());
+        }
         if self.version >= [11, 4, 0] {
             // By default, these versions purge nothing while no replica is connected.
             all.push("--slave-connections-needed-for-purge=0".to_owned());

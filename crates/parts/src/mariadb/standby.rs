@@ -36,6 +36,7 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
                 &if is_used { History::default().with_unlogged_writes(new_server_id()?) } else { History::default() },
             )?;
             record.stage = if is_used { Stage::Logged } else { Stage::Unused };
+            record.has_served_last = is_used;
         }
         Stage::Cloned(history) => {
             set_history(session, &history)?;
@@ -158,6 +159,10 @@ pub(super) fn attach(
     detach(session)?;
     if Observation::read(session, false)?.has_backlog() {
         return Ok(());
+    }
+    let record = instance.record()?;
+    if record.has_served_last {
+        instance.save(&record.attached())?;
     }
     let Source { host, port, server, acknowledges } = source;
     let uses_tls = u8::from(session.row("SELECT @@have_ssl AS tls")?.is_on("tls"));

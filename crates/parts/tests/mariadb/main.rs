@@ -259,6 +259,37 @@ fn broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate() {
 }
 
 #[test]
+fn backups_and_restores_by_hand_do_no_harm() {
+    let Some(mut cluster) = Cluster::new("backups_and_restores_by_hand_do_no_harm", 2) else { return };
+    cluster.nodes[B].is_on = false;
+    cluster.nodes[A].shell("echo innodb_page_size=8k | tee -a my.cnf ../b/my.cnf");
+    cluster.nodes[A].install();
+    cluster.promote(A);
+    cluster.nodes[A].sql(&format!("{SHOP} CREATE TABLE shop.many (n INT) PARTITION BY HASH(n) PARTITIONS 100"));
+    // A new helper inherits a limit that is too low for a backup.
+    cluster.nodes[A].replica = None;
+    cluster::shell(&format!("prlimit --nofile=100: --pid {}", std::process::id()));
+    cluster.join(B);
+    cluster.nodes[A].shell(
+        "mariadb-backup --defaults-file=$PWD/my.cnf --backup -u root -S $PWD/socket --target-dir=$PWD/backup; \
+         mariadb-backup --prepare --target-dir=$PWD/backup; chown -R mysql: backup",
+    );
+    let client = cluster.nodes[A].begin("app", "CREATE TRIGGER shop.t BEFORE INSERT ON shop.many FOR EACH ROW DO 1");
+    wait_for_success(&mut cluster, client);
+    cluster.catch_up(B);
+
+    let mut dump = cluster.nodes[B].begin("root", "FLUSH TABLES WITH READ LOCK; DO SLEEP(600); DO 1");
+    cluster.until(B, |node| node.sql("SHOW PROCESSLIST").contains("User sleep"));
+    cluster.nodes[A].lose_power();
+    cluster.promote(B);
+    assert!(!dump.wait().unwrap().success());
+
+    cluster.nodes[A].shell("cp -a backup/. data");
+    cluster.nodes[A].is_on = true;
+    cluster.until(A, |node| node.report.refused == Some(Refusal::Unrelated));
+}
+
+#[test]
 fn strict_primary_is_cloned_although_commits_wait() {
     let Some(mut cluster) = Cluster::new("strict_primary_is_cloned_although_commits_wait", 2) else { return };
     cluster.nodes[B].is_on = false;
