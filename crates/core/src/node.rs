@@ -180,6 +180,7 @@ impl Daemon {
     }
 
     /// Dispatches an input to its handler.
+    #[expect(clippy::too_many_lines, reason = "one arm for each input")]
     fn dispatch(&mut self, step: &mut DaemonStep<'_>, input: Input) {
         match input {
             Input::Timer => {}

@@ -101,6 +101,7 @@ pub struct RoleMachine {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a resource has only one")]
 enum RoleState {
     /// Only notifies the script of the change to `init`.
     Init,

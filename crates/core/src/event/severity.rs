@@ -74,6 +74,7 @@ impl Event {
     }
 
     /// Returns the severity of the event.
+    #[expect(clippy::too_many_lines, reason = "one table of all events")]
     pub const fn level(&self) -> Level {
         match self {
             Self::Repeated { last, .. } => last.level(),
@@ -83,7 +84,6 @@ impl Event {
             {
                 Level::Warning
             }
-            Self::OptionalPartFailed { .. } => Level::Warning,
             Self::HookEnded { is_left_over: true, .. } => Level::Info,
             Self::HookEnded { hook, outcome, .. } => hook_level(*hook, outcome),
             Self::RoleChanged { reason, .. } => role_change_level(reason),
@@ -120,7 +120,7 @@ impl Event {
             Self::Paused(_) | Self::PausedTooLong(_) | Self::RunsWhilePaused | Self::NotLeftRunning { .. } => {
                 Level::Warning
             }
-            Self::NodeMissed { .. } | Self::LeaseChangePostponed => Level::Warning,
+            Self::NodeMissed { .. } | Self::LeaseChangePostponed | Self::OptionalPartFailed { .. } => Level::Warning,
             Self::Disconnected { .. } | Self::Unreachable { .. } | Self::WayLost { .. } | Self::NameUnknown { .. } => {
                 Level::Warning
             }

@@ -217,8 +217,8 @@ hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--process COMMAND] [--exec PATH] [--postgresql DIR]
                [--redis FILE] [--drbd DEVICE [--mount DIR]] [--resource NAME]
                [--directory DIR] [--witness NAME=ADDR] [--fence PATH]
-               [--compose DIR] [--local-path PATH]
-               [--mariadb DIR] [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
+               [--compose DIR] [--local-path PATH] [--mariadb DIR]
+               [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\
 With --deploy, checks all hosts through ssh, shows a plan, sets them up, and

@@ -490,6 +490,7 @@ impl Shell {
     }
 
     /// Executes the actions. Returns `true` if the daemon must exit.
+    #[expect(clippy::too_many_lines, reason = "one arm for each action")]
     fn execute(&mut self, daemon: &Daemon, actions: Vec<Action>) -> bool {
         self.web.update(daemon, &actions);
         for action in actions {

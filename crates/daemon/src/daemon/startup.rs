@@ -174,7 +174,6 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     let statedir_wanted = args.statedir.is_none().then(|| config.statedir.clone());
     let (store, recovered) = open_store(args, &mut config)?;
     let previous = locate_previous(pidfile.borrow().path(), &store, &config);
-    let peers = if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = async {
         // Install the signal handlers first, so that a reload signal does not kill the starting daemon.
@@ -228,7 +227,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             recovered,
             statedir_wanted,
         };
-        let left = shell.run(config, peers, signals, Alarm::new()?, Inbox { urgent: first, others }).await;
+        let left = shell.run(config, protocol(args), signals, Alarm::new()?, Inbox { urgent: first, others }).await;
         if left.is_empty() { Ok(()) } else { Err(StartError::MayStillRun(left.join(", "))) }
     };
     let end = LocalSet::new().block_on(&runtime, Box::pin(run));
@@ -237,6 +236,10 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
     }
     previous.end();
     end
+}
+
+const fn protocol(args: &DaemonArgs) -> PeerProtocol {
+    if args.legacy_peers { PeerProtocol::Legacy } else { PeerProtocol::Lease }
 }
 
 /// Applies `realtime on`. The daemon keeps running if the system refuses it.
