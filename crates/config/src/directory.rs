@@ -121,7 +121,7 @@ mod tests {
     use alloc::format;
 
     use super::*;
-    use crate::{NodeName, Program, ReplicationMode, Resource, load};
+    use crate::{NodeName, Part, Program, ReplicationMode, Resource, load};
 
     fn resource(lines: &str) -> Result<Resource, String> {
         let nodes = "secret \"a text that is long enough\"\nnode a 192.0.2.1\nnode b 192.0.2.2\nwitness w 192.0.2.3";
@@ -143,6 +143,15 @@ mod tests {
             assert_eq!((replication.unwrap().mode, exec.database().is_some()), (mode, has_database), "{more}");
             assert_eq!((exec.file_parts().count(), exec.max_file_lag()), (2, Some(Duration::from_secs(5))));
             assert_eq!(Program::from_lines(&exec.lines().unwrap()), Some(exec));
+        }
+    }
+
+    #[test]
+    fn owners_keep_their_numbers_beside_a_stack() {
+        for (rest, is_numeric) in [("\ncompose /a", true), (" owners=names\ncompose /a", false), ("\nunit x", false)] {
+            let parts = resource(&format!("directory /a{rest}")).unwrap().exec.copied_directories();
+            let [Part::Replicated { options, .. }] = &parts[..] else { panic!("{parts:?}") };
+            assert_eq!(DirectoryOptions::of(options).numeric_owners, is_numeric, "{rest}");
         }
     }
 

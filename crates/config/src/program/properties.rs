@@ -2,6 +2,7 @@
 
 use alloc::borrow::Cow;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use super::super::directory::{self, DirectoryOptions};
@@ -179,6 +180,22 @@ impl Program {
     /// Whether any part is a `directory`.
     pub fn has_files(&self) -> bool {
         self.file_parts().next().is_some()
+    }
+
+    /// The `directory` parts as they are copied. Beside a stack, the default is `owners=numbers`, because a container's
+    /// user has the same number on all hosts, whatever they call it.
+    pub fn copied_directories(&self) -> Vec<Part> {
+        let has_stack = matches!(self, Self::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))));
+        let mut directories: Vec<Part> = self.file_parts().cloned().collect();
+        for part in &mut directories {
+            if has_stack
+                && let Part::Replicated { options, .. } = part
+                && options.iter().all(|(name, _)| name != "owners")
+            {
+                options.push(("owners".into(), "numbers".into()));
+            }
+        }
+        directories
     }
 
     /// The smallest `max_lag` of the `directory` parts.

@@ -88,7 +88,7 @@ impl ReplicaHelpers {
 fn helper_setup(resource: &Resource, node: String, statedir: &str, is_for_files: bool) -> Option<HelperSetup> {
     let replication = resource.replication.as_ref()?;
     let peers = resource.peer_names.iter().filter(|(_, name)| replication.data_nodes.contains(name));
-    let directories: Vec<Part> = resource.exec.file_parts().filter(|_| is_for_files).cloned().collect();
+    let directories = if is_for_files { resource.exec.copied_directories() } else { Vec::new() };
     let prefix = if is_for_files { "files" } else { "replica" };
     Some(HelperSetup {
         part: directories.first().cloned().or_else(|| resource.replica_part())?,
