@@ -19,6 +19,8 @@ use crate::files;
 /// Copies leave a fiftieth of a disk free, but no more than this, for the state directory or a database on it.
 const MAX_RESERVE: u64 = 256 << 20;
 const RESERVE_DIVISOR: u64 = 50;
+/// The same for inodes, which the kept files of a cache can use up long before the space.
+const MAX_RESERVED_INODES: u64 = 10_000;
 
 /// The status of a file.
 #[derive(Clone, Copy)]
@@ -166,7 +168,8 @@ impl Dir {
         let disk = fs::fstatvfs(self)?;
         let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / RESERVE_DIVISOR).min(MAX_RESERVE);
         let fits = disk.f_blocks == 0 || disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes.saturating_add(reserve);
-        if fits { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
+        let has_inodes = disk.f_ffree >= (disk.f_files / RESERVE_DIVISOR).min(MAX_RESERVED_INODES);
+        if fits && has_inodes { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }
 }
 

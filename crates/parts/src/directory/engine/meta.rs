@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{fchown, lchown};
+use std::path::Path;
 
 use nix::unistd::Group;
 use rustix::buffer::spare_capacity;
@@ -83,9 +84,21 @@ pub(super) struct Meta {
     names: Vec<(Class, u32, String)>,
 }
 
-fn attribute_names(file: &File) -> io::Result<Vec<Vec<u8>>> {
+/// A file that has extended attributes.
+#[derive(Clone, Copy)]
+enum Holder<'a> {
+    Open(&'a File),
+    /// A link, FIFO or device, which is neither opened nor followed.
+    Special(&'a Path),
+}
+
+fn attribute_names(holder: Holder<'_>) -> io::Result<Vec<Vec<u8>>> {
     let mut list = Vec::with_capacity(MAX_ATTRIBUTE_BYTES);
-    match fs::flistxattr(file, spare_capacity(&mut list)) {
+    let listed = match holder {
+        Holder::Open(file) => fs::flistxattr(file, spare_capacity(&mut list)),
+        Holder::Special(path) => fs::llistxattr(path, spare_capacity(&mut list)),
+    };
+    match listed {
         Ok(_) | Err(Errno::NOTSUP) => {}
         Err(error) => return Err(error.into()),
     }
@@ -100,10 +113,21 @@ impl Meta {
     }
 
     pub(super) fn of(file: &File, stat: &Stat) -> io::Result<Self> {
+        Self::read(Holder::Open(file), stat)
+    }
+
+    pub(super) fn of_special(dir: &Dir, name: &[u8], stat: &Stat) -> io::Result<Self> {
+        Self::read(Holder::Special(&dir.path(name)), stat)
+    }
+
+    fn read(holder: Holder<'_>, stat: &Stat) -> io::Result<Self> {
         let mut meta = Self::basic(stat);
-        for name in attribute_names(file)? {
+        for name in attribute_names(holder)? {
             let mut value = Vec::with_capacity(MAX_ATTRIBUTE_BYTES);
-            fs::fgetxattr(file, &*name, spare_capacity(&mut value))?;
+            match holder {
+                Holder::Open(file) => fs::fgetxattr(file, &*name, spare_capacity(&mut value))?,
+                Holder::Special(path) => fs::lgetxattr(path, &*name, spare_capacity(&mut value))?,
+            };
             value.shrink_to_fit();
             meta.attributes.push((Bytes(name), Bytes(value)));
         }
@@ -158,21 +182,28 @@ impl Meta {
         Ok(fs::futimens(file, &self.times())?)
     }
 
+    fn set_attributes(&self, holder: Holder<'_>) -> io::Result<()> {
+        for (Bytes(name), Bytes(value)) in &self.attributes {
+            let result = match holder {
+                Holder::Open(file) => fs::fsetxattr(file, &**name, value, XattrFlags::empty()),
+                Holder::Special(path) => fs::lsetxattr(path, &**name, value, XattrFlags::empty()),
+            };
+            if let Some(error) = result.err().filter(|_| name != LABEL) {
+                return Err(io::Error::new(error.kind(), format!("cannot set {}: {error}", name.escape_ascii())));
+            }
+        }
+        Ok(())
+    }
+
     /// The owner comes first, because changing it clears capabilities and the set-user-ID bit.
     pub(super) fn apply(&self, file: &File) -> io::Result<()> {
         fchown(file, Some(self.owner.0), Some(self.owner.1))?;
-        for name in attribute_names(file)? {
+        for name in attribute_names(Holder::Open(file))? {
             if name != LABEL && self.attributes.iter().all(|(wanted, _)| wanted.0 != name) {
                 fs::fremovexattr(file, &*name)?;
             }
         }
-        for (Bytes(name), Bytes(value)) in &self.attributes {
-            if let Some(error) =
-                fs::fsetxattr(file, &**name, value, XattrFlags::empty()).err().filter(|_| name != LABEL)
-            {
-                return Err(io::Error::new(error.kind(), format!("cannot set {}: {error}", name.escape_ascii())));
-            }
-        }
+        self.set_attributes(Holder::Open(file))?;
         fs::fchmod(file, Mode::from_raw_mode(self.mode))?;
         self.set_time(file)
     }
@@ -193,6 +224,7 @@ impl Meta {
             fs::chmodat(private, name, Mode::from_raw_mode(self.mode), AtFlags::empty())?;
         }
         lchown(private.path(name), Some(self.owner.0), Some(self.owner.1))?;
+        self.set_attributes(Holder::Special(&private.path(name)))?;
         Ok(fs::utimensat(private, name, &self.times(), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn describe(dir: &Dir, name: &[u8], stat: &Stat) -> io::Result<(Meta,
         _ => Vec::new(),
     };
     Ok((
-        Meta::basic(stat),
+        Meta::of_special(dir, name, stat)?,
         Body::Special { target: Bytes(target), device: (stat.0.stx_rdev_major, stat.0.stx_rdev_minor) },
     ))
 }
@@ -79,7 +79,8 @@ pub(super) struct Source<'a> {
     owners: Owners,
     lane: Lane,
     is_serving: bool,
-    syncs: usize,
+    /// The request has too many files to sync them one by one.
+    is_bulk: bool,
     synced_trees: BTreeSet<Vec<u8>>,
     /// The data or the file that belongs to the present answer.
     data: Vec<u8>,
@@ -90,11 +91,12 @@ impl<'a> Source<'a> {
     pub(super) fn new(shared: &'a Shared, lane: Lane) -> Self {
         let (access, is_serving) = (shared.store().access(), shared.is_serving());
         let (owners, synced_trees, data) = Default::default();
-        Self { shared, access, owners, lane, is_serving, syncs: 0, synced_trees, data, offered: None }
+        Self { shared, access, owners, lane, is_serving, is_bulk: false, synced_trees, data, offered: None }
     }
 
     /// The entries must be from before the files are read, so that no content is older than its version.
     pub(super) fn send(&mut self, link: &mut Link, asks: &[Ask], entries: &[Option<Entry>]) -> io::Result<()> {
+        self.is_bulk = asks.len() > FEW_FILES;
         let (mut sent, mut results) = (0, Vec::new());
         for (ask, entry) in asks.iter().zip(entries) {
             let mut answer = match entry {
@@ -231,8 +233,7 @@ impl<'a> Source<'a> {
         if stat.age() >= WRITEBACK_TIME {
             return;
         }
-        self.syncs += 1;
-        if self.syncs <= FEW_FILES {
+        if !self.is_bulk {
             let _ = file.sync_data();
         } else if self.synced_trees.insert(key.in_tree().0.to_vec()) {
             let _ = syncfs(file);
