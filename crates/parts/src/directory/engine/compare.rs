@@ -137,6 +137,10 @@ fn compare(shared: &Shared, peer: Option<String>) -> io::Result<Comparison> {
     })?;
     let is_exact = found.bytes <= MAX_EXACT_BYTES;
     for_pages(shared, |access, page| {
+        // The checksum is of no use once the copy has a history, and would slow down the first copy.
+        if link.is_none() && shared.store().record.family.is_some() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
         let mut theirs: Vec<Option<u64>> = Vec::new();
         if let Some(link) = &mut link {
             let files = page.iter().map(|(key, stat)| (key.clone(), stat.size())).collect();

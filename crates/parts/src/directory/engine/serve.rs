@@ -121,6 +121,8 @@ impl Session {
 
     fn list(&self, cursor: Option<&Key>) -> io::Result<Vec<Listed>> {
         let store = self.writer()?;
-        Ok(store.index.after(cursor, &is_published).take(PAGE).map(|(key, entry)| listed(key, Some(entry))).collect())
+        // The tops of the trees come alone, because a standby can receive no file before it has created them.
+        let most = if cursor.is_none() { store.roots.0.len() } else { PAGE };
+        Ok(store.index.after(cursor, &is_published).take(most).map(|(key, entry)| listed(key, Some(entry))).collect())
     }
 }

@@ -148,8 +148,8 @@ impl Database<'_> {
         let mut scratch = Scratch::new(bytes)?;
         scratch.user = (stat.stx_uid, stat.stx_gid);
         let mut command = scratch.sqlite3();
-        // Outside a transaction, the backup would begin anew after each commit.
-        command.arg("-readonly").arg(path).args(["BEGIN", "PRAGMA schema_version", ".backup db"]);
+        // Outside a transaction, the backup would begin anew after each commit. --async saves syncing the image.
+        command.arg("-readonly").arg(path).args(["BEGIN", "PRAGMA schema_version", ".backup --async db"]);
         let is_done = run(&mut command, Some(TIMEOUT))?.succeeded();
         Ok((is_done && self.dir.stat(self.name)?.is_some_and(|now| now.0.stx_ino == stat.stx_ino)).then_some(scratch))
     }
