@@ -4,6 +4,7 @@
 
 #[path = "../apart/mod.rs"]
 mod apart;
+mod harm;
 mod pair;
 mod recovery;
 

@@ -29,6 +29,8 @@ use crate::program::{now, sleep};
 const TICK: Duration = Duration::from_secs(1);
 /// The pause after a turn, in which notifications gather and other threads get the store.
 const BREATH: Duration = Duration::from_millis(2);
+/// The same while no work is due. It limits the syncs that a busy service causes on its own disk.
+const LONG_BREATH: Duration = Duration::from_millis(20);
 /// The interval for polling a comparison or a recovery.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Kept files and problems are checked this often.
@@ -153,7 +155,7 @@ impl Driver {
     }
 
     fn wait(&self, mailbox: &Mailbox, until: Duration) {
-        sleep(BREATH);
+        sleep(until.saturating_sub(now()).clamp(BREATH, LONG_BREATH));
         let bell = self.pull.as_ref().and_then(|pull| pull.follower.as_ref()).map(|follower| follower.bell());
         let all = [Some(mailbox.wake.as_fd()), self.scanner.notifier.descriptor(), bell].into_iter().flatten();
         let mut all: Vec<_> = all.map(|one| PollFd::from_borrowed_fd(one, PollFlags::IN)).collect();
