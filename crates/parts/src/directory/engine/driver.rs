@@ -18,7 +18,7 @@ use super::decide::{Record, intact_until};
 use super::join::Pull;
 use super::log::Log;
 use super::scan::Scanner;
-use super::side::{INCOMING, Inventory, STAGING, Side};
+use super::side::{INCOMING, Inventory, STAGING, Shelf, Side};
 use super::store::{Shared, Store};
 use super::wire::{Link, Peer};
 use super::{lock, random, recover, serve, sqlite};
@@ -290,12 +290,16 @@ impl Driver {
                 self.recovery = Some(self.start_recovery(order.is_serving));
             }
         }
-        if self.upkeep.is_none() && now() >= self.next_upkeep {
+        // The copy must not look healthy before the warning about set-aside files appears.
+        let owes_warning = std::mem::take(&mut self.shared.store().has_set_aside)
+            && self.inventory.kept.iter().all(|(shelf, _)| *shelf != Shelf::SetAside);
+        if owes_warning || (self.upkeep.is_none() && now() >= self.next_upkeep) {
             self.has_failed_disk = self.has_failed_disk && identity::has_failed_disk(&self.shared.store());
             self.shared.store().problems.keys().for_each(|key| self.scanner.revisit(key.clone()));
             (self.upkeep, self.next_upkeep) = (Some(self.start_upkeep(order.is_serving)), now() + UPKEEP_INTERVAL);
         }
-        if let Some(Ok(inventory)) = Job::finish(&mut self.upkeep, BREATH) {
+        if let Some(Ok(inventory)) = Job::finish(&mut self.upkeep, if owes_warning { UPKEEP_INTERVAL } else { BREATH })
+        {
             self.inventory = inventory;
         }
     }

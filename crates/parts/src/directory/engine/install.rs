@@ -225,6 +225,7 @@ impl<'a> Installer<'a> {
     fn place_for(&mut self, shelf: Shelf, key: &Key) -> io::Result<Dir> {
         let parent = key.parent();
         let shelf = if shelf == Shelf::SetAside && self.store.record.is_replacing { Shelf::Replaced } else { shelf };
+        self.store.has_set_aside |= shelf == Shelf::SetAside;
         let place = match self.last_place.take() {
             Some((last_shelf, last, place)) if last_shelf == shelf && last == parent => place,
             _ => {

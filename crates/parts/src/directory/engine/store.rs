@@ -85,6 +85,8 @@ pub(super) struct Store {
     pub(super) skipped: BTreeMap<Key, Skipped>,
     /// A standby's position may have passed a busy file.
     pub(super) has_skipped: bool,
+    /// A file was set aside in this turn.
+    pub(super) has_set_aside: bool,
     /// Why the record is not on disk, and when to try again.
     pub(super) unsaved: Option<(String, Duration)>,
     /// The next commit raises the offset.
@@ -115,6 +117,7 @@ impl Store {
             problems: BTreeMap::new(),
             skipped: BTreeMap::new(),
             has_skipped: false,
+            has_set_aside: false,
             unsaved: None,
             has_news: false,
             linked: BTreeSet::new(),
