@@ -96,7 +96,7 @@ impl Replicas {
         };
         if machine.is_active_primary() {
             let is_writable = self.files_report().is_some_and(|own| own.state == CopyState::Writable);
-            if is_writable || machine.state() == State::Run {
+            if is_writable || machine.state() == State::Run || self.files.last_round.is_some() {
                 self.files.last_round = Some(LastRound::Owed);
             }
             return false;
