@@ -102,8 +102,8 @@ use zeroize::Zeroizing;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
 pub use address_change::AddressChange;
-pub use compose::{ComposeLine, ContainerEngine};
 pub use client_proxy::{ClientProxy, Pgbouncer, ProxyControl};
+pub use compose::{ComposeLine, ContainerEngine};
 pub use control_sockets::{control_sockets, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
 pub use drbd::{DrbdLine, DrbdOptions};

@@ -299,7 +299,9 @@ pub(super) enum Problem<'a> {
     #[strum(message = "remove one of them, or move `fence` into the resources that need the script")]
     ScriptAndAgents,
     #[error("`allow_address_on_both` is only for a resource that consists of `address`, `check` and `require` lines")]
-    #[strum(message = "anything else could lose data on two hosts at once: add a witness instead. A service that always runs on both hosts belongs in a `require` line")]
+    #[strum(
+        message = "anything else could lose data on two hosts at once: add a witness instead. A service that always runs on both hosts belongs in a `require` line"
+    )]
     MoreThanAddresses,
     #[error("node `{}` already has a fence agent", clip(.node))]
     #[strum(message = "to use several devices for one node, call their agents from a `fence` script")]

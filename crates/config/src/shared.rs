@@ -126,7 +126,10 @@ impl SharedSettings {
         if resource.nodes.len() != 2 || resource.fence.is_some() {
             return self;
         }
-        let switches = [("primary_needs_peer", resource.pair_mode().is_none()), ("allow_address_on_both", resource.may_be_on_both())];
+        let switches = [
+            ("primary_needs_peer", resource.pair_mode().is_none()),
+            ("allow_address_on_both", resource.may_be_on_both()),
+        ];
         let added = switches.map(|(name, is_on)| (name, if is_on { "on" } else { "off" }));
         Self::new(self.iter().chain(added).map(|(name, value)| (name.to_owned(), value.to_owned())))
     }

@@ -204,7 +204,9 @@ impl Daemon {
             Input::StateDirSlow(is_slow) => self.for_each_resource(step, |resource, _| resource.set_slow_disk(is_slow)),
             Input::NextStartChecked(why) => self.for_each_resource(step, |of, _| of.set_next_start(why.as_deref())),
             Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(step, armed),
-            Input::ImagesChecked { resource, images } => self.with_named(step, &resource, |of, _| of.set_images(&images)),
+            Input::ImagesChecked { resource, images } => {
+                self.with_named(step, &resource, |of, _| of.set_images(&images))
+            }
             Input::FoundRunning(resource) => self.reloads.found_running.push(resource),
             Input::PartsChecked { resource, result } => {
                 self.with_named(step, &resource, |supervisor, cx| supervisor.on_parts_checked(cx, result));

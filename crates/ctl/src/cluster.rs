@@ -86,9 +86,13 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
     lines.extend(table(["NODE", "STATE", "DRAINED", "VERSION", "CONFIGURATION"], nodes));
     let titles = ["RESOURCE", "RUNS ON", "SINCE", "HEALTH", "TAKEOVER", "REPLICA LAG"];
     lines.extend(table(titles, view.resources.iter().map(resource_row)));
-    let on_both: Vec<&str> = view.resources.iter().filter(|it| it.address_may_be_on_both).map(|it| it.name.as_str()).collect();
+    let on_both: Vec<&str> =
+        view.resources.iter().filter(|it| it.address_may_be_on_both).map(|it| it.name.as_str()).collect();
     if !on_both.is_empty() {
-        let note = format!("note: allow_address_on_both is on for {}: a partition can put the address on both hosts", on_both.join(", "));
+        let note = format!(
+            "note: allow_address_on_both is on for {}: a partition can put the address on both hosts",
+            on_both.join(", ")
+        );
         lines.extend([Line::default(), (Severity::Ok, clean(&note))]);
     }
     lines.extend(view.problems.first().map(|_| Line::default()));
@@ -154,7 +158,9 @@ fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
         Health::Forced => (Severity::Warning, "FORCED"),
         Health::Starting => (Severity::Warning, "starting"),
         Health::Stopping => (Severity::Warning, "stopping"),
-        Health::Stopped if resource.maintenance == Some(hastmon_core::restriction::Maintenance::Detach) => (Severity::Warning, "detached"),
+        Health::Stopped if resource.maintenance == Some(hastmon_core::restriction::Maintenance::Detach) => {
+            (Severity::Warning, "detached")
+        }
         Health::Stopped => (Severity::Warning, "stopped"),
         Health::Failing => (Severity::Critical, "FAILING"),
         Health::Down => (Severity::Critical, "DOWN"),

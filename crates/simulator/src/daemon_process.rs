@@ -348,7 +348,9 @@ impl DaemonProcess {
             }
             Action::Fence { resource, node } => self.fence(kernel, &resource, node),
             Action::CancelFence { resource, node } => kernel.abort_fence((self.host, ResourceId::of(&resource)), &node),
-            Action::SetCopyGoal(order) if order.is_for_files => _ = kernel.file_orders.insert(self.host, (self.pid, order)),
+            Action::SetCopyGoal(order) if order.is_for_files => {
+                _ = kernel.file_orders.insert(self.host, (self.pid, order))
+            }
             Action::SetCopyGoal(order) => kernel.set_copy_goal(self.host, self.pid, order),
             Action::Clients(resource, order) => kernel.client_orders.push((self.host, resource, order)),
             Action::EndCopy(resource) => kernel.end_helper(self.host, ResourceId::of(&resource)),

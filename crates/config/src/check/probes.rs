@@ -18,7 +18,10 @@ pub(super) fn check(resource: &Section, problems: &mut Problems) {
     }
     for line in resource.probes.iter().chain(on_nodes().flatten()).filter(|line| line.name == Name::Require) {
         if let ProbeTarget::Unit(unit) = &line.probe.target
-            && resource.parts.iter().any(|line| matches!(line.part.plain(), Part::Unit(part) if is_same_unit(part, unit)))
+            && resource
+                .parts
+                .iter()
+                .any(|line| matches!(line.part.plain(), Part::Unit(part) if is_same_unit(part, unit)))
         {
             problems.report(line.keyword.clone(), &Problem::RequiresOwnUnit(unit));
         }

@@ -122,7 +122,7 @@ impl Draft {
                 probes,
                 proxies: resource.proxies.clone(),
                 routes: resource.routes.clone(),
-local_paths: resource.local_paths.clone(),
+                local_paths: resource.local_paths.clone(),
                 node_probes,
                 node_parts,
             }

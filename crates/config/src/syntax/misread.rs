@@ -74,7 +74,8 @@ impl<'t> Parser<'t, '_> {
         for (at, span) in words.iter().enumerate().skip(1) {
             let word = self.text.get(span.clone()).unwrap_or_default();
             // `exec` and `timeout` are common arguments of programs.
-            let may_be_setting = at + 1 < words.len() && (!matches!(part.name, Name::Process | Name::Optional) || word.contains('_'));
+            let may_be_setting =
+                at + 1 < words.len() && (!matches!(part.name, Name::Process | Name::Optional) || word.contains('_'));
             if word == "//" {
                 return self.problems.report(span.clone(), &Problem::SlashesInPart);
             }

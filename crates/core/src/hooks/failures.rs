@@ -101,7 +101,9 @@ fn part_of_line<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
 
 /// The optional part that a line of output comes from, or the stack that lacks only an optional container.
 pub(crate) fn optional_part_of<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
-    let runs_in_part = |part: &Part| matches!(part, Part::Compose(_)) && line.starts_with(&format!("{part}: {}", ComposeLine::RUNS_IN_PART));
+    let runs_in_part = |part: &Part| {
+        matches!(part, Part::Compose(_)) && line.starts_with(&format!("{part}: {}", ComposeLine::RUNS_IN_PART))
+    };
     part_of_line(program, line).filter(|part| part.is_optional() || runs_in_part(part))
 }
 

@@ -5,9 +5,9 @@
 pub(crate) mod explain;
 pub(crate) mod files;
 mod findings;
-mod images;
 pub mod forecast;
 pub mod headline;
+mod images;
 mod location;
 mod probes;
 mod redundancy;

@@ -155,7 +155,8 @@ fn describe_dispute(
         (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends))
             if fork != Position::default() && own.files.is_none() =>
         {
-            let [own, theirs] = [ends.0, ends.1].map(|end| log_length(supervisor, end.offset.saturating_sub(fork.offset)));
+            let [own, theirs] =
+                [ends.0, ends.1].map(|end| log_length(supervisor, end.offset.saturating_sub(fork.offset)));
             format!("Since they diverged, the log has grown by {own} on {node}, and by {theirs} on {primary}")
         }
         _ => format!("Only {primary} has the writes that it has taken since they diverged"),
@@ -317,7 +318,9 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
             .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());
         return sentences;
     }
-    for CopyDetail { node, missing_for, .. } in copies.iter().filter(|copy| !copy.is_in_sync && !copy.is_replica_only && !copy.is_reserve) {
+    for CopyDetail { node, missing_for, .. } in
+        copies.iter().filter(|copy| !copy.is_in_sync && !copy.is_replica_only && !copy.is_reserve)
+    {
         let since = missing_for.map(|span| format!(" since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
         sentences.push(format!("{node} is missing writes{} and may not take over.", since.unwrap_or_default()));
     }

@@ -36,7 +36,13 @@ fn heard_nodes(now: Instant, supervisor: &Supervisor) -> Vec<Node<'_>> {
     let nodes = settings.nodes.iter().map(String::as_str).filter_map(|name| {
         if name == peers.me() {
             let readiness = outlook::readiness(now, supervisor);
-            return Some(Node { name, role: supervisor.role(), readiness, copy: supervisor.copy_report(), files: supervisor.files_report() });
+            return Some(Node {
+                name,
+                role: supervisor.role(),
+                readiness,
+                copy: supervisor.copy_report(),
+                files: supervisor.files_report(),
+            });
         }
         let is_silent = statuses.get(name).is_some_and(|status| status.silent_for.is_some());
         let reply = supervisor.quorum()?.reply_of(name).filter(|_| !is_silent)?;
@@ -68,7 +74,12 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
         };
         Some(Verdict { node: name.clone(), causes })
     };
-    settings.nodes.iter().filter(|name| !settings.is_replica_only(name) && !supervisor.is_reserve(now, name)).filter_map(verdict).collect()
+    settings
+        .nodes
+        .iter()
+        .filter(|name| !settings.is_replica_only(name) && !supervisor.is_reserve(now, name))
+        .filter_map(verdict)
+        .collect()
 }
 
 /// The most specific cause comes first, because a headline shows only that one.

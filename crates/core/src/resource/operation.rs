@@ -314,7 +314,10 @@ impl Supervisor {
             Operation::LiftMaintenanceStop | Operation::EndMaintenance => Duration::ZERO,
             Operation::Lift(Scope::Everywhere) => settings.start_timeout,
             Operation::Restart | Operation::RestartPart(_) => settings.stop_timeout + settings.start_timeout,
-            Operation::Lift(Scope::Node(_)) | Operation::CheckDrain(_) | Operation::CheckDetach | Operation::CheckOff(_) => Duration::ZERO,
+            Operation::Lift(Scope::Node(_))
+            | Operation::CheckDrain(_)
+            | Operation::CheckDetach
+            | Operation::CheckOff(_) => Duration::ZERO,
         };
         takeover_time(settings) + settings.timeout + hooks
     }

@@ -49,7 +49,8 @@ impl Supervisor {
         let RecoveredResource { pause: found, waiting, leftover, role } =
             if self.is_legacy() { RecoveredResource::default() } else { recovered };
         let mut leftover = leftover.map(|leftover| leftover.started_by);
-        let configured = if self.carryover.found_running_until.is_some() { Role::Primary } else { self.settings.role_on_start };
+        let configured =
+            if self.carryover.found_running_until.is_some() { Role::Primary } else { self.settings.role_on_start };
         let mut role = role
             .and_then(|pinned| pinned.role_if_unchanged(configured))
             .map_or((configured, RoleReason::Start), |pinned| (pinned, RoleReason::Kept));
@@ -116,7 +117,15 @@ impl Supervisor {
         &mut self,
         cx: &mut Context<'_>,
         WaitingWorker {
-            permit, snapshot, started_by, status: activity, state, changes_addresses, restarts_parts, changes_parts, ..
+            permit,
+            snapshot,
+            started_by,
+            status: activity,
+            state,
+            changes_addresses,
+            restarts_parts,
+            changes_parts,
+            ..
         }: WaitingWorker,
     ) {
         let Permit { epoch, until, budget } = permit;

@@ -274,8 +274,8 @@ impl Supervisor {
         if is_notable((cx.now - took).since(check.due), self.settings.heartbeat_interval) {
             machine.base.lateness.record(cx.now - took, Some(check.due));
         }
-        let lacks_optional_part =
-            self.role == Role::Primary && output.iter().any(|line| optional_part_of(&steady.probe.exec, line).is_some());
+        let lacks_optional_part = self.role == Role::Primary
+            && output.iter().any(|line| optional_part_of(&steady.probe.exec, line).is_some());
         if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) || lacks_optional_part {
             let (parts, outcome) = (part_faults(&steady.probe.exec, &output), HookOutcome::Ended(exit.clone()));
             let is_left_over = self.role != Role::Primary && has_running_part(&steady.probe.exec, &output);

@@ -90,7 +90,9 @@ impl Condition {
             findings: copy.map(|copy| copy.findings.clone()).unwrap_or_default(),
             is_pending: copy.is_some_and(|copy| copy.is_pending),
             needs_operator: copy.is_some_and(|copy| copy.needs_operator),
-            awaits_files: copy.is_some_and(|copy| copy.has_files && (copy.needs_operator || copy.state == Some(CopyState::Preparing))),
+            awaits_files: copy.is_some_and(|copy| {
+                copy.has_files && (copy.needs_operator || copy.state == Some(CopyState::Preparing))
+            }),
             misses_copy: copies().any(|copy| detail.nodes.iter().any(|of| of.node == copy.node && of.role.is_none())),
             is_primary: role == Some(Role::Primary),
             runs: detail.runs_on.as_ref() == Some(me),

@@ -138,7 +138,12 @@ fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocatio
                 let location = location_prefix(locations, &resource.name, part);
                 program.into_iter().for_each(|path| files::check_script(resource, ("process", path), &location, found));
             }
-            Part::Optional(_) | Part::Address { .. } | Part::Filesystem { .. } | Part::Unit(_) | Part::Compose(_) | Part::Replicated { .. } => {}
+            Part::Optional(_)
+            | Part::Address { .. }
+            | Part::Filesystem { .. }
+            | Part::Unit(_)
+            | Part::Compose(_)
+            | Part::Replicated { .. } => {}
         }
     }
 }

@@ -59,7 +59,18 @@ impl PostgresqlArgs {
     /// A task without options that the operator has confirmed.
     pub(crate) fn confirmed(task: PostgresqlTask, resource: &str) -> Self {
         let (host_is_off, link, dry_run, all_nodes, ssh, before_start, words) = Default::default();
-        Self { yes: true, task, resource: resource.into(), host_is_off, link, dry_run, all_nodes, ssh, before_start, words }
+        Self {
+            yes: true,
+            task,
+            resource: resource.into(),
+            host_is_off,
+            link,
+            dry_run,
+            all_nodes,
+            ssh,
+            before_start,
+            words,
+        }
     }
 }
 

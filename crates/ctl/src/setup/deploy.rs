@@ -225,7 +225,10 @@ fn ask_consent(plan: &Plan, hosts: &[Host], wanted: &SetupArgs) -> Result<Option
         log::error!("Nothing was changed. If the unused database may be renamed, add --yes --set-aside.");
         return Ok(Some(sysexits::USAGE));
     }
-    if plan.replacements.iter().any(|it| it.text.is_some()) && !options.set_aside && (options.yes || !io::stdin().is_terminal()) {
+    if plan.replacements.iter().any(|it| it.text.is_some())
+        && !options.set_aside
+        && (options.yes || !io::stdin().is_terminal())
+    {
         log::error!("Nothing was changed. If those files may be set aside, add --yes --set-aside.");
         return Ok(Some(sysexits::USAGE));
     }

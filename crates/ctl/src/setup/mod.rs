@@ -393,7 +393,13 @@ mod tests {
     #[test]
     fn replicated_disk_comes_first_and_the_address_last() {
         let [drbd, mount, unit] = ["/dev/vdb", "/srv/my files", "nfs-server"].map(|word| Some(word.to_string()));
-        let wanted = SetupArgs { drbd, mount, unit: Vec::from_iter(unit), addresses: vec!["192.0.2.12/24".to_string()], ..wanted(None) };
+        let wanted = SetupArgs {
+            drbd,
+            mount,
+            unit: Vec::from_iter(unit),
+            addresses: vec!["192.0.2.12/24".to_string()],
+            ..wanted(None)
+        };
         let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
         assert_eq!(
             outcome.config.unwrap().resources.remove(0).exec.to_string(),

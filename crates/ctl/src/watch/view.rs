@@ -368,7 +368,8 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -
 fn copies(page: &mut Page<'_>, detail: &StatusDetail, theme: &Theme) {
     let Some(replication) = &detail.replication else { return };
     for copy in replication.copies.iter().chain(&replication.files) {
-        let (label, is_synchronous) = if copy.has_files { ("files", false) } else { ("copy", replication.is_synchronous) };
+        let (label, is_synchronous) =
+            if copy.has_files { ("files", false) } else { ("copy", replication.is_synchronous) };
         let is_well = (copy.is_in_sync || copy.is_reserve) && copy.state.is_some_and(|state| state.is_promotable());
         let (marker, style) = if is_well { (' ', PLAIN) } else { ('!', theme.problem_style(false).bold()) };
         page.line(&format!("{marker} {label}: {}", clean(&copy.describe(is_synchronous))), style);

@@ -191,7 +191,12 @@ pub(super) enum Adoption {
 
 /// The faults in the new parts of a configuration that is not yet in effect. With such a fault, the daemon would stop
 /// the resource and be unable to start it. All checks together take at most [`CHECK_TIMEOUT`].
-pub(super) async fn faults_of_new(starter: &Starter, config: &Config, current: &[CheckTarget], adoption: &Adoption) -> Vec<String> {
+pub(super) async fn faults_of_new(
+    starter: &Starter,
+    config: &Config,
+    current: &[CheckTarget],
+    adoption: &Adoption,
+) -> Vec<String> {
     let is_new = |new: &CheckTarget| current.iter().all(|old| (&old.resource, &old.exec) != (&new.resource, &new.exec));
     let of_config = config.resources.iter().filter_map(|of| check_target(of, &config.node, of.role_on_start));
     let mut faults = Vec::new();

@@ -33,7 +33,9 @@ fn worker(lab: &Lab) -> i32 {
 
 /// The adoption socket of a worker that waits for a daemon.
 fn adoption_socket(directory: &Path) -> Option<PathBuf> {
-    let is_it = |file: &fs::DirEntry| file.file_type().unwrap().is_socket() && !file.file_name().to_string_lossy().starts_with("control");
+    let is_it = |file: &fs::DirEntry| {
+        file.file_type().unwrap().is_socket() && !file.file_name().to_string_lossy().starts_with("control")
+    };
     fs::read_dir(directory).unwrap().flatten().find(is_it).map(|file| file.path())
 }
 

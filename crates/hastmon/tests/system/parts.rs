@@ -164,7 +164,9 @@ fn optional_part_is_added_reported_and_restarted_without_the_others() {
     lab.start("b");
     let [go, done] = ["go", "done"].map(|name| lab.dir().join(name));
     let worker = format!("mv {} {} && exec sleep 1000", go.display(), done.display());
-    assert!(!edit(&lab, "res.sh\n", &format!("res.sh\noptional process /bin/sh -c \"{worker}\"\n")).contains("Restarts"));
+    assert!(
+        !edit(&lab, "res.sh\n", &format!("res.sh\noptional process /bin/sh -c \"{worker}\"\n")).contains("Restarts")
+    );
     wait_for("the witness warns", || {
         let probe = lab.ctl("w", &["status", "--probe"]).stdout;
         probe.contains("WARNING") && probe.contains("optional process")

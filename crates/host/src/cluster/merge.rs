@@ -144,7 +144,8 @@ fn node_view(
 /// An operator's drain. That of a task ends with the task, and not with `undrain`.
 fn drain_of(node: &str, all: &[Reports<'_>]) -> Option<Order> {
     // `detach` drains the other nodes before its task begins.
-    let managed = all.iter().filter(|reports| !matches!(reports.restrictions.maintenance(), Some((Maintenance::Detach, _))));
+    let managed =
+        all.iter().filter(|reports| !matches!(reports.restrictions.maintenance(), Some((Maintenance::Detach, _))));
     let mut drains = managed.filter_map(|reports| reports.restrictions.drain_of(node));
     drains.find(|drain| drain.maintenance.is_none()).map(Order::from)
 }

@@ -181,7 +181,10 @@ fn replication_json(detail: &ReplicationDetail) -> Value {
             "missing_writes_seconds": copy.missing_for.as_ref().map(Duration::as_secs_f64),
         });
         if let Some(fields) = value.as_object_mut() {
-            fields.extend(copy.has_files.then(|| ("lag_seconds".into(), json!(copy.lag_time.as_ref().map(Duration::as_secs_f64)))));
+            fields.extend(
+                copy.has_files
+                    .then(|| ("lag_seconds".into(), json!(copy.lag_time.as_ref().map(Duration::as_secs_f64)))),
+            );
             fields.extend(copy.is_replica_only.then(|| ("replica_only".into(), true.into())));
             fields.extend(copy.needs_operator.then(|| ("needs_operator".into(), true.into())));
             fields.extend((!copy.warnings.is_empty()).then(|| ("warnings".into(), json!(copy.warnings))));

@@ -219,7 +219,12 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
     let named = |(at, one): (usize, &Part)| {
         let name = one.to_string();
         let journal = one.properties().needs_journal.then(|| Journal::new(&resource, node, &journal_key(at, &name)));
-        Ok(Named { name, part: part(one.plain())?, journal: journal.unwrap_or_default(), is_optional: one.is_optional() })
+        Ok(Named {
+            name,
+            part: part(one.plain())?,
+            journal: journal.unwrap_or_default(),
+            is_optional: one.is_optional(),
+        })
     };
     let marker = parts.iter().all(Part::is_optional).then(|| Ok(marker(&resource, node)));
     parts.iter().enumerate().map(named).chain(marker).collect()

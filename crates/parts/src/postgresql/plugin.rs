@@ -73,7 +73,10 @@ impl Plugin for PostgresqlPlugin<'_> {
 
     fn survey(&self, has_daemon: bool) -> Result<Survey, String> {
         if !has_daemon && self.server().is_detached() {
-            return Err(format!("the database was detached from a cluster. First run there: hastmonctl detach --undo {}", self.path));
+            return Err(format!(
+                "the database was detached from a cluster. First run there: hastmonctl detach --undo {}",
+                self.path
+            ));
         }
         self.server().survey()
     }

@@ -18,10 +18,10 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 pub use crate::account::Account;
+use crate::footprint::Footprint;
 use crate::program::{now, sleep};
 #[cfg(target_os = "linux")]
 use crate::watch::{Trigger, Watch};
-use crate::footprint::Footprint;
 use crate::{Part, PartState, container};
 pub use context::Context;
 pub use launch::launch;

@@ -178,7 +178,8 @@ impl UnitProperties {
     /// Whether the last run has ended in that way. A start that times out has never been active.
     pub(super) fn has_used_up_its_time(&self) -> bool {
         let micros = |property| self.get(property).parse::<u64>().unwrap_or_default();
-        let was_active = (1..micros("ActiveExitTimestampMonotonic")).contains(&micros("ExecMainStartTimestampMonotonic"));
+        let was_active =
+            (1..micros("ActiveExitTimestampMonotonic")).contains(&micros("ExecMainStartTimestampMonotonic"));
         self.is_recycled() && self.get("Result") == "timeout" && was_active
     }
 
@@ -187,7 +188,9 @@ impl UnitProperties {
         let id = self.id();
         match self.get("ActiveState") {
             _ if self.is_active() || !self.get(RESTARTING).is_empty() => PartState::Running,
-            "activating" if self.get("SubState").starts_with("auto-restart") && self.has_used_up_its_time() => PartState::Running,
+            "activating" if self.get("SubState").starts_with("auto-restart") && self.has_used_up_its_time() => {
+                PartState::Running
+            }
             // The job may start it at any moment.
             "inactive" | "failed" if !self.get("Job").is_empty() => {
                 PartState::Unclear(format!("{id} does not run, but systemd has a job queued for it"))

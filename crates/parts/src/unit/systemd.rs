@@ -366,7 +366,8 @@ impl Part for Systemd {
     fn watch(&self, runs: bool) -> Watch {
         if !runs {
             // Nobody else is allowed to start the unit, but an engine may start its containers.
-            let check_interval = if self.container_mark().exists() { STRAY_CHECK_INTERVAL } else { WATCHED_CHECK_INTERVAL };
+            let check_interval =
+                if self.container_mark().exists() { STRAY_CHECK_INTERVAL } else { WATCHED_CHECK_INTERVAL };
             return Watch { triggers: Vec::new(), check_interval };
         }
         let Ok(guard) = self.guard() else { return Watch::default() };
@@ -380,7 +381,13 @@ impl Part for Systemd {
             .collect();
         // A process that has exited since the last check may have a successor, which would not be watched.
         let is_seen = !events.is_empty() && events.len() == groups.len() && main.len() == saved.len();
-        let check_interval = if !recorded_containers(&guard).is_empty() { CHECK_INTERVAL } else if is_seen { WATCHED_CHECK_INTERVAL } else { Duration::ZERO };
+        let check_interval = if !recorded_containers(&guard).is_empty() {
+            CHECK_INTERVAL
+        } else if is_seen {
+            WATCHED_CHECK_INTERVAL
+        } else {
+            Duration::ZERO
+        };
         // A pidfd is readable when its process has exited.
         let exits = main.into_iter().map(|process| Trigger::readable(process, |process| !is_readable(process)));
         Watch { triggers: events.into_iter().chain(exits).collect(), check_interval }

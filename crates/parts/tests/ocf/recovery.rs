@@ -32,7 +32,12 @@ impl Stack {
     }
 
     fn named(&self, name: &str, part: Box<dyn Part>) -> Named {
-        Named { name: name.to_owned(), part, is_optional: false, journal: Journal::at(self.0.path().join(format!("{name}.journal"))) }
+        Named {
+            name: name.to_owned(),
+            part,
+            is_optional: false,
+            journal: Journal::at(self.0.path().join(format!("{name}.journal"))),
+        }
     }
 
     /// Rebuilt for each call, as in the parts process.

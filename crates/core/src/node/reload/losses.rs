@@ -19,7 +19,8 @@ pub(super) fn losses(me: &str, old: &Resource, new: &Resource) -> Vec<String> {
             .then(|| format!("the nodes that may fail go from {} to {}", may_fail(old), may_fail(new))),
         (copies(new) < copies(old))
             .then(|| format!("the copies of its data go from {} to {}", copies(old), copies(new))),
-        (new.exec.file_parts().count() < old.exec.file_parts().count()).then(|| "a directory is no longer copied".into()),
+        (new.exec.file_parts().count() < old.exec.file_parts().count())
+            .then(|| "a directory is no longer copied".into()),
         (takes_over(old) && !takes_over(new)).then(|| format!("{me} is no longer configured to take over")),
         (old.fence.is_some() && new.fence.is_none()).then(|| "a silent node is no longer fenced".into()),
         (old.is_synchronous() && mode(new) == Some(ReplicationMode::Async))

@@ -168,7 +168,8 @@ fn add_changed(preview: &mut Preview, now: Instant, old: &Supervisor, new: &Reso
         preview.hazards.push(format!("resource {name} would become another kind of database, which cannot use its data. Remove it with one apply, and add it with the next"));
     }
     let is_known = |part: &Part| old.program().file_parts().any(|it| it.data_location() == part.data_location());
-    if kinds.is_some() && preview.effects.get(name) == Some(&Effect::Restarted) && !new.exec.file_parts().all(is_known) {
+    if kinds.is_some() && preview.effects.get(name) == Some(&Effect::Restarted) && !new.exec.file_parts().all(is_known)
+    {
         preview.hazards.push(format!("resource {name} would move before its new directory is copied. Add the `directory` line with one apply, and make the other changes with the next"));
     }
     if !has_same_key || *settings != (Resource { key: settings.key.clone(), ..new.clone() }) {

@@ -202,7 +202,12 @@ impl Plan {
             });
             steps.extend(facts.enabled.iter().map(|unit| format!("disable {unit} in systemd")));
             steps.extend(facts.active.iter().map(|unit| format!("STOP {unit}, which hastmon then runs on one node")));
-            steps.extend(facts.stacks.iter().map(|it| format!("take over the stack in {it}, which may RESTART, and then runs on one node")));
+            steps.extend(
+                facts
+                    .stacks
+                    .iter()
+                    .map(|it| format!("take over the stack in {it}, which may RESTART, and then runs on one node")),
+            );
             let kept = self.keep.iter().filter(|(keeper, _)| keeper == name);
             steps.extend(kept.map(|(_, directory)| format!("keep the database in {directory}")));
             steps.extend(aside.into_iter().flatten().map(|directory| {

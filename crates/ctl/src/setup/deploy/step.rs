@@ -166,7 +166,8 @@ impl Target {
 fn yield_files(node: &str, resource: &str) -> Result<(), String> {
     let control = PathBuf::from(source(node, None)?.read().map_err(describe)?.0.control);
     let request = request::Request::Replica { resource: resource.into(), command: ReplicaCommand::YieldFiles };
-    let reply = client::query_within(&control, &request, PauseReply::decode, None).map_err(|error| error.to_string())?;
+    let reply =
+        client::query_within(&control, &request, PauseReply::decode, None).map_err(|error| error.to_string())?;
     reply.entries.into_iter().find_map(Result::err).map_or(Ok(()), Err)
 }
 

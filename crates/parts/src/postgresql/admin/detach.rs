@@ -34,8 +34,7 @@ pub(super) fn prepare(instance: &Instance) -> Result<String, String> {
         lines += "synchronous_standby_names = ''\n";
     }
     files::replace(&instance.path(Entry::DetachConfig), &lines)?;
-    Ok("The server on this node will be restarted WITHOUT replication and failover."
-        .to_owned())
+    Ok("The server on this node will be restarted WITHOUT replication and failover.".to_owned())
 }
 
 /// Runs as root, which systemctl needs.
