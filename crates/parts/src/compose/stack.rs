@@ -27,6 +27,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 const GRACE: Duration = Duration::from_secs(10);
 /// The time that an engine needs to learn the exit code of a container.
 const EXIT_DELAY: Duration = Duration::from_millis(300);
+/// No engine answers sooner, and on a busy host the attempt would make a kill late.
+const SHORTEST_QUERY: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Stack {
@@ -180,7 +182,8 @@ impl Part for Stack {
         groups::kill(&self.record.ids());
         // The engine may know of containers that somebody has created since the last status check.
         let needs_answer = !self.can_tell_alone();
-        let answer = self.observe(after(STATUS_TIMEOUT.min(if needs_answer { within / 4 * 3 } else { within / 4 })));
+        let limit = STATUS_TIMEOUT.min(if needs_answer { within / 4 * 3 } else { within / 4 });
+        let answer = if needs_answer || limit >= SHORTEST_QUERY { self.observe(after(limit)) } else { Ok(Vec::new()) };
         if !groups::kill_until(&self.record.ids(), end) {
             return Err("its containers still have processes after being killed".to_owned());
         }
