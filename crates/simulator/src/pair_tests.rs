@@ -96,6 +96,43 @@ fn takeover_outlasts_a_reboot_and_the_old_primary_starts_nothing_in_a_partition(
 }
 
 #[test]
+fn replaced_survivor_starts_nothing_after_a_brief_contact() {
+    let world = &mut running(&cluster(PrimaryContinues, None), 0);
+    expect(world, &[StopDaemon(B)], &[A]);
+    expect(world, &[PowerLoss(A), StartDaemon(B)], &[]);
+    expect(world, &[Force(B)], &[B]);
+    world.apply(Boot(A));
+    world.run_for(BEAT * 2);
+    expect(world, &PARTITION, &[B]);
+    assert_safe(world);
+}
+
+#[test]
+fn cut_off_primary_in_the_role_init_leaves_the_resource_to_its_peer() {
+    let world = &mut running(&cluster(PrimaryContinues, None), 0);
+    expect(world, &PARTITION, &[A]);
+    expect(world, &[Fault::SetRole(A, Role::Init)], &[]);
+    expect(world, &[Force(B)], &[B]);
+    expect(world, &[Fault::SetRole(A, Role::Secondary)], &[B]);
+    expect(world, &HEALING, &[B]);
+    expect(world, &PARTITION, &[B]);
+    expect(world, &[Fault::SetRole(B, Role::Init)], &[]);
+    expect(world, &HEALING, &[A]);
+    assert_safe(world);
+}
+
+#[test]
+fn takeover_advice_names_the_files_beside_a_database() {
+    let probes = " directory /files\n".to_string();
+    let cluster = Cluster { probes, key: true, ..cluster(PrimaryContinues, Some(Sync)) };
+    let world = &mut cluster.build(0, TraceLevel::Normal);
+    world.run_for(LONG);
+    expect(world, &[PowerLoss(A)], &[]);
+    let problems = world.status(B).unwrap().problems;
+    assert!(problems.iter().any(|it| it.text.to_string().contains("files may be missing")), "{problems:?}");
+}
+
+#[test]
 fn only_the_host_that_was_shut_down_last_starts_alone() {
     for (seed, service) in (0..).zip(SERVICES) {
         let world = &mut running(&cluster(PrimaryContinues, service), seed);

@@ -53,12 +53,11 @@ impl Supervisor {
     }
 
     fn is_in_contact(&self, now: Instant, peer: &str) -> bool {
-        self.quorum().is_some_and(|quorum| quorum.reply_of(peer).is_some())
-            || self
-                .inbound
-                .peer_statuses(now, &self.settings)
-                .get(peer)
-                .is_some_and(|status| status.silent_for.is_none())
+        self.quorum().is_some_and(|quorum| quorum.reply_of(peer).is_some()) || self.hears_heartbeats(now, peer)
+    }
+
+    fn hears_heartbeats(&self, now: Instant, peer: &str) -> bool {
+        self.inbound.peer_statuses(now, &self.settings).get(peer).is_some_and(|status| status.silent_for.is_none())
     }
 
     /// Updates the casting vote, and passes to the role machine whether it may assume the peer's vote.
@@ -84,8 +83,17 @@ impl Supervisor {
     }
 
     fn update_casting_vote(&mut self, cx: &mut Context<'_>, peer: &str) {
-        if self.is_in_contact(cx.now, peer) {
+        // A survivor that returns after a takeover may be unable to vote for a while.
+        let is_replaced = !self.holds_lease(cx.now) && self.inbound.runs_on_now(cx.now, &self.settings) == Some(peer);
+        // An operator who has set this role may take over on the peer, as after stopping this daemon.
+        let has_retired = self.role == Role::Init && !self.inbound.casting_vote.is_durable();
+        if is_replaced || (has_retired && !self.holds_lease(cx.now)) {
+            self.inbound.casting_vote.give_up();
+        } else if self.is_in_contact(cx.now, peer) {
             self.inbound.casting_vote.on_contact();
+            if self.is_peer_idle(cx.now, peer) {
+                self.inbound.withdraw_vote(cx, &self.settings, peer);
+            }
             match self.has_pinned_vote_of(cx.now, peer) {
                 Some(true) => self.inbound.casting_vote.take(),
                 // The peer has other settings, or an earlier release.
@@ -100,6 +108,16 @@ impl Supervisor {
                 self.inbound.casting_vote.take_durably();
             }
         }
+    }
+
+    /// Whether the peer has the role `init` and has stopped the resource. In that role it sends no release.
+    fn is_peer_idle(&self, now: Instant, peer: &str) -> bool {
+        let Some(reply) = self.quorum().and_then(|quorum| quorum.reply_of(peer)) else { return false };
+        reply.role == Role::Init
+            && reply.bound.is_none()
+            && !reply.readiness.is_unstopped
+            && !self.is_paused()
+            && !self.hears_heartbeats(now, peer)
     }
 
     /// If both nodes have granted the lease that this node holds: whether the peer has pinned its vote.
@@ -214,11 +232,12 @@ impl Supervisor {
             }
             Some(_) => " Replication is asynchronous, so the last writes may be missing.".into(),
         };
+        let files = if self.program().has_files() { " The last changes of files may be missing." } else { "" };
         // A peer that has outlasted this node may have a durable casting vote (A8).
         let is_unheard = self.inbound.fence.never_heard().is_some();
         let stays = if is_unheard { format!(" and stays off until it can reach {me}") } else { String::new() };
         Some(format!(
-            "{peer} is silent and may be serving.{loss} Make sure that {peer} is off{stays}, then run on {me}: hastmonctl role --force primary {name}"
+            "{peer} is silent and may be serving.{loss}{files} Make sure that {peer} is off{stays}, then run on {me}: hastmonctl role --force primary {name}"
         ))
     }
 
