@@ -95,6 +95,10 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
         );
         lines.extend([Line::default(), (Severity::Ok, clean(&note))]);
     }
+    if view.resources.iter().any(|it| it.manual_takeover_node.is_some()) {
+        let note = "note: two hosts need an operator for a takeover; a witness makes it automatic";
+        lines.extend([Line::default(), (Severity::Ok, note.to_string())]);
+    }
     lines.extend(view.problems.first().map(|_| Line::default()));
     // A daemon of an earlier release names no causes.
     let plain = view.problems.iter().map(|problem| Cause { problem: problem.clone(), ..Cause::default() });
@@ -178,6 +182,7 @@ fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
             format!("{node}, NOT READY")
         }
         Some((node, seconds)) => format!("{node} in {seconds:.1} s"),
+        None if resource.manual_takeover_node.is_some() => "by command".to_string(),
         None if resource.no_takeover.is_some() => "none".to_string(),
         None => UNKNOWN.to_string(),
     };

@@ -72,6 +72,19 @@ fn primary_outlasts_the_standby_and_then_its_own_processes() {
 }
 
 #[test]
+fn chosen_pair_has_no_problem_until_it_loses_its_standby() {
+    for service in SERVICES {
+        let world = &mut running(&cluster(PrimaryContinues, service), 0);
+        for host in [A, B] {
+            let detail = world.status(host).unwrap();
+            assert!(detail.problems.is_empty() && detail.standbys[0].causes.is_empty(), "{detail:?}");
+        }
+        expect(world, &[PowerLoss(B)], &[A]);
+        assert!(!world.status(A).unwrap().problems.is_empty());
+    }
+}
+
+#[test]
 fn strict_database_acknowledges_nothing_alone() {
     let world = &mut running(&cluster(PrimaryContinues, Some(Strict)), 0);
     expect(world, &[PowerLoss(B)], &[A]);

@@ -191,6 +191,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         }
     }
     obstacles.retain(|(node, _)| !settings.is_replica_only(node) && !supervisor.is_reserve(now, node));
+    obstacles.retain(|(node, _)| !outlook::takes_over_by_command(now, supervisor, node));
     obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why.message()));
     // Nodes in the role `init` may be intentional if another node can take over.
     let next = public!("hastmonctl role secondary {} there", settings.name);

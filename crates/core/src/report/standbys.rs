@@ -70,7 +70,7 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
                 [(Cause::Unreachable, public!("it does not answer at {}: ", address.endpoint()) + why)].into()
             }
             Some(Node { role: Role::Primary | Role::Witness, .. }) => return None,
-            Some(node) => causes(supervisor, node, &nodes),
+            Some(node) => causes(now, supervisor, node, &nodes),
         };
         Some(Verdict { node: name.clone(), causes })
     };
@@ -83,7 +83,7 @@ pub fn verdicts(now: Instant, supervisor: &Supervisor) -> Vec<Verdict> {
 }
 
 /// The most specific cause comes first, because a headline shows only that one.
-fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(Cause, Message)> {
+fn causes(now: Instant, supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(Cause, Message)> {
     let resource = &supervisor.settings().name;
     if node.role == Role::Init {
         return [(Cause::Takeover, public!("its role is init: run hastmonctl role secondary {resource} there"))].into();
@@ -114,7 +114,9 @@ fn causes(supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<(
     // A denied route is a reason not to take over.
     let routes = node.readiness.routes.iter().filter(|route| !route.is_denied());
     causes.extend(routes.filter_map(|route| Some((Cause::Route, route.why_unusable()?))));
-    if let Some(why) = &node.readiness.takeover {
+    if let Some(why) = &node.readiness.takeover
+        && !outlook::takes_over_by_command(now, supervisor, node.name)
+    {
         causes.push((Cause::Takeover, why.message() + see_explain(resource, node.name)));
     }
     let voters = nodes.iter().filter(|voter| voter.role != Role::Primary);

@@ -537,6 +537,7 @@ fn redundancy_problems(
     if is_complete
         && !supervisor.settings().is_replica_only(&detail.node)
         && !supervisor.is_reserve(now, &detail.node)
+        && !outlook::takes_over_by_command(now, supervisor, &detail.node)
         && detail.takeover_time.is_none()
         && detail.pause.is_none()
     {

@@ -113,6 +113,10 @@ fn nodes(args: &ImportArgs, hosts: &[Host], remarks: &mut Remarks) -> Vec<HostSp
         );
         remarks.note("Or add `allow_address_on_both on` to each resource that has only addresses and conditions.");
         remarks.note("It then fails over as with keepalived, and a partition can put its addresses on both hosts.");
+        let mut services = hosts.iter().flat_map(|host| &host.services);
+        if services.any(|service| !service.on_master.is_empty() || !service.on_backup.is_empty()) {
+            remarks.note("That mode refuses `ocf hastmon:transition`. Move commands that only alert to `notify`.");
+        }
     }
     for node in nodes.iter().skip(hosts.len()) {
         remarks.note(&format!(

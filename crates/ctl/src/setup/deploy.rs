@@ -30,6 +30,9 @@ use super::key;
 use crate::cli::{DeployArgs, SetupArgs};
 use crate::client::{ControlError, confirm, done, print};
 
+const READY: &str = "\nA failover would work now. To test it: hastmonctl drill RESOURCE\n";
+const READY_BY_COMMAND: &str = "\nA takeover by command would work now. To test a move: hastmonctl switchover RESOURCE\n";
+
 /// Enough to clone a database of some gigabytes. The cluster carries on after the wait has ended.
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
 
@@ -106,7 +109,7 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
     };
     print(&format!("\n{}", printable::text(&outcome.text)))?;
     if outcome.is_ready {
-        return done("\nA failover would work now. To test it: hastmonctl drill RESOURCE\n");
+        return done(if outcome.is_manual { READY_BY_COMMAND } else { READY });
     }
     log::error!(
         "hastmon runs on all hosts, but a failover would not work yet. Follow the advice above, or run this command again to wait longer."

@@ -303,6 +303,7 @@ impl<'a> Reports<'a> {
             maintenance: self.restrictions.maintenance().map(|(task, _)| task),
             takeover_node: next.map(|detail| detail.node.clone()),
             takeover_seconds: next.and_then(|detail| detail.takeover_time).map(|time| time.as_secs_f64()),
+            manual_takeover_node: self.manual_takeover_node().filter(|_| next.is_none()),
             address_may_be_on_both: self.details().any(|detail| detail.may_be_on_both),
             no_takeover: self.why_no_takeover().filter(|_| next.is_none()),
             parts: of_primary.or(self.of_nodes.first()).map(|(_, facts)| facts.parts.clone()).unwrap_or_default(),
@@ -318,6 +319,11 @@ impl<'a> Reports<'a> {
             standbys: self.standbys(),
             nodes: self.node_names().iter().map(placement).collect(),
         }
+    }
+
+    fn manual_takeover_node(&self) -> Option<String> {
+        self.best().filter(|best| best.continues_alone && !best.may_be_on_both)?;
+        self.standbys().into_iter().find(|standby| standby.ready).map(|standby| standby.node)
     }
 
     /// Nodes of earlier releases give no verdicts.

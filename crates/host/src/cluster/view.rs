@@ -157,6 +157,9 @@ pub struct ResourceView {
     pub takeover_seconds: Option<f64>,
     /// Why no node would take over. If this and `takeover_node` are both `None`, it is unknown.
     pub no_takeover: Option<String>,
+    /// Of two nodes, the standby that is ready, but takes over only on an operator's command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manual_takeover_node: Option<String>,
     /// A node has `allow_address_on_both` in effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub address_may_be_on_both: bool,

@@ -124,6 +124,19 @@ fn takes_over_after_release(now: Instant, supervisor: &Supervisor) -> bool {
     supervisor.takes_over_automatically() && why_keep_lease(now, supervisor).is_none()
 }
 
+/// Whether the standby `node` lacks only an operator's command for a takeover, and the configuration chooses that.
+pub(crate) fn takes_over_by_command(now: Instant, supervisor: &Supervisor, node: &str) -> bool {
+    let (peers, settings) = (supervisor.inbound(), supervisor.settings());
+    if settings.pair.primary_needs_peer != Some(false) || supervisor.pair_mode().is_none() {
+        return false;
+    }
+    if node == peers.me() {
+        return peers.runs_on_now(now, settings).is_some() && readiness(now, supervisor).needs_primary;
+    }
+    let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(node));
+    supervisor.has_casting_vote() && reply.is_some_and(|reply| reply.readiness.needs_primary)
+}
+
 /// The takeover outlook of this node; `None` unless it is a secondary in lease mode.
 pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<TakeoverOutlook> {
     if supervisor.role() != Role::Secondary || supervisor.is_legacy() {

@@ -129,6 +129,9 @@ pub(super) struct Tree {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Outcome {
     pub(super) is_ready: bool,
+    /// A takeover needs an operator's command.
+    #[serde(default)]
+    pub(super) is_manual: bool,
     /// The cluster's own description.
     pub(super) text: String,
 }

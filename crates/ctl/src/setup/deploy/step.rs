@@ -192,7 +192,7 @@ fn systemctl(arguments: &[&str]) -> Result<(), String> {
 fn is_ready(view: &ClusterView) -> bool {
     let is_covered = |resource: &ResourceView| {
         resource.health == Health::Healthy
-            && resource.takeover_node.is_some()
+            && (resource.takeover_node.is_some() || resource.manual_takeover_node.is_some())
             && !resource.standbys.is_empty()
             && resource.standbys.iter().all(|standby| standby.ready)
     };
@@ -236,7 +236,7 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
     let mut lines: Vec<String> = cluster::lines(&view).into_iter().map(|(_, line)| line).collect();
     let is_well = |resource: &&ResourceView| {
         resource.health == Health::Healthy
-            && resource.takeover_node.is_some()
+            && (resource.takeover_node.is_some() || resource.manual_takeover_node.is_some())
             && resource.standbys.iter().all(|it| it.ready)
     };
     for resource in view.resources.iter().filter(|resource| ready_since.is_none() && !is_well(resource)) {
@@ -246,5 +246,6 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         lines.push(format!("\n{}:", resource.name));
         lines.extend(resource.no_takeover.clone().into_iter().chain(standbys).chain([why]));
     }
-    Ok(Outcome { is_ready: ready_since.is_some(), text: lines.join("\n").trim_end().to_string() + "\n" })
+    let is_manual = view.resources.iter().any(|resource| resource.manual_takeover_node.is_some());
+    Ok(Outcome { is_ready: ready_since.is_some(), is_manual, text: lines.join("\n").trim_end().to_string() + "\n" })
 }
