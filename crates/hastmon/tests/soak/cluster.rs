@@ -85,7 +85,7 @@ impl Cluster {
         let since = now();
         let is_healthy = within(Limits::PATIENT.recovery, || {
             pause(ASK_INTERVAL);
-            self.clients.unserved(since).is_empty() && is_ok(&self.view("a"))
+            self.clients.unserved(since).is_empty() && self.view("a")["level"] == "ok"
         });
         assert!(is_healthy, "no answer from {:?}: {}", self.clients.unserved(since), self.summary());
     }
@@ -216,13 +216,6 @@ impl Cluster {
             member.run(&["sh", "-c", script], ASK_TIMEOUT);
         }
     }
-}
-
-/// Whether a `view` says OK, apart from the warning that a pair always has.
-pub(crate) fn is_ok(view: &Value) -> bool {
-    let is_of_pair = |problem: &Value| problem["text"].to_string().contains("two hosts need an operator");
-    let problems = view["problems"].as_array().filter(|all| !all.is_empty() && view["level"] == "warning");
-    view["level"] == "ok" || problems.is_some_and(|all| all.iter().all(is_of_pair))
 }
 
 /// The level and the problems of a `view`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hastmon_core::rollout::LOCK_TIME;
 use serde_json::Value;
 
-use crate::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe, is_ok};
+use crate::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
 use crate::commands::{MISTAKE, Order, Scene};
 use crate::site::SHARED;
 use crate::support::time::pause;
@@ -69,7 +69,7 @@ impl<'a> Operator<'a> {
             let is_late = now() > end;
             let view = cluster.view(scene.member());
             let (has_trial, obstacle) = (has_open_trial(cluster), file_obstacle(cluster, &view));
-            if is_ok(&view) && !has_trial && obstacle.is_none() {
+            if view["level"] == "ok" && !has_trial && obstacle.is_none() {
                 return Ok(());
             }
             if is_late {

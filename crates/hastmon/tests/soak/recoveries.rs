@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{ASK_INTERVAL, Cluster, is_ok};
+use crate::cluster::{ASK_INTERVAL, Cluster};
 use crate::commands::Scene;
 use crate::faults::program;
 use crate::judge::Case;
@@ -229,7 +229,7 @@ fn move_without_the_route(scene: &mut Scene, _: &mut Case) -> Result<(), Finding
     cluster.cloud.state().failed_actions = u32::MAX;
     let command = cluster.begin(first, &format!("switchover web {other}"));
     require(cluster, "web moves", || cluster.site.holders("web") == [other])?;
-    require(cluster, "cluster reports the route", || !is_ok(&cluster.view(other)))?;
+    require(cluster, "cluster reports the route", || cluster.view(other)["level"] != "ok")?;
     require(cluster, "web returns to its route", || cluster.site.holders("web") == [first])?;
     cluster.finish(&command, cluster.settings.limits.command);
     stays_up(cluster, "web", || pause(BEYOND_LEASE))
@@ -246,7 +246,7 @@ fn fail_the_optional_part(scene: &mut Scene, _: &mut Case) -> Result<(), Finding
         primary.save(wiki::WORKER_FAILS, "");
         workers().into_iter().for_each(|(_, pid)| process::signal(pid, Signal::KILL));
         pause(BEYOND_LEASE * 3);
-        let reported = require(cluster, "cluster reports the worker", || !is_ok(&cluster.view(primary.name)));
+        let reported = require(cluster, "cluster reports the worker", || cluster.view(primary.name)["level"] != "ok");
         primary.shell(&format!("rm {}", wiki::WORKER_FAILS));
         let restarted = require(cluster, "the worker runs again", || !workers().is_empty());
         outcome = reported.and(restarted);
@@ -339,7 +339,7 @@ fn await_rows(cluster: &Cluster, what: &str) -> Result<(), Finding> {
 }
 
 fn await_ok(cluster: &Cluster, host: &str) -> Result<(), Finding> {
-    require(cluster, "cluster says OK", || is_ok(&cluster.view(host)))
+    require(cluster, "cluster says OK", || cluster.view(host)["level"] == "ok")
 }
 
 fn require(cluster: &Cluster, what: &str, mut condition: impl FnMut() -> bool) -> Result<(), Finding> {
