@@ -211,7 +211,7 @@ fn report_forced(control: &Path, names: &[String]) {
             None => eprintln!("{name}: does NOT RUN yet. More: hastmonctl explain {name}"),
         }
     }
-    if details.iter().any(|(_, detail)| detail.is_forced) {
+    if details.iter().any(|(_, detail)| detail.is_forced && !detail.continues_alone) {
         eprint!("{FORCED_ADVICE}");
     }
 }
