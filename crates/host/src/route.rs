@@ -48,9 +48,9 @@ fn provider_of(route: &Route) -> (Box<dyn Api>, &'static [client::Client]) {
         Provider::HetznerAlias => (Box::new(hetzner_alias::HetznerAlias), &[rest::CURL]),
         Provider::DigitalOcean => (Box::new(digitalocean::DigitalOcean), &[rest::CURL]),
         Provider::Cloudflare => (Box::new(cloudflare::Cloudflare), &[rest::CURL]),
-        Provider::AwsElastic => (Box::new(aws::Elastic), &[rest::CURL]),
-        Provider::AwsPrivate => (Box::new(aws::Private), &[rest::CURL]),
-        Provider::AwsRouteTable => (Box::new(aws::RouteTable), &[rest::CURL]),
+        Provider::AwsElastic => (Box::new(aws::Elastic), aws::programs()),
+        Provider::AwsPrivate => (Box::new(aws::Private), aws::programs()),
+        Provider::AwsRouteTable => (Box::new(aws::RouteTable), aws::programs()),
         Provider::Rfc2136 => (Box::new(rfc2136::Rfc2136), &[rfc2136::DIG, rfc2136::NSUPDATE]),
         Provider::Script(path) => (Box::new(script::Script(path.clone())), &[]),
     }

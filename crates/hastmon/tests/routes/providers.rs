@@ -306,4 +306,9 @@ fn moto_moves_all_kinds_of_address_and_refuses_a_late_association() {
     assert_eq!(site.fault(&elastic.replace("DIR/aws", "DIR/token")), FaultKind::Denied);
     assert_eq!(site.fault(&format!("aws_elastic 203.0.113.8 {options}")), FaultKind::Denied);
     assert_eq!(site.fault(&elastic.replace(":5000", ":1")), FaultKind::Unreachable);
+
+    // Only AWS's own client can use this profile.
+    site.save("keys", r#"{"Version": 1, "AccessKeyId": "x", "SecretAccessKey": "x"}"#);
+    site.save("aws", "[default]\ncredential_process = cat keys\n");
+    site.take(&elastic, ("a", 6));
 }

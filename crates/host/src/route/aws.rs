@@ -1,9 +1,11 @@
 //! Calls the query API of EC2, for all its kinds of route. A node's ID is that of its network interface.
 //!
-//! curl makes the requests, because AWS's own client needs more than a second of processor time for each.
+//! curl makes the requests, because AWS's own client needs more than a second of processor time for each. That
+//! client serves the hosts that lack curl, or have settings that only it knows.
 
 mod credentials;
 mod elastic;
+mod own_client;
 mod private;
 mod route_table;
 mod signature;
@@ -12,9 +14,11 @@ use hastmon_core::route::{Call, Fault, FaultKind};
 use serde_json::Value;
 
 pub(super) use self::elastic::Elastic;
+use self::own_client::AWS;
 pub(super) use self::private::Private;
 pub(super) use self::route_table::RouteTable;
-use super::rest::{curl, escape, items, text};
+use super::client::Client;
+use super::rest::{CURL, curl, escape, items, text};
 use super::{Server, about_server, only_server};
 
 const VERSION: &str = "2016-11-15";
@@ -27,9 +31,20 @@ const MAX_DEPTH: u32 = 12;
 
 type Parameters<'a> = [(&'a str, &'a str)];
 
+/// The program that the host needs at least.
+pub(super) fn programs() -> &'static [Client] {
+    if AWS.path().is_ok() { &[AWS] } else { &[CURL] }
+}
+
 /// Makes one request, and returns the answer in the form of JSON.
 fn ec2(call: &Call, action: &str, parameters: &Parameters<'_>) -> Result<Value, Fault> {
     let region = call.route.option("region").unwrap_or_default();
+    let has_other_domain = region.contains("-iso") || region.starts_with("eusc-");
+    let keys =
+        if has_other_domain || CURL.path().is_err() { None } else { credentials::load(call.route.token_file())? };
+    let Some(keys) = keys else {
+        return own_client::request(call, action, parameters)?.or_else(|(code, text)| refusal(&code, text));
+    };
     let url = match call.route.option("api") {
         Some(url) => format!("{}/", url.trim_end_matches('/')),
         None if region.starts_with("cn-") => format!("https://ec2.{region}.amazonaws.com.cn/"),
@@ -37,7 +52,6 @@ fn ec2(call: &Call, action: &str, parameters: &Parameters<'_>) -> Result<Value, 
     };
     let mut body = format!("Action={action}&Version={VERSION}");
     body.extend(parameters.iter().map(|(name, value)| format!("&{name}={}", escape(value))));
-    let keys = credentials::load(call.route.token_file())?;
     let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
     let headers = signature::headers(&keys, region, &url, &time, &body);
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -50,15 +64,22 @@ fn parse(action: &str, status: &str, answer: &str) -> Result<Value, Fault> {
     let document = roxmltree::Document::parse(answer.trim()).map_err(|_| unknown())?;
     let (root, found) = (document.root_element(), to_json(document.root_element(), MAX_DEPTH));
     let code = text(&found, "/Errors/Error/Code");
-    let kind = match code.as_str() {
-        "" if status == "200" && root.tag_name().name().ends_with("Response") => return Ok(found),
-        "" => return Err(unknown()),
+    match code.as_str() {
+        "" if status == "200" && root.tag_name().name().ends_with("Response") => Ok(found),
+        "" => Err(unknown()),
+        _ => refusal(&code, format!("{action} fails with {code}: {}", text(&found, "/Errors/Error/Message"))),
+    }
+}
+
+/// The result for an error code of the API.
+fn refusal(code: &str, text: String) -> Result<Value, Fault> {
+    let kind = match code {
         "DryRunOperation" => return Ok(Value::Null),
         "RequestLimitExceeded" => FaultKind::Limited,
         _ if DENIALS.split(' ').any(|known| known == code) => FaultKind::Denied,
         _ => FaultKind::Unavailable,
     };
-    Err(Fault { kind, text: format!("{action} fails with {code}: {}", text(&found, "/Errors/Error/Message")) })
+    Err(Fault { kind, text })
 }
 
 /// An element becomes a list if it has `item` elements, an object if it has others, and otherwise its text.
