@@ -20,6 +20,8 @@ const RETURN_DENIED_AFTER: Duration = Duration::from_secs(2);
 const MAX_RETURN_AFTER: Duration = Duration::from_secs(3600);
 /// A route that has not arrived after this time makes the standbys test theirs. An ordinary move is over by then.
 const ASK_AFTER: Duration = Duration::from_secs(10);
+/// The time for a standby to connect through a route, and to report that. The result counts for as long again.
+const RETEST_TIME: Duration = Duration::from_secs(8);
 
 /// A ready standby with its reports.
 pub(crate) type Standby<'a> = (&'a str, &'a [RouteReport]);
@@ -34,6 +36,8 @@ pub(crate) struct Rescue {
     confirmed_at: Option<Instant>,
     /// The last request for the standbys' tests, and the wait after it.
     asked: Option<(Instant, Duration)>,
+    /// When the test began that precedes a return to a route that neither node can read.
+    retest_at: Option<Instant>,
     returns: u32,
 }
 
@@ -83,10 +87,26 @@ impl Rescue {
         standbys: &[Standby<'_>],
     ) -> Option<(String, String)> {
         if let Some(found) = self.holder_of_stuck_routes(now, own, standbys) {
+            let mut theirs =
+                standbys.iter().filter(|(node, _)| *node == found.0).flat_map(|(_, reports)| reports.iter());
+            let is_guess =
+                own.iter().any(|it| it.failed_read().is_some()) && theirs.any(|it| it.why_unusable().is_some());
+            if is_guess && !self.has_retested(now) {
+                return None;
+            }
             self.returns = self.returns.saturating_add(1);
             return Some(found);
         }
         self.standby_with_network(now, own, standbys)
+    }
+
+    /// Whether the standbys have just had the time for a test; if not, one is requested. An operator may have moved the
+    /// route since their last one, and a standby that has just booted has made none.
+    fn has_retested(&mut self, now: Instant) -> bool {
+        if self.retest_at.is_none_or(|at| now.since(at) >= RETEST_TIME * 2) {
+            (self.retest_at, self.asked) = (Some(now), None);
+        }
+        self.retest_at.is_some_and(|at| now.since(at) >= RETEST_TIME)
     }
 
     fn holder_of_stuck_routes(
@@ -167,11 +187,13 @@ mod tests {
     use super::*;
     use crate::config::{NodeName, load};
 
-    /// Whether a primary whose calls all fail in this way hands over to b within two minutes.
+    /// Whether a primary whose calls all fail in this way hands over to b within two minutes. b is ready after
+    /// one, and connects through the route only on request.
     fn hands_over(kind: FaultKind, theirs: RouteReport, had_route: bool) -> bool {
         let config = load("node a 10.0.0.1\nresource r {\nexec /r\nroute /s x\n}", &NodeName::new("a").unwrap()).config;
         let (route, waits) = (config.unwrap().resources[0].routes[0].clone(), Waits::for_routes(1));
-        let theirs = [RouteReport { name: route.to_string(), own_id: Some("b".into()), ..theirs }];
+        let reach = theirs.reach;
+        let mut theirs = [RouteReport { name: route.to_string(), reach: None, own_id: Some("b".into()), ..theirs }];
         let (mut rescue, mut own) = (Rescue::default(), [Tracker::new(route, None, Instant::default())]);
         rescue.on_primary_report(
             "b",
@@ -191,8 +213,11 @@ mod tests {
             if own[0].begin_call(now, call).is_some() {
                 own[0].on_result(now, Err(Fault { kind, text: String::new() }), waits).for_each(drop);
             }
-            rescue.observe(now, true, &[own[0].report()], waits);
-            rescue.successor(now, &own, &[("b", theirs.as_slice())]).is_some()
+            let is_ready = now.since(Instant::default()) >= Duration::from_secs(60);
+            if rescue.observe(now, true, &[own[0].report()], waits) && is_ready {
+                theirs[0].reach = reach;
+            }
+            is_ready && rescue.successor(now, &own, &[("b", theirs.as_slice())]).is_some()
         })
     }
 

@@ -19,7 +19,7 @@ pub(crate) enum Strays {
     None,
     /// The route points at this node.
     Arriving,
-    /// The primary reports that caches still lead here. This node has not seen the move itself.
+    /// The primary reports that caches still lead here. It knows best when the route has moved.
     Cached,
     /// The caches expire at this time, and this many resets have followed.
     Expiring { at: Instant, resets: usize },
@@ -41,9 +41,9 @@ impl Strays {
         *self = match *self {
             _ if leads_here(&best.holder) => Self::Arriving,
             _ if own.is_primary => Self::None,
-            Self::Arriving => Self::Expiring { at: now + cache_time, resets: 0 },
-            Self::None | Self::Cached if leads_here(&best.cached_holder) => Self::Cached,
-            Self::Cached => Self::Expiring { at: now, resets: 0 },
+            Self::None | Self::Arriving | Self::Cached if leads_here(&best.cached_holder) => Self::Cached,
+            Self::Cached if best.is_primary => Self::Expiring { at: now, resets: 0 },
+            Self::Arriving | Self::Cached => Self::Expiring { at: now + cache_time, resets: 0 },
             unchanged => unchanged,
         };
     }
@@ -91,6 +91,8 @@ mod tests {
         assert_eq!(resets(|second| (if second < 10 { "b4,a6" } else { "b4,b6" }, "")), [15, 31, 47]);
         assert_eq!(resets(|second| ("b4", if second < 3 { "a4" } else { "" })), [3, 19, 35], "a has just booted");
         assert!(resets(|second| if second < 10 { ("c4", "") } else { ("b4", "c4") }).is_empty());
+        let learns_late = |second| (if second < 10 { "a4" } else { "b4" }, if second < 12 { "a4" } else { "" });
+        assert_eq!(resets(learns_late), [12, 28, 44]);
         assert!(resets(|_| ("a4", "")).is_empty());
     }
 }

@@ -6,7 +6,7 @@
 use alloc::string::{String, ToString as _};
 
 use super::{Answer, Call, Fault, FaultKind, Reading, RouteReport};
-use crate::config::Route;
+use crate::config::{Provider, Route};
 use crate::event::Event;
 use crate::reason::sanitize::sanitize;
 use crate::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The least wait after the provider has reported its rate limit.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(10);
 /// Clients may reach the previous holder for this long beyond the TTL, because resolvers count in whole seconds.
-const CACHE_MARGIN: Duration = Duration::from_millis(750);
+const CACHE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The waits between reads. They grow with the number of routes, because all may share one rate limit. Five nodes then
 /// make at most 1,400 requests an hour; the lowest limit of a provider is 3,600.
@@ -245,7 +245,9 @@ impl Tracker {
         let is_done = reading.holder == own_id && !reading.is_outdated;
         let previous = self.reading.as_ref().map(|old| old.holder.clone()).unwrap_or_default();
         if self.duty != Duty::Test && reading.holder == own_id && previous != own_id && !previous.is_empty() {
-            self.cached = Some((previous, now + self.cache_time()));
+            // A DNS server has carried out an update when it answers. The other providers do so later.
+            let moved_at = self.accepted_at.filter(|_| self.route.provider == Provider::Rfc2136).unwrap_or(now);
+            self.cached = Some((previous, moved_at + self.cache_time()));
         }
         (self.own_id, self.reading) = (Some(own_id), Some(reading));
         if is_done || self.duty != Duty::Hold {
