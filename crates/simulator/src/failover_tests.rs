@@ -51,6 +51,22 @@ fn uptime(world: &mut World, span: Duration) -> f64 {
 }
 
 #[test]
+fn resource_that_keeps_crashing_returns_to_a_node_whose_fault_has_passed() {
+    let mut world = cluster(&[Role::Primary, Role::Secondary, Role::Witness]).build(0, TraceLevel::Normal);
+    let mut has_moved = false;
+    for _ in 0..210 {
+        world.run_for(BEAT * 10);
+        has_moved |= world.runs_on(B);
+        let faulty = if has_moved { B } else { A };
+        if world.runs_on(faulty) {
+            world.apply(Fault::ResourceDies(faulty));
+        }
+    }
+    assert!(has_moved && world.runs_on(A));
+    assert_no_overlap(&world);
+}
+
+#[test]
 fn crashes_on_all_nodes_move_the_resource_once_and_later_ones_again() {
     for (seed, third) in (0..).zip([Role::Witness, Role::Secondary]) {
         let mut world = cluster(&[Role::Primary, Role::Secondary, third]).build(seed, TraceLevel::Normal);

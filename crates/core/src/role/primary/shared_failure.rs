@@ -12,6 +12,8 @@ const PROVEN_AFTER: Duration = Duration::from_secs(150);
 /// A resource of which nothing serves tries the other nodes again after this time. A move interrupts nobody then, and
 /// the cause may have been removed there.
 const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
+/// The same time if some of it still runs. That part may be useless alone, and the nodes may have different faults.
+const INTERRUPT_AFTER: Duration = Duration::from_secs(30 * 60);
 
 /// The peers on which the resource failed before it came to this node.
 #[derive(Debug, Default)]
@@ -40,7 +42,8 @@ impl FailedPeers {
     /// Whether a move may help. `has_service`: a move would interrupt something that still serves here.
     pub(super) fn allows_move(&self, now: Instant, has_service: bool, quorum: &Quorum) -> bool {
         let has_untried = quorum.replies().any(|(node, reply)| is_eligible_peer(reply) && !self.nodes.contains(node));
-        self.nodes.is_empty() || (!has_service && (has_untried || now.since(self.reported_at) >= RETRY_AFTER))
+        let pause = if has_service { INTERRUPT_AFTER } else { RETRY_AFTER };
+        self.nodes.is_empty() || (!has_service && has_untried) || now.since(self.reported_at) >= pause
     }
 
     pub(super) fn first(&self) -> Option<&str> {
