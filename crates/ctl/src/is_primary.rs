@@ -30,7 +30,10 @@ pub(crate) fn is_primary(args: &CtlArgs, name: &str) -> Result<u8, ControlError>
         match ask(&path) {
             Ok(answer) => break answer,
             Err(_) if clock::now() < until => crate::sleep(RETRY_INTERVAL),
-            Err(error) => return Err(ControlError::Unreachable { path, why: error.to_string() }),
+            Err(error) => {
+                let why = format!("{error}. If hastmon has another control socket, add --control PATH");
+                return Err(ControlError::Unreachable { path, why });
+            }
         }
     };
     // The jobs of a detached resource belong to the host that still runs it.
