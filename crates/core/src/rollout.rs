@@ -6,6 +6,7 @@ mod ask;
 mod condition;
 pub mod drain;
 pub(crate) mod fault;
+pub mod give_back;
 pub mod guard;
 mod lineage;
 mod lock;
@@ -75,15 +76,22 @@ pub fn plan<'a>(me: &str, previews: &BTreeMap<&'a str, &'a Preview>, absent: &[&
             "{node} would have a different secret than {me}. A secret_file is not copied: update it on each node first"
         )
     }));
+    // Requests go through the local daemon, which must keep the old secret and addresses until the others have changed.
+    let is_last = |node: &str| node == me && own.is_some_and(|own| own.changes_secret || own.changes_addresses);
+    // A node that runs a new part must reload before the others have a quorum, with which they would start it too.
+    let runs_new_part = |node: &str| previews.get(node).is_some_and(|of| of.runs_new_part);
+    if is_last(me) && runs_new_part(me) {
+        faults.insert(format!("a new part runs on {me} already, and could run twice meanwhile. Change the secret or the addresses with one apply, and add it with the next"));
+    }
     if !faults.is_empty() {
         return Err(faults.into_iter().collect());
     }
-    // Requests go through the local daemon, which must keep the old secret and addresses until the others have changed.
-    let is_last = |node: &str| node == me && own.is_some_and(|own| own.changes_secret || own.changes_addresses);
     // New nodes come first because the others count on their votes. Two nodes can grow to three without losing
     // failover only if the primary changes first.
     let mut order: Vec<&str> = previews.keys().copied().collect();
-    order.sort_by_key(|node| (is_last(node), !is_new(node), !previews.get(node).is_some_and(|of| of.is_primary)));
+    order.sort_by_key(|node| {
+        (is_last(node), !is_new(node), !runs_new_part(node), !previews.get(node).is_some_and(|of| of.is_primary))
+    });
     Ok(Plan { stops, order })
 }
 
@@ -110,6 +118,16 @@ mod tests {
             let (other, b) = (standby(), Preview { is_primary: true, changes_secret, ..standby() });
             let all = [("a", &other), ("b", &b), ("c", &other), ("w", &other)].into();
             assert_eq!(plan("b", &all, &[]).unwrap().order, order);
+        }
+    }
+
+    #[test]
+    fn node_that_runs_a_new_part_reloads_before_the_primaries() {
+        for (changes_secret, order) in [(false, Some(["b", "a", "w"].to_vec())), (true, None)] {
+            let other = Preview { is_primary: true, ..standby() };
+            let b = Preview { runs_new_part: true, changes_secret, ..standby() };
+            let all = [("a", &other), ("b", &b), ("w", &other)].into();
+            assert_eq!(plan("b", &all, &[]).ok().map(|plan| plan.order), order);
         }
     }
 

@@ -112,6 +112,9 @@ pub struct Preview {
     pub changes_addresses: bool,
     /// The node is a primary, or would be the first choice for a new resource.
     pub is_primary: bool,
+    /// A part that the change adds runs on this node already.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub runs_new_part: bool,
     /// The resolved configuration is the one in effect.
     pub is_same: bool,
 }

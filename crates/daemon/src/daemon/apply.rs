@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 use self::disk::Disk;
 use self::revision::Revision;
 use self::trial::Trial;
-use super::part_checks::Adoption;
+use super::part_checks::{Adoption, FoundParts};
 use super::{LoopEvent, Shell, reload, seed};
 
 /// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
@@ -118,6 +118,7 @@ impl Validated {
     pub(super) fn answer(self, daemon: &Daemon) {
         let Self { config, report, salt, is_locked, reply } = self;
         let mut preview = daemon.preview(clock::now(), &config, salt);
+        preview.iter_mut().for_each(|preview| preview.runs_new_part = report.preview.runs_new_part);
         if let (Ok(preview), true) = (&mut preview, is_locked) {
             // An `apply` itself stops the resource that it renames.
             preview.rename_obstacles.retain(|_, obstacle| *obstacle != RenameObstacle::Stopped);
@@ -199,7 +200,11 @@ impl Shell {
 
     /// Only the reload of an `apply` takes enabled units over.
     pub(super) fn adoption(&self) -> Adoption {
-        if self.apply.lock.is_held(clock::now()) { Adoption::Now(self.to_loop.clone()) } else { Adoption::Refused }
+        if self.apply.lock.is_held(clock::now()) {
+            Adoption::Now(self.apply.trial.adoption_list(), self.to_loop.clone())
+        } else {
+            Adoption::Refused
+        }
     }
 
     fn disk(&self, daemon: &Daemon) -> Disk {
@@ -223,7 +228,8 @@ impl Shell {
             }
             Ok((config, (report, in_use)))
         };
-        let adoption = if is_apply { Adoption::Planned } else { Adoption::Refused };
+        let found = FoundParts::default();
+        let adoption = if is_apply { Adoption::Planned(Rc::clone(&found)) } else { Adoption::Refused };
         let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter), adoption);
         let lineage = self.apply.revision.lineage();
         let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
@@ -239,6 +245,7 @@ impl Shell {
                         Err(why) if is_apply => return answer(reply, Err(why)),
                         tried => report.warnings.extend(tried.unwrap_or_else(|why| vec![why])),
                     }
+                    report.preview.runs_new_part = !found.borrow().is_empty();
                     let validated = Box::new(Validated { config, report, salt, is_locked, reply });
                     let _ = to_loop.send(LoopEvent::Validated(validated)).await;
                 }

@@ -4,6 +4,7 @@
 
 mod schedule;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -103,7 +104,7 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
         }
         if let Some((target, limit)) = schedule.due(clock::now()) {
             let began = clock::now();
-            let checked = check_parts(&starter, &target, None, limit).await;
+            let checked = check_parts(&starter, &target, None, limit).await.map(|checked| checked.images);
             schedule.on_checked(
                 clock::now(),
                 &target.resource,
@@ -184,9 +185,69 @@ pub(super) enum Adoption {
     /// They are faults, because a reload changes nothing but hastmon.
     Refused,
     /// An `apply` will take them over.
-    Planned,
+    Planned(FoundParts),
     /// They are taken over now, and those that run are reported to the main loop.
-    Now(mpsc::Sender<LoopEvent>),
+    Now(FoundParts, mpsc::Sender<LoopEvent>),
+}
+
+/// Collects the new parts that run already.
+pub(super) type FoundParts = Rc<RefCell<Vec<RunningParts>>>;
+
+/// The parts of one resource that ran before an `apply` added them.
+#[derive(Debug)]
+pub(super) struct RunningParts {
+    target: CheckTarget,
+    pub(super) lease: Duration,
+    start_timeout: Duration,
+}
+
+impl RunningParts {
+    pub(super) fn resource(&self) -> &str {
+        &self.target.resource
+    }
+
+    /// Lets the parts run without hastmon again.
+    pub(super) async fn give_back(self, starter: Rc<Starter>) {
+        let checked = check_parts(&starter, &self.target, Some(check::UNDO), self.start_timeout + CHECK_TIMEOUT).await;
+        match checked.map_err(|error| error.to_string()).and_then(|checked| checked.images) {
+            Ok(_) => log::info!(target: self.resource(), "runs without hastmon again: {}", self.target.exec),
+            Err(why) => self.abandon(&why),
+        }
+    }
+
+    /// Reports that the parts stay stopped.
+    pub(super) fn abandon(&self, why: &str) {
+        let parts = &self.target.exec;
+        log::error!(target: self.resource(), "stays stopped after the undone apply ({why}). Repeat the apply, or enable and start on one host: {parts}");
+    }
+}
+
+impl Adoption {
+    const fn mode(&self) -> &'static str {
+        match self {
+            Self::Refused => check::NEW,
+            Self::Planned(_) => check::ADOPTABLE,
+            Self::Now(..) => check::ADOPT,
+        }
+    }
+
+    /// Records the running parts of `new`, except for those that the `current` configuration has.
+    async fn note(&self, settings: &Resource, new: &CheckTarget, mut running: Vec<Part>, current: &[CheckTarget]) {
+        let (Self::Planned(found) | Self::Now(found, _)) = self else { return };
+        running.retain(|part| current.iter().flat_map(|old| parts_of(&old.exec)).all(|old| old.plain() != part));
+        if running.is_empty() {
+            return;
+        }
+        let target = CheckTarget { exec: Program::Parts(running), ..new.clone() };
+        found.borrow_mut().push(RunningParts { target, lease: settings.lease, start_timeout: settings.start_timeout });
+        if let Self::Now(_, to_loop) = self {
+            let _ = to_loop.send(LoopEvent::Input(Input::FoundRunning(new.resource.clone()))).await;
+        }
+    }
+}
+
+fn parts_of(program: &Program) -> &[Part] {
+    if let Program::Parts(parts) = program { parts } else { &[] }
 }
 
 /// The faults in the new parts of a configuration that is not yet in effect. With such a fault, the daemon would stop
@@ -198,12 +259,14 @@ pub(super) async fn faults_of_new(
     adoption: &Adoption,
 ) -> Vec<String> {
     let is_new = |new: &CheckTarget| current.iter().all(|old| (&old.resource, &old.exec) != (&new.resource, &new.exec));
-    let of_config = config.resources.iter().filter_map(|of| check_target(of, &config.node, of.role_on_start));
     let mut faults = Vec::new();
     let check_all = async {
-        for new in of_config.filter(is_new) {
-            if let Ok(Err(why)) = check_parts(starter, &new, Some(adoption), CHECK_TIMEOUT).await {
-                faults.push(format!("{}: {why}", new.resource));
+        for settings in &config.resources {
+            let target = check_target(settings, &config.node, settings.role_on_start);
+            let Some(new) = target.filter(is_new) else { continue };
+            if let Ok(checked) = check_parts(starter, &new, Some(adoption.mode()), CHECK_TIMEOUT).await {
+                faults.extend(checked.images.err().map(|why| format!("{}: {why}", new.resource)));
+                adoption.note(settings, &new, checked.running, current).await;
             }
         }
     };
@@ -213,41 +276,43 @@ pub(super) async fn faults_of_new(
     faults
 }
 
-/// Checks the parts of one resource, and returns their images. The inner error lists why they cannot work.
+/// The result of one check.
+struct Checked {
+    /// The images of the parts, or why the parts cannot work.
+    images: Result<Vec<String>, String>,
+    /// The parts that ran without hastmon.
+    running: Vec<Part>,
+}
+
+/// Checks the parts of one resource. `mode` is one of the words of [`check`].
 ///
 /// # Errors
 /// Fails if the check itself could not be run.
 async fn check_parts(
     starter: &Starter,
     target: &CheckTarget,
-    adoption: Option<&Adoption>,
+    mode: Option<&str>,
     limit: Duration,
-) -> io::Result<Result<Vec<String>, String>> {
+) -> io::Result<Checked> {
     let CheckTarget { resource, exec, node, role } = target;
     let reason = "hastmon looks whether its parts could work on this node";
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
-    command.args([CHECK, resource]).args(adoption.map(|adoption| match adoption {
-        Adoption::Refused => check::NEW,
-        Adoption::Planned => check::ADOPTABLE,
-        Adoption::Now(_) => check::ADOPT,
-    }));
+    command.args([CHECK, resource]).args(mode);
     let Some(output) = run(starter, command, limit).await? else {
-        let seconds = limit.as_secs();
-        return Ok(Err(format!("the check of the parts has not finished after {seconds}s: does a disk hang?")));
+        let why = format!("the check of the parts has not finished after {}s: does a disk hang?", limit.as_secs());
+        return Ok(Checked { images: Err(why), running: Vec::new() });
     };
-    let lines = printable::lines(&output.stdout);
+    let mut lines = printable::lines(&output.stdout);
+    let index = |line: &String| line.strip_prefix(check::RUNNING)?.parse::<usize>().ok();
+    let running = lines.iter().filter_map(|line| Some(parts_of(exec).get(index(line)?)?.plain().clone())).collect();
+    lines.retain(|line| index(line).is_none());
     let printed = lines.join("; ");
-    match output.status.code() {
-        Some(0) => Ok(Ok(lines.iter().filter_map(|line| line.strip_prefix(IMAGE)).map(str::to_owned).collect())),
-        Some(code) if code == i32::from(check::FOUND_RUNNING) => {
-            if let Some(Adoption::Now(to_loop)) = adoption {
-                let _ = to_loop.send(LoopEvent::Input(Input::FoundRunning(resource.clone()))).await;
-            }
-            Ok(Ok(Vec::new()))
-        }
-        Some(1) if !printed.is_empty() => Ok(Err(printed)),
-        _ => Err(io::Error::other(format!("{}: {printed}", output.status))),
-    }
+    let images = match output.status.code() {
+        Some(0) => Ok(lines.iter().filter_map(|line| line.strip_prefix(IMAGE)).map(str::to_owned).collect()),
+        Some(1) if !printed.is_empty() => Err(printed),
+        _ => return Err(io::Error::other(format!("{}: {printed}", output.status))),
+    };
+    Ok(Checked { images, running })
 }
 
 /// Runs a check and returns its output; `None` if it timed out and was killed.

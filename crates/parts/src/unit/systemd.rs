@@ -178,6 +178,13 @@ impl Part for Systemd {
         if self.runs_unmanaged() { self.start() } else { Ok(()) }
     }
 
+    /// Starts the unit without its guard, which the upkeep may remove at any moment.
+    fn undo_adoption(&self) -> Result<(), String> {
+        Part::give_back(self)?;
+        let output = self.systemctl(&["start"], &[full_name(&self.name)?.as_str()], None)?;
+        if output.status.success() { Ok(()) } else { Err(format!("systemctl start failed: {}", output.first_line())) }
+    }
+
     fn check_adoptable(&self) -> Result<(), String> {
         if boot::is_enabled(&self.check_usable()?.unit) { Ok(()) } else { self.check() }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hastmon_core::config::Config;
 use hastmon_core::node::Daemon;
 use hastmon_core::rollout::guard::Guard;
-use hastmon_core::rollout::{Order, Terms};
+use hastmon_core::rollout::{Order, Phase, Terms};
 use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::call::{Call, CallError, Caller, Relay, checked, json_of, with_json};
 use hastmon_host::cluster::trial::{self, TERMS, TIMEOUT};
@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 
 use self::journal::Sets;
 use super::disk::Disk;
+use crate::daemon::part_checks::FoundParts;
 use crate::daemon::{LoopEvent, Shell};
 
 /// The operator's name in the requests of an undo.
@@ -35,6 +36,8 @@ const BY: &str = "undo";
 pub(in crate::daemon) struct Trial {
     pub(super) guard: RefCell<Guard>,
     sets: RefCell<Sets>,
+    /// The running parts that the trial has taken over. They go back to the host after an undo.
+    adopted: FoundParts,
     /// Keeps the writes in the order of their decisions.
     disk: Mutex<()>,
     changed: Notify,
@@ -67,6 +70,12 @@ impl Trial {
         self.guard.borrow().record().phase.is_open()
     }
 
+    /// The list for the parts that a reload adopts now. Only that of a trial is kept.
+    pub(super) fn adoption_list(&self) -> FoundParts {
+        let is_trying = self.guard.borrow().record().phase == Phase::Trying;
+        if is_trying { Rc::clone(&self.adopted) } else { FoundParts::default() }
+    }
+
     pub(super) fn on_reloaded(&self, files: &Snapshot) {
         let sets = self.sets.borrow();
         self.guard.borrow_mut().on_reloaded(*files == sets.old, *files == sets.new);
@@ -96,6 +105,7 @@ impl Trial {
         let is_new = self.guard.borrow_mut().begin(clock::now(), terms, self.sets.borrow().new == new)?;
         if is_new {
             self.sets.replace(Sets { old: disk.in_effect.clone(), new });
+            self.adopted.borrow_mut().clear();
             self.changed.notify_one();
         }
         self.store(
@@ -114,6 +124,7 @@ impl Trial {
     /// Writes files without a trial, which ends any that is open.
     pub(super) async fn overwrite(&self, disk: Disk, new: Snapshot) -> Result<List, String> {
         self.guard.borrow_mut().give_way();
+        self.adopted.borrow_mut().clear();
         self.store(&disk, move |saved, disk, _| saved.and_then(|()| disk.write(&new))).await.map(|()| List::new())
     }
 }
@@ -123,7 +134,8 @@ impl Shell {
     pub(in crate::daemon) fn guard_trials(&self, daemon: &Daemon) {
         let (trial, nodes) = (Rc::clone(&self.apply.trial), Nodes(self.to_loop.clone()));
         let disk = Disk { in_effect: Snapshot::default(), ..self.disk(daemon) };
-        spawn_local(undo::Watcher { trial, nodes, disk, me: daemon.own_name().into() }.run());
+        let starter = Rc::clone(&self.starter);
+        spawn_local(undo::Watcher { trial, nodes, disk, starter, me: daemon.own_name().into() }.run());
     }
 
     /// Handles an order.
@@ -141,6 +153,7 @@ impl Shell {
             _ => Vec::new(),
         };
         let mut standing = self.apply.trial.guard.borrow().standing(daemon.conditions(clock::now()));
+        standing.is_stopping = standing.phase == Phase::Undone && daemon.guarded_units(clock::now()).is_changing;
         let mut pings = JoinSet::new();
         let is_peer = |node: &String| daemon.resources().iter().any(|of| of.settings().nodes.contains(node));
         for node in std::collections::BTreeSet::from_iter(others).into_iter().filter(is_peer) {

@@ -13,8 +13,10 @@ pub const NEW: &str = "new";
 pub const ADOPTABLE: &str = "adoptable";
 /// Like [`ADOPTABLE`], and takes the parts over if they have no faults.
 pub const ADOPT: &str = "adopt";
-/// The exit code of a successful [`ADOPT`] if a part was running already.
-pub const FOUND_RUNNING: u8 = 3;
+/// Checks nothing, and reverses [`ADOPT`] for parts that were running.
+pub const UNDO: &str = "undo-adoption";
+/// Begins a line of [`ADOPTABLE`] or [`ADOPT`] with the index of a part that was running already.
+pub const RUNNING: &str = "running ";
 
 /// Prints the faults. `args` are the resource's name, and one of the words above or none.
 pub(super) fn run(parts: &[Part], args: &[String], mark: &DetachMark) -> ExitCode {
@@ -29,6 +31,10 @@ pub(super) fn run(parts: &[Part], args: &[String], mark: &DetachMark) -> ExitCod
 
 fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<ExitCode, String> {
     let named = named(parts, "", resource).map_err(|why| format!("{}: {why}", resource.concat()))?;
+    if mode == Some(UNDO) {
+        let failed: Vec<_> = named.iter().filter_map(|named| named.tell(named.part.undo_adoption()).err()).collect();
+        return if failed.is_empty() { Ok(ExitCode::SUCCESS) } else { Err(failed.join("\n")) };
+    }
     let mut found = match mode {
         Some(NEW) => faults(parts, &named),
         Some(_) => faults_by(parts, &named, |part| part.check_adoptable()),
@@ -45,10 +51,12 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
         let images = named.iter().flat_map(|named| named.part.images());
         images.for_each(|(service, version)| println!("{IMAGE}{service}={version}"));
     }
-    if mode != Some(ADOPT) {
-        return Ok(ExitCode::SUCCESS);
+    if matches!(mode, Some(ADOPTABLE | ADOPT)) {
+        let running = named.iter().enumerate().filter(|(_, named)| named.part.runs_unmanaged());
+        running.for_each(|(at, _)| println!("{RUNNING}{at}"));
     }
-    let is_running = named.iter().any(|named| named.part.runs_unmanaged());
-    named.iter().try_for_each(|named| named.tell(named.part.adopt()))?;
-    Ok(if is_running { ExitCode::from(FOUND_RUNNING) } else { ExitCode::SUCCESS })
+    if mode == Some(ADOPT) {
+        named.iter().try_for_each(|named| named.tell(named.part.adopt()))?;
+    }
+    Ok(ExitCode::SUCCESS)
 }

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use hastmon_core::event::Event;
 use hastmon_core::rollout::guard::Act;
-use hastmon_core::rollout::{Order, Phase, Report, Standing, Standings, Step};
+use hastmon_core::rollout::{Order, Phase, Report, Standing, Standings, Step, give_back};
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_host::cluster::apply::request;
 use hastmon_host::cluster::call::{CallError, json_of};
 use hastmon_host::cluster::trial::{self, TIMEOUT};
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::os::clock;
+use hastmon_host::os::realtime::Starter;
+use hastmon_host::os::task::spawn_local;
 use hastmon_host::script::printable;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -20,16 +22,20 @@ use super::journal::Sets;
 use super::{BY, Nodes, Trial};
 use crate::daemon::LoopEvent;
 use crate::daemon::apply::disk::Disk;
+use crate::daemon::part_checks::RunningParts;
 
 /// The time for a request that reads files and checks parts.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause after a failed action, each of which leaves a line in the history.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Adopted parts are not started later than this after an undo, because the operator may have started them elsewhere.
+const GIVE_BACK_TIME: Duration = Duration::from_secs(300);
 
 pub(super) struct Watcher {
     pub(super) trial: Rc<Trial>,
     pub(super) nodes: Nodes,
     pub(super) disk: Disk,
+    pub(super) starter: Rc<Starter>,
     pub(super) me: String,
 }
 
@@ -37,6 +43,9 @@ impl Watcher {
     pub(super) async fn run(self) {
         let (guard, mut was_undoing, mut last_error) = (&self.trial.guard, false, String::new());
         loop {
+            if guard.borrow().is_stored() {
+                self.give_back_adopted().await;
+            }
             if !self.trial.is_open() && guard.borrow().is_stored() {
                 self.trial.sets.replace(Sets::default());
                 last_error.clear();
@@ -57,6 +66,30 @@ impl Watcher {
                 last_error = why;
             }
             sleep(pause).await;
+        }
+    }
+
+    /// After an undo, starts the adopted parts without hastmon, once no other node can run them.
+    async fn give_back_adopted(&self) {
+        let (guard, adopted, began) = (&self.trial.guard, &self.trial.adopted, clock::now());
+        let mut unsafe_at = began;
+        while guard.borrow().record().phase == Phase::Undone && !adopted.borrow().is_empty() {
+            let all = self.ask_all(&Order::Look).await;
+            let (terms, now) = (guard.borrow().record().terms.clone(), clock::now());
+            let delay = |parts: &RunningParts| give_back::delay(&terms, &all, parts.resource(), parts.lease);
+            for parts in adopted.take() {
+                match delay(&parts) {
+                    Some(delay) if now.since(unsafe_at) >= delay => {
+                        spawn_local(parts.give_back(Rc::clone(&self.starter)));
+                    }
+                    None if now.since(began) >= GIVE_BACK_TIME => parts.abandon("another node may still run it"),
+                    _ => adopted.borrow_mut().push(parts),
+                }
+            }
+            if adopted.borrow().iter().any(|parts| delay(parts).is_none()) {
+                unsafe_at = now;
+            }
+            sleep(terms.poll_interval()).await;
         }
     }
 
