@@ -170,6 +170,15 @@ pub trait Part: Sync {
         self.check()
     }
 
+    /// Reverses the adoption of a part that was running: it runs again without hastmon, also after a boot.
+    ///
+    /// # Errors
+    /// If it does not start.
+    fn undo_adoption(&self) -> Result<(), String> {
+        self.start()?;
+        self.give_back().map(drop)
+    }
+
     /// Whether the part runs although no resource controls it.
     fn runs_unmanaged(&self) -> bool {
         false
