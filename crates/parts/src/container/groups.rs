@@ -17,9 +17,9 @@ pub(super) fn is_id(text: &str) -> bool {
     text.len() == ID_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The container in a group with this name. Podman's monitor is spared, because it cleans up after the container.
+/// The container in a group with this name. Podman's monitor and the service of its health check are no part of it.
 fn id_in(name: &str) -> Option<&str> {
-    name.split(['-', '.']).find(|word| is_id(word)).filter(|_| !name.contains("conmon"))
+    name.split(['-', '.']).find(|word| is_id(word)).filter(|_| !name.contains("conmon") && !name.ends_with(".service"))
 }
 
 /// The groups of those containers that have processes. A group that cannot be read counts too.
@@ -70,7 +70,7 @@ mod tests {
         for name in ["ID", "docker-ID.scope", "libpod-ID.scope", "libpod-ID"] {
             assert_eq!(id_in(&name.replace("ID", &id)), Some(id.as_str()));
         }
-        for name in ["libpod-conmon-ID.scope", "machine-libpod_pod_ID.slice", "docker.service"] {
+        for name in ["libpod-conmon-ID.scope", "machine-libpod_pod_ID.slice", "ID-1f.service"] {
             assert_eq!(id_in(&name.replace("ID", &id)), None);
         }
     }
