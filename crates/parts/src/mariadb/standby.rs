@@ -29,7 +29,8 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
             if let Err(why) = apply_relay_log(instance, session) {
                 eprintln!("the relay log does not fit the data from outside hastmon: {why}");
             }
-            session.run("STOP SLAVE; RESET SLAVE ALL")?;
+            // The new history would make the whole relay log look unapplied. Only a server with a source removes it.
+            session.run("STOP SLAVE; CHANGE MASTER TO MASTER_HOST = 'localhost'; RESET SLAVE ALL")?;
             let is_used = risks::sign_of_use(session)?.is_some();
             set_history(
                 session,

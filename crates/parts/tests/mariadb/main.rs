@@ -284,9 +284,15 @@ fn backups_and_restores_by_hand_do_no_harm() {
     cluster.promote(B);
     assert!(!dump.wait().unwrap().success());
 
+    cluster.join(A);
+    cluster.nodes[B].sql(ORDER);
+    cluster.catch_up(A);
+    cluster.nodes[A].end_helper();
+    cluster.nodes[A].shell("kill $(cat pid); while [ -e pid ]; do sleep 0.2; done");
     cluster.nodes[A].shell("cp -a backup/. data");
     cluster.nodes[A].is_on = true;
     cluster.until(A, |node| node.report.refused == Some(Refusal::Unrelated));
+    assert_eq!(orders(&cluster.nodes[A]).len(), 0);
 }
 
 #[test]
