@@ -230,7 +230,7 @@ impl Supervisor {
                     " {me} was in sync at their last contact: writes are missing only if {peer} has served alone since."
                 )
             }
-            Some(_) => " Replication is asynchronous, so the last writes may be missing.".into(),
+            Some(_) => format!(" The last writes may be missing, and so are all that {peer} has taken alone."),
         };
         let files = if self.program().has_files() { " The last changes of files may be missing." } else { "" };
         // A peer that has outlasted this node may have a durable casting vote (A8).
