@@ -16,3 +16,31 @@ fn special_files_keep_their_attributes_and_a_standby_keeps_free_inodes() {
     pair.says(B, "is full");
     assert_ne!(sh("stat -fc %d b"), "0");
 }
+
+#[test]
+fn deleted_files_make_way_before_the_disk_is_full() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a b; mount -t tmpfs -o size=20m none b; head -c 5M /dev/urandom >a/video; touch a/other");
+    let mut pair = Pair::running();
+    pair.converge();
+    sh("rm a/video");
+    pair.converge();
+    sh("test -s b/.hastmon/app/deleted/*/video; head -c 14600K /dev/zero >b/database.local");
+    pair.wait(|_| sh("ls b/.hastmon/app/deleted").is_empty());
+}
+
+#[test]
+fn empty_lock_file_is_copied_while_it_is_truncated() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; touch a/lock");
+    let mut locker = crate::background("true >a/lock; sleep .01");
+    let mut pair = Pair::running();
+    pair.wait(|_| crate::exists("b/lock"));
+    assert!(!format!("{:?}", pair.reports).contains("never holds still"));
+    sh("touch stop");
+    locker.wait().unwrap();
+}

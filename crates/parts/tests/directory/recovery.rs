@@ -60,3 +60,55 @@ fn last_pass_reports_a_failed_disk() {
     assert_eq!(pair.reports[A].disk, Some(DiskFault::Unwritable));
     assert_eq!(sh("cat b/f"), "1");
 }
+
+#[test]
+fn rolled_back_primary_erases_no_newer_file() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; echo newest | tee a/restored a/edited a/lost a/same");
+    let mut pair = Pair::running();
+    pair.converge();
+    pair.demote(A);
+    pair.copies[A] = None;
+    sh("echo old >a/restored; touch -d yesterday a/restored; echo edit >a/edited; rm a/lost");
+    pair.boot(A);
+    pair.promote(A);
+    pair.follow(B, Rebuild::IfNeeded);
+    pair.converge();
+    pair.says(B, "replica recover");
+    assert_eq!(sh("cd b.state/trees/app/set-aside/*; grep -r ."), "restored:newest");
+    assert_eq!(sh("cd b.state/trees/app/deleted/*; grep . *"), "edited:newest\nlost:newest");
+}
+
+#[test]
+fn write_in_place_is_noted_before_it_settles() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; echo 1 >a/f");
+    let mut pair = Pair::running();
+    let marks = || sh("grep Changed a.state/index | wc -l");
+    let (before, file) = (marks(), std::fs::File::options().write(true).open("a/f").unwrap());
+    pair.wait(|_| {
+        std::os::unix::fs::FileExt::write_all_at(&file, b"2", 0).unwrap();
+        marks() != before
+    });
+    pair.converge();
+}
+
+#[test]
+fn writes_into_a_replaced_tree_stay_and_are_reported_after_a_move() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; echo 1 >a/f");
+    let mut pair = Pair::running();
+    pair.converge();
+    sh("mv a old; mkdir a; echo late >a/upload");
+    pair.says(A, "was replaced");
+    pair.hand_over(A);
+    pair.follow(A, Rebuild::IfNeeded);
+    pair.says(A, "written there since stays on a");
+    assert_eq!(sh("cat a/upload; ls b"), "late\nf");
+}

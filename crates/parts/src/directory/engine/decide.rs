@@ -44,6 +44,8 @@ pub(super) struct Record {
     pub(super) offset: u64,
     /// Like `offset`, but it also waits for files that are reported as locked or restless.
     pub(super) whole: u64,
+    /// The last offset at which a writer adopted changes that it had not watched. They may be those of a restored disk.
+    pub(super) adopted: u64,
     /// The ID of the newest branch from which the copy may have files.
     pub(super) source: Option<u64>,
     pub(super) is_writer: bool,
@@ -167,7 +169,12 @@ impl Record {
         self.partial.retain(|tree| self.identities.contains_key(tree));
         self.partial.extend(primary.identities.keys().filter(|tree| !self.identities.contains_key(*tree)).cloned());
         (self.family, self.first_checksum) = (primary.family, primary.first_checksum);
-        (self.is_writer, self.source) = (false, primary.source);
+        (self.is_writer, self.source, self.adopted) = (false, primary.source, primary.adopted);
+    }
+
+    /// Whether a standby's file may be newer than the version that replaces it.
+    pub(super) const fn may_roll_back(&self, local: &Entry) -> bool {
+        self.whole < self.adopted && local.offset < self.adopted
     }
 
     /// Records that the changes of `primary` up to `offset` are on disk.

@@ -3,7 +3,7 @@
 mod identity;
 mod report;
 
-use std::io;
+use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Condvar, Mutex};
@@ -196,6 +196,9 @@ impl Driver {
         let asked = order.evidence.files.full_pass.filter(|number| Some(*number) != self.answers.full_pass);
         if let Some(number) = asked.filter(|number| self.pass.is_none_or(|pass| pass.number != *number)) {
             self.pass = Some(PassRequest { number, is_last: !order.is_serving });
+            if let Some(fault) = self.fault.as_ref().filter(|_| !order.is_serving && store.record.is_writer) {
+                let _ = writeln!(io::stderr(), "{fault}, so whatever was written there since stays on this host");
+            }
             self.scanner.restart();
         }
         // Later changes are those of the starting service.

@@ -243,7 +243,12 @@ impl Follower {
         };
         let mut keys = self.backlog.take(lane, most, now());
         keys.sort();
-        keys.into_iter().map(|key| Ask { has: store.index.present(&key).map(version), key }).collect()
+        let is_empty = |key: &Key| {
+            lane == Lane::Busy && store.access().stat(key).is_ok_and(|own| own.is_none_or(|own| own.size() == 0))
+        };
+        keys.into_iter()
+            .map(|key| Ask { has: store.index.present(&key).map(version), is_empty: is_empty(&key), key })
+            .collect()
     }
 
     /// Returns whether further removals are due.

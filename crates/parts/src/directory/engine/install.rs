@@ -182,12 +182,15 @@ impl<'a> Installer<'a> {
                 self.remove(key)?;
                 dir.file().sync_all()?;
             }
-            Some(old) if may_be_unique(&old, Some(version)) => {
+            Some(old) if may_be_unique(&old, Some(version)) || self.store.record.may_roll_back(&old) => {
                 let stat = dir.stat(name)?.ok_or_else(changed_meanwhile)?;
                 if stat.size() != new.size()
                     || fingerprint(&dir, name, &stat)? != fingerprint(&staged.dir, &staged.name, &new)?
                 {
-                    let place = self.place_for(Shelf::SetAside, key)?;
+                    // An ordinary edit between `stop` and `start` needs no operator.
+                    let [own, theirs] = [stat, new].map(|it| (it.0.stx_mtime.tv_sec, it.0.stx_mtime.tv_nsec));
+                    let is_reported = own > theirs || may_be_unique(&old, Some(version));
+                    let place = self.place_for(if is_reported { Shelf::SetAside } else { Shelf::Deleted }, key)?;
                     // With a link, the name in the tree exists all the time.
                     dir.link(name, &place, name).or_else(|_| dir.rename(name, &place, name))?;
                     place.file().sync_all()?;

@@ -26,6 +26,8 @@ struct Pending {
     due: Duration,
     /// When the file was created, if it has not been examined since.
     created: Option<Duration>,
+    /// [`Notifier::take_written`] has returned the name.
+    is_noted: bool,
 }
 
 #[derive(Default)]
@@ -109,8 +111,8 @@ impl Notifier {
     fn note(&mut self, key: Key, flags: ReadFlags, time: Duration) {
         // A journal comes and goes with each transaction.
         let is_journal = key.database().is_some();
-        let new = Pending { cause: Cause::default(), due: time + SETTLE_TIME, created: None };
-        let Pending { cause, due, created } = self.pending.entry(key).or_insert(new);
+        let new = Pending { cause: Cause::default(), due: time + SETTLE_TIME, created: None, is_noted: false };
+        let Pending { cause, due, created, .. } = self.pending.entry(key).or_insert(new);
         cause.was_open |= flags.contains(ReadFlags::CLOSE_WRITE);
         if flags.contains(ReadFlags::CREATE) && !is_journal {
             created.get_or_insert(time);
@@ -131,6 +133,16 @@ impl Notifier {
             self.pending.iter().filter(|(_, it)| it.due <= time).map(|(key, it)| (key.clone(), it.cause)).collect();
         self.pending.retain(|_, it| it.due > time);
         due
+    }
+
+    /// The names that were written to and are still waiting, each of them once.
+    pub(super) fn take_written(&mut self) -> Vec<Key> {
+        let mut written = Vec::new();
+        for (key, pending) in self.pending.iter_mut().filter(|(_, it)| it.cause.is_written && !it.is_noted) {
+            pending.is_noted = true;
+            written.push(key.clone());
+        }
+        written
     }
 
     pub(super) fn next_due(&self) -> Option<Duration> {

@@ -179,6 +179,7 @@ impl Scanner {
             // The store has recorded any error.
             let _ = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
         }
+        self.notifier.take_written().into_iter().for_each(|key| store.note_write(key));
         self.arrivals.left.append(&mut self.notifier.arrivals);
         self.arrivals.left.append(&mut store.new_roots);
     }

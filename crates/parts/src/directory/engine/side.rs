@@ -23,7 +23,7 @@ use super::meta::Meta;
 use super::roots::{Access, Root, open_path};
 use super::time_of_day;
 use crate::directory::exclude::PRIVATE_NAME;
-use crate::kept::bound::{self, Disk, Facts, Rank};
+use crate::kept::bound::{self, Disk, Facts, Limit, Rank};
 use crate::kept::size_of;
 use crate::program::now;
 
@@ -173,10 +173,14 @@ impl Inventory {
             let Some(dir) = if_present(side.enter(shelf.name(), false))? else { continue };
             let (path, mut all, mut facts) = (side.path.join(shelf.name()), batches(&dir)?, Vec::new());
             all.retain(|(name, _)| has_files(&dir, name.as_bytes(), 0));
+            let found = fstatvfs(&dir)?;
+            let [size, free] = [found.f_blocks, found.f_bavail].map(|blocks| blocks.saturating_mul(found.f_frsize));
+            let disk = Disk { size, free };
+            let needs_sizes = shelf == Shelf::Deleted && crowds(disk, u64::MAX);
             for (name, age) in &all {
                 let start = now();
                 let size = match earlier.sizes.get(&path.join(name)) {
-                    Some(known) if start < known.1 => *known,
+                    Some(known) if start < known.1 && !needs_sizes => *known,
                     _ => (
                         size_of(&dir.path(name.as_bytes())),
                         start + now().saturating_sub(start) * MEASURE_PAUSE_FACTOR,
@@ -185,12 +189,15 @@ impl Inventory {
                 self.sizes.insert(path.join(name), size);
                 facts.push(Facts { rank: Rank::MaybeUnique, bytes: size.0, age: *age });
             }
-            let found = fstatvfs(&dir)?;
-            let [size, free] = [found.f_blocks, found.f_bavail].map(|blocks| blocks.saturating_mul(found.f_frsize));
-            let removal = next_removal(shelf, &facts, Disk { size, free }, root.tree.options.keep, is_full);
+            let removal = next_removal(shelf, &facts, disk, root.tree.options.keep, is_full);
             if let Some(((name, _), why)) = removal.and_then(|(index, why)| Some((all.get(index)?, why))) {
                 std::fs::remove_dir_all(dir.path(name.as_bytes()))?;
-                let _ = writeln!(io::stderr(), "removed the kept files {}, because {why}", path.join(name).display());
+                // This output is logged as a warning, and expiry is routine.
+                if why != Limit::Age {
+                    let why = if why == Limit::Space { "the disk is almost full" } else { "too many are kept" };
+                    let _ =
+                        writeln!(io::stderr(), "removed the kept files {}, because {why}", path.join(name).display());
+                }
             }
             if !facts.is_empty() {
                 let what = format!("{} files of {}", shelf.name(), root.tree.path.display());
@@ -202,22 +209,21 @@ impl Inventory {
     }
 }
 
+/// Whether deleted files of this size must go at once, to leave room for a database on the same disk.
+fn crowds(disk: Disk, bytes: u64) -> bool {
+    bound::next_removal(&[Facts { rank: Rank::MaybeUnique, bytes, age: Duration::ZERO }], disk, 0).is_some()
+}
+
 /// The batch to remove, and why. Set-aside files may exist nowhere else, so only their number is limited.
-fn next_removal(
-    shelf: Shelf,
-    batches: &[Facts],
-    disk: Disk,
-    keep: Duration,
-    is_full: bool,
-) -> Option<(usize, &'static str)> {
+fn next_removal(shelf: Shelf, batches: &[Facts], disk: Disk, keep: Duration, is_full: bool) -> Option<(usize, Limit)> {
     let oldest = batches.first()?.age;
+    let bytes = batches.iter().fold(0_u64, |sum, batch| sum.saturating_add(batch.bytes));
     match shelf {
-        Shelf::SetAside | Shelf::Replaced => {
-            bound::next_removal(batches, Disk::default(), 0).map(|(index, _)| (index, "too many are kept"))
-        }
-        Shelf::Deleted if oldest > keep + keep / BATCHES => Some((0, "they have expired")),
+        Shelf::SetAside | Shelf::Replaced => bound::next_removal(batches, Disk::default(), 0),
+        Shelf::Deleted if oldest > keep + keep / BATCHES => Some((0, Limit::Age)),
+        Shelf::Deleted if crowds(disk, bytes) => Some((0, Limit::Space)),
         Shelf::Deleted if is_full || (oldest > keep / BATCHES + GRACE_TIME && !bound::leaves_reserve(disk, 0)) => {
-            Some((0, "the disk is almost full"))
+            Some((0, Limit::Space))
         }
         Shelf::Deleted => None,
     }

@@ -66,6 +66,17 @@ impl Opened {
         Ok(Stat::of(&self.file)?.stamp() == self.before.stamp())
     }
 
+    /// A lock file is truncated all the time. Unlike a file that is being rewritten, it never gets any content.
+    fn stays_empty(&self) -> bool {
+        /// One look every two milliseconds.
+        const LOOKS: u32 = 100;
+        self.before.size() == 0
+            && (0..LOOKS).all(|_| {
+                sleep(SETTLE_TIME / LOOKS);
+                Stat::of(&self.file).is_ok_and(|stat| stat.size() == 0)
+            })
+    }
+
     /// A log changes all the time, but a copy is valid if the file still begins with it.
     const fn may_have_grown(&self) -> bool {
         !self.is_database && self.before.size() > 0
@@ -209,6 +220,7 @@ impl<'a> Source<'a> {
         Ok(match self.read_whole(&opened, &layout)? {
             true => Answer::Found(label, meta, Body::Inline(layout)),
             false if self.lane == Lane::Quick => Answer::Deferred(Lane::Busy),
+            false if ask.is_empty && opened.stays_empty() => Answer::Found(label, meta, Body::Inline(layout)),
             false => Answer::Failed(Trouble::Restless),
         })
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 pub(super) use self::examine::{Cause, observe};
 use super::backlog::{PATIENCE, Trouble};
-use super::decide::Record;
-use super::index::{Entry, Index, State, Version, mix};
+use super::decide::{Record, intact_until};
+use super::index::{Entry, Index, Kind, State, Version, mix};
 use super::key::Key;
 use super::log::{Line, Log};
 use super::roots::{Access, Roots};
@@ -154,6 +154,19 @@ impl Store {
         }
     }
 
+    /// Marks a file as changed on disk only, until it gets its next version. A power loss can keep the data of a write
+    /// in place and lose the file's times, and no scan would find that.
+    pub(super) fn note_write(&mut self, key: Key) {
+        let database = key.database().filter(|it| key.bytes().ends_with(b"-wal") && self.index.is(it, Kind::Database));
+        let key = database.unwrap_or(key);
+        if self.is_recording
+            && let Some(entry) = self.index.present(&key)
+        {
+            self.log.append(&Line::of(key, Some(Entry { state: State::Changed, ..entry })));
+            self.saved = None;
+        }
+    }
+
     /// Records a change of the writer, for the standbys to fetch.
     fn publish(&mut self, key: &Key, entry: Option<Entry>) {
         let offset = self.record.offset + 1;
@@ -181,6 +194,11 @@ impl Store {
     /// Turns all local changes into versions.
     pub(super) fn adopt(&mut self) {
         let offset = self.record.offset;
+        if intact_until(&self.index) != u64::MAX {
+            self.record.adopted = offset + 1;
+            // The standbys get the record when they connect again.
+            self.feeds.clear();
+        }
         self.revise(
             &|entry| entry.state != State::Clean || entry.offset > offset,
             &mut |store, key, entry| match entry.state {

@@ -86,6 +86,9 @@ pub(super) struct Ask {
     pub(super) key: Key,
     /// The version of the standby's file, which is the default if that is not clean. `None` without a file.
     pub(super) has: Option<Version>,
+    /// The standby has no content under this name. Set only for busy files.
+    #[serde(default)]
+    pub(super) is_empty: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -72,8 +72,8 @@ impl Driver {
         } else if let Some(fault) = fault {
             report.refused = Some(Refusal::OnlyCopy(Act::DropDamaged));
             report.detail = Some(format!(
-                "{fault}, so that directory is not copied. Put the files back. To go on with what is there now, run on {node}: \
-                 hastmonctl replica confirm {resource}"
+                "{fault}, so that directory is not copied. Whatever was written there since stays on {node}, also in a \
+                 move. Put the files back. To go on with what is there now, run on {node}: hastmonctl replica confirm {resource}"
             ));
             if !order.is_serving {
                 report.state = CopyState::Failed;
