@@ -172,6 +172,7 @@ fn find_risks(line: &Line, session: &mut Session, extras: &mut Extras) -> Result
         extras.databases = databases;
     }
     extras.risks.insert("accounts", risks::unsafe_accounts(session)?);
+    extras.risks.insert("sources", risks::outside_sources(session)?);
     // Without a replica, each round would leave another waiting commit behind.
     let status = session.variables("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master%'")?;
     if status.is_on("Rpl_semi_sync_master_status") && status.number("Rpl_semi_sync_master_clients") == 0 {

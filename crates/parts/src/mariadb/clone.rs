@@ -133,6 +133,7 @@ pub(super) fn fetch(
 ) -> Result<(), String> {
     let line = &instance.line;
     let settings = launch::check(line)?;
+    launch::check_movable(line)?;
     line.account()?.create_directory(&line.data)?;
     let socket = channel.connect(primary, SERVICE).map_err(|error| error.to_string())?.socket;
     let mut input = BufReader::new(&socket);

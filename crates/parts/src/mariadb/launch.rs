@@ -17,6 +17,7 @@ use super::settings::{Line, Settings};
 use super::{risks, unit};
 use crate::files::{self, Replace, replace_file};
 use crate::job::Job;
+use crate::postgresql::mounts::is_mount_point;
 use crate::program::{run, sleep};
 
 /// The limit of open files in MariaDB's own unit.
@@ -48,6 +49,9 @@ pub(super) fn check(line: &Line) -> Result<Settings, String> {
     {
         return Err(format!("{shown} is neither empty nor a data directory of MariaDB: correct the path"));
     }
+    if record.is_none() {
+        check_movable(line)?;
+    }
     if record.is_none() && process.is_some() {
         let mut session = line.log_in(settings.socket(), TIMEOUT)?;
         risks::unsafe_tables(&mut session)?.map_or(Ok(()), Err)?;
@@ -59,6 +63,24 @@ pub(super) fn check(line: &Line) -> Result<Settings, String> {
         test_options(line, &settings)?.map_or(Ok(()), Err)?;
     }
     Ok(settings)
+}
+
+/// Fails if a clone could set only a part of the data aside.
+pub(super) fn check_movable(line: &Line) -> Result<(), String> {
+    let obstacle = line.act(|data| {
+        let paths = data_entries(data)?.into_iter().map(|name| data.join(name));
+        for path in paths.filter(|path| path.is_dir() && !path.is_symlink()) {
+            let shown = path.display();
+            if is_mount_point(&path.canonicalize()?) {
+                return Ok(Some(format!("the mount point {shown}: move its files to the disk of the data directory")));
+            }
+            if rustix::fs::access(&path, rustix::fs::Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
+                return Ok(Some(format!("{shown}: move it elsewhere, or let the user {} write there", line.user())));
+            }
+        }
+        Ok(None)
+    })?;
+    obstacle.map_or(Ok(()), |what| Err(format!("a clone cannot replace {what}")))
 }
 
 /// The server's complaint about its options, if any. The test reads no data.

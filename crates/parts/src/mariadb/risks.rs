@@ -1,6 +1,6 @@
 //! Finds the tables and accounts that would break the promise, each with the statement that fixes it.
 
-use super::client::{Error, Session, identifier};
+use super::client::{Error, Session, identifier, quote};
 
 /// The most statements in one message.
 const MAX_NAMED: usize = 3;
@@ -46,6 +46,17 @@ pub(super) fn unsafe_accounts(session: &mut Session) -> Result<Option<String>, E
         accounts.iter().map(|account| format!("REVOKE READ_ONLY ADMIN ON *.* FROM {account}")).collect();
     Ok(list(&statements)
         .map(|fix| format!("some accounts can write on a replica, which breaks it. Run on the primary: {fix}")))
+}
+
+/// Describes the connections through which a primary replicates from other servers.
+pub(super) fn outside_sources(session: &mut Session) -> Result<Option<String>, Error> {
+    let sources = session.rows("SHOW ALL SLAVES STATUS")?;
+    let running = sources.iter().filter(|source| source.text("Slave_IO_Running") != "No");
+    let statements: Vec<String> =
+        running.map(|source| format!("STOP SLAVE {}", quote(source.text("Connection_name")))).collect();
+    Ok(list(&statements).map(|fix| {
+        format!("it replicates from another server, which ends at the next restart or move. Run on the primary: {fix}")
+    }))
 }
 
 /// A database, table or account that the package has not created.

@@ -17,7 +17,7 @@ fn mounted(path: &Path) -> PathBuf {
     mount_point(&files::text(Path::new("/proc/self/mounts")), path)
 }
 
-pub(super) fn is_mount_point(path: &Path) -> bool {
+pub(crate) fn is_mount_point(path: &Path) -> bool {
     mounted(path) == path
 }
 

@@ -318,3 +318,33 @@ fn strict_primary_is_cloned_although_commits_wait() {
     let client = cluster.nodes[A].begin("app", ORDER);
     wait_for_success(&mut cluster, client);
 }
+
+#[test]
+fn obstacles_to_a_clone_or_a_failover_are_named() {
+    let Some(mut cluster) = Cluster::running("obstacles_to_a_clone_or_a_failover_are_named", 2) else { return };
+    cluster.nodes[A].sql(
+        "CHANGE MASTER 'feed' TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 3319, MASTER_USER = 'feed'; START SLAVE 'feed'; \
+         INSTALL SONAME 'ha_blackhole'; SET GLOBAL time_zone = '+01:00'",
+    );
+    cluster.until(A, |node| node.says("STOP SLAVE 'feed'"));
+    cluster.nodes[A].sql("STOP SLAVE 'feed'");
+    cluster.until(A, |node| !node.says("'feed'"));
+    let primary = cluster.nodes[A].report.audit.clone();
+    cluster.until(B, |node| {
+        let names = format!("{:?}", primary.differences(&node.report.audit));
+        names.contains("plugins") && names.contains("time_zone")
+    });
+    cluster.nodes[B].sql("SET sql_log_bin = 0; ALTER USER mysql@localhost ACCOUNT LOCK");
+    cluster.until(B, |node| node.says("account is locked"));
+    cluster.nodes[B].sql("SET sql_log_bin = 0; ALTER USER mysql@localhost ACCOUNT UNLOCK");
+
+    cluster.set_waiting(&[]);
+    cluster.nodes[B].shell("mkdir -m 755 data/volume; mount -t tmpfs none data/volume");
+    cluster.nodes[B].rebuild = Rebuild::Replace(cluster.nodes[B].member().copy);
+    cluster.until(B, |node| node.says("mount point"));
+    cluster.nodes[B].shell("umount data/volume");
+    cluster.until(B, |node| node.says("let the user mysql write"));
+    assert!(orders(&cluster.nodes[B]).is_empty());
+    cluster.nodes[B].shell("chown mysql: data/volume");
+    cluster.join(B);
+}

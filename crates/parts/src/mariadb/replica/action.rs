@@ -22,6 +22,8 @@ const RETRY: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::f
 /// A failed clone also rests for this multiple of the time that it took, which spares the primary.
 const REST_FACTOR: u32 = 2;
 const MAX_REST: Duration = Duration::from_secs(600);
+/// A clone that has received nothing after this time gets a hint. Heartbeats are small, so they pass where data does not.
+const QUIET_TIME: Duration = Duration::from_secs(30);
 
 struct Failure {
     step: Step,
@@ -93,14 +95,14 @@ impl Actions {
     fn describe(&self, setup: &ReplicaSetup, goal: &Goal, report: Report) -> Report {
         let bytes = self.progress.bytes.load(Ordering::Relaxed);
         let (state, detail) = match (&self.running, &self.failure) {
-            (Some((Step::Clone(_, node), ..)), _) => {
+            (Some((Step::Clone(_, node), began, _)), _) => {
                 let is_wanted = match goal {
                     Goal::Follow { primary, .. } => primary.member.node == *node,
                     Goal::Stop => false,
                     _ => bytes > 0,
                 };
                 self.progress.is_cancelled.store(!is_wanted, Ordering::Relaxed);
-                (CopyState::Preparing, format!("cloning {node}: {}", human_bytes(bytes)))
+                (CopyState::Preparing, describe_clone(node, bytes, now() - *began))
             }
             (_, Some(Failure { step: Step::Clone(_, node), why, .. })) => {
                 (report.state, format!("cannot clone {node}: {why}"))
@@ -119,6 +121,13 @@ impl Actions {
         };
         Report { state, detail: Some(detail), ..report }
     }
+}
+
+fn describe_clone(node: &str, bytes: u64, lasted: Duration) -> String {
+    if bytes == 0 && lasted >= QUIET_TIME {
+        return format!("cloning {node}: nothing has arrived; look for a lock there, and check the network's MTU");
+    }
+    format!("cloning {node}: {}", human_bytes(bytes))
 }
 
 fn perform(instance: &Instance, setup: &ReplicaSetup, step: Step, progress: &Progress) -> Result<(), String> {
@@ -148,4 +157,18 @@ fn perform(instance: &Instance, setup: &ReplicaSetup, step: Step, progress: &Pro
         Step::Terminate | Step::Kill => {}
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clone_that_receives_nothing_names_the_mtu() {
+        let cases = [(0, Duration::ZERO), (1, QUIET_TIME), (0, QUIET_TIME)];
+        assert_eq!(
+            cases.map(|(bytes, lasted)| describe_clone("a", bytes, lasted).contains("MTU")),
+            [false, false, true]
+        );
+    }
 }
