@@ -88,10 +88,18 @@ fn moved_by(part: &Part) -> Option<&str> {
 fn stranded(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> Vec<Store> {
     let mut settled: Vec<PathBuf> = parts.iter().filter_map(moved_by).map(real).collect();
     settled.extend(local_paths.iter().map(|name| real(name)));
+    let marked: Vec<PathBuf> = local_paths.iter().map(PathBuf::from).collect();
     stores.sort_by_cached_key(|store| real(&store.name));
+    let mut unnamed: Vec<Store> = Vec::new();
     stores.retain(|store| {
-        let is_unnamed = matches!(store.sign, Sign::Unnamed(_));
-        let path = if is_unnamed { store.seen_as.clone() } else { real(&store.name) };
+        if matches!(store.sign, Sign::Unnamed(_)) {
+            // A path in a container has nothing to do with the same path on the host, or in another container.
+            let is_marked = marked.iter().any(|path| store.seen_as.starts_with(path));
+            let is_new = !unnamed.contains(store);
+            unnamed.push(store.clone());
+            return is_new && !is_marked && places::holds_data(store, &store.seen_as);
+        }
+        let path = real(&store.name);
         let is_named = places::holds_data(store, &path) && !places::is_within(&path, &settled);
         if is_named {
             settled.push(path);
@@ -156,6 +164,7 @@ mod tests {
             ("/srv/own/x", "/a"),
             ("/var/run/docker.sock", "/a"),
             ("/", "/host"),
+            ("/var/lib/docker/containers", "/a"),
         ];
         let store = |(name, at): (&str, &str)| Store {
             name: name.into(),
@@ -166,6 +175,8 @@ mod tests {
         let mut names: Vec<&str> = found.iter().map(|store| store.name.as_str()).collect();
         names.sort_unstable();
         assert_eq!(names, ["/srv/x-app", "/srv/x-blog", "docker:s_data"]);
+        let unnamed = |name: &str| Store { sign: Sign::Unnamed(name.into()), ..store(("", "/srv/disk")) };
+        assert_eq!(stranded(["redis", "web", "web"].map(unnamed).into(), &parts, &[]).len(), 2);
         assert!(describe(&store(("docker:s_data", "/data"))).contains("add `directory docker:s_data`"));
     }
 }

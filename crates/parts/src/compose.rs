@@ -3,7 +3,7 @@
 //!
 //! - `stack`: the operations; `judge`: the state that the containers amount to
 //! - `engine`: runs the programs; `model`: the Compose file; `images`: their presence and versions
-//! - `record`: the facts that a kill needs without the engine
+//! - `record`: the facts that a kill needs without the engine; `origin`: how the user has started the stack
 
 use hastmon_config as config;
 
@@ -17,6 +17,8 @@ mod images;
 mod judge;
 #[cfg(target_os = "linux")]
 mod model;
+#[cfg(target_os = "linux")]
+mod origin;
 #[cfg(target_os = "linux")]
 mod record;
 #[cfg(target_os = "linux")]

@@ -7,7 +7,7 @@ use hastmon_parts::footprint::Store;
 use hastmon_parts::volume;
 
 /// Everything below these belongs to the host, or is lost at a boot anyway.
-const HOST_TREES: [&str; 13] = [
+const HOST_TREES: [&str; 14] = [
     "/boot",
     "/dev",
     "/etc/localtime",
@@ -19,6 +19,7 @@ const HOST_TREES: [&str; 13] = [
     "/sys",
     "/usr/lib",
     "/usr/share/zoneinfo",
+    "/var/lib/docker/containers",
     "/var/lock",
     "/var/run",
 ];

@@ -5,6 +5,7 @@ mod examine;
 mod members;
 mod plan;
 mod protocol;
+mod settings;
 mod ssh;
 pub(crate) mod step;
 mod trees;

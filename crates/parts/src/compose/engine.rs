@@ -48,7 +48,7 @@ impl Engine {
         Path::new(&self.0.directory)
     }
 
-    fn files(&self) -> &str {
+    pub(super) fn files(&self) -> &str {
         self.0.files.as_deref().unwrap_or(DEFAULT_FILES)
     }
 

@@ -21,6 +21,10 @@ pub(super) struct Service {
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
+    /// The project's name, as the file or its directory gives it.
+    pub(super) name: String,
+    /// The networks that the services use, and that Compose does not create.
+    pub(super) external_networks: Vec<String>,
     pub(super) services: Vec<Service>,
     /// The writable volumes and directories that are on this host's disks.
     pub(super) stores: Vec<Store>,
@@ -47,10 +51,11 @@ impl Model {
         // Only Compose 2 prints a name of its own accord, and joins it to that of a built image with a dash.
         let separator = if project.engine == "docker" && file["name"].as_str().is_some() { '-' } else { '_' };
         let services = || file["services"].as_hash().into_iter().flatten();
-        let mut model = Self::default();
+        let mut model = Self { name: file["name"].as_str().unwrap_or(&own_name).to_owned(), ..Self::default() };
         for (name, service) in services() {
             let copies = service["deploy"]["replicas"].as_i64().or(service["scale"].as_i64());
             let Some(name) = name.as_str().filter(|_| copies != Some(0)) else { continue };
+            model.external_networks.extend(external_networks(service, &file["networks"]));
             let restart = restart_policy(service);
             let is_awaited = services().any(|(_, other)| {
                 other["depends_on"][name]["condition"].as_str() == Some("service_completed_successfully")
@@ -76,6 +81,17 @@ impl Model {
         }
         if model.services.is_empty() { Err("the Compose file has no service to start".to_owned()) } else { Ok(model) }
     }
+}
+
+fn external_networks(service: &Yaml, networks: &Yaml) -> Vec<String> {
+    let keys: Vec<&str> = match &service["networks"] {
+        Yaml::Hash(map) => map.keys().filter_map(Yaml::as_str).collect(),
+        Yaml::Array(list) => list.iter().filter_map(Yaml::as_str).collect(),
+        _ if service["network_mode"].is_badvalue() => vec!["default"],
+        _ => Vec::new(),
+    };
+    let external = keys.into_iter().filter(|key| networks[*key]["external"].as_bool() == Some(true));
+    external.map(|key| networks[key]["name"].as_str().unwrap_or(key).to_owned()).collect()
 }
 
 fn restart_policy(service: &Yaml) -> &str {
@@ -141,11 +157,13 @@ mod tests {
 services:
   web:
     build: .
+    networks: [proxy, own]
     restart: always
     depends_on: {migrate: {condition: service_completed_successfully}}
     volumes: ['data:/a', '../up:/b:z', './conf:/c:z,ro', /d, 'nfs:/e', 'disk:/f', {source: old, target: /g}]
   migrate: {image: x, expose: [80]}
   unused: {image: x, scale: 0}
+networks: {proxy: {external: true}, own: {}, spare: {external: true}, default: {external: true, name: lan}}
 volumes:
   data:
   old: {external: true}
@@ -161,6 +179,7 @@ volumes:
         assert_eq!(services, [("myshop_web", false), ("x", true)]);
         let stores: Vec<_> = model.stores.iter().map(|store| store.name.as_str()).collect();
         assert_eq!(stores, ["podman:myshop_data", "/srv/up", "/mnt/x", "podman:old"]);
+        assert_eq!(model.external_networks, ["proxy", "lan"]);
         for text in ["", "services: 3", "{"] {
             assert!(Model::parse(text, &project).is_err());
         }

@@ -12,12 +12,13 @@ use super::engine::Engine;
 use super::images::{self, Image};
 use super::judge::Judgement;
 use super::model::{Model, Project, Service};
+use super::origin;
 use super::record::{Fact, Record};
 use crate::container::{CHECK_INTERVAL, Container, State, groups};
 use crate::footprint::Footprint;
 use crate::program::{last_lines, now, sleep};
 use crate::watch::Watch;
-use crate::{Part, PartState, control_group, volume};
+use crate::{Part, PartState, control_group, files, volume};
 
 /// The time for the engine's answer in a status check. It is half the default `status_timeout`.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +65,10 @@ impl Part for Stack {
         if will_arrive && !self.engine.has_file() {
             return Ok(());
         }
-        let services = self.model(&containers)?.services;
+        let model = self.model(&containers)?;
+        self.check_origin(&containers, &model)?;
+        self.check_networks(&model)?;
+        let services = model.services;
         match self.engine.0.optional.iter().find(|name| services.iter().all(|service| service.name != **name)) {
             Some(name) => Err(format!("the stack has no service {name}: correct optional=")),
             None => self.images_of(&services).map(drop),
@@ -82,7 +86,9 @@ impl Part for Stack {
                 return Ok(());
             }
             self.check_volumes()?;
-            self.images_of(&self.model(&containers)?.services)?
+            let model = self.model(&containers)?;
+            self.check_networks(&model)?;
+            self.images_of(&model.services)?
         };
         let _ = self.checked.set(images);
         Ok(())
@@ -301,6 +307,28 @@ impl Stack {
             }
         }
         self.images_of(&services)
+    }
+
+    /// Checks that hastmon would start the same stack that it is about to take over.
+    fn check_origin(&self, containers: &[Container], model: &Model) -> Result<(), String> {
+        if self.record.has(Fact::Controlled) {
+            return Ok(());
+        }
+        let env = files::read_text(&self.engine.directory().join(".env")).unwrap_or_default();
+        let own = format!("{}:{}", self.engine.files(), self.record.path(Fact::Override).display());
+        let mut running = containers.iter().filter(|it| it.is_alive() && !it.is_one_off);
+        running.find_map(|it| origin::difference(it, model, &own, &env)).map_or(Ok(()), Err)
+    }
+
+    fn check_networks(&self, model: &Model) -> Result<(), String> {
+        if model.external_networks.is_empty() {
+            return Ok(());
+        }
+        let known = self.engine.run(&["network", "ls", "--format={{.Name}}"], &[], after(STATUS_TIMEOUT))?;
+        match model.external_networks.iter().find(|name| known.lines().all(|line| line != name.as_str())) {
+            Some(name) => Err(format!("an external network is missing: {} network create {name}", self.engine.name())),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the engine will use the directories that are replicated for its volumes.

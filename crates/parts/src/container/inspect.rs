@@ -37,6 +37,9 @@ pub(crate) struct Container {
     /// The Compose project and service; empty for other containers.
     pub(crate) project: String,
     pub(crate) service: String,
+    /// The Compose files and the files of variables that it was made from, separated by commas.
+    pub(crate) config_files: String,
+    pub(crate) env_files: String,
     /// It was made by `compose run`.
     pub(crate) is_one_off: bool,
     pub(crate) image_id: String,
@@ -66,6 +69,8 @@ impl Container {
             name: text(value, "/Name").trim_start_matches('/').to_owned(),
             project: label("project"),
             service: label("service"),
+            config_files: label("project.config_files"),
+            env_files: label("project.environment_file"),
             is_one_off: label("oneoff") == "True",
             image_id: text(value, "/Image").to_owned(),
             state: state_of(value),

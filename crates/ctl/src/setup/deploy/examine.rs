@@ -172,6 +172,9 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
         }
         Part::Unit(name) => {
+            if facts.voters.is_none() {
+                facts.settings.extend(super::settings::survey(resource, name));
+            }
             let state = |verb| Command::new("systemctl").args([verb, "--", name]).output().map(|ran| ran.stdout);
             // Where hastmon has run before, the unit may belong to a paused resource.
             if facts.voters.is_none() && state("is-active").is_ok_and(|state| state == b"active\n") {

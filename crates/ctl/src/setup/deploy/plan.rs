@@ -226,6 +226,8 @@ impl Plan {
                     .map(|path| format!("{name}: copy the token file {path} from this host")),
             );
         }
+        let settings: Vec<_> = hosts.iter().flat_map(|host| &host.facts.settings).collect();
+        lines.extend(super::settings::warnings(&settings));
         lines.extend(self.replacements.iter().filter_map(|it| it.text.clone()));
         lines.extend((!self.start.is_empty()).then(|| format!("start hastmon on {}", self.start.join(", then "))));
         if let Some(name) = &self.apply_on {

@@ -84,6 +84,9 @@ pub(super) struct Facts {
     pub(super) replicates: bool,
     pub(super) databases: Vec<Database>,
     pub(super) trees: Vec<Tree>,
+    /// The directories in /etc that configure the units, and are not replicated.
+    #[serde(default)]
+    pub(super) settings: Vec<Tree>,
     /// Its daemon knows of files that a primary has had.
     pub(super) has_served: bool,
 }
