@@ -40,6 +40,9 @@ impl Error {
     fn parse(output: &str) -> Self {
         let parts = output.lines().find_map(|line| line.strip_prefix("ERROR ")?.split_once(": "));
         let Some((head, text)) = parts else { return format!("the client has exited: {}", last_lines(output)).into() };
+        // With TLS, the client wraps a refusal that precedes the login in an error of its own.
+        let refusal = text.split_once("cannot be verified: ").and_then(|(_, inner)| inner.split_once(" - "));
+        let (head, text) = refusal.unwrap_or((head, text));
         let code = head.split(' ').next().and_then(|code| code.parse().ok()).unwrap_or_default();
         Self { code, text: last_lines(text) }
     }
@@ -176,4 +179,19 @@ pub(super) fn quote(text: &str) -> String {
 
 pub(super) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_before_tls_is_an_answer_of_the_server() {
+        let error = Error::parse(
+            "ERROR 2002 (HY000): Received error packet before completion of TLS handshake. \
+             The authenticity of the following error cannot be verified: 1040 - Too many connections\n",
+        );
+        assert_eq!((error.code, error.text.as_str()), (TOO_MANY_CONNECTIONS, "Too many connections"));
+        assert!(!Error::parse("ERROR 2002 (HY000): Can't connect to server on '192.0.2.1' (115)").is_answer());
+    }
 }
