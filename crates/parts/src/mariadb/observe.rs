@@ -39,6 +39,8 @@ pub(super) struct Observation {
     pub(super) status: Row,
     /// The statements that restore guarded settings.
     pub(super) corrections: Vec<String>,
+    /// For a primary that cannot commit: all its connections are in use.
+    pub(super) is_full: bool,
     /// For a primary without a replica: a time before the beginning of every running statement.
     pub(super) oldest_statement: Option<std::time::Duration>,
 }
@@ -75,6 +77,7 @@ impl Observation {
             acknowledges: row.is_on("acknowledges"),
             corrections: changed.map(|(name, value)| format!("SET GLOBAL {name} = {value}")).collect(),
             status,
+            is_full: false,
             oldest_statement: None,
         })
     }

@@ -329,6 +329,11 @@ impl MariadbReplica {
     }
 }
 
+fn is_full(session: &mut Session) -> Result<bool, Error> {
+    let full = "SHOW GLOBAL STATUS WHERE Variable_name = 'Threads_connected' AND Value >= /// Reads the server's state, aftermax_connections";
+    Ok(!session.rows(full)?.is_empty())
+}
+
 /// Reads the server's state, after it has corrected the settings that the role and the goal demand.
 fn query(instance: &Instance, session: Option<Session>, goal: &Goal) -> Result<Reading, Error> {
     let [is_primary, is_prepared, is_replayed] =
@@ -350,11 +355,8 @@ fn query(instance: &Instance, session: Option<Session>, goal: &Goal) -> Result<R
         Goal::Lead { wait_for: Some(copies), .. } if is_primary && seen.waits == copies.is_empty() => {
             changes.push(format!("SET GLOBAL rpl_semi_sync_master_enabled = {}", !seen.waits));
         }
-        Goal::Lead { .. } | Goal::Standby if !is_primary => {
-            let full = "SHOW GLOBAL STATUS WHERE Variable_name = 'Threads_connected' AND Value >= @@max_connections";
-            if !session.rows(full)?.is_empty() {
-                standby::end_readers(instance, &mut session)?;
-            }
+        Goal::Lead { .. } | Goal::Standby if !is_primary && is_full(&mut session)? => {
+            standby::end_readers(instance, &mut session)?;
         }
         _ => {}
     }
@@ -367,6 +369,7 @@ fn query(instance: &Instance, session: Option<Session>, goal: &Goal) -> Result<R
         session.run("SET GLOBAL read_only = 0")?;
         instance.remove(Mark::AwaitsClone)?;
     }
+    seen.is_full = is_primary && !can_commit && is_full(&mut session)?;
     if is_primary && !seen.waits {
         seen.oldest_statement = Some(primary::oldest_statement(&mut session)?);
     }

@@ -317,6 +317,17 @@ fn strict_primary_is_cloned_although_commits_wait() {
     cluster.join(B);
     let client = cluster.nodes[A].begin("app", ORDER);
     wait_for_success(&mut cluster, client);
+
+    // Waiting commits leave no connection for a replica that returns.
+    cluster.nodes[B].end_helper();
+    cluster.nodes[B].sql("STOP SLAVE IO_THREAD");
+    cluster.until(A, |node| node.sql("SHOW STATUS LIKE 'Rpl_semi_sync_master_clients'").ends_with("\t0"));
+    let mut crowd: Vec<Child> = (0..12).map(|_| cluster.nodes[A].begin("app", ORDER)).collect();
+    cluster.until(A, |node| node.sql("SHOW PROCESSLIST").matches("INSERT INTO shop").count() == 12);
+    cluster.nodes[A].sql("SET GLOBAL max_connections = 10");
+    cluster.nodes[B].is_on = true;
+    cluster.until(A, |node| node.part.status() == PartState::Stopped);
+    crowd.iter_mut().for_each(|client| assert!(!client.wait().unwrap().success()));
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl Primary {
     pub(super) fn step(&mut self, goal: &Goal, seen: &Observation) -> Report {
         for stream in self.clone_requests.try_iter() {
             if matches!(goal, Goal::Lead { .. }) {
-                self.make_way_for_clone(seen);
+                self.make_way_for_replica(seen);
             }
             let instance = self.instance.clone();
             Job::start(move || clone::serve(&instance, &stream.socket));
@@ -113,13 +113,13 @@ impl Primary {
         report
     }
 
-    /// With `replication strict`, commits wait for a replica whose backup waits for them. Only the end of the server
-    /// ends them without an acknowledgement.
-    fn make_way_for_clone(&self, seen: &Observation) {
+    /// With `replication strict`, commits wait for a replica whose backup waits for them, or for which they leave no
+    /// connection. Only the end of the server ends them without an acknowledgement.
+    fn make_way_for_replica(&self, seen: &Observation) {
         let is_stuck = self.stalled_for >= STALL_LIMIT && counter(seen, "clients") == 0;
         if is_stuck && !self.instance.has(Mark::AwaitsClone) && self.instance.write(Mark::AwaitsClone, "").is_ok() {
             eprintln!(
-                "waiting commits block the clone that they need, so MariaDB is KILLED, and is read-only until it has a replica"
+                "waiting commits block the replica that they need, so MariaDB is KILLED, and is read-only until it has a replica"
             );
             self.instance.server().signal(rustix::process::Signal::KILL);
         }
@@ -132,6 +132,9 @@ impl Primary {
         }
         self.syncing.get_or_insert((seen.applied.end(), now()));
         let statuses = self.links.statuses();
+        if seen.is_full && statuses.values().any(|(at, _)| now() < *at + TIMEOUT) {
+            self.make_way_for_replica(seen);
+        }
         let report = self.leader.step(&Facts {
             now: now(),
             wait_for,
