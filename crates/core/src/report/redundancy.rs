@@ -195,9 +195,8 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why.message()));
     // Nodes in the role `init` may be intentional if another node can take over.
     let next = public!("hastmonctl role secondary {} there", settings.name);
-    idle.into_iter()
-        .filter(|_| successors == 0)
-        .for_each(|node| add_problem(node, ProblemKind::RoleInit, next.clone()));
+    idle.retain(|_| successors == 0);
+    idle.into_iter().for_each(|node| add_problem(node, ProblemKind::RoleInit, next.clone()));
     let spare_votes =
         count_spare_votes(supervisor, quorum.reachable_after_restart().max(callers(now, supervisor)), &problems);
     let has_rejected_peer = settings.nodes.iter().any(|node| peers.why_rejected(node).is_some());

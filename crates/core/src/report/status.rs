@@ -417,9 +417,8 @@ fn collect_problems(
     let is_effect = !matches!(location, Location::LeftPaused(_)) && supervisor.settings().auto_takeover;
     let outages = location_problems(now, supervisor, detail, location);
     problems.extend(outages.into_iter().map(|outage| outage.effect(is_effect).of_absence(is_silent)));
-    problems.extend(
-        agent_faults(supervisor).chain(crash_loop(supervisor, detail)).chain(failures_without_move(supervisor)),
-    );
+    problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)));
+    problems.extend(failures_without_move(supervisor));
     let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     detail.part_problems.iter().for_each(|text| add(true, text.clone()));
     fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));

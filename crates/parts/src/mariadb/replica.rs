@@ -297,7 +297,8 @@ impl MariadbReplica {
             self.running.traffic = Unchanged::default();
         }
         if let Some(uplink) = &self.running.uplink {
-            let is_passive = !is_busy && !(seen.acknowledges && seen.is_receiving());
+            let is_acknowledging = seen.acknowledges && seen.is_receiving();
+            let is_passive = !is_busy && !is_acknowledging;
             uplink.set_status(Status {
                 streams: report
                     .copy
