@@ -39,7 +39,7 @@ const EXAMPLE: [&str; 2] = [
 const TWO_HOSTS: &str = "\
 With two hosts, the loss of the standby stops nothing. For the loss of the primary, you have these choices:
   - Recommended: add a witness (--witness), now or later. Any small third host makes failover automatic and safe.
-  - Add a script that switches the other host off (--fence). Failover is automatic, but slower.
+  - Add a script that switches the other host off (--fence PATH). Failover is automatic, but slower.
   - Change nothing. Then switch the failed host off, and run on the other: hastmonctl role --force primary RESOURCE
   - For a resource that is only an address, add the line `allow_address_on_both on` to it. Failover is automatic,
     but a partition can put the address on both hosts.
