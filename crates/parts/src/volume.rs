@@ -24,7 +24,7 @@ pub fn resolve(path: &str) -> PathBuf {
 
 /// Has the engine create a missing volume before it is filled. Docker would otherwise do that at the first takeover, and
 /// give the directory to root. A failure is ignored, because Docker adopts the directories that it finds at its start.
-pub(crate) fn create_if_missing(path: &str) {
+pub fn create_if_missing(path: &str) {
     if let Some((engine @ ("docker" | "podman"), name)) = path.split_once(':')
         && !resolve(path).exists()
     {
