@@ -331,7 +331,7 @@ impl MariadbReplica {
 }
 
 fn is_full(session: &mut Session) -> Result<bool, Error> {
-    let full = "SHOW GLOBAL STATUS WHERE Variable_name = 'Threads_connected' AND Value >= /// Reads the server's state, aftermax_connections";
+    let full = "SHOW GLOBAL STATUS WHERE Variable_name = 'Threads_connected' AND Value >= @@max_connections";
     Ok(!session.rows(full)?.is_empty())
 }
 
