@@ -32,7 +32,8 @@ use crate::cli::{DeployArgs, SetupArgs};
 use crate::client::{ControlError, confirm, done, print};
 
 const READY: &str = "\nA failover would work now. To test it: hastmonctl drill RESOURCE\n";
-const READY_BY_COMMAND: &str = "\nA takeover by command would work now. To test a move: hastmonctl switchover RESOURCE\n";
+const READY_BY_COMMAND: &str =
+    "\nA takeover by command would work now. To test a move: hastmonctl switchover RESOURCE\n";
 
 /// Enough to clone a database of some gigabytes. The cluster carries on after the wait has ended.
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
