@@ -40,7 +40,7 @@ pub(crate) struct Container {
     /// The Compose files and the files of variables that it was made from, separated by commas.
     pub(crate) config_files: String,
     pub(crate) env_files: String,
-    /// It was made by `compose run`.
+    /// The container was created by `compose run`.
     pub(crate) is_one_off: bool,
     pub(crate) image_id: String,
     pub(crate) state: State,

@@ -21,8 +21,8 @@ pub(super) fn note_disabled(session: &mut Session) -> Result<(), Error> {
     ))
 }
 
-/// Gives each event the status that it had on the last primary. An enabled event is altered too, which schedules it anew.
-/// It would otherwise repeat a run that was due while this server was a standby.
+/// Gives each event the status that it had on the last primary. An enabled event is altered too, which reschedules it.
+/// The event would otherwise repeat a run that was due while this server was a standby.
 pub(super) fn take_over(session: &mut Session) -> Result<(), Error> {
     let events = session
         .rows(&format!("SELECT db, name, definer, status, {KEY} AS id FROM mysql.event WHERE status <> 'DISABLED'"))?;

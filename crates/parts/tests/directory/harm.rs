@@ -1,4 +1,4 @@
-//! What copying must not do to files and hosts.
+//! Tests that copying harms neither files nor hosts.
 
 use crate::pair::{B, Pair, is_isolated, sh};
 

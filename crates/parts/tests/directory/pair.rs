@@ -156,7 +156,7 @@ impl Pair {
     }
 }
 
-/// What rsync would change to make `b` like `a`.
+/// The differences that rsync finds between `a` and `b`.
 pub(crate) fn differences() -> String {
     sh("rsync -naciHAX --modify-window=-1 --delete --exclude='*.local' --exclude=/.hastmon a/ b/ 2>&1 || true")
 }

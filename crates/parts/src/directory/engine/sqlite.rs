@@ -107,7 +107,7 @@ impl Database<'_> {
         holder(self.file, SHARED_BYTE, FlockType::ReadLock)
     }
 
-    /// The write-ahead log and its header, which changes whenever the log begins anew.
+    /// The write-ahead log and its header, which changes whenever the log restarts.
     fn log(&self) -> io::Result<Option<(File, [u8; 32])>> {
         Ok(sidecar(self.dir, self.name, "-wal")?.and_then(|log| field(&log, 0).map(|header| (log, header))))
     }
@@ -148,13 +148,13 @@ impl Database<'_> {
         let mut scratch = Scratch::new(bytes)?;
         scratch.user = (stat.stx_uid, stat.stx_gid);
         let mut command = scratch.sqlite3();
-        // Outside a transaction, the backup would begin anew after each commit. --async saves syncing the image.
+        // Outside a transaction, the backup would restart after each commit. --async saves syncing the image.
         command.arg("-readonly").arg(path).args(["BEGIN", "PRAGMA schema_version", ".backup --async db"]);
         let is_done = run(&mut command, Some(TIMEOUT))?.succeeded();
         Ok((is_done && self.dir.stat(self.name)?.is_some_and(|now| now.0.stx_ino == stat.stx_ino)).then_some(scratch))
     }
 
-    /// The log has every page that a checkpoint writes meanwhile, unless the log begins anew. After a first failure, the
+    /// The log has every page that a checkpoint writes meanwhile, unless the log restarts. After a first failure, the
     /// locks of an ordinary reader prevent that. In WAL mode, they block no writer.
     fn copy_wal(&self, scratch: &Scratch) -> io::Result<bool> {
         let (mut until, locked, mut shared_memory) = (None, self.dir.read(self.name)?, None);

@@ -17,7 +17,7 @@ use crate::directory::servers;
 /// The type of tmpfs, where a write through a memory mapping need not change a file's times.
 const TMPFS: i128 = 0x0102_1994;
 
-/// What notifications have said about a name. The default is a scan, which knows nothing.
+/// The changes that notifications have reported for a name. The default, for a scan, has none.
 #[derive(Clone, Copy, Default)]
 pub(in crate::directory::engine) struct Cause {
     pub(crate) is_written: bool,
