@@ -231,7 +231,7 @@ fn hastmonctl(words: &str) -> Vec<&str> {
     ["hastmonctl", "-c", CONFIG].into_iter().chain(words.split_whitespace()).collect()
 }
 
-fn boot(member: &Machine, settings: &Settings) {
+pub(crate) fn boot(member: &Machine, settings: &Settings) {
     member.boot(&format!("hastmon -F -c {CONFIG}"), settings.has_groups);
     if settings.has("shop") {
         shop::mount(member);
@@ -301,7 +301,7 @@ fn configuration(settings: &Settings) -> String {
             "cache" => format!("{floating}\n{cache}"),
             "web" => format!("{floating}\n{web}"),
             "wiki" => format!("{}\n{floating}", wiki::LINES),
-            "shop" => format!("{}\n{floating}", shop::LINES),
+            "shop" => format!("{}\n{floating}\n{}", shop::LINES, settings.line),
             _ => format!("{floating}\nallow_address_on_both on"),
         };
         text += &format!("resource {resource} {{\n{lines}\n}}\n");

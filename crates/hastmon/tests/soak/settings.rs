@@ -35,7 +35,7 @@ pub(crate) struct Settings {
     pub(crate) resources: &'static [&'static str],
     pub(crate) uses_pgbouncer: bool,
     pub(crate) has_groups: bool,
-    /// A further line for the resource db.
+    /// A further line for the resources db and shop.
     pub(crate) line: String,
     /// The names to choose from, separated by commas; empty for all.
     pub(crate) commands: String,

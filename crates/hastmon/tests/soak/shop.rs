@@ -18,6 +18,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Gives a host that has just booted its own /etc/mysql.
 pub(crate) fn mount(node: &Machine) {
+    if let Ok(programs) = std::env::var("HASTMON_SOAK_USR") {
+        node.shell(&format!("mount --bind -o ro '{programs}' /usr"));
+    }
     node.shell(
         "[ -e /var/lib/etc-mysql ] || cp -aL /etc/mysql /var/lib/etc-mysql
          mount --bind /var/lib/etc-mysql /etc/mysql; install -d -o mysql /run/mysqld",
@@ -61,6 +64,7 @@ impl Mariadb {
         let options: &[u8] = &[0x09, 0x82, 0, 0, 0, 0, 0, 1, 45];
         session.send(1, &[options, &[0; 23], b"app\0\0app\0"].concat())?;
         session.receive()?;
+        session.query("SET autocommit = 1")?;
         Ok(session)
     }
 

@@ -105,6 +105,12 @@ impl Site {
         }
     }
 
+    /// Drops larger packets until `heal` is called.
+    pub(crate) fn drop_larger_than(&self, bytes: u16) {
+        self.has_cuts.store(true, Ordering::Relaxed);
+        self.hosts.drop_larger_than(bytes);
+    }
+
     pub(crate) fn heal(&self) {
         if self.has_cuts.swap(false, Ordering::Relaxed) {
             self.hosts.set_switch(true);
