@@ -35,6 +35,8 @@ pub(crate) struct HostFacts {
     pub(crate) restriction: Option<String>,
     /// Why a part of the resource cannot work here.
     pub(crate) parts: Option<Message>,
+    /// Set while this node has another version of a container image than the last primary ran.
+    pub(crate) other_image: Option<Message>,
     /// Set while this node alone reaches no other node on the network of the resource's address.
     pub(crate) network: Option<String>,
     /// A `require` line that this node does not meet.
@@ -132,6 +134,9 @@ pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
         let why = Reason::new(NoTakeover::NotReady, why.to_string());
         // On the last node, `role primary` is the operator's decision to go on with a stale copy.
         return if host.by_operator { Eligibility::LastResort(why) } else { Eligibility::Barred(why) };
+    }
+    if let Some(why) = host.other_image.as_ref().filter(|_| !host.by_operator) {
+        return Eligibility::Barred(Reason::new(NoTakeover::OtherImage, why.clone()));
     }
     if host.is_worker_silent {
         return Eligibility::LastResort(Reason::new(NoTakeover::WorkerSilent, ""));

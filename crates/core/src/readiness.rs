@@ -67,6 +67,8 @@ pub enum NoTakeover {
     Data,
     /// An administrator has drained the node or stopped the resource.
     Restricted,
+    /// It has another version of a container image. A switchover that names the node is an upgrade, and is allowed.
+    OtherImage,
     /// Any other reason.
     #[default]
     Other,
@@ -77,7 +79,7 @@ impl NoTakeover {
     pub(crate) const fn fails_eligibility(self) -> bool {
         match self {
             Self::NotReady | Self::BrokenScript | Self::WorkerSilent | Self::Data | Self::Restricted => true,
-            Self::StartsFailed | Self::Other => false,
+            Self::StartsFailed | Self::OtherImage | Self::Other => false,
         }
     }
 }
@@ -89,6 +91,7 @@ impl Kind for NoTakeover {
             Self::BrokenScript => ("its script does not work", ": ", ""),
             Self::StartsFailed => ("its starts have failed", " (", ")"),
             Self::WorkerSilent => ("its worker does not respond", ": ", ""),
+            Self::OtherImage => ("it has another image", ": ", ""),
             Self::Data | Self::Restricted | Self::Other => ("", "", ""),
         };
         if detail.is_empty() { f.write_str(head) } else { write!(f, "{head}{open}{detail}{close}") }
@@ -184,6 +187,8 @@ pub enum Cause {
     Replication,
     /// Its server has other settings or access rules than the primary's.
     Settings,
+    /// It has another version of a container image than the primary runs.
+    Image,
     /// Its server would fail some clients.
     Clients,
     /// The standby cannot reach the provider of a route.

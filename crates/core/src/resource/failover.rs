@@ -5,6 +5,7 @@ pub(super) mod detect;
 pub(super) mod eligibility;
 pub(super) mod failback;
 mod fencing;
+pub(super) mod images;
 pub(crate) mod outlook;
 pub(super) mod pair;
 mod part_checks;

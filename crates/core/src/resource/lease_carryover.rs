@@ -2,6 +2,7 @@
 //! about this host and its peers. Makes no decisions.
 
 use super::failover::client_network::ClientNetwork;
+use super::failover::images::LastImages;
 use alloc::string::String;
 
 use crate::config::Resource;
@@ -26,6 +27,7 @@ pub(super) struct LeaseCarryover {
     pub(super) has_checked_parts: bool,
     /// Whether this node reaches the network of its clients.
     pub(super) network: ClientNetwork,
+    pub(super) last_images: LastImages,
     /// This node was eligible when it won the lease.
     pub(super) has_passed_test: bool,
     /// An operator has forced the start.

@@ -10,6 +10,7 @@ use self::preparation::Preparation;
 use super::action::Action;
 use super::shared::ShutdownMode;
 use super::{RoleMachine, RoleState};
+use crate::readiness::NoTakeover;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::worker::exit::ExitReason;
@@ -52,6 +53,7 @@ impl RoleMachine {
     fn hand_over(&mut self, now: Instant, to: Option<String>) {
         let reply_deadline = self.reply_deadline_from(now);
         let Some(quorum) = &mut self.quorum else { return };
+        let is_named = to.is_some();
         let Some(to) = to.or_else(|| quorum.best_successor()) else {
             return self.base.act(Action::RefuseHandover("no secondary is connected".to_string()));
         };
@@ -59,6 +61,9 @@ impl RoleMachine {
             Some(SHUTTING_DOWN.to_string())
         } else if !quorum.holds(now) {
             Some("this node does not hold the lease".to_string())
+        } else if !is_named && quorum.reply_of(&to).is_some_and(|reply| reply.readiness.has(NoTakeover::OtherImage)) {
+            let name = &self.base.resource.name;
+            Some(format!("{to} has another version of an image. To start that one: hastmonctl switchover {name} {to}"))
         } else {
             quorum.why_not_ready(&to).filter(|_| !quorum.may_be_ready_soon(&to))
         };

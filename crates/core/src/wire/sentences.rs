@@ -38,6 +38,7 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoTakeover>] = &[
     Sentence { kind: NoTakeover::Restricted, head: "barred by an operator", open: ": ", close: "" },
     Sentence { kind: NoTakeover::WorkerSilent, head: "its worker says nothing", open: ": ", close: "" },
     Sentence { kind: NoTakeover::Data, head: "replicated data", open: ": ", close: "" },
+    Sentence { kind: NoTakeover::OtherImage, head: "it has another image", open: ": ", close: "" },
 ];
 
 /// In a status reply: a trouble about a `stop` that failed on this node.

@@ -248,6 +248,9 @@ impl Supervisor {
     /// does not wait for a start slot.
     pub(in crate::resource) fn on_freed(&mut self, cx: &mut Context<'_>, why: FreedBy, is_successor: bool) {
         self.detector.free(cx.now, self.settings.heartbeat_interval, why);
+        if is_successor {
+            self.carryover.last_images.waived_until = cx.now + self.settings.start_timeout;
+        }
         let waits = self.role == Role::Primary && !self.holds_lease(cx.now);
         // A witness reports a release without naming the successor. A failed round would raise the epoch and disturb
         // the successor's election.

@@ -116,6 +116,7 @@ impl Supervisor {
         HostFacts {
             restriction: self.why_barred(),
             parts: self.parts_fault().or_else(|| self.denied_route()),
+            other_image: self.other_image(now),
             network: self.carryover.network.fault.clone(),
             requirement: self.unmet_requirement().map(|unmet| unmet.failure()),
             is_requirement_strict: self.settings.may_be_on_both(),
