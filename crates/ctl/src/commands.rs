@@ -94,7 +94,9 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
         CtlCommand::Explain { resource } => explain(args, resource),
         CtlCommand::Check { run, json } => {
-            let (_, checked) = crate::check::check(&ConfigSource::new(&args.common)?, args.control.as_deref(), *run)?;
+            let (config, mut checked) =
+                crate::check::check(&ConfigSource::new(&args.common)?, args.control.as_deref(), *run)?;
+            checked.search_other_hosts(args.control.as_deref().unwrap_or(config.control.as_ref()));
             print(&if *json { checked.json() } else { checked.text() })?;
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }

@@ -1,182 +1,102 @@
-//! Names the data and the clients that a move of a resource would leave on this host, each with its remedy. They are
-//! found from what the service declares and does. Changes nothing.
+//! Collects from all hosts the data, the configuration and the clients that a move of a resource would leave behind.
 
 mod clients;
-mod places;
-mod traces;
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
 
-use hastmon_core::config::{Part, Program, Resource, word};
+use hastmon_core::config::{Part, Program, Resource};
 use hastmon_core::types::Role;
-use hastmon_host::cli::CommonArgs;
-use hastmon_host::config_file::ConfigSource;
-use hastmon_host::helper::parts;
+use hastmon_host::cluster::call::{CallError, checked, json_of, op};
+use hastmon_host::helper::parts::footprint;
+use hastmon_host::left_behind::{OP, Settings, Survey, differences};
 use hastmon_host::script::printable;
-use hastmon_parts::footprint::{Footprint, Sign, Store};
-use hastmon_parts::volume;
 
-use self::places::Database;
+use crate::{client, forward};
 
-const DATABASE_STEPS: &str = "see \"A database in a container\" in /usr/share/doc/hastmon/docs/compose.md";
+/// Longer than a node's own limit for its search.
+const CALL_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The warnings for one resource on `node`, the local node.
-pub(crate) fn warnings(resource: &Resource, node: &str) -> Vec<String> {
-    let Program::Parts(parts) = &resource.exec else { return Vec::new() };
-    if resource.role_on_start == Role::Witness || resource.nodes.len() < 2 {
-        return Vec::new();
-    }
-    let footprint = footprint(parts, node, &resource.name);
-    let clients = clients::warning(resource, parts, &footprint.processes);
-    let stores = stranded(traces::stores(&footprint), parts, &resource.local_paths);
-    let lines = stores.iter().map(describe).chain(clients);
-    lines.map(|line| printable::line(&format!("{}: {line}", resource.name))).collect()
+/// The search for one resource.
+#[derive(Debug, Default)]
+pub(crate) struct Search {
+    resource: String,
+    /// The resource has a unit, a stack or a process, and the secret that a search of other hosts needs.
+    asks_others: bool,
+    /// Each with its node. A node can have several, because a service shows more while it runs.
+    surveys: Vec<(String, Survey)>,
+    /// The warning about clients on this host.
+    clients: Option<String>,
+    failures: BTreeSet<String>,
+    here: String,
 }
 
-/// Logs the warnings for a resource of this node's file. `check` reports a file that cannot be read.
-pub(crate) fn warn(common: &CommonArgs, name: &str) {
-    if let Ok(source) = ConfigSource::new(common)
-        && let Ok((config, _)) = source.read()
-        && let Some(resource) = config.resource(name)
-    {
-        warnings(resource, resource.own_name(&config.node)).iter().for_each(|line| log::warn!("{line}"));
-    }
-}
-
-/// The `directory` lines that the Compose stacks among these parts lack: their own directories, and their volumes.
-pub(crate) fn directories_of_stacks(parts: &[Part], local_paths: &[String]) -> Vec<String> {
-    let mut stores = Vec::new();
-    for part in parts {
-        if let Part::Compose(line) = part {
-            stores.push(Store::on_host(line.directory.clone().into(), Sign::Mounted(String::new())));
-            stores.extend(footprint(std::slice::from_ref(part), "", "").stores);
+impl Search {
+    /// Searches this host, which is the node `here`.
+    pub(crate) fn begin(resource: &Resource, here: &str) -> Self {
+        let mut this = Self { resource: resource.name.clone(), here: here.to_owned(), ..Self::default() };
+        if let Program::Parts(parts) = &resource.exec
+            && resource.nodes.len() > 1
+        {
+            this.asks_others = resource.key.is_some()
+                && parts.iter().any(|it| matches!(it.plain(), Part::Unit(_) | Part::Compose(_) | Part::Process(_)));
+            if resource.role_on_start != Role::Witness {
+                let footprint = footprint(parts, here, &resource.name);
+                this.clients = clients::warning(resource, parts, &footprint.processes);
+                this.surveys.push((here.to_owned(), Survey::of(&footprint, parts, &resource.local_paths)));
+            }
         }
+        this
     }
-    let can_move = |store: &Store| matches!(store.sign, Sign::Mounted(_)) && places::can_replicate(&store.name);
-    stranded(stores, parts, local_paths).into_iter().filter(can_move).map(|store| store.name).collect()
-}
 
-fn footprint(parts: &[Part], node: &str, resource: &str) -> Footprint {
-    let mut all = Footprint::default();
-    for named in parts::named(parts, node, &[resource.to_owned()]).unwrap_or_default() {
-        let own = named.part.footprint();
-        all.stores.extend(own.stores);
-        all.processes.extend(own.processes);
-        all.users.extend(own.users);
+    /// The configuration on this host.
+    pub(crate) fn settings(&self) -> Option<&Settings> {
+        self.surveys.iter().find(|(node, _)| *node == self.here).map(|(_, survey)| &survey.settings)
     }
-    all
-}
 
-/// The path of a store on this host, without links.
-fn real(name: &str) -> PathBuf {
-    let path = volume::resolve(name);
-    path.canonicalize().unwrap_or(path)
-}
-
-/// The directory that a part takes to the next node.
-fn moved_by(part: &Part) -> Option<&str> {
-    match part {
-        Part::Filesystem { directory, .. } => Some(directory),
-        Part::Ocf { agent, parameters, .. } if agent.ends_with(":Filesystem") => {
-            parameters.iter().find(|(name, _)| name == "directory").map(|(_, value)| value.as_str())
-        }
-        _ => part.data_location(),
-    }
-}
-
-/// The stores with data that neither moves nor is marked as local. One inside another is left out.
-fn stranded(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> Vec<Store> {
-    let mut settled: Vec<PathBuf> = parts.iter().filter_map(moved_by).map(real).collect();
-    settled.extend(local_paths.iter().map(|name| real(name)));
-    let marked: Vec<PathBuf> = local_paths.iter().map(PathBuf::from).collect();
-    stores.sort_by_cached_key(|store| real(&store.name));
-    let mut unnamed: Vec<Store> = Vec::new();
-    stores.retain(|store| {
-        if matches!(store.sign, Sign::Unnamed(_)) {
-            // A path in a container has nothing to do with the same path on the host, or in another container.
-            let is_marked = marked.iter().any(|path| store.seen_as.starts_with(path));
-            let is_new = !unnamed.contains(store);
-            unnamed.push(store.clone());
-            return is_new && !is_marked && places::holds_data(store, &store.seen_as);
-        }
-        let path = real(&store.name);
-        let is_named = places::holds_data(store, &path) && !places::is_within(&path, &settled);
-        if is_named {
-            settled.push(path);
-        }
-        is_named
-    });
-    stores
-}
-
-fn describe(store: &Store) -> String {
-    let (path, seen_as) = (real(&store.name), store.seen_as.display().to_string());
-    let evidence = match &store.sign {
-        Sign::Declared(unit) => format!("{unit} declares it"),
-        Sign::Mounted(container) => format!("{container} mounts it at {seen_as}"),
-        Sign::Open(file) => format!("{} is open for writing", file.display()),
-        Sign::Owned(user) => format!("the service's user {user} owns it"),
-        Sign::Unnamed(container) => {
-            let remedy = if places::database_in(&path).is_some() { DATABASE_STEPS } else { "give it a named volume" };
-            return format!(
-                "{seen_as} in container {container} would stay behind in a move: {remedy}, or add `local_path {}` if \
-                 each host has its own",
-                word(&seen_as)
-            );
-        }
-    };
-    let name = if store.name.starts_with('/') { path.display().to_string() } else { store.name.clone() };
-    let line = |keyword: &str, path: &Path| format!("`{keyword} {}`", word(&path.to_string_lossy()));
-    let remedy = match places::database_in(&path) {
-        Some(_) if matches!(store.sign, Sign::Mounted(_)) => format!("it holds a database; {DATABASE_STEPS}"),
-        Some((Database::Postgresql, data)) => format!("replace its server's line with {}", line("postgresql", &data)),
-        Some((Database::Mariadb, data)) => format!("replace its server's line with {}", line("mariadb", &data)),
-        Some((Database::Other, _)) => "it holds a database, so put it on `drbd`".to_owned(),
-        None if places::can_replicate(&name) => format!("add {} before the service", line("directory", name.as_ref())),
-        None => "move the data into a directory of its own, with a `directory` line".to_owned(),
-    };
-    let local = line("local_path", name.as_ref());
-    format!(
-        "{} would stay behind in a move ({evidence}): {remedy}, or add {local} if each host has its own",
-        store.name
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_unreplicated_data_is_named_and_only_once() {
-        let Some(Program::Parts(parts)) = Program::from_lines("filesystem /dev/x /srv/disk\ndirectory docker:s_files")
-        else {
-            panic!("the lines are invalid");
+    /// Searches the other data nodes that are connected. The absence of a node has its own warning.
+    pub(crate) fn ask_others(&mut self, control: &Path) {
+        let Some(detail) = self.asks_others.then(|| forward::detail_of(control, &self.resource)).flatten() else {
+            return;
         };
-        let mounts = [
-            ("/srv/x-app/sub", "/a"),
-            ("/srv/x-app", "/a"),
-            ("/srv/x-blog", "/var/www/catalog"),
-            ("docker:s_data", "/data"),
-            ("docker:s_files", "/files"),
-            ("docker:s_model-cache", "/models"),
-            ("docker:s_other", "/var/log/app"),
-            ("/srv/disk/x", "/a"),
-            ("/srv/own/x", "/a"),
-            ("/var/run/docker.sock", "/a"),
-            ("/", "/host"),
-            ("/var/lib/docker/containers", "/a"),
-        ];
-        let store = |(name, at): (&str, &str)| Store {
-            name: name.into(),
-            seen_as: at.into(),
-            sign: Sign::Mounted("web".into()),
-        };
-        let found = stranded(mounts.map(store).into(), &parts, &["/srv/own".into()]);
-        let mut names: Vec<&str> = found.iter().map(|store| store.name.as_str()).collect();
-        names.sort_unstable();
-        assert_eq!(names, ["/srv/x-app", "/srv/x-blog", "docker:s_data"]);
-        let unnamed = |name: &str| Store { sign: Sign::Unnamed(name.into()), ..store(("", "/srv/disk")) };
-        assert_eq!(stranded(["redis", "web", "web"].map(unnamed).into(), &parts, &[]).len(), 2);
-        assert!(describe(&store(("docker:s_data", "/data"))).contains("add `directory docker:s_data`"));
+        let request = op(OP).with_str("resource0", &self.resource);
+        for other in detail.nodes {
+            let node = other.node;
+            if node == self.here || !matches!(other.role, Some(Role::Primary | Role::Secondary)) {
+                continue;
+            }
+            let reply = client::call(control, Some(&node), &request, CALL_TIMEOUT).and_then(checked);
+            match reply.and_then(|reply| json_of(&reply)) {
+                Ok(survey) => self.surveys.push((node, survey)),
+                // `cluster` shows an unfinished upgrade.
+                Err(CallError::TooOld(_)) => {}
+                Err(error) => _ = self.failures.insert(format!("the files on {node} were not examined: {error}")),
+            }
+        }
+    }
+
+    /// The warnings about data and configuration. A place is named only once.
+    pub(crate) fn file_warnings(&self) -> Vec<String> {
+        let (mut lines, mut places, mut settings) = (Vec::new(), BTreeSet::new(), Vec::<(&str, &Settings)>::new());
+        for (node, survey) in &self.surveys {
+            for (_, text) in survey.data.iter().filter(|(place, _)| places.insert(*place)) {
+                lines.push(if *node == self.here { text.clone() } else { format!("on {node}: {text}") });
+            }
+            if settings.iter().all(|(known, _)| known != node) {
+                settings.push((node, &survey.settings));
+            }
+        }
+        lines.extend(differences(&settings));
+        lines.iter().chain(&self.failures).map(|text| self.line(text)).collect()
+    }
+
+    /// All warnings.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.file_warnings().into_iter().chain(self.clients.iter().map(|text| self.line(text))).collect()
+    }
+
+    fn line(&self, text: &str) -> String {
+        printable::line(&format!("{}: {text}", self.resource))
     }
 }

@@ -5,6 +5,8 @@
 //! - `engine`: runs the programs; `model`: the Compose file; `images`: their presence and versions
 //! - `record`: the facts that a kill needs without the engine; `origin`: how the user has started the stack
 
+use std::time::Duration;
+
 use hastmon_config as config;
 
 use crate::Part;
@@ -24,13 +26,18 @@ mod record;
 #[cfg(target_os = "linux")]
 mod stack;
 
-/// The stack in a directory. `siblings` are all parts of its resource.
+/// The stack in a directory. `siblings` are all parts of its resource, and `limit` is the time limit of the hook.
 ///
 /// # Errors
 /// On systems other than Linux.
 #[cfg(target_os = "linux")]
-pub fn new(line: &config::ComposeLine, resource: &str, siblings: &[config::Part]) -> Result<Box<dyn Part>, String> {
-    Ok(Box::new(stack::Stack::new(line, resource, siblings)))
+pub fn new(
+    line: &config::ComposeLine,
+    resource: &str,
+    siblings: &[config::Part],
+    limit: Duration,
+) -> Result<Box<dyn Part>, String> {
+    Ok(Box::new(stack::Stack::new(line, resource, siblings, limit)))
 }
 
 /// Containers are ended through their control groups, which only Linux has.
@@ -38,6 +45,6 @@ pub fn new(line: &config::ComposeLine, resource: &str, siblings: &[config::Part]
 /// # Errors
 /// Always.
 #[cfg(not(target_os = "linux"))]
-pub fn new(_: &config::ComposeLine, _: &str, _: &[config::Part]) -> Result<Box<dyn Part>, String> {
+pub fn new(_: &config::ComposeLine, _: &str, _: &[config::Part], _: Duration) -> Result<Box<dyn Part>, String> {
     Err("`compose` needs Linux".to_owned())
 }

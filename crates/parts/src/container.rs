@@ -18,6 +18,11 @@ pub(crate) use inspect::{Container, Health, State, text};
 /// and each question takes about a tenth of a second of processor time.
 #[cfg(target_os = "linux")]
 pub(crate) const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+/// The Compose files that podman-compose merges if they exist, in its order.
+#[cfg(target_os = "linux")]
+pub(crate) const DEFAULT_FILES: &str = "compose.yaml:compose.yml:compose.override.yaml:compose.override.yml:podman-compose.yaml:\
+    podman-compose.yml:docker-compose.yml:docker-compose.yaml:docker-compose.override.yml:docker-compose.override.yaml:\
+    container-compose.yml:container-compose.yaml:container-compose.override.yml:container-compose.override.yaml";
 /// Clients with the same subcommands.
 const CLIENTS: [&str; 5] = ["docker", "podman", "nerdctl", "docker-compose", "podman-compose"];
 /// Subcommands that start a container.

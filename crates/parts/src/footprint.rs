@@ -9,6 +9,8 @@ use rustix::process::Pid;
 pub struct Footprint {
     /// The places that it may write to.
     pub stores: Vec<Store>,
+    /// The files and directories that configure it if they exist.
+    pub settings: Vec<PathBuf>,
     /// Its processes.
     pub processes: Vec<Pid>,
     /// The users that it is configured to run as.

@@ -37,6 +37,7 @@ use serde_json::{Value, json};
 use self::network::ResolvedNames;
 use self::probes::{Attempt, ListedProbe};
 use crate::client;
+use crate::left_behind::Search;
 
 /// The schema version of `check --json`.
 const SCHEMA: u32 = 1;
@@ -114,6 +115,8 @@ pub(crate) struct CheckReport {
     reload_stops: Vec<String>,
     /// The health probes of each resource.
     probes: BTreeMap<String, Vec<ListedProbe>>,
+    /// The search of each resource for files that a move would leave behind.
+    pub(crate) searches: BTreeMap<String, Search>,
     max_hooks: u32,
     /// The hardware watchdog status reported by the daemon.
     hardware_watchdog: Option<Result<Duration, String>>,
@@ -155,6 +158,9 @@ pub(crate) fn check(
         let own = resource.own_name(&config.node);
         checked.check_scripts(resource, &locations);
         parts::check(resource, own, &locations, &mut checked.found);
+        let search = Search::begin(resource, own);
+        search.warnings().into_iter().for_each(|text| checked.found.warning(text));
+        checked.searches.insert(resource.name.clone(), search);
         if run && !resource.is_vote_only {
             checked.run_status(resource, own, &locations);
         }
@@ -351,6 +357,14 @@ impl CheckReport {
                     entry.resource, other.node
                 ));
             }
+        }
+    }
+
+    /// Adds the files that would stay behind on the other hosts. Their daemons do not know the lines of an edited file.
+    pub(crate) fn search_other_hosts(&mut self, control: &Path) {
+        for search in self.searches.values_mut().filter(|_| self.daemon_answers && !self.is_edited) {
+            search.ask_others(control);
+            search.file_warnings().into_iter().for_each(|text| self.found.warning(text));
         }
     }
 

@@ -75,7 +75,6 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
         server.part = complete.part;
     }
     check_advice(resource, &named, locations, found);
-    crate::left_behind::warnings(resource, node).into_iter().for_each(|text| found.warning(text));
     for plugin in parts.iter().filter_map(plugin_of) {
         found.notes.extend(plugin.planned_changes().iter().map(|change| format!("{name}: hastmon will {change}")));
     }

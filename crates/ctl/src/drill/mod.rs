@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use hastmon_core::config::Resource;
 use hastmon_core::pause::Pause;
+use hastmon_core::readiness::Cause;
 use hastmon_core::rollout::verdict::Before;
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::NodeDetail;
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::reply::{Entry, ResourceStatus, SwitchoverReply};
 use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::ConfigSource;
@@ -28,6 +29,7 @@ use self::report::{Direction, DrillOutcome, DrillReport, Leg, format_secs};
 use self::routes::RouteTests;
 use crate::cli::{CtlArgs, DrillArgs};
 use crate::client::{ControlError, confirm, control_in_use, print, status};
+use crate::left_behind::Search;
 use crate::{forward, unlogged, verdict};
 
 /// The polling interval while waiting.
@@ -87,6 +89,8 @@ trait DrillCluster {
     fn verdict(&mut self) -> Result<(), String>;
     /// Makes the standby `from` connect through the routes, if the resource has any.
     fn test_routes(&mut self, tests: &mut RouteTests, from: &str, primary: &str);
+    /// Searches the other hosts for files that would stay behind.
+    fn search_files(&mut self);
     /// Sleeps briefly and returns the time that passed.
     fn pause(&mut self) -> Duration;
     /// Whether the drill was interrupted by a signal.
@@ -234,6 +238,9 @@ impl<C: DrillCluster> DrillRun<'_, C> {
                     "the resource exited on {node} right after it started, so a failover to {node} would not work. Run there: hastmonctl explain {}",
                     self.report.resource
                 ));
+            }
+            if has_arrived && !self.is_cancelled() {
+                self.cluster.search_files();
             }
             if is_tested {
                 self.test_routes(direction);
@@ -400,6 +407,7 @@ struct HomeDaemon {
     has_routes: bool,
     /// `None` if the resource has no server with checks.
     before: Option<Before>,
+    search: Search,
 }
 
 impl DrillCluster for HomeDaemon {
@@ -428,6 +436,10 @@ impl DrillCluster for HomeDaemon {
         if self.has_routes {
             tests.run(&self.control, &self.resource, from, primary);
         }
+    }
+
+    fn search_files(&mut self) {
+        self.search.ask_others(&self.control);
     }
 
     fn pause(&mut self) -> Duration {
@@ -461,6 +473,7 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
         resource: options.resource.clone(),
         is_interrupted: Arc::default(),
         shows_legs: !options.json,
+        search: Search::default(),
     };
     let mut report = DrillReport {
         resource: options.resource.clone(),
@@ -480,14 +493,40 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
             return show(&report, options);
         }
     };
-    crate::left_behind::warn(&args.common, &options.resource);
+    if let Some(why) = detail.as_ref().and_then(|detail| other_image(detail, options.to.as_deref())) {
+        (report.from, report.runs_on, report.end) = (Some(before.node), before.runs_on, DrillOutcome::Refused(why));
+        return show(&report, options);
+    }
+    daemon.search = begin_search(args, &options.resource).unwrap_or_default();
+    daemon.search_files();
+    let known = daemon.search.warnings();
+    known.iter().for_each(|line| log::warn!("{line}"));
     unlogged::warn(&options.resource, detail.as_ref());
     let warning = || warning(options, &script_timings(args, &options.resource).unwrap_or_default());
     if !options.yes && !confirm(&warning(), "the service may be interrupted", "begin")? {
         return Ok(sysexits::USAGE);
     }
     watch_signals(Arc::clone(&daemon.is_interrupted))?;
-    show(&DrillRun { cluster: &mut daemon, report }.run_all(&before), options)
+    let result = show(&DrillRun { cluster: &mut daemon, report }.run_all(&before), options);
+    let all = daemon.search.warnings();
+    all.iter().filter(|line| !known.contains(line)).for_each(|line| log::warn!("{line}"));
+    if result.is_ok() && !all.is_empty() {
+        log::warn!("{} moves, but may be incomplete on the other node: see the warnings above.", options.resource);
+    }
+    result
+}
+
+/// Searches this host. `check` reports a file that cannot be read.
+fn begin_search(args: &CtlArgs, name: &str) -> Option<Search> {
+    let (config, _) = ConfigSource::new(&args.common).ok()?.read().ok()?;
+    config.resource(name).map(|resource| Search::begin(resource, resource.own_name(&config.node)))
+}
+
+/// The verdict on a target with another version of an image. A drill would upgrade the data, and then go back.
+fn other_image(detail: &StatusDetail, to: Option<&str>) -> Option<String> {
+    let mut targets = detail.standbys.iter().filter(|verdict| to.is_none_or(|to| to == verdict.node));
+    let verdict = targets.find(|verdict| verdict.causes.iter().any(|(cause, _)| *cause == Cause::Image))?;
+    Some(verdict.describe().to_string())
 }
 
 fn show(report: &DrillReport, options: &DrillArgs) -> Result<u8, ControlError> {

@@ -56,6 +56,8 @@ fn failed(why: &str) -> SwitchoverReply {
 impl DrillCluster for FakeCluster {
     fn test_routes(&mut self, _: &mut RouteTests, _: &str, _: &str) {}
 
+    fn search_files(&mut self) {}
+
     fn verdict(&mut self) -> Result<(), String> {
         if self.fails_clients_on == Some(self.on) { Err("clients fail".into()) } else { Ok(()) }
     }

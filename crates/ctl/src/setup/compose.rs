@@ -1,9 +1,10 @@
 //! `setup --compose`: the lines for a Compose stack and its data.
 
-use hastmon_core::config::{Program, word};
+use hastmon_core::config::{Part, Program, word};
+use hastmon_host::helper::parts::footprint;
+use hastmon_host::left_behind;
 
 use crate::cli::SetupArgs;
-use crate::left_behind;
 
 /// The line for a directory, which may be followed by options such as `engine=podman`.
 pub(super) fn line(typed: &str) -> String {
@@ -22,7 +23,9 @@ pub(super) fn line(typed: &str) -> String {
 pub(super) fn add_directories(wanted: &mut SetupArgs, lines: &[String]) {
     // The validation of the file reports an invalid line.
     if let Some(Program::Parts(parts)) = Program::from_lines(&lines.join("\n")) {
-        for directory in left_behind::directories_of_stacks(&parts, &wanted.local_paths) {
+        let stacks: Vec<Part> = parts.iter().filter(|part| matches!(part, Part::Compose(_))).cloned().collect();
+        let stores = footprint(&stacks, "", "").stores;
+        for directory in left_behind::directories_of_stacks(stores, &parts, &wanted.local_paths) {
             eprintln!("{0} will be replicated. To keep it on each host instead: --local-path {0}", word(&directory));
             wanted.directories.push(directory);
         }

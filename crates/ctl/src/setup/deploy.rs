@@ -5,7 +5,6 @@ mod examine;
 mod members;
 mod plan;
 mod protocol;
-mod settings;
 mod ssh;
 pub(crate) mod step;
 mod trees;
@@ -34,6 +33,8 @@ use crate::client::{ControlError, confirm, done, print};
 const READY: &str = "\nA failover would work now. To test it: hastmonctl drill RESOURCE\n";
 const READY_BY_COMMAND: &str =
     "\nA takeover by command would work now. To test a move: hastmonctl switchover RESOURCE\n";
+const INCOMPLETE: &str = "\nThe service would move, but WITHOUT THE FILES ABOVE. Copy them, or add their lines to the \
+    resource and run: hastmonctl apply\n";
 
 /// Enough to clone a database of some gigabytes. The cluster carries on after the wait has ended.
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
@@ -110,6 +111,12 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         }
     };
     print(&format!("\n{}", printable::text(&outcome.text)))?;
+    for line in &outcome.left_behind {
+        print(&format!("warning: {}\n", printable::line(line)))?;
+    }
+    if outcome.is_ready && !outcome.left_behind.is_empty() {
+        return done(INCOMPLETE);
+    }
     if outcome.is_ready {
         return done(if outcome.is_manual { READY_BY_COMMAND } else { READY });
     }

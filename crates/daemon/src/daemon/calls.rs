@@ -1,5 +1,6 @@
 //! Dispatches [calls](hastmon_host::cluster::call). Each runs as a task, so that the loop never waits for a node or a disk.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_core::node::{Client, Daemon, Input, NEEDS_SECRET};
@@ -96,6 +97,7 @@ impl Shell {
             hastmon_host::cluster::apply::OP => self.on_apply(daemon, call),
             hastmon_host::cluster::trial::OP => self.on_trial(daemon, call),
             hastmon_host::route::reach::OP => super::clients::try_routes(daemon, call),
+            hastmon_host::left_behind::OP => super::left_behind::on_call(daemon, Rc::clone(&self.starter), call),
             call::REPORT => {
                 _ = call.reply.send(NodeReport::of(clock::now(), daemon, self.apply.revision.lineage()).encode())
             }

@@ -13,6 +13,7 @@ mod files;
 mod fork_server;
 mod inbound;
 mod keepalive;
+mod left_behind;
 mod legacy;
 mod metrics;
 mod next_start;

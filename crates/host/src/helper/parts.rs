@@ -22,6 +22,7 @@ use hastmon_core::worker::CutOff;
 use hastmon_parts::detached::DetachMark;
 use hastmon_parts::ending::{self, Ending, end};
 use hastmon_parts::filesystem::Filesystem;
+use hastmon_parts::footprint::Footprint;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Pace;
 use hastmon_parts::process::{self, Owner};
@@ -31,6 +32,7 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::options::has_many_addresses;
 pub use self::stopping::StopOptions;
+use crate::left_behind;
 use crate::os::{process::self_program, title};
 use crate::script::file::why_not_started;
 
@@ -105,8 +107,13 @@ pub fn main() -> ExitCode {
         lacking_space(&args).for_each(|resource| println!("{resource}"));
         return ExitCode::SUCCESS;
     }
-    let limit = std::env::var(TIMEOUT).ok().and_then(|text| text.parse().ok());
-    let limit = limit.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(DEFAULT_TIMEOUT);
+    if event == left_behind::OP {
+        let (resource, local_paths) = args.split_at(args.len().min(1));
+        let footprint = footprint(&parts, &std::env::var(NODE).unwrap_or_default(), &resource.concat());
+        let survey = left_behind::Survey::of(&footprint, &parts, local_paths);
+        return ExitCode::from(u8::from(serde_json::to_writer(io::stdout(), &survey).is_err()));
+    }
+    let limit = time_limit();
     let mark = DetachMark::new(args.first().map_or("", String::as_str), &std::env::var(NODE).unwrap_or_default());
     if event == CHECK {
         return check::run(&parts, &args, &mark);
@@ -135,6 +142,24 @@ pub fn main() -> ExitCode {
             ExitCode::from(STATUS_UNKNOWN)
         }
     }
+}
+
+fn time_limit() -> Duration {
+    let limit = std::env::var(TIMEOUT).ok().and_then(|text| text.parse().ok());
+    limit.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or(DEFAULT_TIMEOUT)
+}
+
+/// The traces of all these parts on this host.
+pub fn footprint(parts: &[Part], node: &str, resource: &str) -> Footprint {
+    let mut all = Footprint::default();
+    for named in named(parts, node, &[resource.to_owned()]).unwrap_or_default() {
+        let own = named.part.footprint();
+        all.stores.extend(own.stores);
+        all.settings.extend(own.settings);
+        all.processes.extend(own.processes);
+        all.users.extend(own.users);
+    }
+    all
 }
 
 /// The parts that hooks act on. Of a detached resource that is only PostgreSQL, which has a mark of its own.
@@ -190,7 +215,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
             }
             Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
-            Part::Compose(line) => hastmon_parts::compose::new(&line, &resource, parts)?,
+            Part::Compose(line) => hastmon_parts::compose::new(&line, &resource, parts, time_limit())?,
             Part::Ocf { agent, parameters, interval } => {
                 agents += 1;
                 let pace =

@@ -6,15 +6,11 @@ use std::time::Duration;
 
 use hastmon_config::{ComposeLine, ContainerEngine};
 
-use crate::container::Container;
+use crate::container::{Container, DEFAULT_FILES};
 use crate::program::{self, PATH, RunOutput, now};
 
 /// The label in which every implementation of Compose records the stack's directory.
 const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
-/// The files that podman-compose merges if they exist, in its order.
-const DEFAULT_FILES: &str = "compose.yaml:compose.yml:compose.override.yaml:compose.override.yml:podman-compose.yaml:\
-    podman-compose.yml:docker-compose.yml:docker-compose.yaml:docker-compose.override.yml:docker-compose.override.yaml:\
-    container-compose.yml:container-compose.yaml:container-compose.override.yml:container-compose.override.yaml";
 /// The directories in which Docker looks for its Compose plugin.
 const PLUGIN_PATH: &str = "/usr/libexec/docker/cli-plugins:/usr/lib/docker/cli-plugins:\
     /usr/local/lib/docker/cli-plugins:/usr/local/libexec/docker/cli-plugins:/root/.docker/cli-plugins";
@@ -52,9 +48,13 @@ impl Engine {
         self.0.files.as_deref().unwrap_or(DEFAULT_FILES)
     }
 
-    /// The variables in .env can name other files.
+    /// The paths at which Compose looks for its files. The variables in .env can name others.
+    pub(super) fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.files().split(':').chain([".env"]).map(|file| self.directory().join(file))
+    }
+
     pub(super) fn has_file(&self) -> bool {
-        self.files().split(':').chain([".env"]).any(|file| self.directory().join(file).exists())
+        self.paths().any(|path| path.exists())
     }
 
     /// Runs the engine's client, and returns its output.

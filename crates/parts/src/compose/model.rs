@@ -28,6 +28,8 @@ pub(super) struct Model {
     pub(super) services: Vec<Service>,
     /// The writable volumes and directories that are on this host's disks.
     pub(super) stores: Vec<Store>,
+    /// The files and directories that the containers only read.
+    pub(super) settings: Vec<PathBuf>,
     /// Each service with a path in its container for which the file names a source.
     pub(super) targets: Vec<(String, PathBuf)>,
 }
@@ -76,11 +78,27 @@ impl Model {
                         seen_as: target.into(),
                         sign: Sign::Mounted(name.to_owned()),
                     });
+                } else if source.starts_with(['/', '.', '~']) {
+                    model.settings.push(absolute(source, project.directory).into());
                 }
             }
         }
+        let declared = ["configs", "secrets"].into_iter().filter_map(|kind| file[kind].as_hash()).flatten();
+        let files = declared.filter_map(|(_, entry)| entry["file"].as_str());
+        model.settings.extend(files.map(|path| PathBuf::from(absolute(path, project.directory))));
         if model.services.is_empty() { Err("the Compose file has no service to start".to_owned()) } else { Ok(model) }
     }
+}
+
+/// The `env_file` entries in the text of a Compose file. In the output of `config`, Docker has replaced them.
+pub(super) fn env_files(text: &str, directory: &Path) -> Vec<PathBuf> {
+    let (documents, mut found) = (YamlLoader::load_from_str(text).unwrap_or_default(), Vec::new());
+    for (_, service) in documents.iter().filter_map(|file| file["services"].as_hash()).flatten() {
+        let entries = service["env_file"].as_vec().into_iter().flatten().chain([&service["env_file"]]);
+        let paths = entries.filter_map(|entry| entry.as_str().or(entry["path"].as_str()));
+        found.extend(paths.map(|path| PathBuf::from(absolute(path, directory))));
+    }
+    found
 }
 
 fn external_networks(service: &Yaml, networks: &Yaml) -> Vec<String> {
@@ -157,6 +175,7 @@ mod tests {
 services:
   web:
     build: .
+    env_file: [../a.env, {path: /b.env}]
     networks: [proxy, own]
     restart: always
     depends_on: {migrate: {condition: service_completed_successfully}}
@@ -180,6 +199,8 @@ volumes:
         let stores: Vec<_> = model.stores.iter().map(|store| store.name.as_str()).collect();
         assert_eq!(stores, ["podman:myshop_data", "/srv/up", "/mnt/x", "podman:old"]);
         assert_eq!(model.external_networks, ["proxy", "lan"]);
+        assert_eq!(model.settings, [Path::new("/srv/My.Shop/conf")]);
+        assert_eq!(env_files(FILE, project.directory), ["/srv/a.env", "/b.env"].map(PathBuf::from));
         for text in ["", "services: 3", "{"] {
             assert!(Model::parse(text, &project).is_err());
         }

@@ -11,10 +11,10 @@ use serde_json::json;
 use super::engine::Engine;
 use super::images::{self, Image};
 use super::judge::Judgement;
-use super::model::{Model, Project, Service};
+use super::model::{Model, Project, Service, env_files};
 use super::origin;
 use super::record::{Fact, Record};
-use crate::container::{CHECK_INTERVAL, Container, State, groups};
+use crate::container::{CHECK_INTERVAL, Container, Health, State, groups};
 use crate::footprint::Footprint;
 use crate::program::{last_lines, now, sleep};
 use crate::watch::Watch;
@@ -31,6 +31,8 @@ const EXIT_DELAY: Duration = Duration::from_millis(300);
 /// No engine answers sooner, and on a busy host the attempt would make a kill late.
 const SHORTEST_QUERY: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause between two health checks during a start.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct Stack {
     engine: Engine,
@@ -39,6 +41,8 @@ pub(super) struct Stack {
     replicated: Vec<String>,
     /// The Compose file is on a file system that only the primary mounts.
     is_on_mount: bool,
+    /// A start waits for health checks until this time, which leaves a quarter of its limit to the later parts.
+    health_deadline: Duration,
     /// The images that the check has found, by service. Compose is too slow to be asked twice.
     checked: OnceLock<Vec<(String, Image)>>,
 }
@@ -103,8 +107,12 @@ impl Part for Stack {
     fn footprint(&self) -> Footprint {
         // `check` reports an engine or a file that does not work.
         let containers = self.engine.containers(after(STATUS_TIMEOUT)).unwrap_or_default();
-        let Model { stores, targets, .. } = self.model(&containers).unwrap_or_default();
-        let mut all = Footprint { stores, ..Footprint::default() };
+        let Model { stores, settings, targets, .. } = self.model(&containers).unwrap_or_default();
+        let mut all = Footprint { stores, settings, ..Footprint::default() };
+        for path in self.engine.paths() {
+            all.settings.extend(env_files(&files::read_text(&path).unwrap_or_default(), self.engine.directory()));
+            all.settings.push(path);
+        }
         for container in containers.iter().filter(|container| container.is_alive()) {
             let mut own = container.footprint();
             own.stores.retain(|store| !targets.contains(&(container.service.clone(), store.seen_as.clone())));
@@ -134,17 +142,25 @@ impl Part for Stack {
 
     fn give_back(&self) -> Result<Vec<String>, String> {
         self.release()?;
-        if self.engine.is_podman() {
-            return Ok(vec!["to restore its restart policies, run podman-compose up -d in its directory".to_owned()]);
-        }
         let (containers, mut notes) = (self.engine.containers(after(QUERY_TIMEOUT))?, Vec::new());
         for Service { name, restart, may_finish, .. } in self.model(&containers)?.services {
             let own = ids(containers.iter().filter(|container| container.service == name && !container.is_one_off));
             if restart != "no" && !own.is_empty() {
-                self.engine.run(&["update", &format!("--restart={restart}")], &own, after(QUERY_TIMEOUT))?;
+                match self.set_policy(&restart, &own, after(QUERY_TIMEOUT)) {
+                    // Podman before 5.1 cannot change the policy of a container.
+                    Err(why) if self.engine.is_podman() => {
+                        notes
+                            .push(format!("service {name} lacks its restart policy ({why}): run podman-compose up -d"));
+                    }
+                    result => result?,
+                }
             } else if !may_finish {
                 notes.push(format!("service {name} has no restart policy, so nothing starts it at the next boot"));
             }
+        }
+        if self.engine.is_podman() {
+            notes
+                .push("at boot, Podman starts only `restart: always`, and only with podman-restart.service".to_owned());
         }
         Ok(notes)
     }
@@ -165,7 +181,9 @@ impl Part for Stack {
         if found.failed.is_empty() {
             return Ok(());
         }
-        self.restart(&found.failed)
+        self.restart(&found.failed)?;
+        let containers = self.await_health(&services)?;
+        self.judge(&services, &containers).failure(self.engine.name()).map_or(Ok(()), Err)
     }
 
     fn stop(&self, within: Duration) -> Result<(), String> {
@@ -250,7 +268,7 @@ impl Part for Stack {
 
 impl Stack {
     /// Touches no disk, because a worker calls it at the end of the lease.
-    pub(super) fn new(line: &ComposeLine, resource: &str, siblings: &[config::Part]) -> Self {
+    pub(super) fn new(line: &ComposeLine, resource: &str, siblings: &[config::Part], limit: Duration) -> Self {
         let mounts_it = |part: &config::Part| matches!(part, config::Part::Filesystem { directory, .. } if Path::new(&line.directory).starts_with(directory));
         let replicated = siblings.iter().filter(|part| part.has_files()).filter_map(config::Part::data_location);
         Self {
@@ -258,6 +276,7 @@ impl Stack {
             record: Record::new(resource, &line.directory),
             replicated: replicated.map(str::to_owned).collect(),
             is_on_mount: siblings.iter().any(mounts_it),
+            health_deadline: now() + limit / 4 * 3,
             checked: OnceLock::new(),
         }
     }
@@ -358,13 +377,17 @@ impl Stack {
         let with_policy = ids(containers.iter().filter(|container| container.restart.is_some()));
         if !with_policy.is_empty() && self.record.has(Fact::Controlled) {
             self.record.write(Fact::MayStart, &true)?;
-            // Podman takes only one container in a call.
-            let mut calls = with_policy.chunks(if self.engine.is_podman() { 1 } else { with_policy.len() });
-            if calls.any(|some| self.engine.run(&["update", "--restart=no"], some, until).is_err()) {
+            if self.set_policy("no", &with_policy, until).is_err() {
                 return Ok(containers);
             }
         }
         self.record.remove(Fact::MayStart).map(|()| containers)
+    }
+
+    fn set_policy(&self, policy: &str, ids: &[String], until: Option<Duration>) -> Result<(), String> {
+        // Podman takes only one container in a call.
+        let mut calls = ids.chunks(if self.engine.is_podman() { 1 } else { usize::MAX });
+        calls.try_for_each(|some| self.engine.run(&["update", &format!("--restart={policy}")], some, until).map(drop))
     }
 
     /// Whether empty control groups prove, without the engine, that the stack is stopped and stays so.
@@ -385,6 +408,35 @@ impl Stack {
 
     fn restart(&self, containers: &[&Container]) -> Result<(), String> {
         self.while_starting(|| self.engine.run(&["restart"], &ids(containers.iter().copied()), None)).map(drop)
+    }
+
+    /// Returns the containers once the required ones have passed their health checks, or one has failed. The checks are
+    /// run from here, because an engine runs its first one only after an interval, by default 30 s. A container that is
+    /// still starting at the deadline is left to the status checks: it may be in the middle of a migration.
+    fn await_health(&self, services: &[Service]) -> Result<Vec<Container>, String> {
+        let (line, mut passed) = (&self.engine.0, Vec::new());
+        loop {
+            let containers = self.observe(after(QUERY_TIMEOUT))?;
+            if line.keeps_unhealthy || !self.judge(services, &containers).failed.is_empty() {
+                return Ok(containers);
+            }
+            let mut is_ready = true;
+            for container in containers.iter().filter(|it| it.state == State::Running(Health::Starting)) {
+                if container.is_one_off || line.optional.contains(&container.service) || passed.contains(&container.id)
+                {
+                    continue;
+                }
+                let until = self.health_deadline.min(now() + QUERY_TIMEOUT);
+                match self.engine.run(&["exec", &container.id], &container.health_check, Some(until)) {
+                    Ok(_) => passed.push(container.id.clone()),
+                    Err(_) => is_ready = false,
+                }
+            }
+            if is_ready || now() >= self.health_deadline {
+                return Ok(containers);
+            }
+            sleep(HEALTH_INTERVAL);
+        }
     }
 
     /// Creates the containers, and starts them only when they are on record and have no restart policy.
@@ -418,7 +470,7 @@ impl Stack {
         let start = ["up", "--detach", "--no-build", "--no-recreate"];
         let started = self.while_starting(|| self.engine.compose(&start, extra.as_deref(), None))?;
         // podman-compose succeeds even if a container does not start.
-        let containers = self.observe(after(QUERY_TIMEOUT))?;
+        let containers = self.await_health(&services)?;
         let found = self.judge(&services, &containers);
         match found.failure(engine) {
             None if found.any_is_alive => Ok(()),

@@ -47,6 +47,8 @@ pub(crate) struct Container {
     /// The policy by which the engine starts it again, if it has one.
     pub(crate) restart: Option<String>,
     pub(crate) mounts: Vec<Value>,
+    /// The command of its health check; empty if it has none.
+    pub(crate) health_check: Vec<String>,
 }
 
 /// The text at a JSON pointer; empty if there is none.
@@ -75,6 +77,7 @@ impl Container {
             image_id: text(value, "/Image").to_owned(),
             state: state_of(value),
             restart: (!matches!(restart, "" | "no" | "never")).then(|| restart.to_owned()),
+            health_check: health_check_of(value),
             mounts: value.get("Mounts").and_then(Value::as_array).cloned().unwrap_or_default(),
         }
     }
@@ -109,7 +112,7 @@ impl Container {
                 stores.push(Store { name: String::new(), seen_as: path, sign: Sign::Unnamed(self.name.clone()) });
             }
         }
-        Footprint { stores, processes, users: Vec::new() }
+        Footprint { stores, processes, ..Footprint::default() }
     }
 
     fn store_of(&self, mount: &Value) -> Option<Store> {
@@ -126,6 +129,16 @@ impl Container {
         let mut volumes = ["docker", "podman"].into_iter().map(|engine| format!("{engine}:{name}"));
         let name = volumes.find(|name| volume::resolve(name) == Path::new(source)).unwrap_or_else(|| source.to_owned());
         Some(Store { name, seen_as, sign: Sign::Mounted(self.name.clone()) })
+    }
+}
+
+fn health_check_of(value: &Value) -> Vec<String> {
+    let test = value.pointer("/Config/Healthcheck/Test").and_then(Value::as_array);
+    let mut words = test.into_iter().flatten().filter_map(Value::as_str);
+    match words.next() {
+        Some("CMD") => words.map(str::to_owned).collect(),
+        Some("CMD-SHELL") => vec!["/bin/sh".to_owned(), "-c".to_owned(), words.collect::<Vec<_>>().join(" ")],
+        _ => Vec::new(),
     }
 }
 

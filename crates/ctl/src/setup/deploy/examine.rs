@@ -58,6 +58,10 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
         checked.excuse(&check::ErrorKind::Part(Part::Unit(unit.clone()).to_string()));
         checked.excuse(&check::ErrorKind::Part(Part::Optional(Part::Unit(unit.clone()).into()).to_string()));
     }
+    if facts.voters.is_none() {
+        facts.settings =
+            checked.searches.iter().filter_map(|(name, it)| Some((name.clone(), it.settings()?.clone()))).collect();
+    }
     let (errors, remarks) = checked.errors_and_remarks();
     facts.errors.splice(..0, errors);
     facts.remarks = remarks;
@@ -172,9 +176,6 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
         }
         Part::Unit(name) => {
-            if facts.voters.is_none() {
-                facts.settings.extend(super::settings::survey(resource, name));
-            }
             let state = |verb| Command::new("systemctl").args([verb, "--", name]).output().map(|ran| ran.stdout);
             // Where hastmon has run before, the unit may belong to a paused resource.
             if facts.voters.is_none() && state("is-active").is_ok_and(|state| state == b"active\n") {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hastmon_core::lease::unseen::{cannot_remove, require_off};
+use hastmon_host::left_behind::differences;
 
 use super::members::Member;
 use super::protocol::{Database, Facts, VERSION};
@@ -226,8 +227,11 @@ impl Plan {
                     .map(|path| format!("{name}: copy the token file {path} from this host")),
             );
         }
-        let settings: Vec<_> = hosts.iter().flat_map(|host| &host.facts.settings).collect();
-        lines.extend(super::settings::warnings(&settings));
+        for resource in hosts.iter().take(1).flat_map(|host| host.facts.settings.keys()) {
+            let all: Vec<_> =
+                hosts.iter().filter_map(|it| Some((it.name(), it.facts.settings.get(resource)?))).collect();
+            lines.extend(differences(&all).iter().map(|text| format!("warning: {resource}: {text}")));
+        }
         lines.extend(self.replacements.iter().filter_map(|it| it.text.clone()));
         lines.extend((!self.start.is_empty()).then(|| format!("start hastmon on {}", self.start.join(", then "))));
         if let Some(name) = &self.apply_on {

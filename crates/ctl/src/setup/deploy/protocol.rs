@@ -1,8 +1,9 @@
 //! The requests of `setup --deploy` to hastmonctl on another host, and the replies. Both sides have the same version.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hastmon_host::left_behind::Settings;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -84,9 +85,9 @@ pub(super) struct Facts {
     pub(super) replicates: bool,
     pub(super) databases: Vec<Database>,
     pub(super) trees: Vec<Tree>,
-    /// The directories in /etc that configure the units, and are not replicated.
+    /// The configuration of each resource that is not replicated.
     #[serde(default)]
-    pub(super) settings: Vec<Tree>,
+    pub(super) settings: BTreeMap<String, Settings>,
     /// Its daemon knows of files that a primary has had.
     pub(super) has_served: bool,
 }
@@ -135,6 +136,9 @@ pub(super) struct Outcome {
     /// A takeover needs an operator's command.
     #[serde(default)]
     pub(super) is_manual: bool,
+    /// The warnings about files that a move would leave behind.
+    #[serde(default)]
+    pub(super) left_behind: Vec<String>,
     /// The cluster's own description.
     pub(super) text: String,
 }

@@ -25,6 +25,7 @@ use super::examine::{examine, is_installed, parts};
 use super::protocol::{Outcome, Reply, Request, Step, Stored, VERSION};
 use super::ssh::INSTALLED;
 use crate::client::{self, ControlError, done};
+use crate::left_behind::Search;
 use crate::{check, cluster, forward};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -209,7 +210,8 @@ fn copies(control: &Path) -> Vec<CopyDetail> {
 }
 
 fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
-    let control = PathBuf::from(source.read().map_err(describe)?.0.control);
+    let config = source.read().map_err(describe)?.0;
+    let control = PathBuf::from(&config.control);
     let (began, mut progress) = (clock::now(), PROGRESS_INTERVAL);
     let (mut ready_since, mut stuck_since) = (None, None);
     let view = loop {
@@ -247,5 +249,16 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         lines.extend(resource.no_takeover.clone().into_iter().chain(standbys).chain([why]));
     }
     let is_manual = view.resources.iter().any(|resource| resource.manual_takeover_node.is_some());
-    Ok(Outcome { is_ready: ready_since.is_some(), is_manual, text: lines.join("\n").trim_end().to_string() + "\n" })
+    let mut left_behind = Vec::new();
+    for resource in &config.resources {
+        let mut search = Search::begin(resource, resource.own_name(&config.node));
+        search.ask_others(&control);
+        left_behind.extend(search.file_warnings());
+    }
+    Ok(Outcome {
+        is_ready: ready_since.is_some(),
+        is_manual,
+        left_behind,
+        text: lines.join("\n").trim_end().to_string() + "\n",
+    })
 }

@@ -7,10 +7,17 @@ use hastmon_parts::footprint::Store;
 use hastmon_parts::volume;
 
 /// Everything below these belongs to the host, or is lost at a boot anyway.
-const HOST_TREES: [&str; 14] = [
+const HOST_TREES: [&str; 21] = [
     "/boot",
     "/dev",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
     "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/resolv.conf",
     "/etc/ssl/certs",
     "/etc/timezone",
     "/lib",
@@ -69,6 +76,13 @@ pub(super) fn holds_data(store: &Store, path: &Path) -> bool {
         && !HOST_ROOTS.iter().any(|root| path == Path::new(root))
         && ![Path::new(&store.name), store.seen_as.as_path()].into_iter().any(is_disposable)
         && !file_system_of(path).is_some_and(|kind| NOT_ON_DISK.contains(&kind.as_str()))
+}
+
+/// Whether a path that a service reads says nothing about its configuration, or is shared by the hosts.
+pub(super) fn is_of_host(path: &Path) -> bool {
+    HOST_ROOTS.iter().any(|root| path == Path::new(root))
+        || is_disposable(path)
+        || file_system_of(path).is_some_and(|kind| NOT_ON_DISK.contains(&kind.as_str()))
 }
 
 pub(super) fn is_disposable(path: &Path) -> bool {
