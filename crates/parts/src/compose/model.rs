@@ -26,6 +26,8 @@ pub(super) struct Model {
     /// The networks that the services use, and that Compose does not create.
     pub(super) external_networks: Vec<String>,
     pub(super) services: Vec<Service>,
+    /// A service waits for the health or the end of another.
+    pub(super) has_conditions: bool,
     /// The writable volumes and directories that are on this host's disks.
     pub(super) stores: Vec<Store>,
     /// The files and directories that the containers only read.
@@ -58,6 +60,9 @@ impl Model {
             let copies = service["deploy"]["replicas"].as_i64().or(service["scale"].as_i64());
             let Some(name) = name.as_str().filter(|_| copies != Some(0)) else { continue };
             model.external_networks.extend(external_networks(service, &file["networks"]));
+            let mut awaited = service["depends_on"].as_hash().into_iter().flatten();
+            model.has_conditions |=
+                awaited.any(|(_, it)| it["condition"].as_str().is_some_and(|it| it != "service_started"));
             let restart = restart_policy(service);
             let is_awaited = services().any(|(_, other)| {
                 other["depends_on"][name]["condition"].as_str() == Some("service_completed_successfully")

@@ -441,7 +441,7 @@ impl Stack {
 
     /// Creates the containers, and starts them only when they are on record and have no restart policy.
     fn up(&self, before: &[Container]) -> Result<(), String> {
-        let (services, engine) = (self.model(before)?.services, self.engine.name());
+        let (Model { services, has_conditions, .. }, engine) = (self.model(before)?, self.engine.name());
         // Compose would download a missing image, in whatever version is current.
         let images = self.images_of(&services)?;
         let mut create = vec!["up", "--no-start", "--no-build"];
@@ -467,17 +467,23 @@ impl Stack {
             return Err(format!("{engine} update cannot remove the restart policy of its containers"));
         }
         self.record.write(Fact::Services, &services)?;
-        let start = ["up", "--detach", "--no-build", "--no-recreate"];
-        let started = self.while_starting(|| self.engine.compose(&start, extra.as_deref(), None))?;
+        let errors = self.while_starting(|| {
+            if self.engine.is_podman() && !has_conditions {
+                // Podman knows the order itself, and podman-compose would try to create everything again.
+                let own =
+                    containers.iter().filter(|it| !it.is_one_off && services.iter().any(|of| of.name == it.service));
+                return Ok(self.engine.run(&["start"], &ids(own), None).err().unwrap_or_default());
+            }
+            let start = ["up", "--detach", "--no-build", "--no-recreate"];
+            Ok(self.engine.compose(&start, extra.as_deref(), None)?.errors)
+        })?;
         // podman-compose succeeds even if a container does not start.
         let containers = self.await_health(&services)?;
         let found = self.judge(&services, &containers);
         match found.failure(engine) {
             None if found.any_is_alive => Ok(()),
             None => Err(format!("all its containers have exited: {engine} compose logs")),
-            Some(why) => {
-                Err(format!("{why}; last output: {}", last_lines(started.errors.lines().last().unwrap_or_default())))
-            }
+            Some(why) => Err(format!("{why}; last output: {}", last_lines(errors.lines().last().unwrap_or_default()))),
         }
     }
 }
