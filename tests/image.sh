@@ -39,3 +39,14 @@ await() { # COMMAND...
 # Gives a host its own PostgreSQL, as an installation does.
 new_postgresql() { on "$1" sh -c 'pg_dropcluster 17 main && pg_createcluster --locale C.UTF-8 17 main -- --no-sync && systemctl enable -q --now postgresql' >/dev/null; }
 close_firewall() { on "$1" sh -c 'ufw logging off && ufw allow 22/tcp && ufw --force enable && systemctl enable -q ufw' >/dev/null; }
+
+# Prints the seconds from the beginning of a command until w gets an answer from the URL.
+time_until_answer() { # TITLE URL COMMAND...
+    local began=${EPOCHREALTIME/[.,]/} took
+    "${@:3}" || return 1
+    # shellcheck disable=SC2016 # The host expands it.
+    on w timeout "$patience" sh -c 'until curl -fsk --connect-timeout 0.3 -m 20 -o /dev/null "$0"; do sleep 0.1; done' "$2" || fail "$2 does not answer"
+    took=$(((${EPOCHREALTIME/[.,]/} - began) / 100000))
+    echo "FIGURE: $1: $((took / 10)).$((took % 10)) s"
+}
+power_off() { $hosts off "$1" && ip -n "$tag-$1" addr flush dev eth0; }

@@ -16,6 +16,7 @@ import checks
 import guide
 import rig
 import scenarios
+import stack
 
 SOCKET = str(rig.WORK / "control")
 IDLE_LIMIT = 3600  # seconds after which forgotten guests end
@@ -40,7 +41,7 @@ def execute(option, *words):
         code, output = getattr(rig, words[0]).run(" ".join(words[1:]))
         print(output)
         return code
-    for module in checks, guide, scenarios:
+    for module in checks, guide, stack, scenarios:
         importlib.reload(module)
     exec(" ".join(words), {**vars(rig), **vars(checks), **vars(scenarios)})  # noqa: S102 - Only root can reach the socket.
     return 0

@@ -293,15 +293,17 @@ def end_throttle(target):
     host(f"if tc qdisc show dev tap-{target} | grep -q htb; then tc qdisc del dev tap-{target} root; fi")
 
 
-def install():
-    """Makes the guests' /usr/local from guest/ and HASTMON_BIN. A running host sees it after its next power loss."""
+def install(extra=None):
+    """Makes the guests' /usr/local from guest/, HASTMON_BIN and the directory `extra`. A running host sees it after its next power loss."""
     programs = WORK / "programs"
     shutil.rmtree(programs, ignore_errors=True)
     shutil.copytree(HERE / "guest", programs)
     shutil.copytree(HERE / "../../packaging/systemd", programs / "lib/systemd/system")
+    if extra:
+        host(f"cp -al '{extra}/.' programs")
     for name in "hastmon", "hastmonctl":
         subprocess.run(["strip", "-o", programs / "sbin" / name, Path(os.environ["HASTMON_BIN"]) / name], check=True)
-    host("rm -f programs.img; mke2fs -q -t ext4 -O ^has_journal -d programs programs.img 256M >/dev/null")
+    host("rm -f programs.img; mke2fs -q -t ext4 -O ^has_journal -d programs programs.img 768M >/dev/null")
 
 
 def boot(*guests):
@@ -311,7 +313,7 @@ def boot(*guests):
         guest.wait_for_boot()
 
 
-def fresh(mode="tiny", disk_mb=96):
+def fresh(mode="tiny", disk_mb=96, extra=None):
     """Forgets everything, and boots a and b with blank disks and without a configuration."""
     for node in *GUESTS, w:
         node.power_off()
@@ -323,7 +325,7 @@ def fresh(mode="tiny", disk_mb=96):
         end_throttle(guest)
         guest.create(mode if guest in (a, b) else "tiny", disk_mb)
     w.create()
-    install()
+    install(extra)
     boot(a, b)
 
 

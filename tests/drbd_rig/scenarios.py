@@ -6,6 +6,7 @@ import statistics
 import time
 
 import guide
+import stack
 from checks import (
     IN_SYNC,
     drbd,
@@ -846,3 +847,4 @@ def figure_throughput():
 
 scenario(guide.guide_nfs)
 scenario(guide.guide_mariadb)
+scenario(stack.guide_compose)

@@ -1,0 +1,87 @@
+"""Runs the steps of docs/compose.md that put a database container on DRBD, with a real Docker. The witness is the client."""
+
+import re
+
+from checks import wait_for_status, wait_until_in_sync
+from guide import type_in
+from rig import HERE, WORK, a, b, fresh, host, require, say, start_hastmon, w, wait_for
+
+# Each call of Docker takes an emulated processor a second or more.
+CONFIGURATION = """secret "only for the guests of this test"
+remote_apply on
+node a 192.0.2.1
+node b 192.0.2.2
+witness w 192.0.2.3
+resource shop {
+    lease 30
+    start_timeout 180
+    status_timeout 60
+    drbd /dev/mapper/data
+    filesystem /dev/drbd0 /srv/data ext4
+}"""
+STACK = """services:
+  db:
+    image: db
+    command: /postgres -D /var/lib/postgresql/data
+    user: postgres
+    restart: always
+    network_mode: host
+    volumes: ["db:/var/lib/postgresql/data", "/usr/local/db/usr:/usr:ro"]
+volumes:
+  db:"""
+
+
+def start_docker(node):
+    node.do("modprobe overlay; setsid containerd --log-level error >/dev/console 2>&1 &")
+    wait_for(f"containerd runs on {node}", lambda: node.run("test -S /run/containerd/containerd.sock")[0] == 0)
+    node.do("setsid dockerd --log-level=error --bridge=none --iptables=false --userland-proxy=false >/dev/console 2>&1 &")
+    wait_for(f"Docker runs on {node}", lambda: node.run("test -S /run/docker.sock && docker ps")[0] == 0)
+
+
+def sql(statement, address="192.0.2.10"):
+    wait_for("the database answers", lambda: w.run(f"pg_isready -h {address} -U shop")[0] == 0)
+    return w.do(f'psql -XqAt -h {address} -U shop postgres -c "{statement}"').split()
+
+
+def run_on_one_host():
+    host(f"'{HERE}/containers' '{WORK}/containers'")
+    fresh(extra=WORK / "containers")
+    for node in a, b:
+        start_docker(node)
+        node.do("mkdir /srv/data && tar -C /usr/local/db/image -c . | docker import - db && sync")
+    a.write("/srv/shop/compose.yaml", STACK)
+    a.do("cd /srv/shop && docker compose create && tar -C /var/lib/docker/volumes/shop_db/_data -xf /usr/local/db/data.tar && docker compose start")
+    sql("CREATE TABLE orders AS SELECT 'tea' AS item", "192.0.2.1")
+
+
+def set_up_disk():
+    start_hastmon(CONFIGURATION)
+    wait_for_status(a, r"copy: a: .*replica init.*\n *copy: b: .*replica init")
+    a.do("hastmonctl replica init --yes shop")
+    if wait_until_in_sync()[0] is b:
+        a.do("hastmonctl switchover shop a")
+
+
+def follow_page():
+    section = (HERE / "../../docs/compose.md").read_text().split("### Or keep it in its container, on DRBD\n")[1]
+    for command, shown in re.findall(r"^a# (.*)\n(OK.*)?", section, re.MULTILINE):
+        type_in(a, command, shown)
+
+
+def lose_power():
+    sql("INSERT INTO orders VALUES ('coffee')")
+    a.power_off()
+    require(sql("INSERT INTO orders VALUES ('milk'); TABLE orders") == ["tea", "coffee", "milk"], "the failover has lost a commit")
+    a.power_on()
+    start_docker(a)
+    require(not a.do("docker ps -q"), "the container runs on the standby")
+    wait_until_in_sync()
+    say(b.do("hastmonctl switchover shop"))
+    require(sql("TABLE orders") == ["tea", "coffee", "milk"], "the switchover has lost a commit")
+
+
+def guide_compose():
+    run_on_one_host()
+    set_up_disk()
+    follow_page()
+    lose_power()
