@@ -6,6 +6,7 @@
 //! - `containers`: the containers of a unit; `environment`: how their engine is called
 //! - `dependencies`: other units that start it or that it starts
 //! - `keep_off`: prevents a unit from starting the server of a replicating part
+//! - `timers`: the times at which persistent timers last ran
 //! - `rc`: the operations on an rc.d service
 //! - `command`: runs the programs of both service managers
 
@@ -34,6 +35,7 @@ mod mock_programs;
 mod rc;
 #[cfg(target_os = "linux")]
 mod systemd;
+pub mod timers;
 
 #[cfg(not(target_os = "linux"))]
 use rc::RcService as Manager;

@@ -6,7 +6,6 @@
 mod boot;
 mod restarts;
 mod stop_commands;
-mod timers;
 mod upkeep;
 
 use std::ffi::OsString;
@@ -203,7 +202,6 @@ impl Part for Systemd {
         if guard.permits() && family.unit.get("ActiveState") == "activating" {
             return Ok(());
         }
-        timers::skip_past_runs(&family)?;
         self.keep_containers_on_record(&guard, &family);
         guard.permit(&Containers::of(&family).lines())?;
         let names: Vec<&str> = family.not_running().into_iter().map(UnitProperties::id).collect();
@@ -223,7 +221,6 @@ impl Part for Systemd {
             return Ok(());
         }
         self.keep_containers_on_record(&guard, &family);
-        timers::skip_past_runs(&family)?;
         // A start that fails or is interrupted may leave a container.
         guard.permit(&Containers::of(&family).lines())?;
         let not_running = family.not_running();
