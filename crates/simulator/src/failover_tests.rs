@@ -50,30 +50,39 @@ fn uptime(world: &mut World, span: Duration) -> f64 {
     f64::from(up) / f64::from(total)
 }
 
+const STACK: &str = "compose /srv/shop";
+
+/// A cluster whose resource has this line beside its script.
+fn with_part(line: &str, third: Role) -> Cluster {
+    Cluster { probes: format!("\n{line}\n"), ..cluster(&[Role::Primary, Role::Secondary, third]) }
+}
+
 #[test]
 fn resource_that_keeps_crashing_returns_to_a_node_whose_fault_has_passed() {
-    let mut world = cluster(&[Role::Primary, Role::Secondary, Role::Witness]).build(0, TraceLevel::Normal);
-    let mut has_moved = false;
-    for _ in 0..210 {
-        world.run_for(BEAT * 10);
-        has_moved |= world.runs_on(B);
-        let faulty = if has_moved { B } else { A };
-        if world.runs_on(faulty) {
-            world.apply(Fault::ResourceDies(faulty));
+    for (line, stay_s) in [("", 60..=80), ("unit site", 120..=140), (STACK, 660..=680)] {
+        let mut world = with_part(line, Role::Witness).build(0, TraceLevel::Normal);
+        let mut on_b_s = 0;
+        for _ in 0..80 {
+            world.run_for(BEAT * 10);
+            on_b_s += 10 * u32::from(world.runs_on(B));
+            let faulty = if on_b_s > 0 { B } else { A };
+            if world.runs_on(faulty) {
+                world.apply(Fault::ResourceDies(faulty));
+            }
         }
+        assert!(stay_s.contains(&on_b_s) && world.runs_on(A), "{line}: {on_b_s}");
+        assert_no_overlap(&world);
     }
-    assert!(has_moved && world.runs_on(A));
-    assert_no_overlap(&world);
 }
 
 #[test]
 fn crashes_on_all_nodes_move_the_resource_once_and_later_ones_again() {
     for (seed, third) in (0..).zip([Role::Witness, Role::Secondary]) {
-        let mut world = cluster(&[Role::Primary, Role::Secondary, third]).build(seed, TraceLevel::Normal);
+        let mut world = with_part(STACK, third).build(seed, TraceLevel::Normal);
         let mut holders = Vec::new();
         for expected_moves in [1, 2] {
             world.run_for(BEAT * 200);
-            for _ in 0..90 {
+            for _ in 0..60 {
                 if let Some(holder) = [A, B, C].into_iter().find(|host| world.runs_on(*host)) {
                     holders.push(holder);
                     world.apply(Fault::ResourceDies(holder));

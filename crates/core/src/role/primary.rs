@@ -433,7 +433,8 @@ impl Primary {
             // No other node would do better, and the cause of the failure may disappear at any moment, so keep trying
             // here.
             StartDecision::TooManyAttempts(attempts)
-                if quorum.is_some_and(|quorum| !self.may_start_elsewhere(now, base, quorum)) =>
+                if quorum
+                    .is_some_and(|quorum| !self.may_move(now, base, base.failures.remains.has_service, quorum)) =>
             {
                 if self.retry_at.is_some_and(|at| now < at) {
                     return None;
@@ -459,18 +460,18 @@ impl Primary {
         None
     }
 
-    /// Whether another node should try a start that keeps failing here.
-    fn may_start_elsewhere(&self, now: Instant, base: &RoleShared, quorum: &Quorum) -> bool {
-        let has_service = base.failures.remains.has_service;
+    /// Whether another node should try a resource that keeps failing here. `has_service`: some of it still serves.
+    fn may_move(&self, now: Instant, base: &RoleShared, has_service: bool, quorum: &Quorum) -> bool {
         quorum.has_standby()
             && (!has_application(&base.resource.exec) || self.failed_peers.allows_move(now, has_service, quorum))
     }
 
     /// A peer on which the resource has failed too, if it fails here and stays for that reason.
     pub(crate) fn also_failed_on(&self, now: Instant, base: &RoleShared) -> Option<&str> {
-        let starts_fail = self.retry_at.is_some() && has_application(&base.resource.exec);
         let keeps_exiting = self.crash_loop_exits(now).is_some() && !self.has_recovered(now, base);
-        self.failed_peers.first().filter(|_| starts_fail || keeps_exiting)
+        self.failed_peers
+            .first()
+            .filter(|_| has_application(&base.resource.exec) && (self.retry_at.is_some() || keeps_exiting))
     }
 
     /// Gives up the role in a crash loop if a standby is ready, and otherwise logs it. A resource that is always
@@ -482,7 +483,8 @@ impl Primary {
         quorum: Option<&Quorum>,
     ) -> Option<GiveUpReason> {
         let times = self.crash_loop_exits(now).filter(|_| core::mem::take(&mut self.has_just_exited))?;
-        if quorum.is_some_and(|quorum| quorum.has_standby() && self.failed_peers.allows_move(now, true, quorum)) {
+        let has_service = base.failures.remains.has_service || has_stack(&base.resource.exec);
+        if quorum.is_some_and(|quorum| self.may_move(now, base, has_service, quorum)) {
             return Some(GiveUpReason::EndsOften { times, within: CRASH_LOOP_WINDOW });
         }
         if self.crash_loop_logged_at.is_none_or(|logged| now.since(logged) >= CRASH_LOOP_WINDOW) {
@@ -557,11 +559,16 @@ impl Primary {
     }
 }
 
-/// Whether the resource has units, processes or containers. The failed start of anything else, such as a script or a
-/// database alone, is tried on each node in turn.
+/// Whether the resource has units, processes or containers. Anything else, such as a script or a database alone, fails
+/// as a whole, and is tried on each node in turn.
 fn has_application(exec: &Program) -> bool {
     let is_application = |part: &Part| part.properties().is_killable && !part.is_address() && !part.is_replicated();
     matches!(exec, Program::Parts(parts) if parts.iter().any(is_application))
+}
+
+/// Whether the resource has a Compose stack, whose other containers keep serving when one exits.
+fn has_stack(exec: &Program) -> bool {
+    matches!(exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
 }
 
 /// Clients cannot reach this primary, and could reach an eligible standby or a peer that has taken the addresses.

@@ -9,11 +9,11 @@ use crate::time::{Duration, Instant};
 
 /// After the resource has stayed up here for this time, a failure is a new one. A crash loop has a shorter run.
 const PROVEN_AFTER: Duration = Duration::from_secs(150);
-/// A resource of which nothing serves tries the other nodes again after this time. A move interrupts nobody then, and
-/// the cause may have been removed there.
-const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
+/// A resource of which nothing serves tries a peer again this long after the peer's hold-off. A move interrupts nobody
+/// then, and the cause may have been removed there.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The same time if some of it still runs. That part may be useless alone, and the nodes may have different faults.
-const INTERRUPT_AFTER: Duration = Duration::from_secs(30 * 60);
+const INTERRUPT_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// The peers on which the resource failed before it came to this node.
 #[derive(Debug, Default)]
