@@ -67,6 +67,9 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     faults.extend(guards::lost_update(nodes.me, nodes.identity, options.overwrite, &mut reports));
     let previews = reports.iter().map(|(node, report)| (*node, &report.preview)).collect();
     faults.extend(hastmon_core::rollout::replacement_faults(&previews, &options.host_is_off));
+    for node in absent.iter().filter(|node| options.host_is_off.iter().all(|off| off != **node)) {
+        faults.extend(reports.get(nodes.me).and_then(|own| guards::unseen_services(&source.as_if(&files), own, node)));
+    }
     let plan = match if faults.is_empty() { plan(nodes.me, &previews, &absent) } else { Err(faults) } {
         Ok(plan) => plan,
         Err(faults) => return Ok(refuse(&faults)),

@@ -115,6 +115,9 @@ pub struct Preview {
     /// A part that the change adds runs on this node already.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub runs_new_part: bool,
+    /// Resources, each with a new unit or stack that a host may be running by itself.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub new_services: Vec<(String, String)>,
     /// The resolved configuration is the one in effect.
     pub is_same: bool,
 }

@@ -1,12 +1,14 @@
-//! Refuses an `apply` that would undo a newer change, or lock this host out.
+//! Refuses an `apply` that would undo a newer change, start a second instance, or lock this host out.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use hastmon_core::config::Config;
+use hastmon_core::config::{Config, NodeName};
 use hastmon_core::rollout::LostUpdates;
+use hastmon_core::types::Role;
 use hastmon_host::cluster::apply::Report;
 use hastmon_host::cluster::apply_key::ApplyKey;
+use hastmon_host::config_file::ConfigSource;
 use hastmon_host::script::printable;
 
 /// This host's apply keys. One must be that of the new configuration, which is at `path`.
@@ -23,6 +25,24 @@ pub(super) fn keys(path: &Path, config: &Config) -> Result<Vec<ApplyKey>, String
         )),
         _ => Ok(keys),
     }
+}
+
+/// The refusal of new units and stacks that the `absent` node may be running by itself. `new` reads the new files, and
+/// `own` is this node's report.
+pub(super) fn unseen_services(new: &ConfigSource, own: &Report, absent: &str) -> Option<String> {
+    let there = NodeName::new(absent).ok().and_then(|node| new.read_as(&node).ok());
+    let may_run = |name: &str| match &there {
+        Some((config, _)) => config.resource(name).is_some_and(|it| it.role_on_start != Role::Witness),
+        None => true,
+    };
+    let services = own.preview.new_services.iter().filter(|(name, _)| may_run(name));
+    let parts = services.map(|(_, part)| part.as_str()).collect::<Vec<_>>().join(", ");
+    (!parts.is_empty()).then(|| {
+        format!(
+            "{absent} does not answer and may be running {parts}, which would then run twice. Start hastmon there first.\n\
+             If {absent} neither runs that nor starts it at boot, add: --host-is-off {absent}"
+        )
+    })
 }
 
 /// The refusal of the configuration with the hash `new`, if it would undo a change that the node `me` never had. In

@@ -1,6 +1,6 @@
 //! Predicts the effects of a reload, for `check`, `upgrade`, `reload --dry-run` and `apply`. Changes nothing.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -44,6 +44,7 @@ impl Daemon {
         let mut wanted: BTreeMap<&str, &Resource> = config.resources.iter().map(|new| (&*new.name, new)).collect();
         let mut preview = Preview {
             hazards: self.moved_parts(&wanted),
+            new_services: self.new_services(config),
             secrets: config.resources.iter().map(|new| (new.name.clone(), secret_hash(new, salt))).collect(),
             changes_addresses: (&config.control, &config.listen) != (&self.config.control, &self.config.listen),
             is_same: config.digest() == self.digest,
@@ -67,6 +68,21 @@ impl Daemon {
             preview.effects.insert(new.name.clone(), if starts { Effect::Started } else { Effect::Added });
         }
         Ok(preview)
+    }
+
+    /// The units and stacks that no resource has yet.
+    fn new_services(&self, config: &Config) -> Vec<(String, String)> {
+        let known: BTreeSet<&Part> =
+            self.resources.iter().flat_map(|old| parts(old.program())).map(Part::plain).collect();
+        let mut found = Vec::new();
+        for new in &config.resources {
+            for part in parts(&new.exec).iter().map(Part::plain) {
+                if matches!(part, Part::Unit(_) | Part::Compose(_)) && !known.contains(part) {
+                    found.push((new.name.clone(), part.to_string()));
+                }
+            }
+        }
+        found
     }
 
     /// Adds the renames that also change some parts, and the state that each rename would lose.
