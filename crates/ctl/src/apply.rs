@@ -1,6 +1,7 @@
 //! `hastmonctl apply` and `reload --dry-run`: has the configuration validated, shows its effects, and asks.
 
 mod commit;
+mod give_back;
 mod guards;
 mod nodes;
 mod summary;
@@ -25,6 +26,7 @@ use hastmon_host::os::file::open_own;
 use hastmon_host::os::{log as log_sink, sysexits};
 use rustix::fs::{FlockOperation, OFlags, flock};
 
+use self::give_back::GiveBack;
 use self::nodes::{Nodes, TIMEOUT};
 use super::client::{ControlError, about, call, confirm, control_in_use, done, print};
 use super::forward::detail_of;
@@ -88,9 +90,9 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         Ok(moves) => moves + undo_note(&standings),
         Err(why) => return Ok(refuse(&[why])),
     };
-    print(
-        &(summary::text(&reports, options.restart.is_empty()) + &method + &notes(&config, &nodes, &reports, &absent)),
-    )?;
+    let give_back = GiveBack::plan(options, &reports, &absent);
+    let effects = summary::text(&reports, options.restart.is_empty()) + &give_back.notes;
+    print(&(effects + &method + &notes(&config, &nodes, &reports, &absent)))?;
     for name in trial.interrupted(&standings) {
         unlogged::warn(&name, detail_of(&control, &name).as_ref());
     }
@@ -109,6 +111,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         return Ok(sysexits::REFUSED);
     }
     print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;
+    give_back.run(&nodes, &plan.order)?;
     // A first start may need the nodes that are absent.
     let works = !absent.is_empty() || await_added(&config, &added, wait, || commit::look(&nodes, &plan.order));
     Ok(if works { report_absent(&absent) } else { sysexits::REFUSED })

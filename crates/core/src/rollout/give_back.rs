@@ -1,6 +1,7 @@
-//! Decides when a service that an undone `apply` had adopted may run on its own again.
+//! Decides when a service that an undone or rolled-back `apply` had adopted may run on its own again.
 
-use super::terms::{GRACE, Phase, Standing, Standings, Terms};
+use super::terms::{GRACE, PATIENCE, Phase, Standing, Standings, Terms};
+use super::verdict::Verdict;
 use crate::time::Duration;
 
 /// How long replies like these must have lasted until no node runs the parts that the trial added to `resource`.
@@ -15,6 +16,15 @@ pub fn delay(terms: &Terms, all: &Standings, resource: &str, lease: Duration) ->
     // A silent node must first lose its lease, and a resource that stays does not report the stop of a single part.
     let is_certain = was_added && all.len() == terms.nodes.len() && terms.earlier.is_empty();
     Some(if is_certain { Duration::ZERO } else { lease + GRACE })
+}
+
+/// Whether all `nodes` have stopped the parts that a rollback has taken out of `resource`.
+pub fn has_stopped(resource: &str, nodes: usize, all: &Standings) -> Verdict {
+    let may_run = |of: &Standing| of.is_stopping || of.conditions.get(resource).is_some_and(|it| it.is_busy);
+    if all.len() < nodes || all.values().any(may_run) {
+        return Verdict::Pending(PATIENCE, "a node has not confirmed its stop".into());
+    }
+    Verdict::Passed
 }
 
 #[cfg(test)]

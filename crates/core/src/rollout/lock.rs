@@ -21,7 +21,7 @@ impl ApplyLock {
     /// Why the step is refused.
     pub fn admit(&mut self, now: Instant, step: Step, origin: &str, current: u64) -> Result<(), String> {
         let refusal = match step {
-            Step::Previous | Step::Validate { .. } => None,
+            Step::Previous | Step::Validate { .. } | Step::GiveBack => None,
             Step::Lock { generation } => {
                 self.take(now, origin).map_err(|holder| {
                     let seconds = LOCK_TIME.as_secs();

@@ -36,6 +36,8 @@ pub enum Step {
     Undo,
     /// Releases the lock.
     Unlock,
+    /// After a rollback, starts one resource's [`Report::adopted`] parts without hastmon. Only for nodes that report any.
+    GiveBack,
 }
 
 /// The result of a successful validation.
@@ -55,4 +57,7 @@ pub struct Report {
     /// The configurations that the node has had, if it records them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Lineage>,
+    /// Resources, each with the parts that the last `apply` found running on this node, and that the files lack.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub adopted: Vec<(String, String)>,
 }

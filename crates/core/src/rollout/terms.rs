@@ -127,7 +127,7 @@ pub struct Standing {
     pub postponed: Option<String>,
     /// The new configuration may be in effect.
     pub has_new: bool,
-    /// After an undo: parts that have left the configuration may still run.
+    /// After the trial: parts that have left the configuration may still run.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub is_stopping: bool,
     /// The node has an earlier release, and the caller has put this reply together.

@@ -97,7 +97,7 @@ impl ApplyState {
         let is_busy = match step {
             Step::Previous | Step::Validate { .. } => Rc::strong_count(&self.readers) > MAX_READERS,
             Step::Write | Step::Undo | Step::Begin | Step::Install => Rc::strong_count(&self.writers) > 1,
-            Step::Lock { .. } | Step::Renew | Step::Unlock => false,
+            Step::Lock { .. } | Step::Renew | Step::Unlock | Step::GiveBack => false,
         };
         if is_busy { Err(BUSY.to_string()) } else { Ok(()) }
     }
@@ -160,6 +160,14 @@ impl Shell {
                 in_task(writers, reply, async move { trial.begin(disk, &message, new).await })
             }
             (Ok(Step::Install), _) => in_task(writers, reply, async move { trial.install(disk).await }),
+            (Ok(Step::GiveBack), _) => {
+                let parts = trial.take_adopted_before(message.str(apply::RESOURCE).unwrap_or_default(), daemon);
+                let starter = Rc::clone(&self.starter);
+                in_task(writers, reply, async move {
+                    let parts = parts.ok_or("hastmon was restarted, or its configuration has changed again")?;
+                    parts.give_back(starter).await.map(|()| List::new())
+                });
+            }
             (Ok(Step::Undo), _) => in_thread(&self.apply.writers, reply, move || disk.undo().map(|()| List::new())),
         }
     }
@@ -231,7 +239,7 @@ impl Shell {
         let found = FoundParts::default();
         let adoption = if is_apply { Adoption::Planned(Rc::clone(&found)) } else { Adoption::Refused };
         let read = reload::read(daemon, load, self.inbound.sockets(), Rc::clone(&self.starter), adoption);
-        let lineage = self.apply.revision.lineage();
+        let (lineage, trial) = (self.apply.revision.lineage(), Rc::clone(&self.apply.trial));
         let (to_loop, counted) = (self.to_loop.clone(), Rc::clone(&self.apply.readers));
         let (starter, is_locked) = (Rc::clone(&self.starter), self.apply.lock.is_held(clock::now()));
         spawn_local(async move {
@@ -246,6 +254,7 @@ impl Shell {
                         tried => report.warnings.extend(tried.unwrap_or_else(|why| vec![why])),
                     }
                     report.preview.runs_new_part = !found.borrow().is_empty();
+                    report.adopted = trial.adopted_outside(&config);
                     let validated = Box::new(Validated { config, report, salt, is_locked, reply });
                     let _ = to_loop.send(LoopEvent::Validated(validated)).await;
                 }

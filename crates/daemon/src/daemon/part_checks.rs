@@ -194,31 +194,38 @@ pub(super) enum Adoption {
 pub(super) type FoundParts = Rc<RefCell<Vec<RunningParts>>>;
 
 /// The parts of one resource that ran before an `apply` added them.
-#[derive(Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(super) struct RunningParts {
-    target: CheckTarget,
+    pub(super) resource: String,
+    pub(super) exec: Program,
+    node: String,
     pub(super) lease: Duration,
     start_timeout: Duration,
 }
 
 impl RunningParts {
-    pub(super) fn resource(&self) -> &str {
-        &self.target.resource
+    /// Whether the resource has one of these parts.
+    pub(super) fn overlaps(&self, resource: &Resource) -> bool {
+        parts_of(&resource.exec).iter().any(|part| parts_of(&self.exec).contains(part.plain()))
     }
 
-    /// Lets the parts run without hastmon again.
-    pub(super) async fn give_back(self, starter: Rc<Starter>) {
-        let checked = check_parts(&starter, &self.target, Some(check::UNDO), self.start_timeout + CHECK_TIMEOUT).await;
-        match checked.map_err(|error| error.to_string()).and_then(|checked| checked.images) {
-            Ok(_) => log::info!(target: self.resource(), "runs without hastmon again: {}", self.target.exec),
-            Err(why) => self.abandon(&why),
-        }
+    /// Lets the parts run without hastmon again, and logs the result.
+    pub(super) async fn give_back(self, starter: Rc<Starter>) -> Result<(), String> {
+        let Self { resource, exec, node, .. } = self.clone();
+        let target = CheckTarget { resource, exec, node, role: Role::Secondary };
+        let checked = check_parts(&starter, &target, Some(check::UNDO), self.start_timeout + CHECK_TIMEOUT).await;
+        checked
+            .map_err(|error| error.to_string())
+            .and_then(|checked| checked.images)
+            .inspect_err(|why| self.abandon(why))?;
+        log::info!(target: &self.resource, "runs without hastmon again: {}", self.exec);
+        Ok(())
     }
 
     /// Reports that the parts stay stopped.
     pub(super) fn abandon(&self, why: &str) {
-        let parts = &self.target.exec;
-        log::error!(target: self.resource(), "stays stopped after the undone apply ({why}). Repeat the apply, or enable and start on one host: {parts}");
+        let parts = &self.exec;
+        log::error!(target: &self.resource, "stays stopped after the undone apply ({why}). Repeat the apply, or enable and start on one host: {parts}");
     }
 }
 
@@ -238,8 +245,13 @@ impl Adoption {
         if running.is_empty() {
             return;
         }
-        let target = CheckTarget { exec: Program::Parts(running), ..new.clone() };
-        found.borrow_mut().push(RunningParts { target, lease: settings.lease, start_timeout: settings.start_timeout });
+        found.borrow_mut().push(RunningParts {
+            resource: new.resource.clone(),
+            exec: Program::Parts(running),
+            node: new.node.clone(),
+            lease: settings.lease,
+            start_timeout: settings.start_timeout,
+        });
         if let Self::Now(_, to_loop) = self {
             let _ = to_loop.send(LoopEvent::Input(Input::FoundRunning(new.resource.clone()))).await;
         }

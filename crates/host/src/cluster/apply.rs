@@ -10,6 +10,8 @@ use crate::config_file::snapshot::Snapshot;
 pub const OP: &str = "apply";
 /// The field of a lock request with the hash of the new configuration.
 pub const IDENTITY: &str = "identity";
+/// The field of [`Step::GiveBack`] with the name of the resource.
+pub const RESOURCE: &str = "resource";
 const FILES: &str = "files";
 
 /// The request for one step, with the new files if the step needs them.

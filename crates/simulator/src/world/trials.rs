@@ -153,7 +153,7 @@ impl World {
             }
             Step::Undo => self.write_files(host, self.variant_on(host))?,
             Step::Lock { .. } | Step::Renew | Step::Unlock => {}
-            Step::Previous | Step::Begin => unreachable!("not sent as a plain step"),
+            Step::Previous | Step::Begin | Step::GiveBack => unreachable!("not sent as a plain step"),
         }
         Ok(Reply::Done)
     }

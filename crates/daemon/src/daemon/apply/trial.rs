@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 
 use self::journal::Sets;
 use super::disk::Disk;
-use crate::daemon::part_checks::FoundParts;
+use crate::daemon::part_checks::{FoundParts, RunningParts};
 use crate::daemon::{LoopEvent, Shell};
 
 /// The operator's name in the requests of an undo.
@@ -38,6 +38,8 @@ pub(in crate::daemon) struct Trial {
     sets: RefCell<Sets>,
     /// The running parts that the trial has taken over. They go back to the host after an undo.
     adopted: FoundParts,
+    /// The same of the trial before, for a rollback.
+    adopted_before: RefCell<Vec<RunningParts>>,
     /// Keeps the writes in the order of their decisions.
     disk: Mutex<()>,
     changed: Notify,
@@ -53,7 +55,7 @@ impl Trial {
         let mut loaded = source.load_with_files();
         let configured = || loaded.as_ref().map(|(config, _)| config.statedir.clone()).or_else(|_| source.statedir());
         let statedir = statedir.map(PathBuf::from).or_else(|| configured().ok().map(PathBuf::from));
-        let (record, sets) = statedir.as_deref().and_then(journal::read).unwrap_or_default();
+        let (record, sets, adopted) = statedir.as_deref().and_then(journal::read).unwrap_or_default();
         if record.phase.is_unproven() {
             let load = |set| source.load_from(&Installation::new(source.current_path(), set).ok()?.1).ok();
             let stored = Some(&sets.new).filter(|_| record.uses_new).and_then(load).or_else(|| load(&sets.old));
@@ -61,7 +63,7 @@ impl Trial {
         }
         let (config, files) = loaded?;
         let guard = Guard::recover(clock::now(), config.own_name(), record).into();
-        let trial = Self { guard, sets: sets.into(), ..Self::default() };
+        let trial = Self { guard, sets: sets.into(), adopted: Rc::new(RefCell::new(adopted)), ..Self::default() };
         trial.on_reloaded(&files);
         Ok((config, files, trial))
     }
@@ -74,6 +76,21 @@ impl Trial {
     pub(super) fn adoption_list(&self) -> FoundParts {
         let is_trying = self.guard.borrow().record().phase == Phase::Trying;
         if is_trying { Rc::clone(&self.adopted) } else { FoundParts::default() }
+    }
+
+    /// The adopted parts that `config` lacks, each with its resource.
+    pub(super) fn adopted_outside(&self, config: &Config) -> Vec<(String, String)> {
+        let adopted = self.adopted.borrow();
+        let outside = adopted.iter().filter(|parts| !config.resources.iter().any(|of| parts.overlaps(of)));
+        outside.map(|parts| (parts.resource.clone(), parts.exec.to_string())).collect()
+    }
+
+    /// Removes the parts of `resource` from those of the trial before, and returns them unless a resource has any.
+    pub(super) fn take_adopted_before(&self, resource: &str, daemon: &Daemon) -> Option<RunningParts> {
+        let mut before = self.adopted_before.borrow_mut();
+        let at = before.iter().position(|parts| parts.resource == resource)?;
+        let parts = before.remove(at);
+        (!daemon.resources().iter().any(|of| parts.overlaps(of.settings()))).then_some(parts)
     }
 
     pub(super) fn on_reloaded(&self, files: &Snapshot) {
@@ -89,8 +106,11 @@ impl Trial {
     ) -> Result<(), String> {
         let _turn = self.disk.lock().await;
         let (record, sets, disk) = (self.guard.borrow().record().clone(), self.sets.borrow().clone(), disk.clone());
+        // An undone trial stores none, because each later daemon would give them back again.
+        let is_kept = matches!(record.phase, Phase::Confirmed | Phase::Kept);
+        let adopted = if is_kept { self.adopted.borrow().clone() } else { Vec::new() };
         let write = move || {
-            let saved = journal::save(&disk.statedir, &record, &sets);
+            let saved = journal::save(&disk.statedir, &record, &sets, adopted);
             (saved.is_ok().then_some(record), work(saved, disk, sets))
         };
         let (saved, outcome) =
@@ -105,7 +125,7 @@ impl Trial {
         let is_new = self.guard.borrow_mut().begin(clock::now(), terms, self.sets.borrow().new == new)?;
         if is_new {
             self.sets.replace(Sets { old: disk.in_effect.clone(), new });
-            self.adopted.borrow_mut().clear();
+            self.adopted_before.replace(self.adopted.take());
             self.changed.notify_one();
         }
         self.store(
@@ -153,7 +173,7 @@ impl Shell {
             _ => Vec::new(),
         };
         let mut standing = self.apply.trial.guard.borrow().standing(daemon.conditions(clock::now()));
-        standing.is_stopping = standing.phase == Phase::Undone && daemon.guarded_units(clock::now()).is_changing;
+        standing.is_stopping = !standing.phase.is_open() && daemon.guarded_units(clock::now()).is_changing;
         let mut pings = JoinSet::new();
         let is_peer = |node: &String| daemon.resources().iter().any(|of| of.settings().nodes.contains(node));
         for node in std::collections::BTreeSet::from_iter(others).into_iter().filter(is_peer) {

@@ -9,6 +9,8 @@ use hastmon_host::config_file::snapshot::Snapshot;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::daemon::part_checks::RunningParts;
+
 /// The name of the file in the state directory.
 const NAME: &str = "config.trial";
 
@@ -23,18 +25,20 @@ pub(super) struct Sets {
 struct Header {
     record: Record,
     lengths: (usize, usize),
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    adopted: Vec<RunningParts>,
 }
 
 /// Only an open trial keeps the files, which hold secrets.
-pub(super) fn save(statedir: &Path, record: &Record, sets: &Sets) -> Result<(), String> {
+pub(super) fn save(statedir: &Path, record: &Record, sets: &Sets, adopted: Vec<RunningParts>) -> Result<(), String> {
     let (old, new) = if record.phase.is_open() { (sets.old.text(), sets.new.text()) } else { ("", "") };
-    let header = serde_json::to_string(&Header { record: record.clone(), lengths: (old.len(), new.len()) });
+    let header = serde_json::to_string(&Header { record: record.clone(), lengths: (old.len(), new.len()), adopted });
     let text = Zeroizing::new([&header.map_err(|error| error.to_string())?, "\n", old, new].concat());
     install::save(&statedir.join(NAME), &Snapshot::from_text(&text))
 }
 
 /// A damaged file is logged and ignored, because the daemon must start.
-pub(super) fn read(statedir: &Path) -> Option<(Record, Sets)> {
+pub(super) fn read(statedir: &Path) -> Option<(Record, Sets, Vec<RunningParts>)> {
     let path = statedir.join(NAME);
     match fs::read_to_string(&path)
         .and_then(|text| parse(&Zeroizing::new(text)).ok_or(io::ErrorKind::InvalidData.into()))
@@ -50,11 +54,11 @@ pub(super) fn read(statedir: &Path) -> Option<(Record, Sets)> {
     }
 }
 
-fn parse(text: &str) -> Option<(Record, Sets)> {
+fn parse(text: &str) -> Option<(Record, Sets, Vec<RunningParts>)> {
     let (header, files) = text.split_once('\n')?;
-    let Header { record, lengths } = serde_json::from_slice(header.as_bytes()).ok()?;
+    let Header { record, lengths, adopted } = serde_json::from_slice(header.as_bytes()).ok()?;
     let (old, new) = files.split_at_checked(lengths.0).filter(|(_, new)| new.len() == lengths.1)?;
-    Some((record, Sets { old: Snapshot::from_text(old), new: Snapshot::from_text(new) }))
+    Some((record, Sets { old: Snapshot::from_text(old), new: Snapshot::from_text(new) }, adopted))
 }
 
 #[cfg(test)]
@@ -68,9 +72,9 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path().join("config.trial");
             fs::write(&path, format!("{}\n{}", old[0], old[1].as_str().unwrap())).unwrap();
-            let (record, sets) = read(directory.path()).ok_or("refused")?;
+            let (record, sets, adopted) = read(directory.path()).ok_or("refused")?;
             fs::remove_file(&path).unwrap();
-            save(directory.path(), &record, &sets)?;
+            save(directory.path(), &record, &sets, adopted)?;
             let text = fs::read_to_string(path).unwrap();
             let (header, files) = text.split_once('\n').unwrap();
             Ok(serde_json::json!([serde_json::from_str::<serde_json::Value>(header).unwrap(), files]))

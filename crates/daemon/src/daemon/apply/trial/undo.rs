@@ -76,7 +76,7 @@ impl Watcher {
         while guard.borrow().record().phase == Phase::Undone && !adopted.borrow().is_empty() {
             let all = self.ask_all(&Order::Look).await;
             let (terms, now) = (guard.borrow().record().terms.clone(), clock::now());
-            let delay = |parts: &RunningParts| give_back::delay(&terms, &all, parts.resource(), parts.lease);
+            let delay = |parts: &RunningParts| give_back::delay(&terms, &all, &parts.resource, parts.lease);
             for parts in adopted.take() {
                 match delay(&parts) {
                     Some(delay) if now.since(unsafe_at) >= delay => {
