@@ -156,9 +156,6 @@ impl<'a> Subject<'a> {
         if let Some(other) = detail.restrictions.describe_maintenance(name) {
             return Err(other);
         }
-        if self.parts.iter().any(|part| part.drbd().is_some()) {
-            return Err("a DRBD disk cannot run without hastmon, because it freezes when its peer is lost".into());
-        }
         let mut reports = status(&self.control, self.names())?.into_iter().filter_map(|entry| entry.outcome.ok());
         if !reports.all(|report| self.settings.exec.is_shown_as(&report.exec)) {
             return Err(format!("the file has other parts than {name} has now; first run: hastmonctl apply"));
@@ -204,11 +201,15 @@ impl<'a> Subject<'a> {
         if self.detail()?.restrictions.maintenance().is_none() {
             return Err(Refused("the cluster has not recorded the detach".into()));
         }
-        let covered = boot_units::install(&self.settings.name, &self.parts).map_err(Refused)?;
-        for (part, named) in self.runnable()? {
+        let parts = self.runnable()?;
+        let covered = boot_units::install(&self.settings.name, &parts).map_err(Refused)?;
+        for (part, named) in parts {
             if let Some((_, unit)) = covered.iter().find(|(covered, _)| *covered == part) {
                 print(&format!("{}: {unit} starts it at boot\n", public_name(part)))?;
-                continue;
+                // Only a copy depends on hastmon while it runs.
+                if !part.is_replicated() {
+                    continue;
+                }
             }
             for note in named.part.give_back().map_err(|why| Refused(format!("{part}: {why}")))? {
                 print(&format!("{}: {note}\n", public_name(part)))?;

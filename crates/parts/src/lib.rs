@@ -154,6 +154,14 @@ pub trait Part: Sync {
         self.release().map(|()| vec!["it stays as it is, but nothing starts it at the next boot".to_owned()])
     }
 
+    /// The commands that start the part at boot after [`give_back`](Self::give_back), if it needs a unit for that.
+    ///
+    /// # Errors
+    /// If the part cannot be examined.
+    fn boot_commands(&self) -> Result<Vec<Vec<String>>, String> {
+        Ok(Vec::new())
+    }
+
     /// Ends the part's own start at boot, without stopping it, so that hastmon can take it over. Idempotent.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use hastmon_core::config::{Part, ProcessLine};
 use hastmon_parts::files::{Replace, replace_file};
+use hastmon_parts::sequence::Named;
 
 use crate::upgrade::service::SYSTEMD;
 
@@ -14,21 +15,21 @@ const DIRECTORY: &str = "/etc/systemd/system";
 const ONESHOT: &str = "Type=oneshot\nRemainAfterExit=yes\n";
 
 /// Writes and enables the units, and starts none. Returns the parts that have one now, each with its name.
-pub(super) fn install<'a>(resource: &str, parts: &'a [Part]) -> Result<Vec<(&'a Part, String)>, String> {
+pub(super) fn install<'a>(resource: &str, parts: &[(&'a Part, Named)]) -> Result<Vec<(&'a Part, String)>, String> {
     let mut installed: Vec<(&Part, String)> = Vec::new();
     if !Path::new(SYSTEMD).exists() {
         return Ok(installed);
     }
     let prefix = prefix(resource)?;
     let mut names = Vec::new();
-    for (at, part) in parts.iter().enumerate() {
+    for (at, (part, _)) in parts.iter().enumerate() {
         names.push(match part.plain() {
             Part::Unit(name) => output("systemd-escape", &["--mangle", "--", name])?,
             _ => format!("{prefix}{}.service", at + 1),
         });
     }
-    for (at, (part, name)) in parts.iter().zip(&names).enumerate() {
-        let Some(service) = service(resource, part.plain())? else { continue };
+    for (at, (&(part, ref named), name)) in parts.iter().zip(&names).enumerate() {
+        let Some(service) = service(resource, part.plain(), named)? else { continue };
         // Timers and sockets start before any service, so an order with them would be a cycle.
         let services = |names: Option<&[String]>| {
             let names = names.unwrap_or_default().iter().filter(|name| name.ends_with(".service"));
@@ -36,7 +37,8 @@ pub(super) fn install<'a>(resource: &str, parts: &'a [Part]) -> Result<Vec<(&'a 
         };
         let (after, before) = (services(names.get(..at)), services(names.get(at + 1..)));
         // A service must not write to an empty mount point.
-        let required_by = if matches!(part, Part::Filesystem { .. }) { before.as_str() } else { "" };
+        let is_storage = matches!(part, Part::Filesystem { .. }) || part.drbd().is_some();
+        let required_by = if is_storage { before.as_str() } else { "" };
         let text = format!(
             "# Written by hastmonctl detach.\n[Unit]\nWants=network-online.target\nAfter=network-online.target {after}\n\
              Before={before}\n\n[Service]\n{service}\n[Install]\nWantedBy=multi-user.target\nRequiredBy={required_by}\n"
@@ -73,7 +75,7 @@ fn prefix(resource: &str) -> Result<String, String> {
 }
 
 /// The settings that start a part; `None` if the part arranges its own start, or cannot have one.
-fn service(resource: &str, part: &Part) -> Result<Option<String>, String> {
+fn service(resource: &str, part: &Part, named: &Named) -> Result<Option<String>, String> {
     Ok(Some(match part {
         Part::Address { address, prefix, interface, .. } => {
             let interface = interface.clone().map_or_else(|| interface_of(*address), Ok)?;
@@ -94,7 +96,14 @@ fn service(resource: &str, part: &Part) -> Result<Option<String>, String> {
             text.extend(variables.map(|variable| format!("Environment={variable}\n")));
             text
         }
-        _ => return Ok(None),
+        _ => {
+            let commands = named.part.boot_commands()?;
+            if commands.is_empty() {
+                return Ok(None);
+            }
+            let lines: String = commands.iter().map(|words| start(words.iter().map(String::as_str))).collect();
+            ONESHOT.to_owned() + &lines
+        }
     }))
 }
 

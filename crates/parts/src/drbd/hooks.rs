@@ -20,6 +20,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for a promotion and the commit of its in-sync set, which take a few seconds if the other copy is slow.
 const START_TIME: Duration = Duration::from_secs(20);
 
+/// The settings of a detached device, which nothing would thaw. Only the kernel gets them, so the files stay safe, and
+/// the replica helper restores its own when it takes the device back.
+const NO_FENCING: &str = "--fencing=dont-care";
+const NO_SUSPENSION: &str = "--on-no-data-accessible=io-error";
+
 /// A DRBD device as a part of a resource.
 pub struct Drbd {
     line: DrbdLine,
@@ -98,6 +103,34 @@ impl Part for Drbd {
             Err(why) => return Some(why),
         };
         Some(format!("{}, and is not initialized: once all nodes run, use `hastmonctl replica init`", content.text))
+    }
+
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        let (minor, entry) = self.primary()?.ok_or("the device is not primary")?;
+        if entry.state.disk != Disk::UpToDate {
+            return Err("this host has no good disk, so the device needs the other copy".to_owned());
+        }
+        kernel::set("disk-options", minor, &[NO_FENCING])?;
+        tool("drbdsetup", &["resource-options", &self.notes.0, NO_SUSPENSION])?;
+        kernel::disconnect(&self.notes.0)?;
+        if kernel::entry(minor)?.is_some_and(|entry| entry.state.is_frozen) {
+            kernel::set("resume-io", minor, &[])?;
+        }
+        Ok(vec![format!("/dev/drbd{minor} runs without the other copy. Keep drbd-utils and /etc/drbd.d")])
+    }
+
+    fn boot_commands(&self) -> Result<Vec<Vec<String>>, String> {
+        let (name, minor) = (self.notes.0.as_str(), self.definition()?.minor.to_string());
+        let commands: [&[&str]; 7] = [
+            &["modprobe", "drbd"],
+            &["drbdadm", "new-resource", name],
+            &["drbdadm", "new-minor", name],
+            &["drbdadm", "attach", name],
+            &["drbdsetup", "disk-options", minor.as_str(), NO_FENCING],
+            &["drbdsetup", "resource-options", name, NO_SUSPENSION],
+            &["drbdsetup", "primary", minor.as_str()],
+        ];
+        Ok(commands.iter().map(|words| words.iter().map(ToString::to_string).collect()).collect())
     }
 
     fn start(&self) -> Result<(), String> {
