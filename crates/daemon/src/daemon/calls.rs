@@ -53,6 +53,7 @@ impl Shell {
                 self.relay(daemon, relay, call.reply);
             }
             (Some(call::CONNECTIONS | call::CLIENT_HOLD), _) => self.clients.on_call(daemon, call),
+            (Some(super::timers::OP), _) => self.timers.on_call(daemon, call),
             (_, Caller::Remote(from)) if !from.has_secret && !is_read_only(&call.message) => {
                 let _ = call.reply.send(CallError::Refused(NEEDS_SECRET.to_string()).encode());
             }

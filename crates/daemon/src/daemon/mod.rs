@@ -31,6 +31,7 @@ mod spawn_limit;
 mod startup;
 mod status_runner;
 mod streams;
+mod timers;
 mod units;
 mod votes;
 mod web;
@@ -199,6 +200,7 @@ struct Shell {
     web: Web,
     primary_socket: primary_socket::PrimarySocket,
     clients: clients::Clients,
+    timers: Rc<timers::Timers>,
     /// When to next resolve the configured host names and check the daemon's files.
     housekeeping_due: Instant,
     /// The state recovered from before the start.
@@ -238,6 +240,7 @@ impl Shell {
         let mut ended = self.execute(&daemon, actions);
         self.workers.dismiss_unadopted();
         self.guard_trials(&daemon);
+        self.timers.configure(&daemon, &self.resolver);
         let mut stopping = false;
         while !ended {
             let now = clock::now();
@@ -349,6 +352,7 @@ impl Shell {
         self.fences.monitor_agents(daemon.config(), daemon.resources().iter().map(Supervisor::settings));
         self.parts_changed.notify_one();
         self.reloaded.notify_one();
+        self.timers.configure(daemon, &self.resolver);
         self.housekeeping_due = clock::now();
     }
 

@@ -206,6 +206,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             routes: super::routes::RouteCaller::new(to_loop.clone(), Rc::clone(&starter)),
             clients: super::clients::Clients::new(&to_loop, &starter, &resolver, &config),
             primary_socket: super::primary_socket::PrimarySocket::default(),
+            timers: Rc::default(),
             web: super::Web::new(to_loop.clone()),
             checks: StatusClient::new(to_loop.clone(), options, Rc::clone(&starter)),
             feeder: FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter)),
