@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::brief;
 use crate::reason::message::{Message, public};
 use crate::replication::{Check, CopyState, Finding, describe_finding};
 use crate::wire::detail::{StatusDetail, StatusProblem};
@@ -16,6 +17,11 @@ pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[Finding]) -> 
     })
 }
 
+/// The brief form of [`of_clients`].
+pub(super) fn brief_of_clients(node: &str, findings: &[Finding]) -> Option<Message> {
+    findings.iter().find(|it| it.check.affects_clients()).map(|it| brief::finding(node, it.check))
+}
+
 /// The findings of all copies, except those that the verdict on a standby has.
 pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
     let mut problems = Vec::new();
@@ -27,11 +33,13 @@ pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
             let is_severe =
                 is_primary && copy.findings.iter().any(|it| it.check.affects_clients() && it.check != Check::Library);
             let text = of_clients(&copy.node, is_primary, &copy.findings);
-            problems.extend(text.map(|text| StatusProblem::new(is_severe, text)));
+            let brief = brief_of_clients(&copy.node, &copy.findings);
+            problems.extend(text.map(|text| StatusProblem { brief, ..StatusProblem::new(is_severe, text) }));
         }
         for check in [Check::Start, Check::Archive, Check::Unknown] {
             let first = copy.findings.iter().find(|it| it.check == check && !(has_verdict && check == Check::Unknown));
-            problems.extend(first.map(|it| StatusProblem::new(false, describe_finding(&copy.node, is_primary, it))));
+            let text = first.map(|it| describe_finding(&copy.node, is_primary, it));
+            problems.extend(text.map(|text| StatusProblem::new(false, text).briefly(brief::finding(&copy.node, check))));
         }
     }
     problems

@@ -31,11 +31,12 @@ pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
     let problem = |(node, report): &(String, ProbeReport)| {
         let primary = detail.nodes.iter().find(|known| known.node == *node && known.role == Some(Role::Primary))?;
         let (is_check, failure) = (report.kind == ProbeKind::Check, public!("on {node}: ") + report.failure());
+        let brief = super::brief::probe(node, report);
         match report.state {
-            ProbeState::Failing => Some(StatusProblem::new(is_check, failure)),
+            ProbeState::Failing => Some(StatusProblem::new(is_check, failure).briefly(brief)),
             // The resource keeps its state while its unit is restarted.
             ProbeState::Pending if is_check && report.last_attempt_failed && primary.state == Some(State::Run) => {
-                Some(StatusProblem::new(false, failure + "; the service may still be starting"))
+                Some(StatusProblem::new(false, failure + "; the service may still be starting").briefly(brief))
             }
             ProbeState::Pending | ProbeState::Passing => None,
         }

@@ -52,7 +52,12 @@ pub(crate) struct NodeProblem {
 impl NodeProblem {
     /// Describes the problem, for example "is not in reach: Connection refused".
     pub(crate) fn describe(&self) -> Message {
-        let what = match self.what {
+        public!("{}: ", self.predicate()) + self.why.clone()
+    }
+
+    /// The problem without its reason, to follow the node's name.
+    pub(super) const fn predicate(&self) -> &'static str {
+        match self.what {
             ProblemKind::Unreachable => "is not in reach",
             ProblemKind::NoReply => "connects to this node, but does not answer",
             ProblemKind::CannotConnect => "answers, but cannot connect to this node",
@@ -60,8 +65,7 @@ impl NodeProblem {
             ProblemKind::NoVote => "gives no vote",
             ProblemKind::NoTakeover => "would not take over",
             ProblemKind::RoleInit => "has the role init",
-        };
-        public!("{what}: ") + self.why.clone()
+        }
     }
 }
 
@@ -192,7 +196,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     }
     obstacles.retain(|(node, _)| !settings.is_replica_only(node) && !supervisor.is_reserve(now, node));
     obstacles.retain(|(node, _)| !outlook::takes_over_by_command(now, supervisor, node));
-    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, why.message()));
+    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, qualify(supervisor, node, why)));
     // Nodes in the role `init` may be intentional if another node can take over.
     let next = public!("hastmonctl role secondary {} there", settings.name);
     idle.retain(|_| successors == 0);
@@ -203,6 +207,14 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     let may_fail = if is_running_unpaused(now, supervisor) { spare_votes.unwrap_or(0).min(successors) } else { 0 };
     let missing = missing.into_iter().map(|(node, why)| (node, why.kind)).collect();
     Some(Redundancy { spare_votes, may_fail, problems, has_rejected_peer, missing })
+}
+
+/// A standby's reason not to take over, with the exception if that peer is a last resort.
+fn qualify(supervisor: &Supervisor, node: &str, why: &Reason<crate::readiness::NoTakeover>) -> Message {
+    match supervisor.quorum().and_then(|quorum| quorum.reply_of(node)) {
+        Some(reply) if reply.readiness.is_last_resort => why.message() + outlook::STILL_TRIES,
+        _ => why.message(),
+    }
 }
 
 /// A standby without a worker answers heartbeats, but sends none. A rejected one has its own problem.

@@ -4,11 +4,11 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::Relation;
+use hastmon_replica::{Relation, WarningKind};
 pub use hastmon_replica::human_bytes;
 
-use super::files;
 use super::shell::shell_quote;
+use super::{brief, files};
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
@@ -35,11 +35,12 @@ impl CopyDetail {
     }
 
     /// The texts that count as problems although the copy works.
-    fn alarms(&self) -> impl Iterator<Item = &String> {
+    fn alarms(&self) -> impl Iterator<Item = (WarningKind, &String)> {
         let is_primary = self.state == Some(CopyState::Writable);
         let warnings = self.warnings.iter().filter(move |warning| warning.kind.raises_alarm(is_primary));
         let is_reported = self.has_files && self.needs_operator;
-        self.detail.iter().filter(move |_| is_primary && !is_reported).chain(warnings.map(|warning| &warning.text))
+        let detail = self.detail.iter().filter(move |_| is_primary && !is_reported);
+        detail.map(|text| (WarningKind::Unknown, text)).chain(warnings.map(|warning| (warning.kind, &warning.text)))
     }
 
     /// Describes each piece of kept data, with the command that removes it.
@@ -233,29 +234,31 @@ pub(super) fn awaited_initialization(supervisor: &Supervisor, detail: &StatusDet
         && detail.replication.iter().flat_map(|data| &data.copies).all(|copy| copy.needs_operator);
     let text =
         public!("not running until its disks are initialized: hastmonctl replica init {}", supervisor.settings().name);
-    is_new.then_some(StatusProblem { is_severe: true, kind: TroubleKind::Uninitialized, text })
+    let problem = StatusProblem::new(true, text).briefly("its disks are not initialized");
+    is_new.then_some(StatusProblem { kind: TroubleKind::Uninitialized, ..problem })
 }
 
 pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let Some(ReplicationDetail { copies, files, .. }) = &detail.replication else { return Vec::new() };
     let unwritable = copies.iter().filter(|copy| detail.runs_on.as_ref() == Some(&copy.node)).filter_map(|copy| {
         let fault = copy.disk.filter(|fault| fault.is_failure())?;
-        Some(StatusProblem::new(true, public!("the primary {} cannot write: {fault}", copy.node)))
+        let text = public!("the primary {} cannot write: {fault}", copy.node);
+        Some(StatusProblem::new(true, text).briefly(brief::disk(&copy.node, fault)))
     });
     let failed =
         copies.iter().chain(files).filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(
             |copy| {
                 let why = copy.detail.as_deref().unwrap_or("no reason is known");
                 let what = if copy.needs_operator { "needs a decision" } else { "has failed" };
-                StatusProblem::new(
-                    detail.runs_on.is_none(),
-                    public!("the {} on {} {what}: ", copy.noun(), copy.node) + why.to_string(),
-                )
+                let brief = public!("the {} on {} {what}", copy.noun(), copy.node);
+                StatusProblem::detailed(detail.runs_on.is_none(), brief, why.to_string())
             },
         );
     let degraded = copies.iter().chain(files).flat_map(|copy| {
-        copy.alarms().map(|text| {
-            StatusProblem::new(false, public!("the {} on {} has a problem: ", copy.noun(), copy.node) + text.clone())
+        copy.alarms().map(|(kind, text)| {
+            let text = public!("the {} on {} has a problem: ", copy.noun(), copy.node) + text.clone();
+            let disk = copy.disk.filter(|_| kind == WarningKind::Unknown).map(|fault| brief::disk(&copy.node, fault));
+            StatusProblem::new(false, text).briefly(disk.unwrap_or_else(|| brief::warning(&copy.node, kind)))
         })
     });
     let is_idle = |copy: &&CopyDetail| {

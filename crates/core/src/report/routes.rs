@@ -64,11 +64,16 @@ impl RouteState<'_> {
 /// The problems of the primary's routes. Those of a standby are part of its verdict.
 pub(super) fn problems(detail: &StatusDetail) -> impl Iterator<Item = StatusProblem> {
     detail.routes.iter().filter(|(_, report)| report.is_primary).filter_map(|(node, report)| {
-        let fault = || Some(public!("{node} cannot verify ") + report.why_unusable()?);
-        let warning = || Some(public!("{}: {}", report.name, report.warning.as_ref()?));
-        match report.why_not_arrived(node) {
-            Some(why) => Some(StatusProblem::new(true, why)),
-            None => fault().or_else(warning).map(|text| StatusProblem::new(false, text)),
-        }
+        let name = &report.name;
+        let (is_severe, text, brief) = if let Some(why) = report.why_not_arrived(node) {
+            let what = if report.holder.is_some() { "does not point" } else { "is not known to point" };
+            (true, why, public!("{name} {what} at {node}"))
+        } else if let Some(why) = report.why_unusable() {
+            (false, public!("{node} cannot verify ") + why, public!("{node} cannot verify {name}"))
+        } else {
+            let warning = report.warning.as_ref()?;
+            (false, public!("{name}: {warning}"), public!("some clients may not follow {name}"))
+        };
+        Some(StatusProblem::new(is_severe, text).briefly(brief))
     })
 }

@@ -6,7 +6,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::findings;
+use super::{brief, findings};
 use crate::config::{Part, Program};
 use crate::readiness::{Cause, Readiness, Verdict};
 use crate::reason::message::{Message, public};
@@ -203,14 +203,61 @@ fn slow_disk(node: &Node<'_>) -> Option<Message> {
 /// The nodes whose daemon would not start again.
 pub(super) fn next_starts(now: Instant, supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> {
     heard_nodes(now, supervisor).into_iter().filter_map(|node| {
-        let text = public!("hastmon on {} would not start again: ", node.name) + node.readiness.next_start?;
-        Some(StatusProblem::new(false, text + "; run hastmonctl check there"))
+        let why = node.readiness.next_start? + "; run hastmonctl check there";
+        Some(StatusProblem::detailed(false, public!("hastmon on {} would not start again", node.name), why))
     })
+}
+
+/// The brief form of a cause, to follow "b is not ready: ".
+fn describe_briefly(cause: Cause, name: &str, nodes: &[Node<'_>]) -> Message {
+    let node = nodes.iter().find(|node| node.name == name);
+    let primary = nodes.iter().find(|node| node.role == Role::Primary);
+    let copy = node.and_then(|node| node.copy);
+    let has_other_images = |(node, primary): (&Node<'_>, &Node<'_>)| {
+        super::images::difference(&node.readiness, primary.name, &primary.readiness).is_some()
+    };
+    match cause {
+        Cause::Unreachable => "it does not answer".into(),
+        Cause::Takeover => "it would not take over".into(),
+        Cause::Port => {
+            let mut unreached = copy.into_iter().flat_map(|copy| &copy.audit.unreached);
+            match primary.filter(|primary| unreached.any(|(to, _)| to == primary.name)) {
+                Some(primary) => public!("{name} cannot reach the server on {}", primary.name),
+                None => "the port of its server is not reachable".into(),
+            }
+        }
+        Cause::Space => match copy.and_then(|copy| copy.disk).filter(|fault| fault.is_failure()) {
+            Some(fault) => brief::disk(name, fault),
+            None => "it is short of disk space or memory".into(),
+        },
+        Cause::Replay => "its replay is paused or behind".into(),
+        Cause::Replication => {
+            let database = copy.filter(|copy| copy.files.is_none() && copy.state != CopyState::Streaming);
+            let files = node.and_then(|node| node.files);
+            Message::from(match (database.map(|copy| copy.state), files.map(|files| files.state)) {
+                (Some(CopyState::Empty), _) => "it has no data yet",
+                (Some(CopyState::Preparing), _) => "its copy is being prepared",
+                (Some(_), _) => "its copy does not replicate",
+                (None, Some(CopyState::Preparing)) => "its files are being copied",
+                (None, _) => "it does not receive the files",
+            })
+        }
+        Cause::Settings if node.zip(primary).is_some_and(has_other_images) => {
+            "it lacks the primary's container images".into()
+        }
+        Cause::Settings => "its server's settings differ from the primary's".into(),
+        Cause::Clients => copy
+            .and_then(|copy| findings::brief_of_clients(name, &copy.audit.findings))
+            .unwrap_or_else(|| "its server would fail clients".into()),
+        Cause::Route => "the provider of a route does not answer it".into(),
+        Cause::SlowVoter => "a slow disk would delay its election".into(),
+        Cause::Unknown => "a server cannot be tested".into(),
+    }
 }
 
 /// The causes that no other problem reports, and the faults that would make the primary a bad standby later.
 pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
-    let mut problems = Vec::new();
+    let (nodes, mut problems) = (heard_nodes(now, supervisor), Vec::new());
     let mut files = detail.replication.iter().flat_map(|data| data.file_copies());
     let has_lost_source = files.any(|copy| copy.needs_operator && copy.state == Some(CopyState::Writable));
     for Verdict { node, causes } in &detail.standbys {
@@ -232,13 +279,20 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
                 Cause::Replication if index > 0 => TroubleKind::Effect,
                 _ => TroubleKind::Other,
             };
-            StatusProblem { kind, ..StatusProblem::new(false, text) }
+            let brief = public!("{node} is not ready: ") + describe_briefly(cause.0, node, &nodes);
+            StatusProblem { kind, ..StatusProblem::new(false, text).briefly(brief) }
         }));
     }
-    for primary in heard_nodes(now, supervisor).iter().filter(|node| node.role == Role::Primary) {
-        let space = primary.copy.and_then(|copy| copy.audit.space.as_ref());
-        let texts = space.map(|space| public!("on {}: {space}", primary.name)).into_iter().chain(slow_disk(primary));
-        problems.extend(texts.map(|text| StatusProblem::new(false, text)));
+    for primary in nodes.iter().filter(|node| node.role == Role::Primary) {
+        let name = primary.name;
+        if let Some(space) = primary.copy.and_then(|copy| copy.audit.space.as_ref()) {
+            let brief = public!("{name} is short of disk space or memory");
+            problems.push(StatusProblem::new(false, public!("on {name}: {space}")).briefly(brief));
+        }
+        if let Some(text) = slow_disk(primary) {
+            let brief = public!("the disk of the state directory on {name} is slow");
+            problems.push(StatusProblem::new(false, text).briefly(brief));
+        }
     }
     problems
 }

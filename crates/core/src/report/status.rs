@@ -17,7 +17,7 @@ use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::redundancy::{self, NodeProblem, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
-use crate::report::{findings, probes, replication, routes, standbys};
+use crate::report::{brief, failing, findings, probes, replication, routes, standbys};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
 use crate::restriction::Maintenance;
@@ -33,8 +33,8 @@ const FORCED_SUFFIX: &str =
 
 /// The suffix of the protection line with `allow_address_on_both`.
 const ON_BOTH_SUFFIX: &str = ": allow_address_on_both is on, so a partition can put the address on both hosts";
-/// The problem of a forced primary, with what ends that state.
-const FORCED_PROBLEM: &str = "forced by an operator: it stops when hastmon or the host restarts, until a quorum is back. \
+/// The risk of a forced primary, with what ends that state.
+const FORCED_PROBLEM: &str = "it stops when hastmon or the host restarts, until a quorum is back. \
     Repair or replace the missing nodes";
 
 impl ConfigDifference {
@@ -105,6 +105,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.differences = peers.differences(now, settings);
     let location = locate(now, supervisor, &detail);
     detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);
+    detail.is_retrying = failing::is_retrying(now, supervisor, &detail);
     detail.problems = collect_problems(now, supervisor, &detail, &location);
     detail
 }
@@ -138,15 +139,17 @@ pub(crate) fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<(Optio
 }
 
 /// Standbys that pass the eligibility test although their `status` cannot tell whether the resource runs.
-fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Message> {
+fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let is_unknown = detail.takeover_time.is_some() && supervisor.state() == Some(State::Unknown);
     let here = supervisor.failures(now).find(|failure| is_unknown && failure.is_status_unknown());
     let here = here.map(|failure| (detail.node.as_str(), failure.message(supervisor.program())));
     let others = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
     let others = others.filter(|(_, reply)| reply.state == State::Unknown && is_eligible_peer(reply));
     let others = others.filter_map(|(node, reply)| Some((node, reply.readiness.script.clone()?)));
-    let describe =
-        |(node, why)| public!("state unknown on standby {node}, so a switchover to it is refused (") + why + ")";
+    let describe = |(node, why): (&str, Message)| {
+        let brief = public!("state unknown on standby {node}");
+        StatusProblem::new(false, brief.clone() + ", so a switchover to it is refused (" + why + ")").briefly(brief)
+    };
     here.into_iter().chain(others).map(describe).collect()
 }
 
@@ -227,7 +230,9 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
             redundancy.problems.iter().map(|problem| (problem.node.clone(), problem.describe())).collect();
     }
     let standby = outlook::takeover_outlook(now, supervisor);
-    detail.takeover_outlook = standby.as_ref().map(TakeoverOutlook::describe);
+    detail.is_last_resort = standby.as_ref().is_some_and(|standby| outlook::is_last_resort(now, supervisor, standby));
+    let exception = if detail.is_last_resort { outlook::STILL_TRIES } else { "" };
+    detail.takeover_outlook = standby.as_ref().map(|standby| standby.describe() + exception);
     detail.takeover_time = standby.and_then(|standby| match standby {
         TakeoverOutlook::TakesOver(after) => Some(after),
         TakeoverOutlook::Fencing(..) => Some(Duration::ZERO),
@@ -246,19 +251,7 @@ fn witness_sees_primary(supervisor: &Supervisor) -> bool {
 /// If the resource is not running anywhere, returns the nodes on which `start` failed, each with its error. These
 /// failures must be fixed first.
 pub(crate) fn failed_starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Message> {
-    if detail.runs_on.is_some() || supervisor.role() == Role::Init {
-        return Vec::new();
-    }
-    let here = supervisor.failures(now).filter(|failure| failure.hook == Hook::Start);
-    let here = here.map(|failure| (detail.node.clone(), failure.with_last_line(supervisor.program())));
-    let quorum = supervisor.quorum();
-    let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
-    let others = others.filter_map(|(node, readiness)| {
-        let why = readiness.takeover.filter(|why| why.kind == NoTakeover::StartsFailed)?;
-        let reason = if why.detail.is_empty() { "start failed".into() } else { why.detail };
-        Some((node.to_string(), reason))
-    });
-    group_by_text(here.chain(others))
+    group_by_text(failing::starts(now, supervisor, detail).into_iter())
         .into_iter()
         .map(|(nodes, why)| public!("on {}: ", nodes.join(", ")) + why)
         .collect()
@@ -309,14 +302,19 @@ fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusP
         Some(progress) => text + " (" + progress + ")",
         None => text,
     };
-    Some(StatusProblem::new(task != Maintenance::Detach && detail.runs_on.is_none(), text))
+    let brief = match task {
+        Maintenance::Detach => public!("it runs on {} without hastmon", of.node),
+        _ => public!("the {task} on {} has not ended", of.node),
+    };
+    Some(StatusProblem::new(task != Maintenance::Detach && detail.runs_on.is_none(), text).briefly(brief))
 }
 
 /// Reports a standby that this primary has failed to fence.
-fn fence_failure(supervisor: &Supervisor) -> Option<Message> {
+fn fence_failure(supervisor: &Supervisor) -> Option<StatusProblem> {
     let node = supervisor.inbound().fence.failing_node().filter(|_| supervisor.role() == Role::Primary)?;
     let name = &supervisor.settings().name;
-    Some(public!("fencing of {node} failed; retrying (hastmonctl history --resource {name})"))
+    let text = public!("fencing of {node} failed; retrying (hastmonctl history --resource {name})");
+    Some(StatusProblem::new(false, text).briefly(public!("fencing of {node} failed")))
 }
 
 /// Reports the fence agents that failed their latest test.
@@ -324,8 +322,8 @@ fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> 
     let faults = supervisor.inbound().fence.agent_faults.iter();
     faults
         .filter(|(node, _)| supervisor.settings().fence_agent(node).is_some())
-        .map(|(node, why)| public!("the fence agent for {node} does not work: ") + why.clone())
-        .map(|text| StatusProblem { is_severe: false, kind: TroubleKind::FenceAgent, text })
+        .map(|(node, why)| StatusProblem::detailed(false, public!("the fence agent for {node} does not work"), why.clone()))
+        .map(|problem| StatusProblem { kind: TroubleKind::FenceAgent, ..problem })
 }
 
 /// Reports that the configuration no longer allows this primary to run the resource.
@@ -340,34 +338,80 @@ pub(crate) fn move_advice(supervisor: &Supervisor) -> Option<String> {
 }
 
 /// Reports the consequence of a failed `stop` on this node.
-fn stop_failure(supervisor: &Supervisor) -> Option<Message> {
-    if supervisor.may_still_run() {
-        return Some("stop has failed, it may still run here".into());
-    }
-    let is_old = "so the previous script or parts stay in use: fix `stop`, then run hastmonctl reload again";
-    supervisor.is_stuck_on_old_program().then(|| public!("stop has failed, {is_old}"))
+fn stop_failure(supervisor: &Supervisor) -> Option<StatusProblem> {
+    let me = supervisor.inbound().me();
+    let (text, brief) = if supervisor.may_still_run() {
+        ("stop has failed, it may still run here", brief::state(me, State::Failed))
+    } else if supervisor.is_stuck_on_old_program() {
+        let text = "stop has failed, so the previous script or parts stay in use: fix `stop`, then run hastmonctl reload again";
+        (text, public!("stop has failed on {me}, so the reload has not finished"))
+    } else {
+        return None;
+    };
+    Some(StatusProblem { kind: TroubleKind::StopFailed, ..StatusProblem::new(true, text).briefly(brief) })
 }
 
 /// Reports failed optional parts, and why a failing resource is not moved.
 fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
     let (name, me) = (&supervisor.settings().name, supervisor.inbound().me());
-    let mut texts = Vec::new();
+    let optional = |node: &str, text: Message| {
+        let brief = brief::part(supervisor.program(), &text) + public!(" has a problem on {node}");
+        StatusProblem::new(false, text).briefly(brief)
+    };
+    let mut problems = Vec::new();
     if let Some(machine) = supervisor.role_machine() {
-        texts.extend(machine.optional_problem());
-        texts.extend(machine.also_failed_on().map(|node| {
-            public!("stays on {me}, because it failed on {node} too. If {node} is repaired: hastmonctl switchover {name} {node}")
+        problems.extend(machine.optional_problem().map(|text| optional(me, text)));
+        problems.extend(machine.also_failed_on().map(|node| {
+            let brief = public!("stays on {me}, because it failed on {node} too");
+            let remedy = public!(". If {node} is repaired: hastmonctl switchover {name} {node}");
+            StatusProblem::new(false, brief.clone() + remedy).briefly(brief).effect(true)
         }));
     }
     let replies = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
-    texts.extend(replies.filter_map(|(_, reply)| reply.readiness.optional.clone()));
-    texts.into_iter().map(|text| StatusProblem::new(false, text)).collect()
+    problems.extend(replies.filter_map(|(node, reply)| Some(optional(node, reply.readiness.optional.clone()?))));
+    problems
 }
 
-/// A crash loop is severe only while it lasts.
-fn crash_loop(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
-    let (times, is_severe) = (supervisor.role_machine()?.crash_loop_exits()?, detail.recent_exits.is_some());
-    let what = if is_severe { "keeps exiting" } else { "runs again, but kept exiting" };
-    Some(StatusProblem::new(is_severe, public!("{what}: {times} times in the last 10 minutes")))
+/// Reports [`part_problems`].
+fn degraded_parts(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+    let problem = |text: &Message| {
+        let mut replies = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
+        let peer = replies.find(|(node, _)| text.starts_with(&format!("on {node}: ")));
+        let node = peer.map_or(detail.node.as_str(), |(node, _)| node);
+        let brief = if peer.is_some_and(|(_, reply)| reply.state == State::Failed) {
+            brief::state(node, State::Failed)
+        } else if supervisor.network_fault() == Some(text.as_str()) {
+            public!("{node} is cut off from the network of the floating address")
+        } else {
+            brief::part(supervisor.program(), text) + public!(" has a problem on {node}")
+        };
+        StatusProblem::new(true, text.clone()).briefly(brief)
+    };
+    detail.part_problems.iter().map(problem).collect()
+}
+
+/// The problems of this node's worker, vote and configuration.
+fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+    let (me, mut problems) = (&detail.node, Vec::new());
+    let mut add = |is_severe: bool, text: Message, brief: Message| {
+        problems.push(StatusProblem::new(is_severe, text).briefly(brief));
+    };
+    if let Some(silent_for) = supervisor.stuck_for(now) {
+        let text = public!("worker silent for {} s", silent_for.as_secs());
+        add(true, text, public!("the worker on {me} does not respond"));
+    }
+    if detail.why_no_votes.is_some() {
+        add(false, "this node does not vote".into(), public!("{me} gives no vote"));
+    }
+    if let Some(advice) = move_advice(supervisor) {
+        add(false, Message::public(advice), public!("the configuration no longer allows {me} to run it"));
+    }
+    let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly()));
+    for (nodes, text) in group_by_text(differences) {
+        let nodes = nodes.join(", ");
+        add(false, text + public!(" on {nodes}"), public!("the configurations of {me} and {nodes} differ"));
+    }
+    problems
 }
 
 /// Returns all problems, each once: a pause first, then the severe ones, then the rest.
@@ -377,18 +421,15 @@ fn collect_problems(
     detail: &StatusDetail,
     location: &Location,
 ) -> Vec<StatusProblem> {
-    let role = supervisor.role();
+    let (role, me) = (supervisor.role(), &detail.node);
     let paused = paused_by(detail);
-    let mut problems = Vec::from_iter(stop_failure(supervisor).map(|text| StatusProblem {
-        is_severe: true,
-        kind: TroubleKind::StopFailed,
-        text,
-    }));
+    let mut problems = Vec::from_iter(stop_failure(supervisor));
     if supervisor.keeps_lease() {
         let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
-        problems.push(StatusProblem::new(true, text));
+        problems.push(StatusProblem::new(true, text).briefly(public!("{me} keeps the lease until a stop succeeds")));
     }
-    problems.extend(supervisor.unreleased_proxies().map(|unreleased| StatusProblem::new(false, unreleased)));
+    let proxies = supervisor.unreleased_proxies();
+    problems.extend(proxies.map(|text| StatusProblem::new(false, text).briefly("a proxy may still hold its clients")));
     let maintenance = maintenance(supervisor, detail);
     let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, public!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
@@ -403,41 +444,32 @@ fn collect_problems(
         return paused.into_iter().chain(problems).chain([problem]).collect();
     }
     problems.extend(maintenance);
-    problems.extend(detail.is_forced.then(|| StatusProblem::new(true, FORCED_PROBLEM)));
+    problems.extend(detail.is_forced.then(|| StatusProblem::detailed(true, "forced by an operator".into(), FORCED_PROBLEM)));
     let failed_starts = failed_starts(now, supervisor, detail);
     // A service that starts nowhere is one problem, although its error differs between the hosts.
-    let starts = failed_starts.iter().enumerate();
-    problems.extend(starts.map(|(index, failed)| StatusProblem::new(true, failed.clone()).effect(index > 0)));
+    for (index, failed) in failed_starts.iter().enumerate() {
+        let brief = failing::start_brief(supervisor, failed, &failing::starts(now, supervisor, detail));
+        problems.push(StatusProblem::new(true, failed.clone()).briefly(brief).effect(index > 0));
+    }
     problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
     problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
+    let has_cause = problems.iter().any(|problem| problem.is_severe);
+    problems.extend(failing::exits(supervisor, detail).map(|exits| exits.effect(has_cause)));
     let is_silent = matches!(location, Location::MayRun(_) | Location::Unseen(_) | Location::Unknown)
         || lacks_quorum(supervisor, detail);
     let is_effect = !matches!(location, Location::LeftPaused(_)) && supervisor.settings().auto_takeover;
     let outages = location_problems(now, supervisor, detail, location);
     problems.extend(outages.into_iter().map(|outage| outage.effect(is_effect).of_absence(is_silent)));
-    problems.extend(agent_faults(supervisor).chain(crash_loop(supervisor, detail)));
-    problems.extend(failures_without_move(supervisor));
-    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
-    detail.part_problems.iter().for_each(|text| add(true, text.clone()));
-    fence_failure(supervisor).into_iter().for_each(|not_fenced| add(false, not_fenced));
+    problems.extend(agent_faults(supervisor).chain(failures_without_move(supervisor)));
+    problems.extend(degraded_parts(supervisor, detail).into_iter().chain(fence_failure(supervisor)));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
-        add(true, public!("this host is cut off: {why}"));
+        let text = public!("this host is cut off: {why}");
+        problems.push(StatusProblem::new(true, text).briefly(public!("{me} is cut off from the network")));
     }
     problems.extend(redundancy_problems(now, supervisor, detail, !failed_starts.is_empty()));
-    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
-    if let Some(silent_for) = supervisor.stuck_for(now) {
-        add(true, public!("worker silent for {} s", silent_for.as_secs()));
-    }
-    if detail.why_no_votes.is_some() {
-        add(false, "this node does not vote".into());
-    }
-    move_advice(supervisor).into_iter().for_each(|move_it| add(false, Message::public(move_it)));
-    let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly()));
-    for (nodes, text) in group_by_text(differences) {
-        add(false, text + public!(" on {}", nodes.join(", ")));
-    }
+    problems.extend(own_problems(now, supervisor, detail));
     // Complaints only result from an outage, so they add nothing to a severe problem.
     let complaints = supervisor.complaints(now);
     if complaints > 0 && detail.runs_on.is_none() && !problems.iter().any(|problem| problem.is_severe) {
@@ -472,18 +504,23 @@ fn location_problems(
         // `describe_votes` states both the cause and the effect.
         return problems;
     }
-    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     let is_primary = supervisor.role() == Role::Primary;
     let start_failed = supervisor.failures(now).any(|failure| failure.hook == Hook::Start);
     if detail.runs_on.is_none() && is_primary && !start_failed {
-        add(true, public!("primary, state {}", supervisor.state().unwrap_or(State::Unknown)));
+        let state = supervisor.state().unwrap_or(State::Unknown);
+        let brief = failing::awaited_check(supervisor).unwrap_or_else(|| brief::state(&detail.node, state));
+        problems.push(StatusProblem::new(true, public!("primary, state {state}")).briefly(brief));
     }
+    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
     match location {
         _ if witness_sees_primary(supervisor) => {}
         Location::Running(_) => {}
         // The primary's own report of the failed stop says more.
         Location::NotRunning(_, State::Failed) if !detail.part_problems.is_empty() => {}
-        Location::NotRunning(node, state) => add(true, public!("primary {node}, state {state}")),
+        Location::NotRunning(node, state) => {
+            let text = public!("primary {node}, state {state}");
+            problems.push(StatusProblem::new(true, text).briefly(brief::state(node, *state)));
+        }
         Location::LeftPaused(node) => add(false, public!("may still run on {node}, where hastmon is off")),
         Location::MayRun(node) if supervisor.pinned_only_copy(now) == Some(node) => {
             add(true, public!("may still be serving on {node}, which is unreachable and has the only in-sync copy"))
@@ -510,20 +547,27 @@ fn redundancy_problems(
     let mut problems = Vec::new();
     let standby = outlook::takeover_outlook(now, supervisor);
     let obstacle = standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| why.kind);
+    let has_given_up_here = detail.is_retrying && matches!(standby, Some(TakeoverOutlook::HoldsOff(..)));
     let own_outlook = |is_severe| {
         let problem = StatusProblem::new(is_severe, detail.takeover_outlook.clone()?);
-        Some(problem.effect(obstacle == Some(NoTakeover::Data)))
+        let brief = brief::no_takeover(supervisor.program(), &detail.node, &outlook::readiness(now, supervisor));
+        Some(problem.briefly(brief).effect(obstacle == Some(NoTakeover::Data) || has_given_up_here))
     };
     if matches!(obstacle, Some(NoTakeover::NotReady | NoTakeover::Data)) && detail.runs_on.is_none() {
         problems.extend(own_outlook(true));
     }
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
         let is_severe = reachable < votes_needed(supervisor) && !supervisor.is_pinned_as_only_copy();
-        problems
-            .push(StatusProblem::new(is_severe, describe_votes(now, supervisor, detail, reachable)).of_absence(true));
+        let brief = public!("{} reaches only {reachable} of {} votes", detail.node, detail.voters);
+        let text = describe_votes(now, supervisor, detail, reachable);
+        problems.push(StatusProblem::new(is_severe, text).briefly(brief).of_absence(true));
     }
-    for (is_severe, advice) in [(true, supervisor.takeover_advice(now)), (false, supervisor.reboot_advice(now))] {
-        problems.extend(advice.map(|text| StatusProblem::new(is_severe, Message::public(text)).of_absence(true)));
+    for (is_severe, advice, brief) in [
+        (true, supervisor.takeover_advice(now), "needs an operator for a takeover"),
+        (false, supervisor.reboot_advice(now), "would wait for the other host after a reboot"),
+    ] {
+        let problem = advice.map(|text| StatusProblem::new(is_severe, Message::public(text)).of_absence(true));
+        problems.extend(problem.map(|problem| problem.briefly(public!("{} {brief}", detail.node))));
     }
     let is_new = |kind: Option<NoTakeover>| match kind {
         Some(NoTakeover::StartsFailed) => !has_failed_starts,
@@ -549,17 +593,30 @@ fn redundancy_problems(
         let others = node_problems
             .iter()
             .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoTakeover || is_new(kind_on(&of.node))));
-        for is_effect in [false, true] {
-            let lacks_data =
-                |of: &NodeProblem| of.what == ProblemKind::NoTakeover && kind_on(&of.node) == Some(NoTakeover::Data);
-            let others = others.clone().filter(|of| lacks_data(of) == is_effect);
-            for (nodes, text) in group_by_text(others.map(|of| (of.node.clone(), of.describe()))) {
-                problems.push(StatusProblem::new(false, describe_shared(&nodes, text)).effect(is_effect));
-            }
+        let mut found: Vec<_> = others.map(|of| (of.node.clone(), peer_problem(supervisor, detail, of))).collect();
+        found.sort_by_key(|(_, problem)| problem.kind == TroubleKind::Effect);
+        for (nodes, text) in group_by_text(found.iter().map(|(node, problem)| (node.clone(), problem.text.clone()))) {
+            let first = found.iter().find(|(_, problem)| problem.text == text);
+            problems.extend(first.map(|(_, it)| StatusProblem { text: describe_shared(&nodes, text), ..it.clone() }));
         }
     }
-    problems.extend(unknown_standbys(now, supervisor, detail).into_iter().map(|text| StatusProblem::new(false, text)));
+    problems.extend(unknown_standbys(now, supervisor, detail));
     problems
+}
+
+/// The problem of a peer. Its text lacks the peer's name, so that peers can share it.
+fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem) -> StatusProblem {
+    let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(&of.node));
+    let Some(readiness) = reply.map(|reply| &reply.readiness).filter(|_| of.what == ProblemKind::NoTakeover) else {
+        return StatusProblem::new(false, of.describe()).briefly(public!("{} {}", of.node, of.predicate()));
+    };
+    let text = match &readiness.takeover {
+        Some(why) if readiness.is_last_resort => public!("would take over only as a last resort: ") + why.message(),
+        _ => of.describe(),
+    };
+    let is_effect = readiness.has(NoTakeover::Data) || (readiness.has_given_up && detail.is_retrying);
+    let brief = brief::no_takeover(supervisor.program(), &of.node, readiness);
+    StatusProblem::new(false, text).briefly(brief).effect(is_effect)
 }
 
 /// Describes the reachable votes, for example "2 of 3 votes, without a: no other node may fail now".

@@ -61,8 +61,10 @@ pub struct StatusProblem {
     pub is_severe: bool,
     /// The only part that a decision may depend on.
     pub kind: TroubleKind,
-    /// A short description.
+    /// The problem, with its error and remedy.
     pub text: Message,
+    /// The form for a headline. `None` if the text is short enough, or comes from an earlier release.
+    pub brief: Option<Message>,
 }
 
 /// The troubles that hastmonctl treats specially.
@@ -96,7 +98,18 @@ const KIND_FIELDS: [(TroubleKind, &str); 5] = [
 impl StatusProblem {
     /// A trouble that is only displayed.
     pub fn new(is_severe: bool, text: impl Into<Message>) -> Self {
-        Self { is_severe, kind: TroubleKind::Other, text: text.into() }
+        Self { is_severe, kind: TroubleKind::Other, text: text.into(), brief: None }
+    }
+
+    /// A problem whose text is its brief form, followed by `more`.
+    pub(crate) fn detailed(is_severe: bool, brief: Message, more: impl Into<Message>) -> Self {
+        Self::new(is_severe, brief.clone() + ": " + more).briefly(brief)
+    }
+
+    /// Sets the form for a headline.
+    #[must_use]
+    pub(crate) fn briefly(self, brief: impl Into<Message>) -> Self {
+        Self { brief: Some(brief.into()), ..self }
     }
 
     /// Marks the problem as an [effect](TroubleKind::Effect), if `it_is`.
@@ -223,6 +236,10 @@ pub struct StatusDetail {
     pub may_be_on_both: bool,
     /// Whether the primary of two nodes continues without the other, and without fencing it.
     pub continues_alone: bool,
+    /// Whether this standby is not ready, but tries to run the resource if no other node can.
+    pub is_last_resort: bool,
+    /// Whether the service is down after a failure, so that a start in progress is only another attempt.
+    pub is_retrying: bool,
     /// Whether this node's vote is bound only by the record from before the daemon started, because the holder has been
     /// silent since then.
     pub is_vote_recovered: bool,
@@ -372,6 +389,8 @@ impl StatusDetail {
         self.append_lists(with_verdicts(list, i, &self.standbys), i)
             .with_flag(&name("may_be_on_both"), self.may_be_on_both)
             .with_flag(&name("continues_alone"), self.continues_alone)
+            .with_flag(&name("last_resort"), self.is_last_resort)
+            .with_flag(&name("retrying"), self.is_retrying)
             .with_some(self.replication.as_ref(), |list, copies| replication::with_detail(list, i, copies))
     }
 
@@ -404,6 +423,7 @@ impl StatusDetail {
             list = list
                 .with_str(&format!("trouble{i}.{j}"), &text)
                 .with_public_form(&format!("trouble{i}.{j}"), &problem.text)
+                .with_some(problem.brief.as_ref(), |list, brief| list.with_message(&format!("brief{i}.{j}"), brief))
                 .with_u8(&format!("is_grave{i}.{j}"), u8::from(problem.is_severe));
         }
         for (j, node) in self.nodes.iter().enumerate() {
@@ -482,6 +502,8 @@ impl StatusDetail {
             may_be_on_both: fields.flag(&name("may_be_on_both")),
             is_vote_recovered: fields.flag(&name("is_bound_old")),
             continues_alone: fields.flag(&name("continues_alone")),
+            is_last_resort: fields.flag(&name("last_resort")),
+            is_retrying: fields.flag(&name("retrying")),
             is_location_uncertain: fields.flag(&name("is_unsure")),
             unseen_primaries: (0..MAX_ITEMS).map_while(|j| item("unseen", j)).collect(),
             pending_loss: LOSSES.iter().find(|row| fields.str(&name("pending_loss")) == Some(row.1)).map(|row| row.0),
@@ -544,7 +566,8 @@ fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProble
         Some((kind, _)) => *kind,
         None => TroubleKind::Other,
     };
-    Some(StatusProblem { is_severe, kind, text: fields.message_of(&format!("trouble{i}.{j}"), text) })
+    let text = fields.message_of(&format!("trouble{i}.{j}"), text);
+    Some(StatusProblem { is_severe, kind, text, brief: fields.message(&format!("brief{i}.{j}")) })
 }
 
 fn micros(span: Duration) -> u64 {
@@ -627,7 +650,7 @@ mod tests {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
         let texts = (text(), select(&Protection::ALL[..]), many(option::of(text()), 4));
-        let problem = (any::<bool>(), text()).prop_map(|(is_severe, text)| StatusProblem::new(is_severe, text));
+        let problem = (any::<bool>(), text()).prop_map(|(flag, text)| StatusProblem::new(flag, text).briefly("short"));
         let path = (text(), text(), span(), text());
         let path = path.prop_map(|(node, address, lost_for, why)| LostPath { node, address, lost_for, why });
         let nodes = (many(node(), 0..4), many(path, 0..4));
@@ -662,6 +685,8 @@ mod tests {
                 may_be_on_both: pause.2,
                 is_location_uncertain: pause.3,
                 continues_alone: pause.3,
+                is_last_resort: pause.3,
+                is_retrying: !pause.3,
                 unseen_primaries: texts.2.iter().flatten().cloned().collect(),
                 pending_loss: pause.2.then_some(Act::DropUnreplicated),
                 epoch: lease.0,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hastmon_core::wire::detail::{StatusDetail, TroubleKind};
 
 use super::view::{Cause, Problem, Severity, some_of};
+use crate::net::UNREACHABLE_ADVICE;
 
 /// A problem, with what is known about its place among the others.
 #[derive(Clone, Debug)]
@@ -81,7 +82,7 @@ impl<'a> Absence<'a> {
         let command = worst.command.clone().filter(|_| worst.level == Severity::Critical);
         let advice = command.is_none().then(|| advice.to_owned());
         let problem = Problem { level: worst.level, resources: Vec::new(), text: text.clone(), command };
-        Cause { problem, advice, consequences: Vec::new(), brief: Some(text) }
+        Cause { problem, advice, consequences: Vec::new(), brief: Some(text), is_absence: true }
     }
 }
 
@@ -138,7 +139,24 @@ pub fn group(findings: &[Finding], absence: &Absence<'_>) -> Vec<Cause> {
             cause.consequences.push(text);
         }
     }
-    causes.into_iter().flatten().collect()
+    let mut causes: Vec<Cause> = causes.into_iter().flatten().collect();
+    drop_repeated_advice(&mut causes);
+    causes
+}
+
+/// Every failed connection ends with the same advice, which the reader needs only once.
+fn drop_repeated_advice(causes: &mut [Cause]) {
+    let advice = format!(": {UNREACHABLE_ADVICE}");
+    let mut is_given = false;
+    for cause in causes {
+        is_given |= cause.is_absence && cause.advice.is_some();
+        for text in [&mut cause.problem.text].into_iter().chain(&mut cause.consequences) {
+            if is_given {
+                *text = text.replace(&advice, "");
+            }
+            is_given |= text.contains(&advice);
+        }
+    }
 }
 
 /// Counts the problems that a headline leaves out.
@@ -203,6 +221,13 @@ pub(super) mod tests {
         assert_eq!(found(&[vec![&alone]]), (vec!["b", "w"], true));
         assert_eq!(found(&[vec![&hears_b, &alone]]), (vec!["w"], false));
         assert_eq!(found(&[vec![&hears_b], vec![&alone]]), (vec!["w"], true));
+    }
+
+    #[test]
+    fn advice_for_a_silent_host_is_given_once() {
+        let silent = |name| finding(Warning, TroubleKind::Absence, name, &format!("no {name}: {UNREACHABLE_ADVICE}"));
+        assert_eq!(shown([silent("x"), silent("y")], &["a"]), [r#"a is unreachable ["x: no x", "y: no y"]"#]);
+        assert_eq!(shown([silent("x"), silent("y")], &[]).concat().matches(UNREACHABLE_ADVICE).count(), 1);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Says in one line whether the services run, and then the cause of the worst problem.
+//! Says in one line whether the services run, and then the cause of the worst problem. Nothing is cut here:
+//! each problem comes with a brief form, and is listed in full below this line.
 
 use hastmon_core::types::Role;
 
@@ -7,11 +8,6 @@ use hastmon_core::restriction::Maintenance;
 use super::causes::and_more;
 use super::view::{Cause, ClusterView, Health, Problem, ResourceView, Severity, some_of};
 
-/// With its level, a headline has at most 100 characters. The whole problem is listed below it.
-const MAX_LENGTH: usize = 100 - "CRITICAL: ".len();
-/// A cause keeps this many characters even after long names.
-const MIN_CAUSE_LENGTH: usize = 40;
-const ELLIPSIS: &str = " ...";
 /// The states in which a resource does not serve, the worst first.
 const OUTAGES: [(Health, &str); 6] = [
     (Health::Down, "down"),
@@ -53,7 +49,13 @@ fn services(resources: &[ResourceView]) -> (String, Vec<&str>) {
     }
     let has_standby = |it: &ResourceView| it.nodes.iter().any(|on| on.role == Some(Role::Secondary.to_string()));
     let (all, alone) = (with(&|_| true), with(&is_alone));
-    let lack = if resources.iter().any(|it| is_alone(it) && has_standby(it)) { "failover" } else { "a standby" };
+    let lack = if resources.iter().any(|it| it.last_resort_node.is_some()) {
+        "a ready standby"
+    } else if resources.iter().any(|it| is_alone(it) && has_standby(it)) {
+        "failover"
+    } else {
+        "a standby"
+    };
     let place = resources.first().and_then(|first| first.runs_on.as_ref());
     let place = place.filter(|node| resources.iter().all(|it| it.runs_on.as_ref() == Some(node)));
     let place = place.map_or(String::new(), |node| format!(" on {node}"));
@@ -66,30 +68,23 @@ fn services(resources: &[ResourceView]) -> (String, Vec<&str>) {
     }
 }
 
-/// Cuts a text after a whole word.
-fn shorten(text: &str, length: usize) -> String {
-    if text.chars().count() <= length {
-        return text.to_owned();
-    }
-    let start: String = text.chars().take(length + 1 - ELLIPSIS.len()).collect();
-    let words = start.rsplit_once(' ').map_or(start.as_str(), |(words, _)| words);
-    format!("{}{ELLIPSIS}", words.trim_end_matches([':', ';', ',']))
-}
-
 pub(super) fn summary(view: &ClusterView) -> String {
     let count = |number: usize, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
     if view.level == Severity::Ok {
         return format!("{} running, {} up", count(view.resources.len(), "resource"), count(view.nodes.len(), "node"));
     }
     let (services, named) = services(&view.resources);
-    let mut causes = view.causes.iter().filter_map(|Cause { problem, brief, .. }| {
-        let text = brief.clone()?;
-        Some(if problem.resources == named { text } else { Problem { text, ..problem.clone() }.to_string() })
-    });
-    let Some(cause) = causes.next() else { return services };
-    let more = and_more(causes.count());
-    let room = MAX_LENGTH.saturating_sub(services.chars().count() + ": ".len() + more.len());
-    format!("{services}: {}{more}", shorten(&cause, room.max(MIN_CAUSE_LENGTH)))
+    let causes: Vec<&Cause> = view.causes.iter().filter(|cause| cause.brief.is_some()).collect();
+    let Some((worst, others)) = causes.split_first() else { return services };
+    let describe = |cause: &Cause| {
+        let text = cause.brief.clone().unwrap_or_default();
+        if cause.problem.resources == named { text } else { Problem { text, ..cause.problem.clone() }.to_string() }
+    };
+    // A lost host is always named, because it explains a failover.
+    match others.iter().find(|cause| cause.is_absence) {
+        Some(absence) => format!("{services}: {}; {}{}", describe(worst), describe(absence), and_more(others.len() - 1)),
+        None => format!("{services}: {}{}", describe(worst), and_more(others.len())),
+    }
 }
 
 #[cfg(test)]
@@ -145,9 +140,11 @@ mod tests {
     }
 
     #[test]
-    fn long_cause_is_cut_after_a_word() {
-        let long = finding(Severity::Warning, TroubleKind::Other, "db", &"grün, ".repeat(30));
-        let text = headline(&[("db", Health::Healthy)], &[long]);
-        assert!(text.ends_with(", grün ...") && text.chars().count() <= MAX_LENGTH, "{text}");
+    fn cause_is_never_cut_and_does_not_hide_a_lost_host() {
+        let text = "grün ".repeat(30);
+        let long = finding(Severity::Critical, TroubleKind::Other, "db", &text);
+        let dead = finding(Severity::Warning, TroubleKind::Absence, "db", "2 of 3 votes");
+        let expected = format!("db is down: {text}; a is unreachable for 8 s");
+        assert_eq!(headline(&[("db", Health::Down)], &[long, dead]), expected);
     }
 }

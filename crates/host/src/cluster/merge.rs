@@ -9,7 +9,7 @@ use hastmon_core::replication::CopyState;
 use hastmon_core::restriction::{Maintenance, Restrictions};
 use hastmon_core::rollout::Lineages;
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::{NodeDetail, StatusDetail, TroubleKind};
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail, StatusProblem, TroubleKind};
 
 use super::call::CallError;
 use super::causes::{self, Absence, Finding};
@@ -53,7 +53,11 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let may_be_network = unasked.iter().all(|node| matches!(node.error, CallError::Unreachable(_)));
     absence.cut_link = cut_link::find(&nodes, &reports).filter(|_| may_be_network);
     absence.silent_for = nodes.iter().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min();
-    let of_nodes = nodes.iter().flat_map(|node| node_problems(node, &own.facts.name, &lineages, &all, &absence));
+    let of_nodes = nodes.iter().flat_map(|node| {
+        let error = unasked.iter().find(|it| it.name == node.name);
+        let error = error.map(|it| missing_report(node, &it.error, &own.facts.name, &absence));
+        error.into_iter().chain(node_problems(node, &own.facts.name, &lineages, &all))
+    });
     let of_resources = all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &absence));
     let findings = match &own.facts.dismissal {
         Some(why) => vec![dismissal(why, &own.facts)],
@@ -191,35 +195,50 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
         .collect()
 }
 
-fn node_problems(
-    node: &NodeView,
-    me: &str,
-    lineages: &Lineages<'_>,
-    all: &[Reports<'_>],
-    absence: &Absence<'_>,
-) -> Vec<Finding> {
+fn node_warning(brief: String, text: String, command: Option<String>) -> Finding {
+    let problem = Problem { level: Severity::Warning, resources: Vec::new(), text, command };
+    Finding { problem, kind: TroubleKind::Other, brief: Some(brief) }
+}
+
+fn missing_report(node: &NodeView, error: &CallError, me: &str, absence: &Absence<'_>) -> Finding {
     let name = &node.name;
-    let drained = drain_of(name, all).map(|Order { by, node: from, .. }| {
-        let (text, verb) = match node.drained {
-            Some(_) => (format!("{name} is drained by {by} on {from}"), "undrain"),
-            None => (format!("{name} still runs resources: the drain by {by} on {from} has not finished"), "drain"),
-        };
-        (text, Some(format!("hastmonctl {verb} {}", shell_quote(name))))
-    });
-    let differs = (node.same_configuration == Some(false) && lineages.outdated(me).is_none()).then(|| {
-        format!("the configurations of {name} and {me} differ: apply the current one from the node that has it")
-    });
-    let command = lineages.outdated(me).is_none().then(|| "hastmonctl apply".to_string());
-    let differs = lineages.outdated(name).or(differs).map(|text| (text, command));
-    let warning = |(text, command): (String, _)| Finding {
-        brief: Some(text.clone()),
-        kind: TroubleKind::Other,
-        problem: Problem { level: Severity::Warning, resources: Vec::new(), text, command },
+    let brief = match error {
+        CallError::Unreachable(_) => format!("{me} cannot connect to {name}"),
+        CallError::TooOld(_) => format!("{name} runs a release that sends no report"),
+        CallError::Lost(_) => format!("{name} does not answer {me}"),
+        CallError::Refused(_) => format!("{name} refuses requests from {me}"),
     };
     let is_cut_off = absence.cut_link.is_some_and(|ends| ends.contains(&name.as_str()));
     let kind = if node.up && !is_cut_off { TroubleKind::Other } else { TroubleKind::Absence };
-    let unasked = node.error.clone().map(|error| Finding { kind, ..warning((error, None)) });
-    unasked.into_iter().chain(differs.into_iter().chain(drained).map(warning)).collect()
+    Finding { kind, ..node_warning(brief, error.to_string(), None) }
+}
+
+fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Finding> {
+    let (name, mut problems) = (&node.name, Vec::new());
+    let is_current_here = lineages.outdated(me).is_none();
+    let apply = is_current_here.then(|| "hastmonctl apply".to_string());
+    if let Some(text) = lineages.outdated(name) {
+        problems.push(node_warning(format!("the configuration of {name} is outdated"), text, apply));
+    } else if node.same_configuration == Some(false) && is_current_here {
+        let brief = format!("the configurations of {name} and {me} differ");
+        let text = format!("{brief}: apply the current one from the node that has it");
+        problems.push(node_warning(brief, text, apply));
+    }
+    if let Some(Order { by, node: from, .. }) = drain_of(name, all) {
+        let command = |verb: &str| Some(format!("hastmonctl {verb} {}", shell_quote(name)));
+        problems.push(if node.drained.is_some() {
+            let text = format!("{name} is drained by {by} on {from}");
+            node_warning(text.clone(), text, command("undrain"))
+        } else {
+            let text = format!("{name} still runs resources: the drain by {by} on {from} has not finished");
+            node_warning(format!("the drain of {name} has not finished"), text, command("drain"))
+        });
+    }
+    problems
+}
+
+fn brief_of(problem: &StatusProblem) -> String {
+    problem.brief.as_ref().unwrap_or(&problem.text).to_string()
 }
 
 impl<'a> Reports<'a> {
@@ -263,10 +282,14 @@ impl<'a> Reports<'a> {
     fn health(&self) -> Health {
         let is_in = |state| self.placements().any(|on| on.role != Some(Role::Witness) && on.state == Some(state));
         let Some(best) = self.best() else { return Health::Unknown };
+        let is_retrying = best.is_retrying && self.restrictions.stop().is_none();
         match self.running().count() {
             1 if best.problems.iter().all(|problem| !problem.is_severe) => Health::Healthy,
             1 if best.is_forced && works(best) => Health::Forced,
+            // A service in a crash loop runs only for moments.
+            1 if best.recent_exits.is_some() => Health::Down,
             1.. => Health::Failing,
+            0 if is_retrying && (is_in(State::Starting) || is_in(State::Stopping)) => Health::Down,
             0 if is_in(State::Starting) => Health::Starting,
             0 if is_in(State::Stopping) => Health::Stopping,
             0 if is_in(State::Failed) || best.is_location_uncertain => Health::Unknown,
@@ -281,6 +304,7 @@ impl<'a> Reports<'a> {
         let age = of_primary.and_then(|(_, facts)| facts.role_age);
         let ready = self.details().filter(|detail| detail.takeover_time.is_some());
         let next = ready.min_by_key(|detail| (self.on(&detail.node).and_then(|on| on.priority), &detail.node));
+        let last_resort = self.details().find(|detail| detail.is_last_resort && next.is_none());
         let probes = self.details().flat_map(|detail| detail.probes.iter().filter(|(node, _)| *node == detail.node));
         let placement = |node: &String| Placement {
             node: node.clone(),
@@ -304,6 +328,7 @@ impl<'a> Reports<'a> {
             takeover_node: next.map(|detail| detail.node.clone()),
             takeover_seconds: next.and_then(|detail| detail.takeover_time).map(|time| time.as_secs_f64()),
             manual_takeover_node: self.manual_takeover_node().filter(|_| next.is_none()),
+            last_resort_node: last_resort.map(|detail| detail.node.clone()),
             address_may_be_on_both: self.details().any(|detail| detail.may_be_on_both),
             no_takeover: self.why_no_takeover().filter(|_| next.is_none()),
             parts: of_primary.or(self.of_nodes.first()).map(|(_, facts)| facts.parts.clone()).unwrap_or_default(),
@@ -382,7 +407,7 @@ impl<'a> Reports<'a> {
         };
         let outage = |text: &str| Finding { kind: TroubleKind::Effect, brief: None, ..cause(text.to_string()) };
         if let Some(only) = uninitialized {
-            return vec![cause(only.text.to_string())];
+            return vec![Finding { brief: Some(brief_of(only)), ..cause(only.text.to_string()) }];
         }
         let lacks_a_node = absence.concerns(self.node_names());
         let has_copy = |node: &&str| self.on(node).is_some_and(|on| on.role != Some(Role::Witness));
@@ -390,7 +415,7 @@ impl<'a> Reports<'a> {
         let running: Vec<&str> = self.running().collect();
         let mut problems = Vec::from_iter(match view.health {
             _ if running.len() > 1 => Some(cause(format!("reported as running on {}", running.join(" and ")))),
-            Health::Down => Some(outage("not running")),
+            Health::Down if running.is_empty() => Some(outage("not running")),
             _ => None,
         });
         let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.problems.is_empty());
@@ -407,7 +432,7 @@ impl<'a> Reports<'a> {
                     kind => kind,
                 };
                 let problem = problem(level, format!("{} (reported by {})", found.text, detail.node));
-                problems.push(Finding { problem, kind, brief: Some(found.text.to_string()) });
+                problems.push(Finding { problem, kind, brief: Some(brief_of(found)) });
             }
         }
         if problems.is_empty() && view.health != Health::Healthy {

@@ -66,6 +66,9 @@ pub struct Cause {
     /// The text for a headline. `None` if the problem only says that the resource does not run.
     #[serde(skip)]
     pub brief: Option<String>,
+    /// The cause is a node that is not heard, or a cut link.
+    #[serde(skip)]
+    pub is_absence: bool,
 }
 
 /// Lists up to three names and counts more, because an alert shows one line.
@@ -160,6 +163,9 @@ pub struct ResourceView {
     /// Of two nodes, the standby that is ready, but takes over only on an operator's command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manual_takeover_node: Option<String>,
+    /// A standby that is not ready, but tries to run the resource because no other node can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_resort_node: Option<String>,
     /// A node has `allow_address_on_both` in effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub address_may_be_on_both: bool,
@@ -185,6 +191,7 @@ pub enum Health {
     Stopping,
     /// An operator has stopped it.
     Stopped,
+    /// It does not run, does not start, or keeps exiting.
     Down,
     /// The resource may be running on an unreachable node.
     #[default]

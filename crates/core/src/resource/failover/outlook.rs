@@ -23,6 +23,9 @@ use crate::types::{Role, State};
 /// The text sent to peers after a failed `stop`, because one of them may start a second copy of the resource.
 const NOT_STOPPED: &str = "stop has failed, it may still run there";
 
+/// Follows the reason of a standby that is a [last resort](is_last_resort).
+pub(crate) const STILL_TRIES: &str = "; it still tries if no other node can run the resource";
+
 /// What a secondary would do if the primary failed now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TakeoverOutlook {
@@ -81,6 +84,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         vote: supervisor.why_no_vote(now),
         needs_primary: matches!(outlook, Some(TakeoverOutlook::LacksVotes(_)))
             && takes_over_after_release(now, supervisor),
+        is_last_resort: outlook.as_ref().is_some_and(|outlook| is_last_resort(now, supervisor, outlook)),
         takeover: outlook.and_then(TakeoverOutlook::into_peer_reason),
         script: script
             .filter(|failure| failure.is_status_unknown())
@@ -156,42 +160,61 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     if let Some(left) = supervisor.holds_off(now) {
         return Some(TakeoverOutlook::HoldsOff(left, why_holds_off(now, supervisor)));
     }
+    Some(outlook_of_candidate(now, supervisor, lease, is_pending))
+}
+
+/// Whether this standby tries to run the resource if no other node can, in spite of the obstacle in its `outlook`.
+pub(crate) fn is_last_resort(now: Instant, supervisor: &Supervisor, outlook: &TakeoverOutlook) -> bool {
+    let yields_only_to_others = match outlook {
+        TakeoverOutlook::HoldsOff(..) => true,
+        // An ineligible node does not fence the other one of two hosts.
+        TakeoverOutlook::Cannot(_) if !is_fenced_pair(supervisor.settings()) => {
+            matches!(supervisor.eligibility(now), Eligibility::LastResort(_))
+        }
+        _ => false,
+    };
+    let would_win = |lease: &Quorum| outlook_of_candidate(now, supervisor, lease, false).obstacle().is_none();
+    yields_only_to_others && supervisor.quorum().is_some_and(would_win)
+}
+
+/// The outlook of a standby that would campaign. `is_pending`: its eligibility test has no result yet.
+fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, is_pending: bool) -> TakeoverOutlook {
     if supervisor.inbound().waits_for_peer_config() {
         let why = "its new node list takes effect only when the other of the two hosts has the same configuration";
-        return Some(TakeoverOutlook::Cannot(why.into()));
+        return TakeoverOutlook::Cannot(why.into());
     }
     if let Some(why) = too_few_votes(now, supervisor, lease) {
-        return Some(TakeoverOutlook::LacksVotes(Message::public(why).into()));
+        return TakeoverOutlook::LacksVotes(Message::public(why).into());
     }
     let (fence, settings) = (&supervisor.inbound().fence, supervisor.settings());
     if let Some(why) = &fence.cut_off {
-        return Some(TakeoverOutlook::Cannot(public!("this host is the one that is cut off: {why}").into()));
+        return TakeoverOutlook::Cannot(public!("this host is the one that is cut off: {why}").into());
     }
     let fails = fence.failing_node().zip(Some(settings.name.as_str())).or_else(|| fence.failing_shared());
     if let Some((node, name)) = fails.filter(|_| pins_votes(settings)) {
-        return Some(TakeoverOutlook::Cannot(
+        return TakeoverOutlook::Cannot(
             public!(
                 "{node} has to be fenced first, and fencing failed; retrying (hastmonctl history --resource {name})"
             )
             .into(),
-        ));
+        );
     }
     if let Some(node) = holder_with_failed_stop(now, supervisor) {
-        return Some(TakeoverOutlook::Cannot(
+        return TakeoverOutlook::Cannot(
             public!("stop has failed on {node}, which blocks a takeover until the resource is stopped there or {node} is off").into(),
-        ));
+        );
     }
     if !supervisor.takes_over_automatically() {
-        return Some(TakeoverOutlook::Cannot("auto_takeover is off, so an operator must move the resource".into()));
+        return TakeoverOutlook::Cannot("auto_takeover is off, so an operator must move the resource".into());
     }
     if is_pending && supervisor.awaits_requirements(now) {
-        return Some(TakeoverOutlook::Cannot("a requirement has not been tested yet".into()));
+        return TakeoverOutlook::Cannot("a requirement has not been tested yet".into());
     }
     if is_pending {
-        return Some(TakeoverOutlook::Cannot("its first status check has not ended yet".into()));
+        return TakeoverOutlook::Cannot("its first status check has not ended yet".into());
     }
     if let Some((node, started_at)) = fence.in_progress() {
-        return Some(TakeoverOutlook::Fencing(node.to_string(), now.since(started_at)));
+        return TakeoverOutlook::Fencing(node.to_string(), now.since(started_at));
     }
     // With two nodes, a dead peer is fenced first. That takes long enough for an operator to see it, so subtract the
     // silence so far.
@@ -199,9 +222,9 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
     let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
     let longer = other.map_or(Duration::ZERO, |other| fence.extra_wait(settings, other));
-    Some(TakeoverOutlook::TakesOver(
+    TakeoverOutlook::TakesOver(
         (timing::takeover_time(settings) + longer).saturating_sub(silent.unwrap_or_default()),
-    ))
+    )
 }
 
 /// The holder or former primary whose `stop` has failed. A node that is heard is not fenced, and releases nothing while

@@ -10,7 +10,7 @@ use serde::Serialize;
 /// The longest range that the page shows.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// The kinds of events that show where a resource ran, or why it stopped.
-const KINDS: [&str; 9] = [
+const KINDS: [&str; 11] = [
     "state_changed",
     "role_changed",
     "vote_given",
@@ -20,6 +20,8 @@ const KINDS: [&str; 9] = [
     "lease_lost",
     "probe_failed",
     "starts_in_vain",
+    "part_failed",
+    "address_lost",
 ];
 
 /// The events of the last day, from all nodes.
@@ -98,6 +100,8 @@ impl Detail {
             Event::RoleChanged { old: Role::Primary, reason, .. } => Self::Reason { text: reason.to_string() },
             Event::Commanded { .. }
             | Event::GivingUp(_)
+            | Event::PartFailed { .. }
+            | Event::AddressLost
             | Event::LeaseLost { .. }
             | Event::ProbeFailed { .. }
             | Event::StartsInVain { .. } => Self::Reason { text: event.to_string() },

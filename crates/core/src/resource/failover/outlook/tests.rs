@@ -169,7 +169,7 @@ fn node_with_failed_starts_shows_how_long_it_holds_off_and_why() {
     let b = bench.peer("b", Role::Primary, 100, State::Run);
     bench.peer("c", Role::Witness, 100, State::Run);
     let why = "its starts have failed (start: exit code 1)";
-    assert_eq!(outlook(&bench), format!("takes nothing over for another 60 s: {why}"));
+    assert_eq!(outlook(&bench), format!("takes nothing over for another 60 s: {why}{STILL_TRIES}"));
     assert_eq!(sent_readiness(&mut bench, b).takeover.map(|why| why.to_string()).as_deref(), Some(why));
     for seq in 10..71 {
         bench.wait(s(1));
@@ -200,7 +200,7 @@ fn standby_whose_script_cannot_be_started_cannot_take_over() {
     bench.answers(Hook::Status, Exit::NotStarted("/r: gone".to_string()), &[]);
     bench.wait(s(1));
     let why = "its script does not work: status: could not be started: /r: gone";
-    assert_eq!(outlook(&bench), format!("cannot take over: {why}"));
+    assert_eq!(outlook(&bench), format!("cannot take over: {why}{STILL_TRIES}"));
     assert_eq!(sent_readiness(&mut bench, b).takeover.map(|why| why.to_string()).as_deref(), Some(why));
 }
 
@@ -212,7 +212,7 @@ fn restored_script_is_not_reported_as_broken() {
     bench.host.answers.clear();
     bench.wait(s(1));
     let shown = outlook(&bench);
-    assert!(shown.ends_with(" s: its script could not be started on a a moment ago"), "{shown}");
+    assert!(shown.contains(" s: its script could not be started on a a moment ago"), "{shown}");
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn faulty_part_is_shown_reported_to_peers_and_logged_once() {
     };
     assert_eq!(look(&mut bench, Err(why.to_string())), [format!("the resource cannot run on this node: {why}")]);
     assert_eq!(look(&mut bench, Err(why.to_string())), [""; 0], "it is known");
-    assert_eq!(outlook(&bench), format!("cannot take over: {why}"));
+    assert_eq!(outlook(&bench), format!("cannot take over: {why}{STILL_TRIES}"));
     assert_eq!(sent_readiness(&mut bench, b).takeover.map(|why| why.to_string()).as_deref(), Some(why));
     assert_eq!(look(&mut bench, Ok(())).len(), 1);
     assert_eq!(outlook(&bench), "would take over in about 4.0 s");

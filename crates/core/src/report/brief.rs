@@ -1,0 +1,150 @@
+//! The brief forms of problems, for the first line of `cluster`. Each names what is wrong and where. Errors, output
+//! and remedies belong to the full text, which is listed below that line.
+
+use alloc::format;
+use alloc::string::ToString as _;
+
+use hastmon_replica::WarningKind;
+
+use crate::config::{Part, Program};
+use crate::health::{ProbeKind, ProbeReport, ProbeState};
+use crate::hooks::failures::public_name;
+use crate::readiness::{NoTakeover, Readiness};
+use crate::reason::message::{Message, public};
+use crate::replication::{Check, DiskFault};
+use crate::types::State;
+
+/// A longer configuration line or reason is left to the full text, so that a headline can be read at a glance.
+const MAX_QUOTE_LEN: usize = 60;
+
+fn name_of(part: &Part) -> Message {
+    let (line, keyword) = (part.to_string(), public_name(part));
+    if line.len() <= MAX_QUOTE_LEN {
+        return Message::new(line, keyword);
+    }
+    match line.split(' ').find(|word| word.starts_with('/')) {
+        Some(path) if !keyword.contains('/') => Message::new(format!("{keyword} {path}"), keyword),
+        _ => Message::public(keyword),
+    }
+}
+
+/// The first part that `text` quotes, or else the whole service. A part begins each line of output with its name.
+/// An optional part comes last, because it is never the reason why a resource is down.
+pub(super) fn part(program: &Program, text: &str) -> Message {
+    let Program::Parts(parts) = program else { return "the service".into() };
+    let quoted = parts.iter().filter(|part| parts.len() == 1 || text.contains(&format!("{part}: ")));
+    quoted.min_by_key(|part| part.is_optional()).map_or_else(|| "the service".into(), name_of)
+}
+
+/// A primary that does not run the resource.
+pub(super) fn state(node: &str, state: State) -> Message {
+    match state {
+        State::Starting => public!("the start on {node} has not finished"),
+        State::Stopping => public!("the stop on {node} has not finished"),
+        State::Failed => public!("stop has failed on {node}, so it may still run there"),
+        State::Stopped => public!("{node} has not started it yet"),
+        State::Unknown | State::Ready | State::Run => public!("its state on {node} is {state}"),
+    }
+}
+
+pub(super) fn probe(node: &str, report: &ProbeReport) -> Message {
+    public!("{} {} fails on {node}", report.kind, report.name)
+}
+
+/// Why the standby `node` would not take over, or only as a last resort.
+pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) -> Message {
+    let unexplained = public!("{node} is not ready to take over");
+    let Some(why) = &readiness.takeover else { return unexplained };
+    match why.kind {
+        NoTakeover::NotReady => return public!("the script on {node} says that it is not ready"),
+        NoTakeover::BrokenScript => return public!("the script on {node} does not work"),
+        NoTakeover::StartsFailed => return part(program, &why.detail) + public!(" did not start on {node}"),
+        NoTakeover::WorkerSilent => return public!("the worker on {node} does not respond"),
+        NoTakeover::Data => return public!("the copy on {node} may not be promoted"),
+        NoTakeover::Restricted => return public!("{node} is drained"),
+        _ => {}
+    }
+    let is_unmet = |report: &&ProbeReport| report.kind != ProbeKind::Check && report.state == ProbeState::Failing;
+    if let Some(unmet) = readiness.probes.iter().find(is_unmet) {
+        probe(node, unmet)
+    } else if let Some(route) = readiness.routes.iter().find(|route| route.is_denied()) {
+        public!("{node} may not move {}", route.name)
+    } else if let Some(fault) = &readiness.parts {
+        part(program, fault) + public!(" cannot run on {node}")
+    } else if readiness.has_given_up {
+        public!("the service kept exiting on {node}")
+    } else if readiness.needs_primary {
+        public!("{node} would lack the votes for a takeover")
+    } else if why.message().len() <= MAX_QUOTE_LEN {
+        unexplained + ": " + why.message()
+    } else {
+        unexplained
+    }
+}
+
+/// A failed check of the server on `node`.
+pub(super) fn finding(node: &str, check: Check) -> Message {
+    let what = match check {
+        Check::Login => "refuses logins",
+        Check::Write => "accepts no writes",
+        Check::Address => "is not reached at the floating address",
+        Check::Database => "cannot open a database",
+        Check::Library => "lacks the library of an extension",
+        Check::Start => "would not start again",
+        Check::Archive => "does not archive its WAL",
+        Check::Unknown => "cannot be tested",
+    };
+    public!("the server on {node} {what}")
+}
+
+pub(super) fn disk(node: &str, fault: DiskFault) -> Message {
+    let what = match fault {
+        DiskFault::Low => "is nearly full",
+        DiskFault::Slow => "is slow",
+        DiskFault::Full => "is full",
+        DiskFault::Unwritable => "cannot be written",
+        DiskFault::Hung => "hangs",
+    };
+    public!("the data disk of {node} {what}")
+}
+
+/// A warning of the copy on `node`.
+pub(super) fn warning(node: &str, kind: WarningKind) -> Message {
+    match kind {
+        WarningKind::CommitWait => public!("a failover could lose commits made on {node}"),
+        WarningKind::Subscription => public!("a subscription on {node} could lose rows in a failover"),
+        WarningKind::AccessRule => public!("the server on {node} has rejected an access rule"),
+        WarningKind::Setting => public!("the server on {node} has an unsafe or ineffective setting"),
+        WarningKind::Slot => public!("a replication slot on {node} needs attention"),
+        WarningKind::Restart => public!("the server on {node} needs a restart"),
+        WarningKind::Replaced => public!("the server on {node} needs a restart after an upgrade"),
+        WarningKind::Archive => public!("the WAL archive of {node} is incomplete"),
+        WarningKind::Record => public!("hastmon cannot save its record of the copy on {node}"),
+        WarningKind::Upkeep => public!("hastmon cannot keep the copy on {node} ready for replication"),
+        WarningKind::Certificate => public!("the TLS certificate on {node} expires soon or is not valid"),
+        WarningKind::Unlogged => public!("a move would empty the unlogged tables on {node}"),
+        WarningKind::Files => public!("some files on {node} are not copied properly"),
+        WarningKind::SetAside => public!("files that the primary lacks were set aside on {node}"),
+        WarningKind::Unknown => public!("the copy on {node} has a problem"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_part_is_named_briefly_and_its_arguments_are_not_public() {
+        let long = format!("process /bin/d {}", "x".repeat(MAX_QUOTE_LEN));
+        let program = Program::from_lines(&format!("unit web\noptional unit jobs\nprocess /bin/c 1\n{long}")).unwrap();
+        for (text, full, public) in [
+            ("start: unit web: no", "unit web", "unit web"),
+            ("optional unit jobs: no; process /bin/c 1: no", "process /bin/c 1", "process"),
+            (&*format!("{long}: no"), "process /bin/d", "process"),
+            ("start: timed out", "the service", "the service"),
+        ] {
+            let name = part(&program, text);
+            assert_eq!((name.as_str(), name.public_form()), (full, public));
+        }
+    }
+}

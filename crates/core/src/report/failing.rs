@@ -1,0 +1,85 @@
+//! Describes a service that does not start or does not stay up, and names the part that fails.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::brief;
+use crate::health::{ProbeKind, ProbeState};
+use crate::hooks::Hook;
+use crate::hooks::failures::Failure;
+use crate::readiness::NoTakeover;
+use crate::reason::message::{Message, public};
+use crate::resource::Supervisor;
+use crate::time::Instant;
+use crate::types::{Role, State};
+use crate::wire::detail::{StatusDetail, StatusProblem};
+
+/// If the resource is not running anywhere, returns the nodes on which `start` failed, each with its error.
+pub(super) fn starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<(String, Message)> {
+    if detail.runs_on.is_some() || supervisor.role() == Role::Init {
+        return Vec::new();
+    }
+    let here = supervisor.failures(now).filter(|failure| failure.hook == Hook::Start);
+    let here = here.map(|failure| (detail.node.clone(), failure.with_last_line(supervisor.program())));
+    let others = supervisor.quorum().into_iter().flat_map(|quorum| quorum.readiness());
+    let others = others.filter_map(|(node, readiness)| {
+        let why = readiness.takeover.filter(|why| why.kind == NoTakeover::StartsFailed)?;
+        let reason = if why.detail.is_empty() { "start failed".into() } else { why.detail };
+        Some((node.to_string(), reason))
+    });
+    here.chain(others).collect()
+}
+
+/// Names the part that `error` quotes, with all nodes on which it does not start.
+pub(super) fn start_brief(supervisor: &Supervisor, error: &str, starts: &[(String, Message)]) -> Message {
+    let part = brief::part(supervisor.program(), error);
+    let same = starts.iter().filter(|(_, why)| brief::part(supervisor.program(), why) == part);
+    let mut nodes: Vec<&str> = same.map(|(node, _)| node.as_str()).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    part + public!(" does not start on {}", nodes.join(", "))
+}
+
+/// The `status` in which this primary found that parts had exited, while that keeps the service down.
+pub(super) fn exit<'a>(supervisor: &'a Supervisor, detail: &StatusDetail) -> Option<&'a Failure> {
+    let failures = supervisor.role_machine().filter(|_| supervisor.role() == Role::Primary)?.failure_record();
+    let has_lease = detail.lease_left.is_some() || detail.is_lease_pinned || detail.is_forced;
+    let is_down = failures.awaits_restart && detail.runs_on.is_none() && detail.pause.is_none() && has_lease;
+    failures.last_exit.as_ref().filter(|exit| !exit.parts.is_empty() && (is_down || detail.recent_exits.is_some()))
+}
+
+/// Reports an exit, or a crash loop. That is severe only while it lasts.
+pub(super) fn exits(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
+    let (machine, me) = (supervisor.role_machine()?, &detail.node);
+    let last = machine.failure_record().last_exit.as_ref();
+    let part = || brief::part(supervisor.program(), &last.map(ToString::to_string).unwrap_or_default());
+    let error = exit(supervisor, detail).map(|exit| exit.message(supervisor.program()));
+    let Some(times) = machine.crash_loop_exits() else {
+        let problem = StatusProblem::new(true, public!("on {me}: ") + error?);
+        return Some(problem.briefly(part() + public!(" has failed on {me}")));
+    };
+    let is_severe = detail.recent_exits.is_some();
+    let what = if is_severe { "keeps exiting" } else { "runs again, but kept exiting" };
+    let mut text = public!("{what}: {times} times in the last 10 minutes");
+    if let Some(error) = error {
+        text = text + "; " + error;
+    }
+    Some(StatusProblem::new(is_severe, text).briefly(part() + public!(" {what} on {me}")))
+}
+
+/// Names the check that keeps this primary in the state `starting`.
+pub(super) fn awaited_check(supervisor: &Supervisor) -> Option<Message> {
+    let mut checks = supervisor.probes().map(|(report, _)| report).filter(|report| report.kind == ProbeKind::Check);
+    let check = checks.find(|check| check.state != ProbeState::Passing && check.last_attempt_failed)?;
+    (supervisor.state() == Some(State::Starting)).then(|| brief::probe(supervisor.inbound().me(), check))
+}
+
+/// Whether the service is down after a failure, so that a start in progress is only another attempt.
+pub(super) fn is_retrying(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> bool {
+    let has_failed_check =
+        supervisor.role() == Role::Primary && detail.runs_on.is_none() && supervisor.has_check_failed(now);
+    detail.recent_exits.is_some()
+        || has_failed_check
+        || exit(supervisor, detail).is_some()
+        || !starts(now, supervisor, detail).is_empty()
+}
