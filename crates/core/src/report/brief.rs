@@ -62,7 +62,8 @@ pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) 
         NoTakeover::WorkerSilent => return public!("the worker on {node} does not respond"),
         NoTakeover::Data => return public!("the copy on {node} may not be promoted"),
         NoTakeover::Restricted => return public!("{node} is drained"),
-        _ => {}
+        NoTakeover::OtherImage => return public!("{node} lacks the primary's container images"),
+        NoTakeover::Other => {}
     }
     let is_unmet = |report: &&ProbeReport| report.kind != ProbeKind::Check && report.state == ProbeState::Failing;
     if let Some(unmet) = readiness.probes.iter().find(is_unmet) {

@@ -39,7 +39,8 @@ pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
         for check in [Check::Start, Check::Archive, Check::Unknown] {
             let first = copy.findings.iter().find(|it| it.check == check && !(has_verdict && check == Check::Unknown));
             let text = first.map(|it| describe_finding(&copy.node, is_primary, it));
-            problems.extend(text.map(|text| StatusProblem::new(false, text).briefly(brief::finding(&copy.node, check))));
+            problems
+                .extend(text.map(|text| StatusProblem::new(false, text).briefly(brief::finding(&copy.node, check))));
         }
     }
     problems

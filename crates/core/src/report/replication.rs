@@ -4,8 +4,8 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::{Relation, WarningKind};
 pub use hastmon_replica::human_bytes;
+use hastmon_replica::{Relation, WarningKind};
 
 use super::shell::shell_quote;
 use super::{brief, files};

@@ -109,7 +109,7 @@ fn causes(now: Instant, supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<
     }
     for primary in nodes.iter().filter(|other| other.role == Role::Primary) {
         let difference = super::images::difference(&node.readiness, primary.name, &primary.readiness);
-        causes.extend(difference.map(|text| (Cause::Settings, text)));
+        causes.extend(difference.map(|text| (Cause::Image, text)));
     }
     // A denied route is a reason not to take over.
     let routes = node.readiness.routes.iter().filter(|route| !route.is_denied());
@@ -213,9 +213,6 @@ fn describe_briefly(cause: Cause, name: &str, nodes: &[Node<'_>]) -> Message {
     let node = nodes.iter().find(|node| node.name == name);
     let primary = nodes.iter().find(|node| node.role == Role::Primary);
     let copy = node.and_then(|node| node.copy);
-    let has_other_images = |(node, primary): (&Node<'_>, &Node<'_>)| {
-        super::images::difference(&node.readiness, primary.name, &primary.readiness).is_some()
-    };
     match cause {
         Cause::Unreachable => "it does not answer".into(),
         Cause::Takeover => "it would not take over".into(),
@@ -242,9 +239,7 @@ fn describe_briefly(cause: Cause, name: &str, nodes: &[Node<'_>]) -> Message {
                 (None, _) => "it does not receive the files",
             })
         }
-        Cause::Settings if node.zip(primary).is_some_and(has_other_images) => {
-            "it lacks the primary's container images".into()
-        }
+        Cause::Image => "it lacks the primary's container images".into(),
         Cause::Settings => "its server's settings differ from the primary's".into(),
         Cause::Clients => copy
             .and_then(|copy| findings::brief_of_clients(name, &copy.audit.findings))

@@ -322,7 +322,9 @@ fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> 
     let faults = supervisor.inbound().fence.agent_faults.iter();
     faults
         .filter(|(node, _)| supervisor.settings().fence_agent(node).is_some())
-        .map(|(node, why)| StatusProblem::detailed(false, public!("the fence agent for {node} does not work"), why.clone()))
+        .map(|(node, why)| {
+            StatusProblem::detailed(false, public!("the fence agent for {node} does not work"), why.clone())
+        })
         .map(|problem| StatusProblem { kind: TroubleKind::FenceAgent, ..problem })
 }
 
@@ -444,7 +446,9 @@ fn collect_problems(
         return paused.into_iter().chain(problems).chain([problem]).collect();
     }
     problems.extend(maintenance);
-    problems.extend(detail.is_forced.then(|| StatusProblem::detailed(true, "forced by an operator".into(), FORCED_PROBLEM)));
+    problems.extend(
+        detail.is_forced.then(|| StatusProblem::detailed(true, "forced by an operator".into(), FORCED_PROBLEM)),
+    );
     let failed_starts = failed_starts(now, supervisor, detail);
     // A service that starts nowhere is one problem, although its error differs between the hosts.
     for (index, failed) in failed_starts.iter().enumerate() {
@@ -614,7 +618,9 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
         Some(why) if readiness.is_last_resort => public!("would take over only as a last resort: ") + why.message(),
         _ => of.describe(),
     };
-    let is_effect = readiness.has(NoTakeover::Data) || (readiness.has_given_up && detail.is_retrying);
+    let is_effect = readiness.has(NoTakeover::Data)
+        || readiness.has(NoTakeover::OtherImage)
+        || (readiness.has_given_up && detail.is_retrying);
     let brief = brief::no_takeover(supervisor.program(), &of.node, readiness);
     StatusProblem::new(false, text).briefly(brief).effect(is_effect)
 }

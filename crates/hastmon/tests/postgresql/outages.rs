@@ -27,7 +27,7 @@ fn await_one_problem(db: &Database, node: &str, headline: &str, probe: &str) -> 
             println!("{cluster}{line}");
         }
         first.starts_with(headline)
-            && first.chars().count() <= 100
+            && !first.contains("...")
             && matches!(problems[..], [only] if only.contains(". Next: "))
             && line.starts_with(probe)
             && !line.contains("more problem")

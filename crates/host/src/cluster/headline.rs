@@ -82,7 +82,9 @@ pub(super) fn summary(view: &ClusterView) -> String {
     };
     // A lost host is always named, because it explains a failover.
     match others.iter().find(|cause| cause.is_absence) {
-        Some(absence) => format!("{services}: {}; {}{}", describe(worst), describe(absence), and_more(others.len() - 1)),
+        Some(absence) => {
+            format!("{services}: {}; {}{}", describe(worst), describe(absence), and_more(others.len() - 1))
+        }
         None => format!("{services}: {}{}", describe(worst), and_more(others.len())),
     }
 }

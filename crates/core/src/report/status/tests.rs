@@ -360,3 +360,31 @@ fn nodes_with_the_same_problem_share_a_line() {
         groups.iter().map(|(nodes, text)| describe_shared(nodes, text.clone()).to_string()).collect();
     assert_eq!(lines, ["b is late (also d)", "c is off"]);
 }
+
+#[test]
+fn failed_part_is_named_while_it_is_started_again_and_when_that_fails() {
+    let mut bench = DaemonBench::made_of("unit web\nunit jobs");
+    bench.on("b c", |other| other.reply.role = Role::Witness);
+    bench.set_role(Role::Primary);
+    bench.wait(Duration::from_secs(2));
+    let headline = |bench: &DaemonBench| {
+        let detail = bench.detail();
+        detail.is_retrying.then(|| detail.problems[0].brief.clone().unwrap().to_string())
+    };
+    assert_eq!(headline(&bench), None);
+
+    bench.answers(Hook::Status, Exit::Code(2), &["unit web: runs", "unit jobs: does not run"]);
+    bench.host.hangs = Some(Hook::Start);
+    bench.wait(Duration::from_secs(1));
+    assert_eq!(headline(&bench).as_deref(), Some("unit jobs has failed on a"));
+
+    bench.answers(Hook::Start, Exit::Code(1), &["unit jobs: no database"]);
+    bench.release_hooks();
+    for _ in 0..20 {
+        bench.wait(Duration::from_secs(1));
+        assert_eq!(headline(&bench).as_deref(), Some("unit jobs does not start on a"));
+    }
+    bench.host.answers.clear();
+    bench.wait(Duration::from_secs(10));
+    assert_eq!(headline(&bench), None);
+}

@@ -222,9 +222,7 @@ fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, i
     let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
     let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
     let longer = other.map_or(Duration::ZERO, |other| fence.extra_wait(settings, other));
-    TakeoverOutlook::TakesOver(
-        (timing::takeover_time(settings) + longer).saturating_sub(silent.unwrap_or_default()),
-    )
+    TakeoverOutlook::TakesOver((timing::takeover_time(settings) + longer).saturating_sub(silent.unwrap_or_default()))
 }
 
 /// The holder or former primary whose `stop` has failed. A node that is heard is not fenced, and releases nothing while

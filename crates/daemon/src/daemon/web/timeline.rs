@@ -38,7 +38,8 @@ pub(super) struct Timeline {
 struct Entry {
     unix_ms: u64,
     node: String,
-    resource: String,
+    /// `None` for a command that concerns the whole node.
+    resource: Option<String>,
     kind: &'static str,
     #[serde(flatten)]
     detail: Detail,
@@ -50,7 +51,7 @@ enum Detail {
     State { old: &'static str, new: &'static str },
     Vote { peer: String },
     Takeover { text: String, silent_ms: u64 },
-    Reason { text: String },
+    Reason { text: String, is_planned: bool },
 }
 
 impl Timeline {
@@ -75,7 +76,7 @@ impl Entry {
     fn parse(text: &str) -> Option<Self> {
         let line = HistoryLine::parse(text.as_bytes())?;
         let event: Event = serde_json::from_slice(text.as_bytes()).ok()?;
-        let (node, resource) = (line.node.into_owned(), line.resource?.into_owned());
+        let (node, resource) = (line.node.into_owned(), line.resource.map(|name| name.into_owned()));
         Some(Self { unix_ms: line.unix_ms, node, resource, kind: event.kind(), detail: Detail::of(event)? })
     }
 }
@@ -87,6 +88,7 @@ impl Detail {
             Event::GivingUp(why) | Event::RoleChanged { reason: RoleReason::GaveUp(why), .. } => hide(why),
             _ => {}
         }
+        let is_planned = is_planned(&event);
         Some(match event {
             Event::StateChanged { old: State::Stopped | State::Stopping, new } if new != State::Run => return None,
             Event::StateChanged { old, new } => Self::State { old: old.as_str(), new: new.as_str() },
@@ -97,16 +99,29 @@ impl Detail {
             Event::RoleChanged { reason, .. } if reason.is_takeover() => {
                 Self::Takeover { text: reason.to_string(), silent_ms: 0 }
             }
-            Event::RoleChanged { old: Role::Primary, reason, .. } => Self::Reason { text: reason.to_string() },
+            Event::RoleChanged { old: Role::Primary, reason, .. } => {
+                Self::Reason { text: reason.to_string(), is_planned }
+            }
             Event::Commanded { .. }
             | Event::GivingUp(_)
             | Event::PartFailed { .. }
             | Event::AddressLost
             | Event::LeaseLost { .. }
             | Event::ProbeFailed { .. }
-            | Event::StartsInVain { .. } => Self::Reason { text: event.to_string() },
+            | Event::StartsInVain { .. } => Self::Reason { text: event.to_string(), is_planned },
             _ => return None,
         })
+    }
+}
+
+/// Whether the event follows from a command or from the configuration, and not from a failure.
+fn is_planned(event: &Event) -> bool {
+    match event {
+        Event::GivingUp(why) | Event::RoleChanged { reason: RoleReason::GaveUp(why), .. } => {
+            matches!(why, GiveUpReason::HandedOver { .. } | GiveUpReason::Outranked { .. })
+        }
+        Event::RoleChanged { reason, .. } => !matches!(reason, RoleReason::WorkerFailed),
+        _ => matches!(event, Event::Commanded { .. }),
     }
 }
 
@@ -150,7 +165,7 @@ mod tests {
                 reason: RoleReason::GaveUp(reason.clone()),
             };
             for event in [changed, Event::GivingUp(reason)] {
-                assert!(matches!(Detail::of(event), Some(Detail::Reason { text }) if !text.contains("hunter2")));
+                assert!(matches!(Detail::of(event), Some(Detail::Reason { text, .. }) if !text.contains("hunter2")));
             }
         }
     }

@@ -1,5 +1,5 @@
 // Checks the timeline for histories that are hard to produce with real nodes. Evaluates to the list of failures.
-import("/periods.js").then(({ periodsOf }) => {
+Promise.all([import("/periods.js"), import("/timeline.js")]).then(([{ periodsOf }, { timeline }]) => {
   const event = (kind, second, node, more) => ({ kind, unix_ms: second * 1000, node, ...more });
   const state = (second, node, old, next) => event("state_changed", second, node, { old, new: next });
   const started = (second, node) => state(second, node, "starting", "run");
@@ -8,7 +8,7 @@ import("/periods.js").then(({ periodsOf }) => {
     event("role_changed", 50, "b", { silent_ms: 3000 }),
     started(51, "b"),
   ];
-  const command = (second, node) => event("commanded", second, node, { text: "switchover" });
+  const command = (second, node) => event("commanded", second, node, { text: "switchover", is_planned: true });
   const handover = [started(9, "b"), state(45, "b", "run", "stopping"), started(46, "a"), command(46.1, "b")];
   // Each case has the events, the nodes whose history is missing, and the expected periods with their start times and reasons.
   const cases = {
@@ -34,9 +34,25 @@ import("/periods.js").then(({ periodsOf }) => {
   };
   const view = { unix_ms: 100_000, nodes: [{ name: "w", witness: true }] };
   const resource = { runs_on: "b", running_seconds: 10, nodes: [] };
-  return Object.entries(cases).flatMap(([name, [events, missing, expected]]) => {
+  const failures = Object.entries(cases).flatMap(([name, [events, missing, expected]]) => {
     const periods = periodsOf(view, { since_ms: 0, missing }, resource, events);
     const found = periods.map(({ kind, node, from, reasons }) => [node ?? kind, from / 1000, ...reasons.map(({ text }) => text)].join(" ")).join(", ");
     return found === expected ? [] : [`${name}: ${found}`];
   });
+  // Each case has the events, the markers, and words of the newest entry.
+  const lost = (second) => [event("address_lost", second, "b", { text: "gone" }), state(second, "b", "run", "unknown"), started(second + 0.5, "b")];
+  const restart = [state(20, "b", "run", "stopping"), started(21, "b")];
+  const drawings = [
+    [[...lost(20), ...lost(21), ...lost(80)], "marker critical 3, marker critical shared 2×", "lost an address on bdown 0.50 sb: gone"],
+    [[command(19.9, "b"), ...restart], "marker planned 1", "restarted on b"],
+    [[event("probe_failed", 19.9, "b", { text: "check" }), ...restart], "marker critical 1", "failed and recovered on b"],
+  ];
+  for (const [events, expected, words] of drawings) {
+    const past = { since_ms: 0, missing: [], events: [started(9, "b"), ...events].map((it) => ({ ...it, resource: "r" })) };
+    const [bars, list] = timeline(view, past, [{ ...resource, name: "r" }], { ms: 100_000, tickMs: 60_000 }, new Set(), 300);
+    const markers = [...bars.querySelectorAll(".marker")].map((it) => `${it.classList} ${it.lastChild.textContent}`).join(", ");
+    const entry = list.querySelector("li").textContent;
+    if (markers !== expected || !entry.includes(words)) failures.push(`${markers}: ${entry}`);
+  }
+  return failures;
 });

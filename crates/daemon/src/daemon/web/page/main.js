@@ -89,12 +89,13 @@ function headline() {
   return `All is well: ${names.length > 3 ? `${names.length} resources` : someOf(names)} ${names.length > 1 ? "are" : "is"} running`;
 }
 
-function problem({ level, resources, text, command: line, advice, consequences }) {
+function problem({ level, resources, text, command: line, advice, consequences }, at, all) {
+  const isNew = all.findIndex((other) => other.command === line) === at;
   const names = resources.length > 0 && html("strong", "", `${someOf(resources)}: `);
   const more = consequences.length - MAX_CONSEQUENCES;
   const shown = [...consequences.slice(0, MAX_CONSEQUENCES), ...(more > 0 ? [`and ${more} more`] : [])];
   const below = shown.map((consequence) => html("div", "muted consequence", consequence));
-  return html("li", "", fact(level, names, text, advice && `. Next: ${advice}`), line && command(line), below);
+  return html("li", "", fact(level, names, text, advice && `. Next: ${advice}`), line && isNew && command(line), below);
 }
 
 function render() {
@@ -103,7 +104,7 @@ function render() {
   if (!view) return;
   if (!isLost) {
     const list = (shown) => shown.length > 0 && html("ul", "", shown.map(problem));
-    const isCut = view.problems.some(({ text }) => text.endsWith("[…]"));
+    const isCut = view.problems.some(({ text }) => text.includes("[…]"));
     const hint = isCut && html("p", "muted", "[…] may be the output of a program, which only hastmonctl shows.");
     showVerdict(view.level, headline(), limited("problems", expanded, view.causes ?? [], MAX_PROBLEMS, list), hint);
   }
@@ -120,7 +121,12 @@ function render() {
   show("resources", resources(view, matching, expanded));
   show("network", network(view));
   show("ranges", RANGES.map(choice));
-  show("timeline", timeline(view, past, matching, range, expanded, byId("timeline").clientWidth));
+  // The names decide how wide the bars are, so a change of width needs a second pass.
+  const barWidth = () => (document.querySelector(".bar") ?? byId("timeline")).clientWidth;
+  const draw = (width) => show("timeline", timeline(view, past, matching, range, expanded, width));
+  const width = barWidth();
+  draw(width);
+  if (barWidth() !== width) draw(barWidth());
 }
 
 const actions = {

@@ -1,10 +1,12 @@
 // Reconstructs from the events of all nodes where a resource ran, and why it did not.
 //
-// A period is { kind, node, from, to, reasons }. Its kind is "run", "gap" or "unknown". A node that has failed recorded
+// A period is { kind, node, from, to, reasons, wasStopped }. Its kind is "run", "gap" or "unknown". A node that has failed recorded
 // no end, and its history may be out of reach, so the votes and takeovers of the other nodes fill in for it.
 
 // A reason belongs to a gap that begins at most this much later, or has ended at most this much earlier.
 const REASON_LEAD_MS = 2000;
+// These events name the part that has ended a run.
+const PART_EVENTS = ["part_failed", "address_lost"];
 
 class Periods {
   constructor(from) {
@@ -23,10 +25,12 @@ class Periods {
     this.list.push({ kind, node, from: this.last.to, reasons });
   }
 
-  /** Ends the run on `node`. If nothing is known yet, that run began before the first event. */
-  end(node, at) {
+  /** Ends the run on `node`. If nothing is known yet, that run began before the first event. `wasStopped`: hastmon ended it. */
+  end(node, at, wasStopped = false) {
     if (this.list.length === 1) Object.assign(this.last, { kind: "run", node });
-    if (this.last.node === node) this.begin("gap", null, at);
+    if (this.last.node !== node) return;
+    this.last.wasStopped = wasStopped;
+    this.begin("gap", null, at);
   }
 
   /** Ends the run on a node that fell silent. Nothing that the other nodes did before is a reason for that. */
@@ -39,6 +43,8 @@ class Periods {
     const [before, gap] = [this.list.at(-3), this.list.at(-2)];
     // A node records a handover when its worker has exited, which can be after the start on the other node.
     const isLate = gap?.kind === "gap" && event.node === before.node && event.node !== this.last.node && event.unix_ms < gap.to + REASON_LEAD_MS;
+    // A command for the whole node can explain only a stop that follows it on that node.
+    if (event.resource === null && event.node !== this.last.node) return;
     // Of the commands before a gap, only the last counts as its cause.
     if (event.kind === "commanded") this.recent = this.recent.filter(({ kind }) => kind !== "commanded");
     if (isLate) gap.reasons.push(event);
@@ -50,14 +56,21 @@ function onState(periods, { node, unix_ms, old, new: state }, lastEventAt) {
   if (state === "run") periods.begin("run", node, unix_ms);
   else if (old === "run") {
     const hasFailed = state !== "stopping";
-    if (hasFailed) periods.explain({ node, unix_ms, text: state === "stopped" ? "the service exited" : "the status check failed" });
-    periods.end(node, unix_ms);
+    const isExplained = periods.recent.some((event) => event.node === node && PART_EVENTS.includes(event.kind));
+    if (hasFailed && !isExplained) periods.explain({ node, unix_ms, text: state === "stopped" ? "the service exited" : "the status check failed" });
+    periods.end(node, unix_ms, !hasFailed);
   } else if (periods.last.node === node) {
     // The host was restarted, and nothing shows when it went down.
     periods.begin("unknown", null, lastEventAt);
     periods.begin("gap", null, unix_ms);
     periods.explain({ node, text: "found stopped after a restart" });
   }
+}
+
+/** Whether a gap began with an orderly stop, and none of its reasons is a failure. A takeover without a wait follows a release. */
+function isPlanned({ kind, reasons }, before) {
+  const isOrderly = (reason) => reason.is_planned || reason.silent_ms === 0;
+  return kind === "gap" && Boolean(before?.wasStopped) && reasons.length > 0 && reasons.every(isOrderly);
 }
 
 /** Makes the last period agree with the present state, which is newer than the history. */
@@ -110,6 +123,7 @@ export function periodsOf(view, past, resource, events) {
     if (node === periods.last.node && kind === "state_changed") lastEventAt = unix_ms;
   }
   reconcile(periods, view, resource);
+  for (const [at, period] of periods.list.entries()) period.isPlanned = isPlanned(period, periods.list[at - 1]);
   return periods.list;
 }
 

@@ -23,7 +23,7 @@ const PROBES = { failing: ["critical", "fails"], pending: ["unknown", "is pendin
 function healthOf(resource) {
   if (resource.health !== "healthy") return resource.health in HEALTH ? resource.health : "unknown";
   if (resource.paused) return "paused";
-  if (resource.no_takeover) return "exposed";
+  if (resource.no_takeover && !resource.last_resort_node) return "exposed";
   return resource.standbys.every(({ ready }) => ready) ? "healthy" : "unready";
 }
 
@@ -35,8 +35,10 @@ function place(view, { runs_on, running_seconds, running_longer, health }) {
   return [nodeTag(view, runs_on), running_seconds !== null && age];
 }
 
-function takeover(view, { takeover_node, takeover_seconds, no_takeover }) {
-  if (!takeover_node) return [html("strong", "", no_takeover ? "No node" : "Unknown"), note(no_takeover)];
+function takeover(view, { takeover_node, takeover_seconds, no_takeover, last_resort_node, manual_takeover_node }) {
+  if (last_resort_node) return [nodeTag(view, last_resort_node), " as a last resort"];
+  if (manual_takeover_node) return [nodeTag(view, manual_takeover_node), " by command"];
+  if (!takeover_node) return html("strong", { title: no_takeover ?? "" }, no_takeover ? "No node" : "Unknown");
   return [nodeTag(view, takeover_node), takeover_seconds > 0 && ` in about ${duration(takeover_seconds)}`];
 }
 
@@ -57,8 +59,10 @@ function replica({ node, state, in_sync, lag_bytes, files_lag_seconds }) {
   return fact(state === "streaming" ? "ok" : "warning", `replica on ${node}: ${state}${in_sync ? ", in sync" : ""}${lag}${files}`);
 }
 
-function standby({ ready, text }) {
-  return fact(ready ? "ok" : "warning", text);
+/** The causes and remedies are listed once, among the problems. */
+function standby({ node, ready, causes, text }) {
+  const state = causes.includes("unreachable") ? "is unreachable" : "is not ready";
+  return ready ? fact("ok", text) : fact("warning", html("span", { title: text }, `${node} ${state}`));
 }
 
 function advice(view, resource) {

@@ -17,39 +17,55 @@ const MAX_REASONS = 2;
 const SAME_INCIDENT_MS = 15_000;
 // A generous width of one character, to decide whether a label fits.
 const CHARACTER_PIXELS = 13;
+// The room that a marker needs, as a multiple of the font size.
+const MARKER_REM = 2.2;
 
 const percent = (share) => `${(share * 100).toFixed(2)}%`;
 
+const classOf = ({ isPlanned }) => (isPlanned ? "planned" : "critical");
+
+/** The markers of a bar, newest first. Incidents whose markers would be closer than `room` share the newest one's. */
+function markersOf(incidents, scale, room) {
+  const markers = [];
+  for (const { from, group } of [...incidents].reverse()) {
+    const [at, last] = [scale(from), markers.at(-1)];
+    if (last && last.at - at < room) last.groups.push(group);
+    else markers.push({ at, groups: [group] });
+  }
+  return markers;
+}
+
 function bar(view, { name, periods, incidents }, scale, width) {
-  const block = ({ kind, node, from, to }) => {
+  const room = (MARKER_REM * parseFloat(getComputedStyle(document.documentElement).fontSize)) / width;
+  const block = ({ kind, node, from, to, isPlanned }) => {
     const [x, share] = [scale(from), scale(to) - scale(from)];
-    const label = { run: node, gap: "not running", unknown: "no record" }[kind];
+    const label = { run: node, gap: isPlanned ? "stopped" : "not running", unknown: "no record" }[kind];
     return svg(
       "g",
-      kind === "run" ? `run ${colourOf(view, node)}` : kind,
+      { run: `run ${colourOf(view, node)}`, gap: `gap ${classOf({ isPlanned })}`, unknown: "unknown" }[kind],
       svg("title", {}, `${label}: ${clock(from, view.unix_ms)} to ${clock(to, view.unix_ms)}`),
       svg("rect", { x: percent(x), width: percent(share), height: "100%" }),
       share * width > (label.length + 2) * CHARACTER_PIXELS && svg("text", { x: percent(x + share / 2), y: "50%" }, label),
     );
   };
   // A gap of seconds is narrower than a pixel, so each gets a marker with its number in the list.
-  const marker = ({ from, to, group }) => {
-    const isNarrow = (scale(to) - scale(from)) * width < 4 * CHARACTER_PIXELS;
-    const x = percent(scale(isNarrow ? (from + to) / 2 : from));
+  const marker = ({ at, groups }) => {
+    const x = percent(at);
+    const isShared = groups.length > 1;
     return svg(
       "g",
-      "marker",
-      svg("title", {}, `${clock(from, view.unix_ms)} ${reasonOf(group)}`),
+      `marker ${classOf({ isPlanned: groups.every((group) => group.isPlanned) })}${isShared ? " shared" : ""}`,
+      svg("title", {}, groups.map((group) => `${group.number}. ${clock(group.from, view.unix_ms)} ${reasonOf(group)}`).join("\n")),
       svg("line", { x1: x, x2: x, y1: "-10%", y2: "110%" }),
-      svg("circle", { cx: x, cy: "50%", r: "0.75em" }),
-      svg("text", { x, y: "50%" }, String(group.number)),
+      svg("circle", { cx: x, cy: "50%", r: isShared ? "1.05em" : "0.75em" }),
+      svg("text", { x, y: "50%" }, isShared ? `${groups.length}×` : String(groups[0].number)),
     );
   };
   const visible = periods.filter(({ to }) => scale(to) > 0);
   const label = `${name}: ${visible.map(({ kind, node }) => node ?? kind).join(", then ")}`;
   return [
     html("strong", { title: name }, name),
-    svg("svg", { class: "bar", role: "img", "aria-label": label }, visible.map(block), incidents.map(marker)),
+    svg("svg", { class: "bar", role: "img", "aria-label": label }, visible.map(block), markersOf(incidents, scale, room).map(marker)),
   ];
 }
 
@@ -72,7 +88,7 @@ function groupIncidents(rows) {
   for (const { name, incident } of all.sort((one, other) => one.incident.from - other.incident.from)) {
     const isSame = (group) =>
       incident.from - group.from < SAME_INCIDENT_MS &&
-      ["before", "after", "isOpen"].every((key) => group[key] === incident[key]) &&
+      ["before", "after", "isOpen", "isPlanned"].every((key) => group[key] === incident[key]) &&
       group.reasons[0]?.kind === incident.reasons[0]?.kind &&
       !group.names.includes(name);
     if (!groups.some(isSame)) groups.push({ ...incident, number: groups.length + 1, names: [], longestMs: 0 });
@@ -91,20 +107,27 @@ function reasonOf({ reasons }) {
   return causes.slice(0, MAX_REASONS).map(({ node, text }) => `${node}: ${text}`).join(" · ") || "No reason was recorded.";
 }
 
-function entry(view, group) {
-  const { before, after, names, longestMs, isOpen } = group;
+/** Says what has happened, to follow the names of the resources. */
+function outcome(view, { before, after, reasons, isPlanned }) {
   const tag = (node) => nodeTag(view, node);
-  let move = before ? [" stopped on ", tag(before)] : " did not run";
-  if (after) move = before && before !== after ? [" moved ", tag(before), " → ", tag(after)] : [before ? " restarted on " : " started on ", tag(after)];
+  if (!before) return after ? [" started on ", tag(after)] : " did not run";
+  if (after && after !== before) return [" moved ", tag(before), " → ", tag(after)];
+  if (reasons.some(({ kind }) => kind === "address_lost")) return [" lost an address on ", tag(before)];
+  if (isPlanned) return [after ? " restarted on " : " stopped on ", tag(before)];
+  return [after ? " failed and recovered on " : " failed on ", tag(before)];
+}
+
+function entry(view, group) {
+  const { names, longestMs, isOpen, isPlanned } = group;
   const span = `${names.length > 1 ? "up to " : ""}${duration(longestMs / 1000)}`;
   return html(
     "li",
     "",
-    html("span", "number", String(group.number)),
+    html("span", `number ${classOf(group)}`, String(group.number)),
     html("span", "", clock(group.from, view.unix_ms)),
-    html("span", "", html("strong", "", someOf(names)), move),
+    html("span", "", html("strong", "", someOf(names)), outcome(view, group)),
     html("strong", "", isOpen ? `still down${longestMs ? `, ${span}` : ""}` : longestMs > 0 && `down ${span}`),
-    note(reasonOf(group)),
+    note(isPlanned && "Planned · ", reasonOf(group)),
   );
 }
 
@@ -112,7 +135,10 @@ export function timeline(view, past, resources, range, expanded, width) {
   if (!past) return note("Reading the history…");
   const scale = (ms) => Math.min(1, Math.max(0, 1 - (view.unix_ms - ms) / range.ms));
   const events = new Map(resources.map(({ name }) => [name, []]));
-  for (const event of past.events) events.get(event.resource)?.push(event);
+  for (const event of past.events) {
+    if (event.resource === null) events.forEach((list) => list.push(event));
+    else events.get(event.resource)?.push(event);
+  }
   const rows = resources.map((resource) => {
     const periods = periodsOf(view, past, resource, events.get(resource.name));
     return { name: resource.name, periods, incidents: incidentsOf(periods).filter(({ to }) => scale(to) > 0) };
