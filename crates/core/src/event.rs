@@ -113,6 +113,15 @@ pub enum Event {
         /// The part and the reason.
         why: String,
     },
+    /// A part of the running resource has stopped working.
+    #[error("{part} has failed")]
+    PartFailed {
+        /// The part, without its arguments.
+        part: String,
+    },
+    /// A floating address has gone, and all other parts still run.
+    #[error("a floating address has disappeared from its interface")]
+    AddressLost,
     /// The parts of the resource pass their checks again.
     #[error("the resource can run on this node again")]
     PartsBack,

@@ -108,6 +108,8 @@ pub struct Readiness {
     /// The only obstacle to a takeover is that it needs the primary's vote. The node does take over if the primary
     /// gives up.
     pub needs_primary: bool,
+    /// In spite of `takeover`, the node tries to run the resource if no other node can.
+    pub is_last_resort: bool,
     /// Why the node cannot determine whether the resource runs on it.
     pub script: Option<Message>,
     /// Why a part of the resource cannot work on the node. This also prevents an operator from moving the resource

@@ -183,6 +183,7 @@ fn resource_row(resource: &ResourceView) -> (Severity, [String; 6]) {
         }
         Some((node, seconds)) => format!("{node} in {seconds:.1} s"),
         None if resource.manual_takeover_node.is_some() => "by command".to_string(),
+        None if resource.last_resort_node.is_some() => "last resort".to_string(),
         None if resource.no_takeover.is_some() => "none".to_string(),
         None => UNKNOWN.to_string(),
     };

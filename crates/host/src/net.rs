@@ -73,7 +73,7 @@ pub enum NetError {
 }
 
 /// Advice for a host that does not answer.
-const UNREACHABLE_ADVICE: &str =
+pub(crate) const UNREACHABLE_ADVICE: &str =
     "check the power, cable and firewall of that host, and its address in the local configuration";
 
 /// Explains a connection error and what to check. The system's error number and text say neither.

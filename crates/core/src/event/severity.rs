@@ -140,6 +140,7 @@ impl Event {
                 Level::Info
             }
             Self::StopOrdered { .. } | Self::StartOrdered { .. } => Level::Info,
+            Self::PartFailed { .. } | Self::AddressLost => Level::Info,
             Self::Drained { .. } | Self::Undrained { .. } | Self::HostReadmitted { .. } => Level::Info,
             Self::Resumed { .. } | Self::PauseEnded | Self::LeftRunning { .. } => Level::Info,
             Self::Connected { .. } | Self::WayBack { .. } | Self::NameKnown { .. } => Level::Info,

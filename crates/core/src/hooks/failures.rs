@@ -71,6 +71,11 @@ impl Failure {
         self.output.iter().filter(|_| self.parts.is_empty())
     }
 
+    /// The first part that has reported a fault and is not optional.
+    pub(crate) fn failed_part<'a>(&self, program: &'a Program) -> Option<&'a Part> {
+        self.parts.iter().filter_map(|line| part_of_line(program, line)).find(|part| !part.is_optional())
+    }
+
     /// Problems that parts report although `status` succeeded.
     pub(crate) fn warnings(&self) -> &[String] {
         if self.hook == Hook::Status && self.outcome.is_success() { &self.parts } else { &[] }
@@ -238,7 +243,9 @@ pub(crate) struct Failures {
     stop: Option<Failure>,
     status: Option<Failure>,
     /// The `status` run that found the most recent unexpected exit of the resource.
-    last_exit: Option<Failure>,
+    pub(crate) last_exit: Option<Failure>,
+    /// The resource has not run since that exit.
+    pub(crate) awaits_restart: bool,
     /// The last `status` reported the resource as running, and it has not been stopped since.
     runs: bool,
     /// `status` has run since the last `start` and did not report the resource as running.
@@ -280,6 +287,7 @@ impl Failures {
                 // resource.
                 if let HookOutcome::Ended(Exit::Code(code)) = outcome {
                     let ran = core::mem::replace(&mut self.runs, *code == 0);
+                    self.awaits_restart = !self.runs && (ran || self.awaits_restart);
                     if ran && !self.runs {
                         self.last_exit = Some(Failure { is_unexpected_exit: true, ..call() });
                     }

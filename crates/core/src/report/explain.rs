@@ -133,6 +133,9 @@ pub(crate) fn explain(
     }
     let failed = crate::report::status::failed_starts(now, supervisor, &explainer.detail);
     why.splice(..0, failed.iter().map(|failed| format!("It cannot be started {failed}.")));
+    if let Some(exit) = crate::report::failing::exit(supervisor, &explainer.detail).filter(|_| failed.is_empty()) {
+        why.insert(why.len().min(1), format!("A part has failed: {}.", exit.parts.join("; ")));
+    }
     why.extend(supervisor.role_since().map(|(since, reason)| {
         let time = TimeOfDay(unix_now_s.saturating_sub(now.since(*since).as_secs()));
         match reason {

@@ -2,7 +2,9 @@
 //! Everything is read from the state machines and their settings. The state machines never call this module, and it
 //! never modifies them.
 
+mod brief;
 pub(crate) mod explain;
+mod failing;
 pub(crate) mod files;
 mod findings;
 pub mod forecast;

@@ -293,6 +293,9 @@ impl Primary {
                     self.exits.add(now);
                     self.has_just_exited = true;
                 }
+                if is_answer && answer != State::Run && base.state == State::Run {
+                    log_failed_part(base);
+                }
                 self.on_status(base, answer);
             }
             Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => {}
@@ -569,6 +572,17 @@ fn has_application(exec: &Program) -> bool {
 /// Whether the resource has a Compose stack, whose other containers keep serving when one exits.
 fn has_stack(exec: &Program) -> bool {
     matches!(exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
+}
+
+/// Records which part has ended the run of the resource.
+fn log_failed_part(base: &mut RoleShared) {
+    let part = base.failures.last_exit.as_ref().and_then(|exit| exit.failed_part(&base.resource.exec));
+    let part = part.map(crate::hooks::failures::public_name);
+    if base.failures.remains.lacks_only_addresses {
+        base.event(Event::AddressLost);
+    } else if let Some(part) = part {
+        base.event(Event::PartFailed { part });
+    }
 }
 
 /// Clients cannot reach this primary, and could reach an eligible standby or a peer that has taken the addresses.

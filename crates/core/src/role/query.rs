@@ -82,6 +82,11 @@ impl RoleMachine {
         self.base.failures.current(self.crash_loop_exits().is_some())
     }
 
+    /// All recorded failures, including those that are over.
+    pub(crate) fn failure_record(&self) -> &crate::hooks::failures::Failures {
+        &self.base.failures
+    }
+
     /// Why a secondary is not ready to take over, according to its script.
     pub(crate) fn not_ready(&self) -> Option<&String> {
         self.base.not_ready.as_ref().filter(|_| self.role() == Role::Secondary && self.quorum.is_some())

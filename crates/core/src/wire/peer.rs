@@ -434,6 +434,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         .with_flag("check_failed", reasons.check_failed)
         .with_flag("found_running", reasons.was_found_running)
         .with_flag("gave_up", reasons.has_given_up)
+        .with_flag("last_resort", reasons.is_last_resort)
         .with_flag("slow_disk", reasons.has_slow_disk)
         .with_flag("unstopped", reasons.is_unstopped)
         .with_some(reasons.unstopped_peer.as_ref(), |list, node| list.with_str("unstopped_peer", node));
@@ -484,6 +485,7 @@ fn decode_readiness(list: &List) -> Readiness {
         optional: message("optional"),
         was_found_running: list.flag("found_running"),
         has_given_up: list.flag("gave_up"),
+        is_last_resort: list.flag("last_resort"),
         next_start: message("next_start"),
         replica: replication::status(list),
     }

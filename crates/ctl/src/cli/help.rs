@@ -229,6 +229,12 @@ List the hosts in order of preference, or none to be asked.
   hastmonctl setup --deploy --package hastmon_*.deb a=192.0.2.1 b=192.0.2.2 \\
       --witness w=192.0.2.3 --address 192.0.2.10/24 --unit nginx
 
+The same for the PostgreSQL database that runs on a:
+
+  hastmonctl setup --deploy --package hastmon_*.deb a=192.0.2.1 b=192.0.2.2 \\
+      --witness w=192.0.2.3 --address 192.0.2.11/24 \\
+      --postgresql /var/lib/postgresql/17/main --set-aside
+
 Exit code 1 if the file exists or a step fails, 75 if a failover would not work
 yet, 78 if the configuration is invalid or a host is not suitable.";
 

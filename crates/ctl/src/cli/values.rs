@@ -51,15 +51,19 @@ pub(super) fn parse_hosts(words: &[String]) -> Result<Vec<HostSpec>, String> {
 
 /// The arguments of `hastmonctl setup`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+#[command(next_help_heading = "Service")]
 pub struct SetupArgs {
     /// Host that votes and runs nothing
     #[arg(long = "witness", value_name = "NAME=ADDR")]
+    #[arg(help_heading = "Hosts")]
     pub witnesses: Vec<HostSpec>,
     /// Name of this cluster on a shared witness
     #[arg(long, value_name = "NAME", requires = "witnesses")]
+    #[arg(help_heading = "Hosts")]
     pub instance: Option<String>,
     /// Script that fences another host
     #[arg(long, value_name = "PATH")]
+    #[arg(help_heading = "Hosts")]
     pub fence: Option<String>,
     /// Name of the resource
     #[arg(long, value_name = "NAME", default_value = "web")]
@@ -72,21 +76,27 @@ pub struct SetupArgs {
     pub addresses: Vec<String>,
     /// PostgreSQL data directory to replicate
     #[arg(long, value_name = "DIR")]
+    #[arg(help_heading = "Data")]
     pub postgresql: Option<String>,
     /// MariaDB data directory to replicate
     #[arg(long, value_name = "DIR", conflicts_with_all = ["postgresql", "redis", "drbd", "mount"])]
+    #[arg(help_heading = "Data")]
     pub mariadb: Option<String>,
     /// Configuration of a Redis server to replicate
     #[arg(long, value_name = "FILE", conflicts_with_all = ["postgresql", "drbd", "mount"])]
+    #[arg(help_heading = "Data")]
     pub redis: Option<String>,
     /// Block device or DRBD resource to replicate
     #[arg(long, value_name = "DEVICE", conflicts_with = "postgresql")]
+    #[arg(help_heading = "Data")]
     pub drbd: Option<String>,
     /// Where to mount /dev/drbd0
     #[arg(long, value_name = "DIR", requires = "drbd")]
+    #[arg(help_heading = "Data")]
     pub mount: Option<String>,
     /// Directory whose files move with the resource
     #[arg(long = "directory", value_name = "DIR")]
+    #[arg(help_heading = "Data")]
     pub directories: Vec<String>,
     /// systemd unit to run; may be repeated
     #[arg(long, value_name = "NAME")]
@@ -99,6 +109,7 @@ pub struct SetupArgs {
     pub stacks: Vec<String>,
     /// Path or volume that stays on each host
     #[arg(long = "local-path", value_name = "PATH")]
+    #[arg(help_heading = "Data")]
     pub local_paths: Vec<String>,
     /// Foreground program to run
     #[arg(long, value_name = "COMMAND")]
@@ -117,6 +128,7 @@ pub struct SetupArgs {
     pub routes: Vec<String>,
     /// Hosts that can run it, the preferred one first
     #[arg(value_name = "NAME=ADDR")]
+    #[arg(help_heading = "Hosts")]
     pub words: Vec<String>,
     /// The hosts parsed from `words`.
     #[arg(skip)]
@@ -146,6 +158,7 @@ impl SetupArgs {
 
 /// The options of `hastmonctl setup --deploy`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+#[command(next_help_heading = "Deployment")]
 pub struct DeployArgs {
     /// Set up and start all hosts through ssh
     #[arg(id = "deploy", long = "deploy")]

@@ -354,6 +354,18 @@ fn help_exits_with_0_and_fits_80_columns() {
 }
 
 #[test]
+fn help_of_setup_groups_its_options_and_its_examples_parse() {
+    let help = ctl("hastmonctl setup -h").unwrap_err().text.replace("\\\n", "");
+    let global = help.split("\n\n").find(|section| section.starts_with("Options:")).unwrap();
+    assert_eq!(global.lines().count(), 6, "{global}");
+    let examples: Vec<&str> = help.lines().filter(|line| line.starts_with("  hastmonctl setup")).collect();
+    assert!(examples.iter().any(|example| example.contains("--postgresql")), "{help}");
+    for example in examples {
+        ctl(&Vec::from_iter(example.split_whitespace()).join(" ")).unwrap();
+    }
+}
+
+#[test]
 fn short_and_long_help_are_identical() {
     assert_eq!(daemon("hastmon -h"), daemon("hastmon --help"));
     assert_eq!(ctl("hastmonctl -h"), ctl("hastmonctl --help"));

@@ -30,7 +30,7 @@ pub fn hide(entries: &mut [Entry<ResourceStatus>]) {
     for status in entries.iter_mut().flat_map(|entry| &mut entry.outcome) {
         (status.exec, status.lines) = (HIDDEN.into(), Vec::new());
         let Some(detail) = &mut status.detail else { continue };
-        let problems = detail.problems.iter_mut().map(|problem| &mut problem.text);
+        let problems = detail.problems.iter_mut().flat_map(|it| it.brief.iter_mut().chain([&mut it.text]));
         problems
             .chain(detail.node_problems.iter_mut().map(|(_, text)| text))
             .chain(detail.probes.iter_mut().flat_map(|(_, report)| &mut report.error))

@@ -231,7 +231,9 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         }
         if waited >= progress {
             progress += PROGRESS_INTERVAL;
-            eprintln!("  {}", view.map_or_else(|error| error.to_string(), |view| view.summary));
+            let cause = view.as_ref().ok().and_then(|view| view.causes.first());
+            let cause = cause.map_or(String::new(), |cause| format!("\n    {}", cause.problem));
+            eprintln!("  {}{cause}", view.map_or_else(|error| error.to_string(), |view| view.summary));
         }
         crate::sleep(POLL_INTERVAL);
     };
