@@ -1,6 +1,6 @@
 """Runs the examples of docs/drbd.md under systemd, with the conventions of tests/pages.sh.
 
-An example is a section of the page. Its block that begins with `secret` is the configuration: it is put on all hosts, and hastmon is started.
+An example is a section of the page. Its block that begins with `resource` stands for `setup --deploy`: it is put on all hosts, and hastmon is started.
 Clients write while the plug is pulled.
 """
 
@@ -17,6 +17,12 @@ from checks import (
 from rig import HERE, a, b, c, d, fresh, require, say, start_hastmon, wait_for
 
 PAGE = HERE / "../../docs/drbd.md"
+NODES = """secret "only for the guests of this test"
+remote_apply on
+node a 192.0.2.1
+node b 192.0.2.2
+witness w 192.0.2.3
+"""
 COMMAND_LIMIT = 600  # seconds: creating a database takes minutes under emulation
 READ_ONLY = r"hastmonctl (cluster|status|explain|check)|mariadb-admin .* ping|systemctl is-active"
 
@@ -51,8 +57,8 @@ def blocks(heading):
 
 def follow(heading, before_power_loss):
     for kind, block in blocks_with_kinds(heading):
-        if block.startswith("secret "):
-            start_hastmon(block)
+        if block.startswith("resource "):
+            start_hastmon(NODES + block)
         elif match := re.match(r"# (/\S+), on a and b\n", block):
             for node in a, b:
                 node.write(match[1], block)

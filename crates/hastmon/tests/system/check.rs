@@ -269,6 +269,7 @@ fn check_finds_an_example_or_truncated_secret() {
     let files = Files::new();
     let with = |secret: &str| files.config(&format!("key {{\n algorithm SHA256\n secret {secret}\n}}"), USUAL);
     files.assert_check(&with("\"put a long random text here\""), 0, "the secret is a publicly known example");
+    files.assert_check(&with("Zk3mXq8Tn2vYw5Rb7Jc1Lf9H"), 0, "the secret is a publicly known example");
     files.assert_check(&with("0123456789abcdef#ghi"), 0, "the secret ends before this `#`");
     let output = files.ctl("check", with("Wq8ZkT3u}Lm0RxV7yN2s").as_bytes());
     assert!(output.code == CONFIG && output.stderr.contains("unexpected text after the secret"), "{output:?}");
