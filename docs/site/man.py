@@ -70,10 +70,10 @@ def item(marker: str, text: str) -> str:
 def entry(term: Element, description: Element, level: int | None) -> str:
     """A keyword or command gets a heading, so that links and the search lead to it. Other terms become list items."""
     synopsis, text = paragraph(span(term)), contents(description, None)
-    name = term.find(".//code")
-    if level is None or name is None or name.get("class") not in ("Ic", "Cm"):
+    if level is None or term.find(".//code[@class='Ic']") is None:
         return item("- ", f"{synopsis}: {text}" if text else synopsis)
-    title = plain(name).removesuffix(" all")
+    # The title ends before the first argument, optional word or choice.
+    title = re.split(r" ?[*{]| \\\[| \S+ \\\|", synopsis)[0].replace("`", "")
     return f"{'#' * (level + 1)} `{title}`\n\n> {synopsis}\n\n{text}"
 
 
@@ -107,6 +107,8 @@ def main() -> None:
     html = subprocess.check_output(["mandoc", "-T", "html", "-O", "fragment,man=%N.%S.md", source], text=True)
     _header, page, _footer = fromstring(f"<page>{html}</page>")
     resolve_sections(page)
+    for command in page.findall("section/h1[@id='COMMANDS']/../section/dl/dt//code[@class='Cm']"):
+        command.set("class", "Ic")  # as a keyword has
     print(f"<!-- Do not edit: docs/site/build writes this file from {source.name}. -->\n")
     print(f"# {source.stem}({source.suffix[1:]})\n\n{contents(page, 1)}")
 
