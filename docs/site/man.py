@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import textwrap
+from itertools import pairwise
 from pathlib import Path
 from xml.etree.ElementTree import Element, fromstring
 
@@ -97,7 +98,7 @@ def block(element: Element, level: int | None) -> str:
 def resolve_sections(page: Element) -> None:
     """In "LEASE in hastmon(8)", the section is on that other page."""
     for parent in page.iter():
-        for section, other in zip(parent, parent[1:], strict=False):
+        for section, other in pairwise(parent):
             if (section.get("class"), (section.tail or "").strip(), other.get("class")) == ("Sx", "in", "Xr"):
                 section.set("page", other.get("href", ""))
 
