@@ -1,5 +1,5 @@
 //! An exhaustive search of small clusters for the promotion of a copy that lacks an acknowledged write. [`world`] defines
-//! what can happen. `docs/replication.md` has the rules, and the command for the larger searches.
+//! what can happen. `docs/in-sync.md` has the rules, and the command for the larger searches.
 
 #![cfg(test)]
 

@@ -1,5 +1,5 @@
-//! Tests that the documentation is correct: its commands work on hosts like those it describes and print what it shows,
-//! and its links resolve.
+//! Tests that the documentation is correct: its commands work on hosts like those it describes and print what it shows.
+//! `docs/site/build` checks its links.
 //!
 //! A `console` code block has lines such as `a# hastmonctl status`, which is run on host a, as root, on a terminal. If
 //! the page shows output, the real output must match, apart from numbers and line breaks. A line `...` matches
@@ -22,10 +22,10 @@ use crate::support::lab::{self};
 use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
 
 /// The pages with commands, in the order in which an administrator follows them.
-const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
+const TESTED_PAGES: [&str; 4] = ["docs/install.md", "docs/operating.md", "docs/upgrade-early.md", "docs/upgrade.md"];
 
 /// The pages that need systemd, a real power loss, a database or Patroni. Other tests run their commands.
-const TUTORIAL_PAGES: [&str; 12] = [
+const TUTORIAL_PAGES: [&str; 13] = [
     "docs/encryption.md",
     "docs/recovery.md",
     "docs/drbd.md",
@@ -34,6 +34,7 @@ const TUTORIAL_PAGES: [&str; 12] = [
     "docs/migrating.md",
     "docs/shared-witness.md",
     "docs/postgresql.md",
+    "docs/postgresql-backups.md",
     "docs/application.md",
     "docs/compose.md",
     "docs/patroni.md",
@@ -277,37 +278,6 @@ fn pages() -> BTreeMap<PathBuf, String> {
         .chain(inside(root().join("docs")))
         .filter(|path| path.extension().is_some_and(|end| end == "md"));
     all.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect()
-}
-
-/// The anchor that a Markdown renderer generates for a heading.
-fn anchor(heading: &str) -> String {
-    let kept = heading.trim_start_matches('#').trim().to_lowercase();
-    kept.chars()
-        .filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter))
-        .collect::<String>()
-        .replace(' ', "-")
-}
-
-#[test]
-fn every_link_in_the_documentation_resolves() {
-    let pages = pages();
-    let mut faults = String::new();
-    for (path, text) in &pages {
-        for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            if target.starts_with("https://") {
-                continue;
-            }
-            let (file, heading) = target.split_once('#').unwrap_or((target, ""));
-            let file = if file.is_empty() { path.clone() } else { path.parent().unwrap().join(file) };
-            let is_there = file.canonicalize().is_ok_and(|file| {
-                heading.is_empty() || pages[&file].lines().any(|line| line.starts_with('#') && anchor(line) == heading)
-            });
-            if !is_there {
-                writeln!(faults, "{}: {target}", path.display()).unwrap();
-            }
-        }
-    }
-    assert_eq!(faults, "");
 }
 
 #[test]
