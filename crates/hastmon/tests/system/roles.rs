@@ -138,7 +138,10 @@ fn role_hook_runs_first_and_gets_the_old_and_new_role() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     for (node, role) in [("a", "primary"), ("b", "secondary"), ("w", "watchdog")] {
-        assert_eq!(lab.calls(node)[0], format!("role res init {role}"));
+        // A witness shows its role without waiting for the hook.
+        let call = format!("role res init {role}");
+        lab.wait_call(node, &call, 1);
+        assert_eq!(lab.calls(node)[0], call);
     }
     assert_eq!(lab.count("a", "role res init primary"), 1);
 }
