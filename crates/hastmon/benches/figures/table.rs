@@ -26,16 +26,17 @@ impl Column {
         let (Some(median), Some(least), Some(most)) = (self.median(), self.values.first(), self.values.last()) else {
             return "-".to_owned();
         };
-        if self.values.len() == 1 {
+        if short(*least) == short(*most) {
             return short(median);
         }
         format!("{} ({}–{})", short(median), short(*least), short(*most))
     }
 }
 
-/// Formats a value with about three significant digits.
+/// Formats a count as it is, and any other value with about three significant digits.
 fn short(value: f64) -> String {
     let digits = match value.abs() {
+        whole if whole.fract() == 0.0 => 0,
         large if large >= 100.0 => 0,
         large if large >= 10.0 => 1,
         large if large >= 1.0 => 2,
