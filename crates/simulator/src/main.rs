@@ -203,3 +203,26 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
     options.seed |= seed_bits;
     Ok(options)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn passes(arguments: &str) -> bool {
+        let arguments = ["--seed", "0"].into_iter().chain(arguments.split(' ')).map(String::from);
+        lease_runs::run(&parse_args(arguments).unwrap()) == ExitCode::SUCCESS
+    }
+
+    #[test]
+    fn databases_keep_their_writes_among_faults_and_commands() {
+        assert!(passes("--hours 3 --replicated --operations"));
+    }
+
+    #[test]
+    #[cfg(feature = "mutations")]
+    fn disabled_rules_are_detected() {
+        assert!(passes("--mutation FinishKill,Retired,Ancestry,Spare,LeftSet,Contained,SameDatabase,Origin,Covered"));
+        assert!(passes("--mutation Lossless,Room,UnpinnedHold,LostPin,OwnFloor,Provisional,LaterWrites"));
+        assert!(passes("--mutation Superseded,Dismissed,DepartingVote,LastWrites"));
+    }
+}
