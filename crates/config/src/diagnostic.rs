@@ -89,6 +89,7 @@ impl Diagnostic {
         // A line that the parser did not understand may hold a password, too.
         let password =
             mask::all_secrets(line, &mut Scanner::default()).first().map_or(line.len(), |secret| secret.start);
+        let password = password.min(super::alert::secret_start(line).unwrap_or(password));
         let mut shown = String::with_capacity(line.len());
         let mut span = 0..0;
         for (offset, character) in line.char_indices() {

@@ -27,6 +27,7 @@ pub(super) fn dump(config: &Config) -> String {
     } else {
         write_parameters(&mut text, "", top, |name| top_value(config, name));
     }
+    config.alerts.iter().for_each(|target| text += &(target.line(true) + "\n"));
     config.fence_agents.iter().for_each(|agent| text += &(agent.line(true) + "\n"));
     for resource in &config.resources {
         write_resource(&mut text, resource, &config.node);
@@ -194,7 +195,7 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
         Name::Control | Name::Listen | Name::Statedir | Name::Realtime => return None,
         Name::HardwareWatchdog | Name::MaxHooks | Name::History | Name::Metrics => return None,
         Name::Http | Name::RemoteApply | Name::ApplyKey | Name::ControlGroup => return None,
-        Name::FenceAgent | Name::SecretFile | Name::WitnessInstance => return None,
+        Name::Alert | Name::FenceAgent | Name::SecretFile | Name::WitnessInstance => return None,
         Name::Algorithm | Name::Secret | Name::On | Name::Resource => return None,
         Name::Include | Name::Node | Name::Witness | Name::Nodes | Name::Failback => return None,
     })

@@ -35,6 +35,7 @@ extern crate alloc;
 
 mod address;
 mod address_change;
+mod alert;
 mod check;
 mod client_proxy;
 mod cluster;
@@ -102,6 +103,7 @@ use zeroize::Zeroizing;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Family, Host, METRICS_PORT};
 pub use address_change::AddressChange;
+pub use alert::{AlertFormat, AlertTarget};
 pub use client_proxy::{ClientProxy, Pgbouncer, ProxyControl};
 pub use compose::{ComposeLine, ContainerEngine};
 pub use control_sockets::{control_sockets, statedir};
@@ -173,6 +175,9 @@ pub struct Config {
     pub control_group: Option<String>,
     /// The path of the script that is notified of events, if any.
     pub notify: Option<String>,
+    /// The receivers of the `alert` lines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<AlertTarget>,
     /// Whether the daemon and its workers request a higher scheduling priority and lock their memory.
     pub realtime: bool,
     /// The hardware watchdog device that resets this host if it hangs, if enabled.
@@ -332,6 +337,20 @@ impl StopFailure {
 const SHA256_BLOCK: usize = 64;
 
 impl Config {
+    /// The receivers that this node sends to, each with a name that may be shown. A shared witness sends no mail, because
+    /// its sandbox denies `sendmail` the privileges that it needs.
+    pub fn own_alerts(&self) -> Vec<(String, AlertTarget)> {
+        let mut own = Vec::new();
+        for (index, target) in self.alerts.iter().enumerate() {
+            if target.is_url() {
+                own.push((alloc::format!("the URL of alert line {}", index + 1), target.clone()));
+            } else if self.witness_instance.is_none() {
+                own.push((target.address().to_owned(), target.clone()));
+            }
+        }
+        own
+    }
+
     /// This node's name as the file writes it, which may lack the domain.
     pub fn own_name(&self) -> &str {
         self.resources.first().map_or(&self.node, |first| first.own_name(&self.node))
@@ -367,6 +386,7 @@ impl Config {
         let probes = self.resources.iter().flat_map(|resource| resource.checks.iter().chain(&resource.requirements));
         probes.for_each(|probe| hash.update(Zeroizing::new(probe.line(false)).as_bytes()));
         self.fence_agents.iter().flat_map(FenceAgent::secrets).for_each(|secret| hash.update(secret));
+        self.alerts.iter().for_each(|target| hash.update(target.address()));
         let bytes: [u8; 32] = hash.finalize_reset().into();
         // Overwrite the hasher's buffer, which still holds the end of the input and may contain a secret.
         hash.update([0; SHA256_BLOCK - 1]);

@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
+use super::alert;
 use super::lexer::Lexer;
 use super::mask::short_options::Scanner;
 use super::mask::{self, is_like_secret};
@@ -12,7 +13,7 @@ use super::secret::MASK;
 /// The text with the mask in place of the cluster's secret and of everything that looks like a password.
 pub fn masked_text(text: &str) -> String {
     let (mut shown, mut from, mut is_secret) = (String::new(), 0, false);
-    let mut is_setting = false;
+    let mut previous = "";
     let mut tokens = Lexer::new(text).peekable();
     let mut scanner = Scanner::default();
     while let Some(token) = tokens.next() {
@@ -27,13 +28,14 @@ pub fn masked_text(text: &str) -> String {
         push_comments(&mut shown, text.get(from..span.start).unwrap_or_default());
         from = span.end;
         let word = text.get(span).unwrap_or_default();
+        is_secret |= !token.first_on_line && alert::is_secret_after(previous, word);
         shown += &if is_secret && token.is_word() { MASK.into() } else { masked_word(word, &mut scanner) };
         let bare = word.trim_matches('"');
         is_secret = bare == "secret"
             || (is_secret && bare == "=")
-            || (is_setting && holds_secret(bare.trim_end_matches('=')))
+            || (previous == "pg_setting" && holds_secret(bare.trim_end_matches('=')))
             || (bare.starts_with('-') && !bare.contains('=') && is_like_secret(bare));
-        is_setting = word == "pg_setting";
+        previous = word;
     }
     push_comments(&mut shown, text.get(from..).unwrap_or_default());
     shown
@@ -56,7 +58,7 @@ fn masked_word(word: &str, scanner: &mut Scanner) -> String {
         word.split_once("://").filter(|(_, rest)| rest.contains('@')).map(|(scheme, _)| scheme.len() + "://".len());
     let first = mask::all_secrets(word, scanner).first().map(|secret| secret.start);
     let attached = word.starts_with("secret\"").then_some("secret".len());
-    match [user, first, attached].into_iter().flatten().min() {
+    match [user, first, attached, alert::secret_start(word)].into_iter().flatten().min() {
         Some(start) => format!("{}{MASK}", word.get(..start).unwrap_or_default()),
         None => word.into(),
     }

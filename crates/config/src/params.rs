@@ -65,6 +65,8 @@ pub(super) enum ValueKind {
     Lag,
     /// A node, an agent and its options: the whole line.
     FenceAgent,
+    /// A mail address or a URL, and options: the whole line.
+    Alert,
     /// Proxies that hold clients, and their options: the whole line.
     ClientProxy,
     /// A provider, an address or a name, and options: the whole line.
@@ -147,7 +149,10 @@ pub(super) struct Parameter {
 impl Parameter {
     /// Whether the keyword is a plausible host name in files of releases that did not know it.
     pub(super) const fn is_likely_host(&self) -> bool {
-        matches!(self.name, Name::Http | Name::Replicated(_) | Name::Replication | Name::Pgbouncer | Name::Route)
+        matches!(
+            self.name,
+            Name::Http | Name::Replicated(_) | Name::Replication | Name::Pgbouncer | Name::Route | Name::Alert
+        )
     }
 
     pub(super) fn is_allowed(&self, scope: Scope) -> bool {
@@ -253,6 +258,7 @@ parameters![
     (OnCheckFailure, "on_check_failure", ValueKind::CheckFailure, ALL_BUT_KEY, "restart", CONTEXTUAL),
     (Fence, "fence", ValueKind::Path, SCRIPT, "/usr/local/libexec/hastmon/fence.sh", RESERVED),
     (FenceAgent, "fence_agent", ValueKind::FenceAgent, &[Top], "b ipmilan ip=192.0.2.102", CONTEXTUAL),
+    (Alert, "alert", ValueKind::Alert, &[Top], "ops@example.org", CONTEXTUAL),
     (Notify, "notify", ValueKind::Path, ALL_BUT_KEY, "/usr/local/libexec/hastmon/notify-mail.sh", RESERVED),
     (Nodes, "nodes", ValueKind::Names, &[Resource], "a b", CONTEXTUAL),
     (Failback, "failback", ValueKind::Switch, &[Top, Resource], "on", CONTEXTUAL),

@@ -267,6 +267,11 @@ pub(super) enum Problem<'a> {
     #[error("this is not the name or the absolute path of a fence agent")]
     #[strum(message = "write the node first, then the agent: fence_agent b ipmilan ip=192.0.2.102")]
     NotAFenceAgent,
+    #[error("{0}")]
+    #[strum(message = "write one line for each receiver: alert ops@example.org, or alert \"URL\" [format=slack]")]
+    InvalidAlert(&'static str),
+    #[error("a cluster can have at most {0} `alert` lines")]
+    TooManyAlerts(usize),
     #[error("with this option, the agent would not turn the node off")]
     #[strum(message = "leave it out, or write action=off or action=reboot")]
     FenceAction,

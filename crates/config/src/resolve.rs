@@ -86,6 +86,7 @@ pub(super) fn resolve(file: &Section, node: &NodeName, problems: &mut Problems) 
         apply_key: inherited.get(Name::ApplyKey, Value::try_as_public_key),
         control_group: layers.get(Name::ControlGroup, Value::try_as_group),
         notify: layers.path(Name::Notify),
+        alerts: file.alerts.clone(),
         realtime: layers.switch(Name::Realtime, false),
         hardware_watchdog: layers.get(Name::HardwareWatchdog, Value::try_as_device).flatten(),
         max_hooks: layers.count(Name::MaxHooks, DEFAULT_MAX_HOOKS),

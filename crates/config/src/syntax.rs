@@ -9,6 +9,7 @@ use core::iter::Peekable;
 use core::mem;
 use core::ops::Range;
 
+use super::alert::{self, AlertTarget};
 use super::client_proxy::ClientProxy;
 use super::diagnostic::Problems;
 use super::fence_agent::FenceAgent;
@@ -67,6 +68,8 @@ pub(super) struct Section {
     pub(super) routes: Vec<(Route, Range<usize>)>,
     /// The `fence_agent` lines, each with the span of its node.
     pub(super) fence_agents: Vec<(FenceAgent, Range<usize>)>,
+    /// The receivers of the `alert` lines.
+    pub(super) alerts: Vec<AlertTarget>,
     /// Something in this section could not be parsed, so missing settings are not reported.
     pub(super) damaged: bool,
     /// The span of the opening brace; `None` if it is missing.
@@ -238,6 +241,10 @@ impl<'t> Parser<'t, '_> {
                 _ if parameter.name == Name::LocalPath => self.local_paths(token),
                 ValueKind::Part => self.part(parameter, token),
                 ValueKind::ClientProxy => self.client_proxy(parameter, token),
+                ValueKind::Alert => self.alert(token),
+                _ if parameter.name == Name::Notify && scope == Scope::Top && self.next_is_receiver() => {
+                    self.alert(token)
+                }
                 ValueKind::Route => self.route(token),
                 ValueKind::FenceAgent => self.fence_agent(token),
                 ValueKind::Probe => self.probe(parameter, token),
@@ -251,7 +258,7 @@ impl<'t> Parser<'t, '_> {
                 if known.is_some() {
                     self.problems.report(token.span.clone(), &Problem::Misplaced { parameter, scope });
                 }
-                if parameter.kind == ValueKind::FenceAgent {
+                if matches!(parameter.kind, ValueKind::FenceAgent | ValueKind::Alert) {
                     self.problems.hide_line(token.span.end + 1);
                 }
                 if parameter.kind == ValueKind::Probe {
@@ -673,6 +680,12 @@ impl<'t> Parser<'t, '_> {
             }
             _ => self.next(),
         }
+    }
+
+    /// Whether a mail address or a URL follows on this line. `notify` then means `alert`.
+    fn next_is_receiver(&mut self) -> bool {
+        let text = self.text;
+        self.tokens.peek().is_some_and(|next| !next.first_on_line && alert::is_receiver(raw(text, next)))
     }
 
     /// Whether the next token is the last one of its line.

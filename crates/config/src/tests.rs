@@ -303,6 +303,7 @@ fn sample(kind: ValueKind, index: usize) -> String {
         ValueKind::Algorithm | ValueKind::Section { .. } | ValueKind::Node | ValueKind::Names => unreachable!(),
         ValueKind::Route
         | ValueKind::ClientProxy
+        | ValueKind::Alert
         | ValueKind::FenceAgent
         | ValueKind::SecretFile
         | ValueKind::Instance => unreachable!(),
@@ -526,6 +527,7 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
         ValueKind::Duration { .. } => "[1-9][0-9]{0,2}(\\.5)?(s|m)?|[1-9][0-9]{0,8}ms".boxed(),
         ValueKind::Route
         | ValueKind::ClientProxy
+        | ValueKind::Alert
         | ValueKind::FenceAgent
         | ValueKind::SecretFile
         | ValueKind::Instance => unreachable!(),
@@ -563,11 +565,13 @@ fn any_value(parameter: &Parameter) -> BoxedStrategy<String> {
 
 /// Whether a parameter has no simple value, changes the parts, or is only valid with `node` lines.
 fn is_structural(parameter: &Parameter) -> bool {
-    let is_of_lines =
-        matches!(
-            parameter.name,
-            Name::Node | Name::Witness | Name::Nodes | Name::Failback | Name::ReplicaOnly | Name::OnlyCopyNeedsQuorum
-        ) || matches!(parameter.kind, ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance);
+    let is_of_lines = matches!(
+        parameter.name,
+        Name::Node | Name::Witness | Name::Nodes | Name::Failback | Name::ReplicaOnly | Name::OnlyCopyNeedsQuorum
+    ) || matches!(
+        parameter.kind,
+        ValueKind::Alert | ValueKind::FenceAgent | ValueKind::SecretFile | ValueKind::Instance
+    );
     is_of_lines
         || parameter.name == Name::AllowAddressOnBoth
         || matches!(

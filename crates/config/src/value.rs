@@ -118,7 +118,7 @@ pub(super) fn parse(parameter: &'static Parameter, words: Vec<Word<'_>>, problem
         ValueKind::Addresses { .. } | ValueKind::Names | ValueKind::Node | ValueKind::Part | ValueKind::Include => {
             return None;
         }
-        ValueKind::ClientProxy | ValueKind::Route => return None,
+        ValueKind::Alert | ValueKind::ClientProxy | ValueKind::Route => return None,
         ValueKind::Section { .. } | ValueKind::Probe | ValueKind::FenceAgent | ValueKind::SecretFile => return None,
     };
     if let Ok(Value::Path(path)) = &value

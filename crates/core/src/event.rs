@@ -974,6 +974,30 @@ pub enum Event {
     /// The history can be written again.
     #[error("the history is written again")]
     HistoryBack,
+    /// A standby that answers has not been ready for a while, so a failover to it would not work.
+    #[error("standby {node} is not ready: {why}")]
+    StandbyNotReady {
+        /// The standby.
+        node: String,
+        /// The causes, with their remedies.
+        why: String,
+    },
+    /// This node has delivered an alert.
+    #[error("alert sent to {to}: {headline}")]
+    AlertSent {
+        /// The mail address, or the number of the line with the URL.
+        to: String,
+        /// The first line of the alert.
+        headline: String,
+    },
+    /// The first attempt of this node to deliver an alert has failed.
+    #[error("cannot send an alert to {to}: {why}; retrying until some node has delivered it")]
+    AlertFailed {
+        /// The mail address, or the number of the line with the URL.
+        to: String,
+        /// The error.
+        why: String,
+    },
     /// The `notify` script failed.
     #[error("notify {path}: {outcome}{}", text::detail_suffix(.output.last()))]
     NotifyFailed {

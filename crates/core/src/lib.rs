@@ -6,6 +6,7 @@
 
 extern crate alloc;
 
+pub mod alert;
 pub mod client_hold;
 pub mod complaints;
 mod eligibility;

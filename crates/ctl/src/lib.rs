@@ -1,6 +1,7 @@
 //! hastmonctl. `commands.rs` dispatches the command line to a module for each command, and `client.rs` talks to the
 //! daemon. The code for the configuration, the history and the parts is shared with the daemon.
 
+mod alert;
 mod apply;
 mod check;
 pub mod cli;

@@ -17,7 +17,9 @@ use super::super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::super::probe::Probe;
 use super::super::program::{Part, Program};
 use super::super::shared::is_compared;
-use super::super::{ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource, Route, ServerLine};
+use super::super::{
+    AlertTarget, ClientProxy, DEFAULT_ALGORITHM, DEFAULT_PRIORITY, FenceAgent, Resource, Route, ServerLine,
+};
 use super::{DAEMON_SETTINGS, ResolvedCluster};
 use crate::secret::MASK;
 use crate::types::Role;
@@ -82,6 +84,7 @@ pub(super) struct Draft {
     lines: Vec<DraftNodeLine>,
     top: Settings,
     fence_agents: Vec<FenceAgent>,
+    alerts: Vec<AlertTarget>,
     on: Vec<Settings>,
     resources: Vec<DraftResource>,
 }
@@ -137,7 +140,8 @@ impl Draft {
             config.witness_instance.iter().for_each(|name| own.set(Name::WitnessInstance, quote(name).into_owned()));
         }
         let fence_agents = wanted.nodes.first().map(|config| config.fence_agents.clone()).unwrap_or_default();
-        Self { nodes, lines, top, fence_agents, on, resources }
+        let alerts = wanted.nodes.first().map(|config| config.alerts.clone()).unwrap_or_default();
+        Self { nodes, lines, top, fence_agents, alerts, on, resources }
     }
 
     pub(super) const fn has_lines(&self) -> bool {
@@ -294,6 +298,7 @@ impl Draft {
             let keyword = if line.is_witness { "witness" } else { "node" };
             write(format!("{keyword} {} {}\n", quote(&line.name), line.address));
         }
+        self.alerts.iter().for_each(|target| write(target.line(masked) + "\n"));
         self.fence_agents.iter().for_each(|agent| write(agent.line(masked) + "\n"));
         settings.into_iter().for_each(|(name, value)| write(line("", name, value)));
         for (node, settings) in self.nodes.iter().zip(&self.on).filter(|(_, settings)| !settings.0.is_empty()) {

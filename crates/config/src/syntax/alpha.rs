@@ -25,6 +25,7 @@ pub(super) fn has_later_syntax(section: &Section) -> bool {
         || !section.probes.is_empty()
         || !section.proxies.is_empty()
         || !section.routes.is_empty()
+        || !section.alerts.is_empty()
         || section.settings.iter().any(|setting| setting.value.is_some() && is_later(setting.parameter))
         || section.node_sections.iter().chain(&section.resources).any(has_later_syntax)
 }

@@ -35,6 +35,7 @@ impl<'t> Parser<'t, '_> {
                 let mut line = self.tokens.clone().skip(1).take_while(|token| !token.first_on_line);
                 !line.any(|token| raw(self.text, &token).contains('='))
             }
+            Name::Alert => !crate::alert::is_receiver(value),
             Name::Http => !Address::has_port(value),
             Name::Replication => value.parse::<ReplicationMode>().is_err(),
             _ => !value.starts_with('/'),

@@ -5,6 +5,7 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::super::alert::{AlertTarget, MAX_ALERTS};
 use super::super::client_proxy::{ClientProxy, MAX_PROXIES};
 use super::super::diagnostic::MAX_SHOWN;
 use super::super::directory::VOLUME_PREFIXES;
@@ -128,6 +129,21 @@ impl Parser<'_, '_> {
         match FenceAgent::parse(&words) {
             Ok(agent) => self.current().fence_agents.push((agent, spans.first().cloned().unwrap_or(end))),
             Err((at, problem)) => self.report_damage(spans.get(at).cloned().unwrap_or(end), &problem),
+        }
+    }
+
+    /// Parses an `alert` line.
+    pub(super) fn alert(&mut self, keyword: &Token) {
+        if let Some(first) = self.tokens.peek().filter(|next| !next.first_on_line) {
+            self.problems.hide_line(first.span.start);
+        }
+        let Some((words, spans)) = self.words_of_line(keyword) else { return };
+        let end = spans.last().unwrap_or(&keyword.span).clone();
+        self.warn_if_part_is_cut(&end);
+        match AlertTarget::parse(&words) {
+            Ok(target) if self.top.alerts.len() < MAX_ALERTS => self.top.alerts.push(target),
+            Ok(_) => self.problems.report(keyword.span.clone(), &Problem::TooManyAlerts(MAX_ALERTS)),
+            Err((at, problem)) => self.problems.report(spans.get(at).cloned().unwrap_or(end), &problem),
         }
     }
 

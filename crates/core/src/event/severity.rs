@@ -61,6 +61,7 @@ impl Event {
                 | Self::RanTwice { .. }
                 | Self::PausedTooLong(_)
                 | Self::NodeMissed { .. }
+                | Self::StandbyNotReady { .. }
                 | Self::Fencing { is_again: false, .. }
                 | Self::FenceFailed { is_again: false, .. }
                 | Self::FenceSlow { .. }
@@ -116,6 +117,8 @@ impl Event {
             Self::VotesRefused { is_expected: true, .. } | Self::Unreachable { is_expected: true, .. } => Level::Info,
             Self::LeaseLost { .. } | Self::LeaseTaken { .. } | Self::VotesRefused { .. } => Level::Warning,
             Self::Fencing { .. } | Self::Fenced { .. } | Self::Forced | Self::WritesLost { .. } => Level::Warning,
+            Self::StandbyNotReady { .. } | Self::AlertFailed { .. } => Level::Warning,
+            Self::AlertSent { .. } => Level::Info,
             Self::FenceSlow { .. } | Self::FenceSpared { .. } => Level::Warning,
             Self::Paused(_) | Self::PausedTooLong(_) | Self::RunsWhilePaused | Self::NotLeftRunning { .. } => {
                 Level::Warning

@@ -54,6 +54,18 @@ power cuts, until start. A node that is away cannot start them when it returns.
 Run it on any node. It needs a quorum, and a secret in the configuration.
 Exit code 1 if a resource is not known to have stopped.";
 
+pub(super) const ALERT_USAGE: &str = "hastmonctl alert --test [-d] [-c config] [-n node] [NODE]";
+
+pub(super) const ALERT_HELP: &str = "\
+Every node sends a test to each alert line that is in effect, because any node
+may have to send a real alert. Such lines are:
+
+  alert ops@example.org
+  alert https://ntfy.example.org/TOPIC
+  alert https://chat.example.org/hooks/TOKEN format=slack
+
+Exit code 1 if a test was not sent; the output says why.";
+
 pub(super) const START_USAGE: &str = "hastmonctl start [-d] [-c config] [-n node] all|name...";
 
 pub(super) const START_HELP: &str = "\

@@ -71,6 +71,16 @@ pub enum CtlCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Send a test alert
+    #[command(alias = "notify", after_help = cluster_help::ALERT_HELP, override_usage = cluster_help::ALERT_USAGE)]
+    Alert {
+        /// Send a test to each receiver
+        #[arg(long, required = true)]
+        test: bool,
+        /// Only from this node
+        #[arg(value_name = "NODE")]
+        from: Option<String>,
+    },
     /// Move all resources off a node and keep them off
     #[command(after_help = cluster_help::DRAIN_HELP, override_usage = cluster_help::DRAIN_USAGE)]
     Drain {

@@ -218,7 +218,7 @@ hastmonctl setup [-c config] [--address ADDR/PREFIX] [--unit NAME]
                [--redis FILE] [--drbd DEVICE [--mount DIR]] [--resource NAME]
                [--directory DIR] [--witness NAME=ADDR] [--fence PATH]
                [--compose DIR] [--local-path PATH] [--mariadb DIR]
-               [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
+               [--alert TO] [--deploy [--package FILE] [--yes]] [NAME=ADDR...]";
 
 pub(super) const SETUP_HELP: &str = "\
 With --deploy, checks all hosts through ssh, shows a plan, sets them up, and
@@ -258,7 +258,7 @@ Configure                               Maintain
   setup      set up a cluster             leave       end only the daemon
   import     convert from keepalived      in-sync     record copies (scripts)
   test-exec  test a resource's script     completion  for bash, zsh or fish
-  detach     give it back to systemd
+  detach     give it back to systemd      alert       send a test alert
 
 A command's options and details: hastmonctl help COMMAND
 The manual, with the exit codes: hastmonctl man";

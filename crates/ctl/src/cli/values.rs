@@ -61,6 +61,9 @@ pub struct SetupArgs {
     #[arg(long, value_name = "NAME", requires = "witnesses")]
     #[arg(help_heading = "Hosts")]
     pub instance: Option<String>,
+    /// Mail address or URL that receives alerts
+    #[arg(long = "alert", value_name = "TO")]
+    pub alerts: Vec<String>,
     /// Script that fences another host
     #[arg(long, value_name = "PATH")]
     #[arg(help_heading = "Hosts")]

@@ -18,7 +18,7 @@ _hastmonctl() {
         *:-c|*:--config|*:-n|*:--node)
             [ $((i + 1)) -lt "$COMP_CWORD" ] && options+=("$word" "${COMP_WORDS[i+1]}")
             ((i++)) ;;
-        *:-o|*:--output|*:--exec|*:--unit|*:--optional-unit|setup:--check|setup:--require|setup:--route|*:--compose|*:--local-path|*:--process|*:--postgresql|*:--mariadb|*:--redis|*:--drbd|*:--mount|*:--directory|*:--address|*:--fence|*:--witness|*:--host|*:--instance|*:--package|*:--before-start|*:--host-is-off|*:--ssh|*:--ssh-user|setup:--wait|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
+        *:-o|*:--output|*:--exec|*:--unit|*:--optional-unit|setup:--check|setup:--require|setup:--route|*:--compose|*:--local-path|*:--process|*:--postgresql|*:--mariadb|*:--redis|*:--drbd|*:--mount|*:--directory|*:--address|*:--alert|*:--fence|*:--witness|*:--host|*:--instance|*:--package|*:--before-start|*:--host-is-off|*:--ssh|*:--ssh-user|setup:--wait|*:--control|*:-s|*:--statedir|*:--for|*:--rounds|*:--lines|*:--since|*:--resource|*:--level) ((i++)) ;;
         *:-*) ;;
         *) if [ -z "$command" ]; then command=$word; else ((count++)); fi ;;
         esac
@@ -35,6 +35,7 @@ _hastmonctl() {
             case $command in
             '') choice+=' -V --version' ;;
             role) choice+=' --force --yes' ;;
+            alert) choice+=' --test' ;;
             cluster) choice+=' --json' ;;
             drain) choice+=' --for-shutdown' ;;
             pause) choice+=' --for' ;;
@@ -47,14 +48,14 @@ _hastmonctl() {
             reload) choice+=' --dry-run' ;;
             dump) choice+=' --short -o --output' ;;
             import) choice+=' --host --witness -o --output' ;;
-            setup) choice+=' --witness --instance --fence --address --unit --optional-unit --compose --local-path --process --postgresql --mariadb --redis --drbd --mount --directory --exec --check --require --route --resource --deploy --package --ssh --ssh-user --dry-run --yes --set-aside --host-is-off --wait' ;;
+            setup) choice+=' --witness --instance --alert --fence --address --unit --optional-unit --compose --local-path --process --postgresql --mariadb --redis --drbd --mount --directory --exec --check --require --route --resource --deploy --package --ssh --ssh-user --dry-run --yes --set-aside --host-is-off --wait' ;;
             postgresql) choice+=' --yes --link --dry-run --all-nodes --ssh --before-start --host-is-off' ;;
             test-exec|replica) choice+=' --yes' ;;
             drill) choice+=' --rounds -y --yes --json' ;;
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover cluster drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
+            :*|help:0) choice='role switchover cluster alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
             role:0) choice='init primary secondary watchdog' ;;
             role:*|status:*|watch:*|pause:*|resume:*|stop:*|start:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
             switchover:0|drill:0|explain:0|restart:0|is-primary:0|detach:0|test-exec:0|replica:1|postgresql:1|in-sync:0)

@@ -1,6 +1,6 @@
 # Completion of hastmonctl for fish. The names of resources and nodes are those of the configuration.
 
-set -l commands role switchover cluster drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
+set -l commands role switchover cluster alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
 complete -c hastmonctl -f
 complete -c hastmonctl -s c -l config -r -F -d 'Configuration'
 complete -c hastmonctl -l control -r -F -d 'Control socket'
@@ -67,6 +67,8 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from detach' -l yes -d 'Do not
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l process -x -d 'Program that stays in the foreground'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l exec -r -F -d 'Script of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l fence -r -F -d 'Fence script'
+complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l alert -x -d 'Mail address or URL for alerts'
+complete -c hastmonctl -n '__fish_seen_subcommand_from alert' -l test -d 'Send a test to each receiver'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 'Name of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
 complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm recover init'

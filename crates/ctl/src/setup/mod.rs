@@ -151,12 +151,16 @@ fn member_line(HostSpec { name, address }: &HostSpec, is_witness: bool) -> Strin
     format!("{} {} {}\n", if is_witness { "witness" } else { "node   " }, config::word(name), addresses.join(" "))
 }
 
-/// The lines of `--instance` and `--fence`.
+/// The lines of `--instance`, `--alert` and `--fence`.
 fn option_lines(wanted: &SetupArgs) -> impl Iterator<Item = String> {
     let instances = wanted.witnesses.iter().zip(wanted.instance.iter().cycle()).map(|(witness, instance)| {
         format!("on {} {{ witness_instance {} }}", config::word(&witness.name), config::word(instance))
     });
-    instances.chain(wanted.fence.iter().map(|fence| format!("fence   {}", config::word(fence))))
+    let alerts = wanted
+        .alerts
+        .iter()
+        .map(|alert| format!("alert   {}", alert.split_whitespace().map(config::word).collect::<Vec<_>>().join(" ")));
+    instances.chain(alerts).chain(wanted.fence.iter().map(|fence| format!("fence   {}", config::word(fence))))
 }
 
 /// The part lines of the resource, in start order.

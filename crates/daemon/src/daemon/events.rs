@@ -3,8 +3,10 @@
 
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
+use hastmon_core::alert::standbys::StandbyWatch;
 use hastmon_core::event::Event;
 use hastmon_core::node::Daemon;
 use hastmon_core::time::Instant;
@@ -17,6 +19,7 @@ use hastmon_host::store::Store;
 use tokio::sync::mpsc;
 
 use super::LoopEvent;
+use super::alerts::Alerts;
 use super::metrics::{HookStats, Metrics};
 use super::notify::Notifier;
 use crate::log_event;
@@ -54,6 +57,8 @@ pub(super) struct EventSink {
     history: HistoryWriter,
     metrics: Metrics,
     notifier: Notifier,
+    standbys: StandbyWatch,
+    pub(super) alerts: Rc<Alerts>,
     /// Events about the previous daemon, which become this daemon's first records.
     earlier: Vec<(Instant, Event)>,
     /// When the worker did what the current loop step handles. This may be long ago if the daemon was stalled.
@@ -64,11 +69,13 @@ pub(super) struct EventSink {
 }
 
 impl EventSink {
-    pub(super) fn new(history: HistoryWriter, pidfile: &Path, notifier: Notifier) -> Self {
+    pub(super) fn new(history: HistoryWriter, pidfile: &Path, notifier: Notifier, alerts: Rc<Alerts>) -> Self {
         Self {
             history,
             metrics: Metrics::new(),
             notifier,
+            standbys: StandbyWatch::default(),
+            alerts,
             earlier: offline_events::take(pidfile),
             worker_time: None,
             seq: 0,
@@ -102,6 +109,7 @@ impl EventSink {
             }
         }
         self.metrics.count_event(resource, &event);
+        self.alerts.on_event(daemon, &event);
         let record = self.record_of(daemon, at, resource, event);
         if record.event.triggers_notify()
             && let Some(path) = script_for(daemon, resource)
@@ -110,6 +118,13 @@ impl EventSink {
         }
         if self.history.push(record).is_err() {
             self.lost += 1;
+        }
+    }
+
+    /// Emits an event for each standby that has not been ready for a while.
+    pub(super) fn check_standbys(&mut self, daemon: &Daemon) {
+        for (resource, event) in self.standbys.check(clock::now(), daemon.resources()) {
+            self.emit(daemon, Some(&resource), event);
         }
     }
 

@@ -27,6 +27,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::LocalSet;
 
 use self::previous::WorkerLocation;
+use super::alerts::Alerts;
 use super::apply::ApplyState;
 use super::fork_server::WorkerSpawner;
 use super::notify::Notifier;
@@ -189,7 +190,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         log::keep_thread();
         let starter = Rc::new(Starter::new()?);
         enable_realtime(config.realtime);
-        let events = EventSink::new(history, &previous.workers, Notifier::new(to_loop.clone(), Rc::clone(&starter)));
+        let notifier = Notifier::new(to_loop.clone(), Rc::clone(&starter));
         let options = process_options(args, limit.inherited);
         let forks =
             WorkerSpawner::new(Rc::clone(&starter), &previous.workers, again, manager.restarts(), config.realtime);
@@ -210,6 +211,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             web: super::Web::new(to_loop.clone()),
             checks: StatusClient::new(to_loop.clone(), options, Rc::clone(&starter)),
             feeder: FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter)),
+            events: EventSink::new(history, &previous.workers, notifier, Alerts::start(&to_loop, &starter, &resolver)),
             starter,
             workers: Workers::new(to_loop.clone(), options, previous.workers.clone(), forks, config.realtime),
             files: RuntimeFiles::new(Rc::clone(&pidfile), previous.workers.clone()),
@@ -219,7 +221,6 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             votes,
             parts_changed,
             reloaded,
-            events,
             resolver,
             manager,
             to_loop,

@@ -28,6 +28,8 @@ pub const OUTDATED: &str = "outdated";
 /// Asks what a reload would interrupt. The caller has parsed the file, so the daemon reads and runs nothing. It does not
 /// count as read-only, because its reply would confirm a guessed password.
 pub const RELOAD_PLAN: &str = "reload_plan";
+/// Has a node send a test to the receivers of its alerts.
+pub const ALERT_TEST: &str = "alert_test";
 /// Sends a standby the TCP connections of floating addresses.
 pub const CONNECTIONS: &str = "connections";
 /// Reports the beginning or the end of a client hold.

@@ -15,6 +15,7 @@ use hastmon_core::wire::reply::{Entry, Reply, ResourceStatus, StatusReply};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::alert_notes::Notes;
 use super::call::{CallError, json_of, with_json};
 
 /// The status of all resources of a node, and the facts that a status lacks.
@@ -39,6 +40,8 @@ pub struct NodeFacts {
     /// Set if the host was replaced or removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) dismissal: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) alerts: Notes,
     /// How long ago each other node was last heard.
     pub(super) heard: BTreeMap<String, Duration>,
     pub(super) resources: BTreeMap<String, ResourceFacts>,
@@ -58,7 +61,7 @@ pub(super) struct ResourceFacts {
 
 impl NodeReport {
     /// The report of this node.
-    pub fn of(now: Instant, daemon: &Daemon, lineage: Option<Lineage>) -> Self {
+    pub fn of(now: Instant, daemon: &Daemon, lineage: Option<Lineage>, alerts: Notes) -> Self {
         let first = daemon.resources().first().map(Supervisor::settings);
         let addresses = first.iter().flat_map(|first| &first.own_addresses).flat_map(Address::paths);
         let of_resource = |supervisor: &Supervisor| {
@@ -77,6 +80,7 @@ impl NodeReport {
         let facts = NodeFacts {
             name: daemon.own_name().to_string(),
             lineage,
+            alerts,
             dismissal: daemon.host_dismissal().map(ToString::to_string),
             files_digest: daemon.config().files_digest,
             version: env!("CARGO_PKG_VERSION").to_string(),

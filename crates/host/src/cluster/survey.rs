@@ -6,6 +6,7 @@ use hastmon_core::node::Daemon;
 use hastmon_core::rollout::Lineage;
 use hastmon_core::wire::nv::List;
 
+use super::alert_notes::{ClusterNotes, Notes};
 use super::call::{self, CallError};
 use super::merge::{Unasked, merge};
 use super::peer::{Peer, ask_all};
@@ -31,8 +32,8 @@ pub struct Replies {
 
 impl Survey {
     /// Copies what the requests need, so that they do not borrow the daemon.
-    pub fn new(daemon: &Daemon, lineage: Option<Lineage>) -> Self {
-        Self { own: NodeReport::of(clock::now(), daemon, lineage), peers: Peer::of_daemon(daemon) }
+    pub fn new(daemon: &Daemon, lineage: Option<Lineage>, alerts: Notes) -> Self {
+        Self { own: NodeReport::of(clock::now(), daemon, lineage, alerts), peers: Peer::of_daemon(daemon) }
     }
 
     /// Asks all nodes. `wait` is the time within which a node must accept the connection.
@@ -44,26 +45,40 @@ impl Survey {
 impl Replies {
     /// The view for an operator.
     pub fn view(self) -> ClusterView {
+        let (view, notes) = self.for_alerts();
+        notes.warn(view, false)
+    }
+
+    /// The view without the warning about undelivered alerts, which must not cause further alerts.
+    pub fn for_alerts(self) -> (ClusterView, ClusterNotes) {
         self.merged(|_| {})
     }
 
     /// The view that may be served without authentication.
     pub fn public_view(self) -> ClusterView {
-        self.merged(|report| status::hide(&mut report.statuses))
+        let (view, notes) = self.merged(|report| status::hide(&mut report.statuses));
+        notes.warn(view, true)
     }
 
-    fn merged(mut self, prepare: fn(&mut NodeReport)) -> ClusterView {
+    fn merged(mut self, prepare: fn(&mut NodeReport)) -> (ClusterView, ClusterNotes) {
+        let mut notes = ClusterNotes::default();
         let (mut reports, mut unasked) = (Vec::new(), Vec::new());
         for (peer, reply) in self.others {
             match reply.and_then(|reply| NodeReport::decode(&reply)) {
                 Ok(report) => reports.push(report),
                 Err(error) => {
+                    if matches!(error, CallError::TooOld(_)) {
+                        notes.0.insert(peer.name.clone(), Notes::new());
+                    }
                     let addresses = peer.addresses.iter().map(ToString::to_string).collect();
                     unasked.push(Unasked { name: peer.name, addresses, error });
                 }
             }
         }
-        reports.iter_mut().chain([&mut self.own]).for_each(prepare);
-        merge(clock::unix_time_ms(clock::now()), &self.own, &reports, &unasked)
+        for report in reports.iter_mut().chain([&mut self.own]) {
+            prepare(report);
+            notes.0.insert(report.facts.name.clone(), std::mem::take(&mut report.facts.alerts));
+        }
+        (merge(clock::unix_time_ms(clock::now()), &self.own, &reports, &unasked), notes)
     }
 }

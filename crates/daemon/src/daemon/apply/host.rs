@@ -83,6 +83,12 @@ impl InUse {
         faults.extend(
             scripts.iter().filter_map(|path| Some(format!("notify {path}: {}", why_it_cannot_start(Path::new(path))?))),
         );
+        if new.resources.iter().any(|new| new.role_on_start != Role::Witness) {
+            let added = new.alerts.iter().filter(|target| !self.config.alerts.contains(target));
+            faults.extend(
+                added.filter_map(hastmon_host::alert::delivery::missing_program).map(|why| format!("alert: {why}")),
+            );
+        }
         let routes = new.resources.iter().filter(|new| new.role_on_start != Role::Witness).flat_map(|new| &new.routes);
         let routes = routes.filter(|route| old().all(|old| !old.routes.contains(route)));
         faults.extend(routes.filter_map(|route| Some(format!("{route}: {}", hastmon_host::route::fault(route)?))));

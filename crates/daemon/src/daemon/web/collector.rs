@@ -66,7 +66,7 @@ impl Query {
             Self::ResourceCount(reply) => _ = reply.send(daemon.resources().len()),
             Self::Metrics(reply) => _ = reply.send(events.metrics(daemon)),
             Self::Status(reply) => _ = reply.send(daemon.statuses(clock::now())),
-            Self::Cluster(reply) => _ = reply.send(Survey::new(daemon, lineage)),
+            Self::Cluster(reply) => _ = reply.send(Survey::new(daemon, lineage, events.alerts.notes())),
             Self::History(reply) => _ = reply.send(HistorySurvey::new(daemon)),
         }
     }

@@ -1,0 +1,112 @@
+//! Reduces the view of `hastmonctl cluster` to the facts that alerts compare. There are none exactly if it says OK.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hastmon_core::alert::{Fact, LASTING, Sighting};
+use hastmon_core::types::Role;
+
+use crate::cluster::view::{ClusterView, Health, NodeView, ResourceView, Severity};
+
+/// The silence after which a host counts as lost. A restart of its daemon takes less.
+const LOST: Duration = Duration::from_secs(7);
+/// The same during a failover, whose result belongs in the alert. The alert must still arrive within 15 s.
+const LOST_DURING_FAILOVER: Duration = Duration::from_secs(10);
+/// However long a host has been silent, a second survey must confirm its loss.
+const CONFIRMATION: Duration = Duration::from_secs(1);
+/// The time for a start, a stop or a failover.
+pub(super) const MOVE: Duration = Duration::from_secs(60);
+/// The time for maintenance, such as the reboot of a drained host. After it, the operator may have forgotten the order.
+const PLANNED: Duration = Duration::from_secs(10 * 60);
+
+const fn after(delay: Duration) -> Sighting {
+    Sighting { delay, is_passing: false, is_normal_at_start: true }
+}
+
+/// The problems in a view.
+pub fn facts(view: &ClusterView) -> BTreeMap<Fact, Sighting> {
+    let mut facts = BTreeMap::new();
+    if view.level == Severity::Ok {
+        return facts;
+    }
+    let mut levels: BTreeMap<&String, Vec<Severity>> = BTreeMap::new();
+    for cause in &view.causes {
+        cause.problem.resources.iter().for_each(|name| levels.entry(name).or_default().push(cause.problem.level));
+    }
+    for resource in &view.resources {
+        add_resource(&mut facts, view, resource, &levels.remove(&resource.name).unwrap_or_default());
+    }
+    // All absent nodes share one cause, and each drain is one.
+    let mut explained = usize::from(view.nodes.iter().any(|node| !node.up));
+    for node in &view.nodes {
+        if !node.up {
+            facts.insert(Fact::Absent(node.name.clone()), absence(view, node));
+        }
+        if node.drained.is_some() {
+            facts.insert(Fact::Drained(node.name.clone()), after(PLANNED));
+            explained += 1;
+        }
+    }
+    let of_nodes = view.causes.iter().filter(|cause| cause.problem.resources.is_empty()).count();
+    let others = of_nodes.saturating_sub(explained).max(usize::from(facts.is_empty()));
+    facts.extend((1..=others).map(|count| (Fact::Problems(None, count), after(LASTING))));
+    facts
+}
+
+fn absence(view: &ClusterView, node: &NodeView) -> Sighting {
+    let limit = if view.resources.iter().any(|it| is_moving(view, it)) { LOST_DURING_FAILOVER } else { LOST };
+    let delay = match node.silent_seconds {
+        _ if node.drained.is_some() => PLANNED,
+        Some(seconds) if seconds >= limit.as_secs_f64() => CONFIRMATION,
+        _ => limit,
+    };
+    Sighting { is_normal_at_start: node.silent_seconds.is_none(), ..after(delay) }
+}
+
+/// Whether the resource does not run, but is expected to run soon without an operator.
+pub(super) fn is_moving(view: &ClusterView, resource: &ResourceView) -> bool {
+    match resource.health {
+        Health::Starting | Health::Stopping => true,
+        Health::Down | Health::Unknown => {
+            let has_primary = resource.nodes.iter().any(|on| on.role.as_deref() == Some(Role::Primary.as_str()));
+            let has_successor = has_primary || resource.takeover_node.is_some();
+            has_successor && view.nodes.iter().any(|node| !node.up) && !is_minority(view)
+        }
+        Health::Healthy | Health::Failing | Health::Forced | Health::Stopped => false,
+    }
+}
+
+/// Whether most nodes are absent, so that this node may be the one that is cut off.
+pub(super) fn is_minority(view: &ClusterView) -> bool {
+    view.nodes.iter().filter(|node| node.up).count() * 2 < view.nodes.len()
+}
+
+/// `levels` has the level of each cause that names the resource.
+fn add_resource(
+    facts: &mut BTreeMap<Fact, Sighting>,
+    view: &ClusterView,
+    resource: &ResourceView,
+    levels: &[Severity],
+) {
+    let name = &resource.name;
+    let is_stopped = resource.stopped.is_some() || resource.maintenance.is_some();
+    let is_outage = match resource.health {
+        Health::Healthy => levels.contains(&Severity::Critical),
+        Health::Forced | Health::Stopped => false,
+        _ => true,
+    };
+    if is_outage {
+        let is_passing = is_moving(view, resource);
+        let sighting = Sighting { is_passing, ..after(if is_passing { MOVE } else { LASTING }) };
+        facts.insert(Fact::Outage(name.clone()), sighting);
+        return;
+    }
+    let is_planned = is_stopped || resource.paused.is_some() || view.nodes.iter().any(|node| node.drained.is_some());
+    let sighting = after(if is_planned { PLANNED } else { LASTING });
+    facts.extend((1..=levels.len()).map(|count| (Fact::Problems(Some(name.clone()), count), sighting)));
+    for standby in resource.standbys.iter().filter(|standby| !standby.ready && !levels.is_empty()) {
+        if view.nodes.iter().any(|node| node.name == standby.node && node.up) {
+            facts.insert(Fact::NotReady(name.clone(), standby.node.clone()), sighting);
+        }
+    }
+}

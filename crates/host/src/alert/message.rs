@@ -1,0 +1,158 @@
+//! The text of an alert, and its form as a mail or a chat message. Names and program output never become markup.
+
+use hastmon_core::alert::{Fact, Record};
+
+use super::facts::{MOVE, is_minority, is_moving};
+use crate::cluster::causes::roughly;
+use crate::cluster::view::{Cause, ClusterView, Severity, some_of};
+use crate::os::log::clean;
+
+/// A line of a mail may have 998 bytes.
+const MAX_LINE_BYTES: usize = 900;
+/// No further cause is listed after this many bytes, because ntfy and Slack show about 4,000.
+const MAX_CAUSE_BYTES: usize = 1500;
+/// The characters in one encoded word of a mail header, which may have 75 bytes.
+const WORD_CHARACTERS: usize = 5;
+
+/// One alert.
+#[derive(Clone, Debug)]
+pub struct Message {
+    pub(super) level: Severity,
+    headline: String,
+    details: String,
+    signature: String,
+}
+
+impl Message {
+    fn new(level: Severity, headline: &str, node: &str, unix_ms: u64) -> Self {
+        let time = jiff::Timestamp::from_millisecond(i64::try_from(unix_ms).unwrap_or_default()).unwrap_or_default();
+        let signature = line(&format!("Sent by hastmon on {node} at {} UTC.", time.strftime("%Y-%m-%d %H:%M:%S")));
+        Self { level, headline: line(headline), details: String::new(), signature }
+    }
+
+    /// The message of `hastmonctl alert --test`.
+    pub fn test(node: &str, unix_ms: u64) -> Self {
+        let mut message = Self::new(Severity::Ok, &format!("TEST: {node} can send alerts"), node, unix_ms);
+        message.add("An operator has requested this test. No action is needed.");
+        message
+    }
+
+    /// Describes the cluster. `record` is that of this alert, and `ended` has the facts that have ended since the last.
+    pub fn of(view: &ClusterView, record: &Record, ended: &[&Fact]) -> Self {
+        let verdict = match view.level {
+            Severity::Ok => "OK: all is well again",
+            Severity::Warning => "WARNING",
+            Severity::Critical => "CRITICAL",
+        };
+        let mut message = Self::new(view.level, &format!("{verdict}: {}", view.summary), &view.node, view.unix_ms);
+        message.add_causes(&view.causes);
+        for node in view.nodes.iter().filter(|node| ended.contains(&&Fact::Absent(node.name.clone()))) {
+            message.add(&format!("{} is back.", node.name));
+        }
+        for node in &view.nodes {
+            let running = view.resources.iter().filter(|it| it.runs_on.as_ref() == Some(&node.name));
+            let names: Vec<&str> = running.map(|it| it.name.as_str()).collect();
+            if !names.is_empty() {
+                message.add(&format!("Running on {}: {}.", node.name, some_of(&names)));
+            }
+        }
+        let mut moving = view.resources.iter().filter(|it| is_moving(view, it));
+        if moving.any(|it| !record.covers(&Fact::Outage(it.name.clone()))) {
+            message.add(&format!("A takeover is under way. Another alert follows if it takes over {}.", roughly(MOVE)));
+        }
+        if is_minority(view) {
+            message.add(&format!("If only {} is cut off, the other nodes send their own alert.", view.node));
+        }
+        if view.level != Severity::Ok && !record.relapse_delay().is_zero() {
+            let delay = roughly(record.relapse_delay());
+            message
+                .add(&format!("The problem keeps returning. Its end is reported once it has been gone for {delay}."));
+        }
+        message
+    }
+
+    fn add_causes(&mut self, causes: &[Cause]) {
+        for (index, Cause { problem, advice, consequences, .. }) in causes.iter().enumerate() {
+            if self.details.len() > MAX_CAUSE_BYTES {
+                return self.add(&format!("{} more: hastmonctl cluster", causes.len() - index));
+            }
+            self.add(&format!("Cause: {problem}"));
+            // The consequences of a critical cause may have the command for a takeover.
+            for consequence in consequences.iter().filter(|_| problem.level == Severity::Critical) {
+                if self.details.len() + consequence.len() < MAX_CAUSE_BYTES {
+                    self.add(&format!("    {consequence}"));
+                }
+            }
+            let next = problem.command.as_deref().or(advice.as_deref()).unwrap_or("hastmonctl cluster");
+            self.add(&format!("Next: {next}"));
+        }
+    }
+
+    /// Appends one line.
+    pub fn add(&mut self, text: &str) {
+        self.details.extend([line(text).as_str(), "\n"]);
+    }
+
+    /// The first line.
+    pub fn headline(&self) -> &str {
+        &self.headline
+    }
+
+    pub(super) fn text(&self) -> String {
+        format!("{}\n\n{}\n{}\n", self.headline, self.details, self.signature)
+    }
+
+    /// Chats differ in their markup and mentions, but leave a code block alone.
+    pub(super) fn slack(&self) -> String {
+        let text = self.text().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('`', "'");
+        serde_json::json!({ "text": format!("```\n{text}```") }).to_string()
+    }
+
+    pub(super) fn mail(&self, to: &str, from: Option<&str>) -> String {
+        let from = from.map_or(String::new(), |from| format!("From: {from}\n"));
+        format!(
+            "{from}To: {to}\nSubject: [hastmon] {}\nAuto-Submitted: auto-generated\nMIME-Version: 1.0\n\
+             Content-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: 8bit\n\n{}",
+            header_text(&self.headline),
+            self.text()
+        )
+    }
+}
+
+/// Escapes control characters, and limits the length.
+fn line(text: &str) -> String {
+    let mut line = clean(text);
+    if let Some((cut, _)) = line.char_indices().find(|(at, _)| *at >= MAX_LINE_BYTES) {
+        line.replace_range(cut.., " ...");
+    }
+    line
+}
+
+/// Encodes a text as in RFC 2047, unless a mail program would show it unchanged.
+fn header_text(text: &str) -> String {
+    if text.is_ascii() && !text.contains("=?") {
+        return text.to_owned();
+    }
+    let word = |characters: &[char]| {
+        let bytes: Vec<String> = String::from_iter(characters).bytes().map(|byte| format!("={byte:02X}")).collect();
+        format!("=?utf-8?Q?{}?=", bytes.concat())
+    };
+    Vec::from_iter(text.chars()).chunks(WORD_CHARACTERS).map(word).collect::<Vec<_>>().join("\n ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_of_users_becomes_neither_a_header_nor_markup() {
+        let message = Message::test("x\r\nBcc: y\n.\n```<!channel> \"&", 0);
+        let mail = message.mail("ops@example.org", None);
+        assert!(!mail.contains('\r') && mail.lines().all(|line| !line.starts_with(['B', '.'])), "{mail}");
+        let json: serde_json::Value = serde_json::from_str(&message.slack()).unwrap();
+        let text = json["text"].as_str().unwrap();
+        assert!(text.contains("'''&lt;!channel&gt; \"&amp;") && text.matches("```").count() == 2, "{text}");
+        assert_eq!(["é", "=?"].map(header_text), ["=?utf-8?Q?=C3=A9?=", "=?utf-8?Q?=3D=3F?="]);
+        assert!(Message::test(&"é".repeat(2000), 0).mail("a@b", None).lines().all(|line| line.len() < 998));
+    }
+}
