@@ -121,6 +121,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         }),
         CtlCommand::CompleteNames { of } => complete_names(args, *of),
         CtlCommand::Switchover { resource, to } => operate::switchover(&control_in_use(args)?, resource, to.as_deref()),
+        CtlCommand::Alert { from, .. } => crate::alert::test(&control_in_use(args)?, from.as_deref()),
         CtlCommand::Import(import) => crate::import::import(import),
         CtlCommand::Cluster { json } => cluster::cluster(&control_in_use(args)?, *json),
         CtlCommand::Drain { target, for_shutdown } => operate::drain(&control_in_use(args)?, target, *for_shutdown),

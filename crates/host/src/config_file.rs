@@ -252,7 +252,8 @@ impl ConfigSource {
         let mut found = Vec::new();
         let keys = || config.resources.iter().filter_map(|resource| Some((resource, resource.key.as_ref()?)));
         let mode = std::fs::metadata(&self.path).map(|file| file.permissions().mode());
-        let has_password = config.fence_agents.iter().any(|agent| agent.secrets().next().is_some());
+        let has_password = config.fence_agents.iter().any(|agent| agent.secrets().next().is_some())
+            || config.alerts.iter().any(|target| target.is_url());
         if (has_password || keys().any(|(resource, _)| resource.secret_file.is_none()))
             && mode.is_ok_and(|mode| mode & OTHERS_MAY_READ != 0)
         {

@@ -1,6 +1,7 @@
 //! The I/O that the daemon and hastmonctl share: the operating system, connections, configuration and state files,
 //! scripts, and requests to other nodes.
 
+pub mod alert;
 pub mod cli;
 pub mod client_proxy;
 pub mod cluster;

@@ -1,6 +1,7 @@
 //! `hastmonctl check`: checks the configuration and everything it refers to on this node, and reports the resulting
 //! failover behaviour. Changes nothing.
 
+mod alerts;
 mod apply;
 mod client_proxies;
 mod control;
@@ -189,6 +190,7 @@ pub(crate) fn check(
     fence_script::check(&config, &mut checked.found);
     routes::check(&config, run, &mut checked.found);
     checked.look_at_notify(&config);
+    alerts::check(&config, &mut checked.found);
     network::check_listen(&config, &mut names, checked.daemon_answers, &mut checked.found);
     Ok((config, checked))
 }

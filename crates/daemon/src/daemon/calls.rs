@@ -100,7 +100,11 @@ impl Shell {
             hastmon_host::route::reach::OP => super::clients::try_routes(daemon, call),
             hastmon_host::left_behind::OP => super::left_behind::on_call(daemon, Rc::clone(&self.starter), call),
             call::REPORT => {
-                _ = call.reply.send(NodeReport::of(clock::now(), daemon, self.apply.revision.lineage()).encode())
+                _ = call.reply.send(NodeReport::of(clock::now(), daemon, self.apply.revision.lineage(), self.events.alerts.notes()).encode())
+            }
+            call::ALERT_TEST => {
+                let results = self.events.alerts.test(daemon);
+                answer(call.reply, async move { Ok(with_json(List::new(), &results.await)) });
             }
             call::LINEAGE => _ = call.reply.send(self.apply.revision.reply()),
             call::RELOAD_PLAN if is_local => {
@@ -108,7 +112,7 @@ impl Shell {
                 _ = call.reply.send(plan.map_or_else(|error| error.encode(), |plan| with_json(List::new(), &plan)));
             }
             call::CLUSTER if is_local => {
-                let survey = Survey::new(daemon, self.apply.revision.lineage());
+                let survey = Survey::new(daemon, self.apply.revision.lineage(), self.events.alerts.notes());
                 answer(call.reply, async move {
                     let replies = survey.ask(&resolver, SURVEY_WAIT).await;
                     let view = thread::run("cluster", || with_json(List::new(), &replies.view())).await;

@@ -1,6 +1,7 @@
 //! The daemon process: one loop that waits for all inputs, passes them to [`hastmon_core::node::Daemon`], and
 //! executes the resulting actions. Makes no decisions itself.
 
+mod alerts;
 mod apply;
 mod calls;
 mod clients;
@@ -121,6 +122,8 @@ enum LoopEvent {
     ListServed(oneshot::Sender<clients::Served>),
     /// A request of `hastmonctl is-primary`.
     ListPrimaries(oneshot::Sender<String>),
+    /// A request of the task that sends alerts.
+    AlertRound(oneshot::Sender<Option<alerts::Round>>),
     /// A request for the metrics.
     Scrape(oneshot::Sender<String>),
     /// A request of the HTTP server.
@@ -245,6 +248,7 @@ impl Shell {
         while !ended {
             let now = clock::now();
             if stopping {
+                self.events.alerts.is_stopping.set(true);
                 self.manager.extend_stop(now, || daemon.has_only_failed_stops());
             }
             self.manager.keepalive(now, || headline(daemon.resources()));
@@ -302,6 +306,7 @@ impl Shell {
         // Skip this during shutdown, when the core forgets the resources that have ended.
         if !is_stopping {
             self.maintain_revisions(daemon);
+            self.events.check_standbys(daemon);
             self.roles.iter_mut().for_each(|note| note.save(SavedRoles::from_resources(daemon.resources())));
             self.workers.ensure_fork_server();
         }
@@ -395,10 +400,8 @@ impl Shell {
                 let _ = task.send(units::Guarded::of(daemon));
                 None
             }
-            LoopEvent::ListServed(task) => {
-                let _ = task.send(clients::Served::of(daemon));
-                None
-            }
+            LoopEvent::ListServed(task) => task.send(clients::Served::of(daemon)).ok().and(None),
+            LoopEvent::AlertRound(task) => task.send(self.events.alerts.round(daemon, self.apply.revision.lineage())).ok().and(None),
             LoopEvent::ListPrimaries(task) => task.send(primary_socket::answer(daemon)).ok().and(None),
             LoopEvent::Recheck(resource) => {
                 self.workers.recheck(&resource);
