@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-/// The commits of the pinned releases, oldest first. Each directory has only the lines that its release has added.
-const RELEASES: [&str; 4] = ["53ab386", "9fd4a59", "03cf0667", "009cb54a"];
+use crate::releases;
 
-/// The lines of a golden file in all releases since the first that has it, without comments.
+/// The lines of a golden file in all releases since the first that has it, without comments. Each release's directory
+/// has only the lines that it has added.
 pub fn lines(file: &str) -> Vec<String> {
-    let paths = RELEASES
-        .map(|release| Path::new(env!("CARGO_MANIFEST_DIR")).join("../hastmon/tests/golden").join(release).join(file));
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../hastmon/tests/golden");
+    let paths: Vec<PathBuf> = releases::commits().iter().map(|release| golden.join(release).join(file)).collect();
     let first = paths.iter().position(|path| path.exists()).unwrap_or_else(|| panic!("no release has {file}"));
     let read = |path: &PathBuf| {
         let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

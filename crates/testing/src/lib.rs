@@ -1,6 +1,7 @@
 //! Records the tests that cannot run, in all crates. `tests/skip` does the same for scripts.
 
 pub mod golden;
+pub mod releases;
 
 use std::fs::File;
 use std::io::Write as _;

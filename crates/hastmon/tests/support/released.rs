@@ -9,9 +9,6 @@ use serde_json::{Value, json};
 use super::command::Output;
 use super::time::wait_for;
 
-/// The latest release. `tests/released` names it too. When it changes, add the old one to each `test_releases!`.
-pub(crate) const LATEST: &str = "009cb54a";
-
 /// Makes one test for each release from a function that takes the release's commit. A release is `latest`, or
 /// `release_COMMIT` for an earlier one. `.config/nextest.toml` builds the releases and selects the tests by these
 /// names, in modules that are named `released` or `last_release`.
@@ -35,7 +32,8 @@ pub(crate) fn run_with(name: &str, scenario: fn(&str)) {
     if std::env::var_os("HASTMON_TEST_RELEASED").is_none() {
         return hastmon_testing::skip("no release was built; this needs tests/run and the whole git history");
     }
-    scenario(if name == "latest" { LATEST } else { name.strip_prefix("release_").unwrap() });
+    let latest = hastmon_testing::releases::commits().pop().unwrap();
+    scenario(if name == "latest" { latest } else { name.strip_prefix("release_").unwrap() });
 }
 
 /// The path of a program of the release with this commit.
