@@ -33,7 +33,7 @@ pub use values::{ApplyArgs, DeployArgs, DrillArgs, HistoryArgs, HostSpec, NameKi
 pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, EarlyExit> {
     let words: Vec<OsString> = words.into_iter().collect();
     let args = CtlArgs::try_parse_from(&words).map_err(|error| match suggest_command(&error, &words) {
-        Some(suggestion) => EarlyExit { text: suggestion, code: sysexits::USAGE },
+        Some(suggestion) => EarlyExit { text: suggestion, code: sysexits::USAGE, is_version: false },
         None => error.into(),
     });
     let mut args = args?;
@@ -83,6 +83,7 @@ fn wrong_usage(what: &str) -> EarlyExit {
     EarlyExit {
         text: format!("error: {what}\n\nUsage: {CTL_USAGE}\n\nFor more information, try '--help'.\n"),
         code: sysexits::USAGE,
+        is_version: false,
     }
 }
 

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{ArgAction, Args, Parser};
 
 use crate::os::sysexits;
@@ -19,11 +20,17 @@ pub struct EarlyExit {
     pub text: String,
     /// 0 for requested output (printed to stdout), 64 for a usage error (printed to stderr).
     pub code: u8,
+    /// Whether the text is the version line.
+    pub is_version: bool,
 }
 
 impl EarlyExit {
-    /// Prints the text to stdout or stderr and returns the exit code.
-    pub fn report(&self) -> ExitCode {
+    /// Prints the text to stdout or stderr and returns the exit code. The version line also gets `commit`, which only
+    /// the binaries know.
+    pub fn report(mut self, commit: &str) -> ExitCode {
+        if self.is_version {
+            self.text = format!("{} (commit {commit})\n", self.text.trim_end());
+        }
         // Ignore write errors: the reader may have closed the pipe.
         let _ = match self.code {
             sysexits::OK => io::stdout().write_all(self.text.as_bytes()),
@@ -36,7 +43,7 @@ impl EarlyExit {
 impl From<clap::Error> for EarlyExit {
     fn from(error: clap::Error) -> Self {
         let code = if error.use_stderr() { sysexits::USAGE } else { sysexits::OK };
-        Self { text: error.render().to_string(), code }
+        Self { text: error.render().to_string(), code, is_version: error.kind() == ErrorKind::DisplayVersion }
     }
 }
 

@@ -104,14 +104,18 @@ impl Service {
     }
 }
 
-/// The version of a `hastmon` executable.
+/// The version of a `hastmon` executable, without its commit.
 ///
 /// # Errors
 /// If the program cannot be run or does not print a version.
 pub(super) fn version_of(program: &Path) -> io::Result<String> {
     let output = Command::new(program).arg("--version").output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    text.trim().strip_prefix("hastmon ").map(str::to_string).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    let mut words = text.split_whitespace();
+    match (words.next(), words.next()) {
+        (Some("hastmon"), Some(version)) => Ok(version.to_string()),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
 }
 
 /// The command that starts the daemon here. The service is preferred, because the service manager would not know a

@@ -2,6 +2,9 @@
 //! hardware watchdog feeder or the helper for parts,
 //! probes, replicas, routes or units.
 
+#[path = "../commit.rs"]
+mod commit;
+
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
@@ -27,6 +30,6 @@ fn main() -> ExitCode {
     match cli::parse_daemon(std::env::args_os()) {
         Ok(args) if init::is_first_process() => init::main(args.foreground),
         Ok(args) => daemon::main(&args),
-        Err(exit) => exit.report(),
+        Err(exit) => exit.report(commit::id()),
     }
 }

@@ -1,5 +1,8 @@
 //! The `hastmonctl` binary. Under another process title, it also runs as the helper that tests the parts of a resource.
 
+#[path = "../commit.rs"]
+mod commit;
+
 use std::process::ExitCode;
 
 use hastmon_ctl::cli;
@@ -14,6 +17,6 @@ fn main() -> ExitCode {
     }
     match cli::parse_ctl(std::env::args_os()) {
         Ok(args) => hastmon_ctl::main(&args),
-        Err(exit) => exit.report(),
+        Err(exit) => exit.report(commit::id()),
     }
 }
