@@ -6,9 +6,9 @@ Summary: Runs a service on one node of a small cluster, never on two
 License: BSD-2-Clause
 # The programs are statically linked.
 AutoReqProv: no
-# Only replicated directories need these.
-Recommends: rsync
-Recommends: sqlite
+# docs/install.md says which features need these. The names of some packages differ between distributions.
+Recommends: ca-certificates, /usr/bin/curl, /usr/sbin/ss, rsync, /usr/bin/sqlite3
+Suggests: /usr/bin/nsupdate, /usr/sbin/sendmail, /usr/bin/mariadb-backup, /usr/bin/ssh
 
 # Package the files unchanged, with a compression that every rpm version can read.
 %global __os_install_post %{nil}
