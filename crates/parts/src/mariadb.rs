@@ -5,9 +5,9 @@
 //! - `replica`, `observe`, `decide`: one step of the replica
 //! - `launch`, `standby`, `relay`, `clone`: the actions that `decide` chooses
 //! - `leader`, `link`, `accounts`: which replica acknowledges commits
-//! - `gtid`, `record`: the history of a copy
+//! - `gtid`, `record`, `seal`: the history of a copy
 //! - `settings`, `instance`, `client`, `unit`: the server's configuration, process, sessions and systemd unit
-//! - `audit`, `risks`, `events`, `logs`: server checks, threats to the data, scheduled events and binary logs
+//! - `audit`, `risks`, `tables`, `events`, `logs`: server checks, threats to the data, scheduled events and binary logs
 
 mod accounts;
 mod audit;
@@ -30,8 +30,10 @@ mod record;
 mod relay;
 mod replica;
 mod risks;
+mod seal;
 mod settings;
 mod standby;
+mod tables;
 mod unit;
 
 pub(crate) use plugin::MariadbPlugin;

@@ -1,5 +1,6 @@
 //! Measures MariaDB under hastmon, with the same replication set up by hand, and as Galera with two nodes and an
 //! arbitrator. All sync each commit and keep their default timeouts. Galera needs no binary log, and has none.
+//! Its commits do not wait for the other node's disk, and it has no setting for that.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,12 +18,14 @@ use crate::waiting::now;
 
 const SEMI_SYNC: &str = "log_bin\nlog_slave_updates\nbinlog_format = ROW\ngtid_strict_mode\nsync_binlog = 1
 sync_relay_log = 1\nrpl_semi_sync_slave_enabled\nrpl_semi_sync_master_wait_point = AFTER_SYNC
-rpl_semi_sync_master_timeout = 1000000000\nslave_parallel_threads = 4";
+rpl_semi_sync_master_timeout = 1000000000\nslave_parallel_threads = 4\nreplicate_annotate_row_events = 0";
 const GALERA: &str = "binlog_format = ROW\ninnodb_autoinc_lock_mode = 2\nwsrep_on\nwsrep_cluster_name = shop
 wsrep_provider = /usr/lib/galera/libgalera_smm.so\nwsrep_slave_threads = 4";
 /// A client that measures a pause connects again after this time without an answer.
 const RETRY: Duration = Duration::from_millis(100);
 const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// The load before a measurement. It outlasts the writing of the clone and hastmon's first checks.
+const WARM_UP: Duration = Duration::from_secs(5);
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
     figures: &[
@@ -118,8 +121,8 @@ fn commit_rates(site: &Site, at: Ipv4Addr) -> Vec<f64> {
         wait_for("both nodes have all rows", || count("a").unwrap() == count("b").unwrap());
         rate
     };
-    rate(1, SETTLE_TIME);
-    vec![rate(1, observe_time() / 5), rate(16, observe_time() / 5)]
+    rate(1, WARM_UP);
+    vec![rate(1, observe_time() / 2), rate(16, observe_time() / 2)]
 }
 
 /// The longest time between two commits of a client, from before `event` until it commits after it.

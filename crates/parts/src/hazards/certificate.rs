@@ -67,6 +67,13 @@ impl Certificate {
         read
     }
 
+    /// Replaces the expiry in the file with the one that the server reports for its own certificate.
+    pub(crate) fn set_expiry(&mut self, until: DateTime) {
+        if let Some(Some(own)) = self.chain.first_mut() {
+            own.until = until;
+        }
+    }
+
     pub(super) fn warning(&self) -> Option<String> {
         self.warning_at(Offset::UTC.to_datetime(Timestamp::now()))
     }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use hastmon_replica::{Check, CopyState, Finding, Report, Warning, WarningKind};
 
 use super::client::{DENIED, Error, LOCK_TIMEOUT, NO_SUCH_TABLE, Row, Session};
-use super::instance::{Instance, Mark, data_entries, names};
+use super::instance::{Instance, Mark, names};
 use super::link::locked;
+use super::seal::Stamp;
 use super::settings::Line;
 use super::{accounts, events, launch, logs, risks};
 use crate::audit::{Inputs, Memory, QUERY_TIMEOUT, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
@@ -42,8 +43,7 @@ pub(super) struct Extras {
     /// The server may have been given back, so hastmon must not create its table and accounts again.
     only_observes: bool,
     risks: BTreeMap<&'static str, Option<String>>,
-    /// When each database last gained or lost a file, as of the last search for tables.
-    databases: Vec<Option<SystemTime>>,
+    upkeep_failed_since: Option<Duration>,
     unreached: Vec<(String, String)>,
     peers_due: Duration,
     /// The error of the write check, and since when it has occurred.
@@ -95,14 +95,14 @@ pub(super) fn sample(
     if is_primary && !extras.only_observes {
         test_writes((instance, setup), (&mut session, port), &mut extras, &mut sample)?;
     }
-    // A backup or a restore may hold locks or replace tables. The next round tries again.
-    let upkeep = logs::purge(line, &mut session)
-        .and_then(|()| if is_primary { find_risks(line, &mut session, &mut extras) } else { Ok(()) });
-    let fault = upkeep.err().filter(|error| error.is_answer() && ![LOCK_TIMEOUT, NO_SUCH_TABLE].contains(&error.code));
-    extras.risks.insert(
-        "upkeep",
-        fault.map(|error| format!("cannot examine its tables, accounts, events and logs: {}", error.text)),
-    );
+    let fault = keep_up(line, &mut session, is_primary, &mut extras).err();
+    // A backup or a restore may hold locks or replace tables for a while.
+    let since = extras.upkeep_failed_since.unwrap_or_else(now);
+    extras.upkeep_failed_since = fault.is_some().then_some(since);
+    let lasting = fault.filter(|_| now() >= since + LOCK_LIMIT);
+    extras
+        .risks
+        .insert("upkeep", lasting.map(|error| format!("cannot examine its accounts, events and logs: {}", error.text)));
     drop(session);
     if memory.next_start.is_due() {
         sample.findings.extend(memory.next_start.test(option_files(line), || {
@@ -115,19 +115,7 @@ pub(super) fn sample(
     if let Some(process) = instance.server().main()? {
         memory.hazards.replaced.test(&process.as_raw_pid().to_string(), &setup.resource, &setup.node, is_primary);
     }
-    if !["", "NULL"].contains(&values.text("ssl_cert")) {
-        memory.hazards.certificate = line.act(|data| {
-            let file = &data.join(values.text("ssl_cert"));
-            let server = TlsServer {
-                listen: "127.0.0.1",
-                port: NO_HANDSHAKE_PORT,
-                request: &[],
-                file,
-                reload: "mariadb -e 'FLUSH LOCAL SSL'",
-            };
-            Ok(Certificate::read(&server, String::new()))
-        })?;
-    }
+    memory.hazards.certificate = certificate(instance, setup, values.text("ssl_cert"))?;
     if !ports.is_empty() && (now() >= extras.peers_due || !extras.unreached.is_empty()) {
         extras.unreached = ports
             .iter()
@@ -153,6 +141,26 @@ fn compared(instance: &Instance, session: &mut Session, values: &Row) -> Result<
     Ok(Sample { scheme: "mariadb 1".to_owned(), settings, ..Sample::default() })
 }
 
+fn certificate(instance: &Instance, setup: &ReplicaSetup, path: &str) -> Result<Certificate, String> {
+    if ["", "NULL"].contains(&path) {
+        return Ok(Certificate::default());
+    }
+    let mut certificate = instance.line.act(|data| {
+        let (file, reload) = (&data.join(path), "mariadb -e 'FLUSH LOCAL SSL'");
+        let server = TlsServer { listen: "127.0.0.1", port: NO_HANDSHAKE_PORT, request: &[], file, reload };
+        Ok(Certificate::read(&server, String::new()))
+    })?;
+    // The server may not have loaded a renewed file. Only an encrypted session shows its certificate.
+    let place = ["--ssl".to_owned(), format!("--socket={}", instance.read(Mark::Socket))];
+    if let Ok(mut session) = log_in(&instance.line, setup, &place)
+        && let Ok(status) = session.row("SHOW STATUS LIKE 'Ssl_server_not_after'")
+        && let Ok(until) = jiff::civil::DateTime::strptime("%b %d %H:%M:%S %Y GMT", status.text("Value"))
+    {
+        certificate.set_expiry(until);
+    }
+    Ok(certificate)
+}
+
 fn option_files(line: &Line) -> Inputs {
     let listed = OPTION_FILES.map(PathBuf::from).to_vec();
     let mut paths = Vec::from_iter(line.config().map(PathBuf::from));
@@ -162,14 +170,13 @@ fn option_files(line: &Line) -> Inputs {
     Inputs { paths, listed }
 }
 
-fn find_risks(line: &Line, session: &mut Session, extras: &mut Extras) -> Result<(), Error> {
-    let databases = line.act(|data| {
-        let found = data_entries(data)?.into_iter().filter_map(|name| data.join(name).metadata().ok());
-        Ok(found.filter(std::fs::Metadata::is_dir).map(|directory| directory.modified().ok()).collect())
-    })?;
-    if extras.databases != databases {
-        extras.risks.insert("tables", risks::unsafe_tables(session)?);
-        extras.databases = databases;
+fn keep_up(line: &Line, session: &mut Session, is_primary: bool, extras: &mut Extras) -> Result<(), Error> {
+    logs::purge(line, session)?;
+    if let Some(stamp) = Stamp::read(session)? {
+        line.act(|data| stamp.advance(data))?;
+    }
+    if !is_primary {
+        return Ok(());
     }
     extras.risks.insert("accounts", risks::unsafe_accounts(session)?);
     extras.risks.insert("sources", risks::outside_sources(session)?);

@@ -17,7 +17,7 @@ use super::instance::{Instance, Mark, OWN_DIRECTORY, POLL_INTERVAL, TIMEOUT, dat
 use super::link::{receive, send};
 use super::observe::Observation;
 use super::record::{Record, Stage};
-use super::{launch, unit};
+use super::{launch, seal, unit};
 use crate::channel::Channel;
 use crate::files;
 use crate::job::Job;
@@ -169,7 +169,7 @@ pub(super) fn fetch(
             .or_else(|_| files::read_text(&data.join("xtrabackup_binlog_info")))
     })?;
     let position = History::parse(info.split_whitespace().nth(2).ok_or("the backup has no GTID position")?)?;
-    launch::seal(line, &settings)?;
+    seal::seal(line, &settings)?;
     instance.save(&Record::new(&instance.node, Stage::Cloned(history.until(&position)))?)?;
     line.act(|data| kept_data(data).finish().map_err(io::Error::other))
 }

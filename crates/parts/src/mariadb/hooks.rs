@@ -12,6 +12,7 @@ use super::instance::{
 };
 use super::observe::Observation;
 use super::record::{Record, Stage, new_server_id};
+use super::tables::{SEARCH_TIMEOUT, Tables};
 use super::{accounts, events, launch, risks, standby, unit};
 use crate::program::{now, sleep};
 use crate::watch::Watch;
@@ -108,6 +109,14 @@ impl Mariadb {
     }
 }
 
+fn describe_risks(mut session: Session) -> Result<Option<String>, Error> {
+    let accounts = risks::unsafe_accounts(&mut session)?;
+    session.timeout = SEARCH_TIMEOUT;
+    let tables = Tables::read(&mut session)?;
+    let found = [tables.loss(), accounts, tables.delay(&mut session)?, tables.doubt()];
+    Ok(found.into_iter().flatten().reduce(|one, other| format!("{one}. Also, {other}")))
+}
+
 /// Moves hastmon's directory out of the data directory, where a plain server would list it as a database.
 fn move_kept_data(data: &Path) -> Option<String> {
     let (inside, beside) = (data.join(OWN_DIRECTORY), crate::files::sibling(data, "", OWN_DIRECTORY));
@@ -130,10 +139,10 @@ impl Part for Mariadb {
     fn warning(&self) -> Option<String> {
         let line = &self.0.line;
         line.act(|data| Ok(process_in(data))).ok()??;
-        let mut session = line.log_in(line.load().ok()?.socket(), TIMEOUT).ok()?;
-        let found = [risks::unsafe_tables(&mut session), risks::unsafe_accounts(&mut session)];
-        let texts = found.into_iter().filter_map(|risk| risk.unwrap_or_else(|error| Some(error.text)));
-        texts.reduce(|one, other| format!("{one}. Also, {other}"))
+        let session = line.log_in(line.load().ok()?.socket(), TIMEOUT);
+        session
+            .and_then(describe_risks)
+            .unwrap_or_else(|error| Some(format!("cannot examine its tables and accounts: {}", error.text)))
     }
 
     fn start(&self) -> Result<(), String> {

@@ -26,6 +26,8 @@ pub(super) const OWN_DIRECTORY: &str = ".hastmon";
 /// A file under /run. It describes the latest launch.
 #[derive(Clone, Copy)]
 pub(super) enum Mark {
+    /// Holds the server's process ID, for the script of its unit.
+    Process,
     /// Holds the path of the server's socket.
     Socket,
     /// Holds the path of the server's error log, if it has one.
@@ -71,6 +73,7 @@ impl Instance {
 
     pub(super) fn path(&self, mark: Mark) -> PathBuf {
         self.directory.join(match mark {
+            Mark::Process => "process",
             Mark::Socket => "socket",
             Mark::ErrorLog => "error-log",
             Mark::RunsEvents => "runs-events",

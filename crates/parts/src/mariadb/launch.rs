@@ -13,8 +13,10 @@ use super::instance::{
 };
 use super::record::{Record, Stage, new_server_id};
 use super::relay::RELAY_LOG;
+use super::seal::{is_sealed, seal};
 use super::settings::{Line, Settings};
-use super::{risks, unit};
+use super::tables::{SEARCH_TIMEOUT, Tables};
+use super::unit;
 use crate::files::{self, Replace, replace_file};
 use crate::job::Job;
 use crate::postgresql::mounts::is_mount_point;
@@ -22,8 +24,9 @@ use crate::program::{run, sleep};
 
 /// The limit of open files in MariaDB's own unit.
 const OPEN_FILES: u64 = 32768;
-/// Each backup by `mariadb-backup` has one of these files.
-const BACKUP_NOTES: [&str; 2] = ["xtrabackup_info", "mariadb_backup_info"];
+/// The options with paths that must exist, and those with files that the server creates.
+const READ_PATHS: &str = "ssl_cert ssl_key ssl_ca ssl_capath ssl_crl ssl_crlpath init_file tmpdir slave_load_tmpdir secure_file_priv plugin_dir";
+const CREATED_FILES: [&str; 3] = ["pid_file", "log_error", "socket"];
 /// The interval for polling a server that starts or exits.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -54,7 +57,8 @@ pub(super) fn check(line: &Line) -> Result<Settings, String> {
     }
     if record.is_none() && process.is_some() {
         let mut session = line.log_in(settings.socket(), TIMEOUT)?;
-        risks::unsafe_tables(&mut session)?.map_or(Ok(()), Err)?;
+        session.timeout = SEARCH_TIMEOUT;
+        Tables::read(&mut session)?.loss().map_or(Ok(()), Err)?;
         if session.rows("SHOW ALL SLAVES STATUS")?.iter().any(|source| source.text("Slave_IO_Running") != "No") {
             return Err(
                 "the server is a replica, and hastmon would end that. Run in MariaDB: STOP ALL SLAVES".to_owned()
@@ -85,7 +89,16 @@ pub(super) fn check_movable(line: &Line) -> Result<(), String> {
 
 /// The server's complaint about its options, if any. The test reads no data.
 pub(super) fn test_options(line: &Line, settings: &Settings) -> Result<Option<String>, String> {
-    for name in ["ssl_cert", "ssl_key", "ssl_ca", "init_file", "tmpdir", "secure_file_priv"] {
+    if let Some(fault) = settings.fault() {
+        return Ok(Some(fault));
+    }
+    for name in CREATED_FILES {
+        let file = line.data.join(settings.values.text(name));
+        if file.parent().is_some_and(|directory| !directory.is_dir()) {
+            return Ok(Some(format!("{name}: the directory of {} does not exist", file.display())));
+        }
+    }
+    for name in READ_PATHS.split(' ') {
         for path in settings.values.text(name).split(':').filter(|path| !path.is_empty()) {
             if let Err(error) = line.act(|data| Ok(rustix::fs::access(data.join(path), rustix::fs::Access::READ_OK)))? {
                 return Ok(Some(format!("{name}: cannot read {path}: {error}")));
@@ -114,23 +127,6 @@ pub(super) fn end_foreign(line: &Line) -> Result<(), String> {
         sleep(WAIT_INTERVAL);
     }
     Ok(())
-}
-
-/// Creates an empty file under the usual name of InnoDB's temporary file, which hastmon's server does not use. Any other
-/// server removes that file, and so reveals that the data may have changed without a binary log.
-pub(super) fn seal(line: &Line, settings: &Settings) -> Result<(), String> {
-    line.act(|data| {
-        for note in BACKUP_NOTES.iter().map(|name| data.join(name)).filter(|note| note.exists()) {
-            fs::rename(&note, note.with_extension("restored"))?;
-        }
-        replace_file(&data.join(settings.temporary_file().0), "", Replace::DURABLE)
-    })
-}
-
-/// A backup that was copied over the data leaves the empty file and the binary log in place, but adds its note.
-fn is_sealed(data: &Path, settings: &Settings) -> bool {
-    data.join(settings.temporary_file().0).metadata().is_ok_and(|file| file.len() == 0)
-        && !BACKUP_NOTES.iter().any(|name| data.join(name).exists())
 }
 
 /// Raises the limit that the server and `mariadb-backup` inherit. A backup opens all tables at once.
@@ -170,7 +166,9 @@ pub(super) fn launch(instance: &Instance, truncation: Option<Approval>) -> Resul
         format!("--init-rpl-role={}", if truncates { "SLAVE" } else { "MASTER" }),
     ]);
     let mut child = server.launch(&argv, Some(&account), |command| _ = command.env_remove("NOTIFY_SOCKET"))?;
+    let process = child.id();
     let exit = Job::start(move || child.wait().map_err(|error| error.to_string()));
+    instance.write(Mark::Process, &process.to_string())?;
     while exit.result(WAIT_INTERVAL).is_none() {
         if Path::new(settings.socket()).exists()
             && instance.connect(TIMEOUT).err().is_none_or(|error| error.is_answer())

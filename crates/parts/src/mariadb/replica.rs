@@ -23,6 +23,7 @@ use super::observe::Observation;
 use super::record::Record;
 use super::settings::Line;
 use super::standby;
+use super::tables::TableWatch;
 use crate::audit::Auditor;
 use crate::disk::{DiskWatch, Layout};
 use crate::job::Job;
@@ -61,6 +62,7 @@ struct Running {
     asked_at: Option<Duration>,
     last: Option<Report>,
     primary: Option<Primary>,
+    tables: TableWatch,
     uplink: Option<Uplink>,
     order: Option<Order>,
     traffic: Unchanged<[u64; 2]>,
@@ -105,6 +107,7 @@ impl Replica for MariadbReplica {
         locked(&self.extras).complete(&mut report, &self.evidence.ports);
         if let Some(primary) = &self.running.primary {
             report.audit.findings.extend(primary.finding());
+            self.running.tables.complete(&self.instance, &mut report);
         }
         let report = self.disk.complete(report);
         self.role.update(&report);

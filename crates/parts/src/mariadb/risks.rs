@@ -1,38 +1,19 @@
-//! Finds the tables and accounts that would break the promise, each with the statement that fixes it.
+//! Finds the accounts and connections that would break the promise, each with the statement that fixes it.
 
-use super::client::{Error, Session, identifier, quote};
+use super::client::{Error, Session, quote};
 
 /// The most statements in one message.
 const MAX_NAMED: usize = 3;
-const SYSTEM_DATABASES: &str = "'mysql', 'sys', 'performance_schema', 'information_schema', 'hastmon'";
+pub(super) const SYSTEM_DATABASES: &str = "'mysql', 'sys', 'performance_schema', 'information_schema', 'hastmon'";
 /// The bit of `READ_ONLY ADMIN` in `mysql.global_priv`. No view lists the privileges of all roles.
 const READ_ONLY_ADMIN: u64 = 1 << 33;
 
-fn list(statements: &[String]) -> Option<String> {
+pub(super) fn list(statements: &[String]) -> Option<String> {
     let named = statements.chunks(MAX_NAMED).next()?.join("; ");
     Some(match statements.len().saturating_sub(MAX_NAMED) {
         0 => named,
         more => format!("{named}; and {more} more"),
     })
-}
-
-/// Describes the tables that lose rows when a replica crashes or restarts.
-pub(super) fn unsafe_tables(session: &mut Session) -> Result<Option<String>, Error> {
-    let tables = session.rows(&format!(
-        "SELECT table_schema AS db, table_name AS name, engine FROM information_schema.tables \
-         WHERE table_schema NOT IN ({SYSTEM_DATABASES}) AND engine IN ('MyISAM', 'MEMORY', 'CSV', 'ARCHIVE') ORDER BY 1, 2"
-    ))?;
-    let (mut engines, mut statements) = (Vec::new(), Vec::new());
-    for table in &tables {
-        engines.extend(Some(table.text("engine")).filter(|engine| !engines.contains(engine)));
-        statements.push(format!(
-            "ALTER TABLE {}.{} ENGINE=InnoDB",
-            identifier(table.text("db")),
-            identifier(table.text("name"))
-        ));
-    }
-    Ok(list(&statements)
-        .map(|fix| format!("{} tables can lose rows in a failover. Run on the primary: {fix}", engines.join(" and "))))
 }
 
 /// Describes the accounts that ignore `read_only`, except for the local administrators.

@@ -27,7 +27,21 @@ const FORCED: &str = "--read-only --skip-slave-start --log-slave-updates --gtid-
     --relay-log=hastmon-relay --relay-log-index=hastmon-relay.index --relay-log-purge=1 --relay-log-recovery=0 \
     --relay-log-info-file=hastmon-relay.info --master-info-file=hastmon-source.info --slave-net-timeout=5 \
     --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-slave-kill-conn-timeout=1 \
+    --replicate-events-marked-for-skip=REPLICATE --slave-exec-mode=STRICT \
     --ignore-db-dirs=.hastmon --ignore-db-dirs=lost+found";
+/// The options that apply unless the administrator sets them.
+const PREFERRED: [(&str, &str); 3] = [
+    // With a binary log, triggers and functions would need the SUPER privilege. A log of rows does not run them.
+    ("log_bin_trust_function_creators", "1"),
+    // A replica syncs each event separately while the commit waits. So it gets no comments, and rows in large events.
+    ("replicate_annotate_row_events", "0"),
+    ("binlog_row_event_max_size", "262144"),
+];
+/// The options with which a server starts, but cannot serve as a primary or a replica.
+const NO_WRITES: [&str; 3] = ["innodb_read_only", "ignore_builtin_innodb", "transaction_read_only"];
+/// The options that need a plugin with keys.
+const ENCRYPTION: &str =
+    "encrypt_tmp_files innodb_encrypt_log innodb_encrypt_tables innodb_encrypt_temporary_tables aria_encrypt_tables";
 /// With one thread, a replica syncs each commit separately, and falls behind a primary with several writers.
 const REPLAY_THREADS: u8 = 4;
 /// The age at which binary logs are removed, unless one is configured. Debian has the same.
@@ -216,10 +230,29 @@ impl Settings {
         let switch = ["encrypt_binlog", "skip_grant_tables", "binlog_alter_two_phase"]
             .into_iter()
             .find(|name| self.values.is_on(name));
-        match switch.or(Some("binlog_storage_engine").filter(is_set)).or(PLACES.into_iter().find(is_elsewhere)) {
+        let has_path = |name: &&str| self.values.text(name).trim_start_matches("./").contains('/');
+        let place = PLACES.into_iter().find(is_elsewhere).or(Some("innodb_data_file_path").filter(has_path));
+        match switch.or(Some("binlog_storage_engine").filter(is_set)).or(place) {
             Some(name) => Err(format!("hastmon cannot replicate a server with {name}: do without it, or {USE_DRBD}")),
             None => Ok(()),
         }
+    }
+
+    /// A mistake that `mariadbd --help` does not find. It prevents no launch, because a rescue may need such settings.
+    pub(super) fn fault(&self) -> Option<String> {
+        let is_on = |name: &&str| self.values.is_on(name);
+        let recovery = Some("innodb_force_recovery").filter(|name| self.values.number(name) > 0);
+        if let Some(name) = NO_WRITES.into_iter().find(is_on).or(recovery) {
+            return Some(format!(
+                "{name} keeps the server from writing normally: remove it from MariaDB's option files"
+            ));
+        }
+        if self.values.is_on("require_secure_transport") && !self.has_tls() {
+            return Some("require_secure_transport locks the replicas out: set ssl_cert and ssl_key".to_owned());
+        }
+        let has_keys = self.values.0.keys().any(|name| name.contains("key_management"));
+        let encryption = ENCRYPTION.split(' ').find(is_on).filter(|_| !has_keys)?;
+        Some(format!("{encryption} needs a key management plugin: configure one, or remove the option"))
     }
 
     /// The arguments of the server, except for those that differ between launches.
@@ -239,9 +272,8 @@ impl Settings {
         if self.get("expire_logs_days").or(self.get("binlog_expire_logs_seconds")).is_none() {
             all.push(format!("--expire-logs-days={EXPIRY_DAYS}"));
         }
-        if self.get("log_bin_trust_function_creators").is_none() {
-            // With a binary log, triggers and functions would need the SUPER privilege. A log of rows does not run them.
-            all.push("--log-bin-trust-function-creators=1".to_owned());
+        for (name, value) in PREFERRED.into_iter().filter(|(name, _)| self.get(name).is_none()) {
+            all.push(format!("--{name}={value}"));
         }
         if self.version >= [11, 4, 0] {
             // By default, these versions purge nothing while no replica is connected.

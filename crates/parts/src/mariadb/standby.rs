@@ -9,6 +9,7 @@ use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
 use super::observe::{Observation, Receiver};
 use super::record::{Record, Stage, new_server_id};
 use super::relay::{Backlog, find_backlog};
+use super::seal::Stamp;
 use super::{accounts, risks};
 use crate::program::{last_lines, now, sleep};
 use crate::replica::ReplicaSetup;
@@ -23,10 +24,24 @@ const HEARTBEAT: &str = "0.25";
 /// Gives a new server its history and hastmon's accounts.
 pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &ReplicaSetup) -> Result<(), String> {
     let mut record = instance.record()?;
+    let is_overlaid = match Stamp::read(session)? {
+        Some(stamp) => instance.line.act(|data| stamp.finds_overlay(data))?,
+        None => false,
+    };
+    if is_overlaid {
+        eprintln!(
+            "older files were copied into {}, so the data counts as a new database",
+            instance.line.data.display()
+        );
+        let server = record.server;
+        record = Record { server, standbys: vec![server], ..Record::new(&instance.node, Stage::Outside)? };
+        instance.save(&record)?;
+    }
     accounts::admit(session, &BTreeSet::new(), "")?;
     match record.stage.clone() {
         Stage::Outside => {
-            if let Err(why) = apply_relay_log(instance, session) {
+            drop_orphaned_notes(instance, session)?;
+            if !is_overlaid && let Err(why) = apply_relay_log(instance, session) {
                 eprintln!("the relay log does not fit the data from outside hastmon: {why}");
             }
             // The new history would make the whole relay log look unapplied. Only a server with a source removes it.
@@ -54,7 +69,20 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
     instance.save(&record)?;
     session.run(accounts::CREATE_NOTES)?;
     accounts::create_check_user(session, setup)?;
+    if let Some(stamp) = Stamp::read(session)? {
+        instance.line.act(|data| stamp.reset(data))?;
+    }
     instance.write(Mark::Prepared, "")
+}
+
+/// Restored data from before hastmon does not know hastmon's table, whose files would prevent a new one.
+fn drop_orphaned_notes(instance: &Instance, session: &mut Session) -> Result<(), String> {
+    let working = "SELECT 1 FROM information_schema.tables WHERE table_schema = 'hastmon' AND table_name = 'notes' AND table_rows >= 0";
+    if !session.rows(working)?.is_empty() {
+        return Ok(());
+    }
+    session.run("DROP TABLE IF EXISTS hastmon.notes")?;
+    instance.line.act(|data| crate::files::remove(&data.join("hastmon/notes.ibd")))
 }
 
 pub(super) fn set_history(session: &mut Session, history: &History) -> Result<(), Error> {

@@ -1,5 +1,5 @@
-//! Turns the distribution's mariadb.service into a stand-in. It starts no server, also at boot, but passes a restart on to
-//! hastmon. Package upgrades and units that require it therefore keep working.
+//! Turns the distribution's mariadb.service into a stand-in. It starts no server, also at boot, but passes stops and
+//! restarts on to hastmon. Package upgrades and units that require it therefore keep working.
 
 use std::fs;
 use std::path::Path;
@@ -46,7 +46,7 @@ fn write(path: &str, text: &str) -> Result<bool, String> {
 pub(super) fn take_over(instance: &Instance) -> Result<(), String> {
     let call = |verb: &str| format!("+/bin/sh -c '[ ! -e {SCRIPT} ] || exec /bin/sh {SCRIPT} {verb}'");
     let drop_in = format!(
-        "# hastmon runs this server. The unit would start a second writable copy, so it only passes restarts on.\n\
+        "# hastmon runs this server. The unit would start a second writable copy, so it only passes commands on.\n\
          # To use the unit again, remove the resource and this file, then run: systemctl daemon-reload\n\
          [Service]\nType=oneshot\nRemainAfterExit=yes\nRestart=no\nRuntimeDirectoryPreserve=yes\n\
          ExecStartPre=\nExecStart=\nExecStartPost=\nExecStopPost=\nExecStart={}\nExecStop={}\n",
@@ -56,15 +56,13 @@ pub(super) fn take_over(instance: &Instance) -> Result<(), String> {
     if write(DROP_IN, &drop_in)? {
         systemctl(&["daemon-reload"])?;
     }
-    let [writable, prepared] = [Mark::Writable, Mark::Prepared].map(|mark| instance.path(mark).display().to_string());
+    let [writable, prepared, process] =
+        [Mark::Writable, Mark::Prepared, Mark::Process].map(|mark| instance.path(mark).display().to_string());
     let resource = instance.resource.replace('\'', r"'\''");
-    if write(
-        SCRIPT,
-        &format!("resource='{resource}' writable='{writable}' prepared='{prepared}'\n{}", include_str!("unit.sh")),
-    )? {
-        // Only an active unit notices a restart. One that is masked cannot be started, and does no harm.
-        let _ = systemctl(&["start", "--no-block", UNIT]);
-    }
+    let variables = format!("resource='{resource}' writable='{writable}' prepared='{prepared}' process='{process}'");
+    write(SCRIPT, &format!("{variables}\n{}", include_str!("unit.sh")))?;
+    // Only an active unit notices a stop or a restart. This fails for one that is masked or is being stopped.
+    let _ = systemctl(&["start", "--no-block", "--job-mode=fail", UNIT]);
     Ok(())
 }
 

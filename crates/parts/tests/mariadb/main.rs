@@ -296,6 +296,49 @@ fn backups_and_restores_by_hand_do_no_harm() {
 }
 
 #[test]
+fn cold_copy_laid_over_the_data_is_another_database() {
+    const STOP: &str = "kill $(cat pid); while [ -e pid ]; do sleep 0.2; done";
+    let Some(mut cluster) = Cluster::new("cold_copy_laid_over_the_data_is_another_database", 1) else { return };
+    cluster.nodes[A].install();
+    cluster.nodes[A].start_by_hand();
+    cluster.nodes[A].sql(SHOP);
+    cluster.nodes[A].shell(&format!("{STOP}; cp -a data plain"));
+    cluster.promote(A);
+    for (script, is_same) in
+        [("cp -a data managed", true), ("cp -r managed/. data", false), ("cp -a plain/. data", false)]
+    {
+        let before = cluster.nodes[A].report.clone();
+        cluster.nodes[A].sql(ORDER);
+        cluster.nodes[A].shell(&format!("{STOP}; {script}; chown -R mysql: data"));
+        cluster.promote(A);
+        let after = &cluster.nodes[A].report;
+        assert_eq!([after.copy == before.copy, after.database == before.database], [is_same; 2], "{script}");
+    }
+    assert_eq!(cluster.nodes[A].sql("SELECT * FROM shop.orders; SELECT * FROM hastmon.notes"), "");
+}
+
+#[test]
+#[ignore = "waits for most of a minute; tests/long runs it"]
+fn tables_that_delay_a_failover_or_cannot_be_read_are_named() {
+    let Some(mut cluster) = Cluster::new("tables_that_delay_a_failover_or_cannot_be_read_are_named", 1) else { return };
+    cluster.nodes[A].install();
+    cluster.promote(A);
+    cluster.nodes[A]
+        .sql(&format!("{SHOP} USE shop; CREATE TABLE grows (n INT); CREATE TABLE tiny (n INT) ENGINE=MyISAM"));
+    cluster.until(A, |node| node.says("`tiny` ENGINE"));
+    assert!(!cluster.nodes[A].says("grows"));
+    cluster.nodes[A].sql("USE shop; INSERT grows SELECT seq FROM seq_1_to_20000");
+    cluster.until(A, |node| node.says("`grows` ADD PRIMARY KEY"));
+    cluster.nodes[A].shell("echo nonsense >data/shop/broken.frm");
+    cluster.until(A, |node| node.says("cannot tell") && node.says("broken"));
+    let warning = cluster.nodes[A].part.warning().unwrap();
+    assert!(["tiny", "grows", "broken"].iter().all(|name| warning.contains(name)), "{warning}");
+    cluster.nodes[A]
+        .sql("USE shop; DROP TABLE broken; ALTER TABLE grows ADD PRIMARY KEY (n); ALTER TABLE tiny ENGINE=InnoDB");
+    cluster.until(A, |node| node.report.warnings.is_empty());
+}
+
+#[test]
 fn strict_primary_is_cloned_although_commits_wait() {
     let Some(mut cluster) = Cluster::new("strict_primary_is_cloned_although_commits_wait", 2) else { return };
     cluster.nodes[B].is_on = false;
