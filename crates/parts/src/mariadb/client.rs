@@ -15,7 +15,7 @@ const OPTIONS: [&str; 5] =
     ["--batch", "--unbuffered", "--binary-mode", "--skip-reconnect", "--default-character-set=utf8mb4"];
 /// Makes a session independent of the server's defaults.
 const DEFAULTS: &str = "SET sql_mode = '', autocommit = 1, max_statement_time = 0, wait_timeout = 86400, \
-    sql_select_limit = 1000000, sql_safe_updates = 0, sql_big_selects = 1, lock_wait_timeout = 2";
+    sql_select_limit = 1000000, sql_safe_updates = 0, sql_big_selects = 1, lock_wait_timeout = 2, old_passwords = 0";
 
 pub(super) const TOO_MANY_CONNECTIONS: u16 = 1040;
 pub(super) const LOCK_TIMEOUT: u16 = 1205;

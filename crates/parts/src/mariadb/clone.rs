@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Write as _};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -29,6 +30,8 @@ pub(super) const SERVICE: &str = "mariadb backup";
 const CHUNK_BYTES: u64 = 1 << 20;
 /// A transfer that makes no progress for this long is given up. A backup may wait for a lock meanwhile.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The same on the primary. It is shorter, so that the standby learns the reason.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(540);
 /// The same for a standby that reads nothing. Near its end, a backup blocks the primary's commits.
 const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -61,8 +64,10 @@ struct Tool {
 }
 
 impl Tool {
-    fn spawn(command: &mut Command) -> io::Result<Self> {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    fn spawn(command: &mut Command, output: Stdio) -> io::Result<Self> {
+        let mut child = command.stdin(Stdio::piped()).stdout(output).stderr(Stdio::piped()).spawn()?;
+        // The command would hold the output open.
+        command.stdout(Stdio::null());
         let errors = child.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let errors = Job::start(move || io::read_to_string(errors).map_err(|error| error.to_string()));
         Ok(Self { child, errors })
@@ -72,7 +77,16 @@ impl Tool {
         if self.child.wait()?.success() {
             return Ok(());
         }
-        Err(io::Error::other(last_lines(&self.errors.result(TIMEOUT).and_then(Result::ok).unwrap_or_default())))
+        Err(io::Error::other(self.last_errors()))
+    }
+
+    fn give_up(&mut self) -> io::Error {
+        let _ = self.child.kill();
+        io::Error::other(format!("it has stalled after: {}", self.last_errors()))
+    }
+
+    fn last_errors(&self) -> String {
+        last_lines(&self.errors.result(TIMEOUT).and_then(Result::ok).unwrap_or_default())
     }
 }
 
@@ -108,11 +122,12 @@ fn send_backup(instance: &Instance, mut socket: &UnixStream) -> Result<History, 
     ]);
     let mut transfer = || {
         socket.set_write_timeout(Some(SEND_TIMEOUT))?;
-        let (mut tool, mut chunk) = (Tool::spawn(&mut command)?, Vec::new());
-        let mut output = tool.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let (output, far) = UnixStream::pair()?;
+        output.set_read_timeout(Some(BACKUP_TIMEOUT))?;
+        let (mut tool, mut chunk) = (Tool::spawn(&mut command, OwnedFd::from(far).into())?, Vec::new());
         // The standby keeps its data until the backup has produced something.
         let mut first = Some(Header::Series(major, minor));
-        while output.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
+        while (&output).take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(|_| tool.give_up())? > 0 {
             first.take().map_or(Ok(()), |header| send(socket, &header))?;
             send(socket, &Header::Bytes(chunk.len() as u64))?;
             socket.write_all(&chunk)?;
@@ -215,7 +230,7 @@ fn clear(instance: &Instance, approval: Approval) -> Result<(), String> {
 }
 
 fn unpack(command: &mut Command, input: &mut BufReader<&UnixStream>, progress: &Progress) -> io::Result<History> {
-    let mut tool = Tool::spawn(command)?;
+    let mut tool = Tool::spawn(command, Stdio::null())?;
     while !progress.is_cancelled.load(Ordering::Relaxed) {
         match receive(input)? {
             Header::Bytes(count) => {
