@@ -220,6 +220,8 @@ impl Alerter {
                 self.record = Record { serial: self.record.serial.saturating_add(1), ..record };
                 self.failure = None;
             }
+            // Another node has sent an alert meanwhile.
+            Err(_) if self.record.serial > record.serial => {}
             Err(why) => {
                 let count = self.failure.as_ref().map_or(1, |failure| failure.count.saturating_add(1));
                 let retry_at = now + RETRY_STEP.saturating_mul(count).min(MAX_RETRY);

@@ -15,7 +15,7 @@ use crate::settings::Limits;
 use crate::site::SHARED;
 use crate::support::time::pause;
 use crate::waiting::{now, within};
-use crate::{shop, wiki};
+use crate::{alerts, shop, wiki};
 
 /// Redis and wiki acknowledge a write before a standby has it. Writes may be lost from this long before a fault.
 const KEYS_AT_RISK_BEFORE: Duration = Duration::from_secs(3);
@@ -61,6 +61,11 @@ pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
             SHARED => findings.push(judge.check_one_holder()),
             _ => {}
         }
+    }
+    let cluster = judge.scene.cluster;
+    if cluster.settings.has_alerts && findings.iter().all(Result::is_ok) {
+        findings.push(alerts::check_all_clear(&cluster.alerts, alerts::ALL_CLEAR_LIMIT));
+        judge.report.notes.push(format!("{} alerts so far", cluster.alerts.messages(alerts::TOPIC).len()));
     }
     judge.report.findings.extend(findings.into_iter().filter_map(Result::err));
     judge.check_sightings();

@@ -26,6 +26,7 @@ pub(crate) enum Check {
     StandbyLacksData,
     WrongCronHost,
     NeedlessStop,
+    NoAllClear,
 }
 
 const KINDS: [&str; 4] = ["lost", "two", "human", "false-ok"];
@@ -39,7 +40,7 @@ impl Check {
             Self::CommandHangs | Self::PausedServiceStops | Self::NoRecovery | Self::Unreadable | Self::ClientsHeld => {
                 "human"
             }
-            Self::WriterDisturbed | Self::NeedlessStop => "human",
+            Self::WriterDisturbed | Self::NeedlessStop | Self::NoAllClear => "human",
             Self::NoService | Self::NoFailover | Self::StandbyLacksData => "false-ok",
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::alerts::{ALL_CLEAR_LIMIT, TOPIC, check_all_clear};
 use crate::cluster::{CONFIG, Cluster};
 use crate::commands::Scene;
 use crate::faults::program;
@@ -175,6 +176,23 @@ fn each_check_fails_after_its_sabotage() {
         cluster.wait_until_healthy();
         sabotage(&cluster);
     }
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn power_loss_and_return_cause_two_alerts() {
+    let Some(cluster) = Cluster::start(&Settings { has_alerts: true, ..Settings::from_environment() }) else { return };
+    let began = now();
+    cluster.site.machine("a").power_off();
+    let first = wait_some("an alert arrives", || cluster.alerts.messages(TOPIC).pop());
+    println!("after {:.1?}: {first}", now() - began);
+    assert!(first.contains("a is unreachable"), "{first}");
+    // The check must fail while the host is off. The wait also leaves time for alerts that must not come.
+    assert!(check_all_clear(&cluster.alerts, WAIT_TIMEOUT).is_err());
+    cluster.mend();
+    check_all_clear(&cluster.alerts, ALL_CLEAR_LIMIT).unwrap();
+    let all = cluster.alerts.messages(TOPIC);
+    assert_eq!(all.len(), 2, "{all:#?}");
 }
 
 fn start_with(members: &'static [&'static str], resources: &'static [&'static str]) -> Option<Cluster> {

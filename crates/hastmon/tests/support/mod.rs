@@ -8,6 +8,7 @@
 //! - `peer`: an independent implementation of protocol 0 that acts as a legacy node
 //! - `terminal`, `picture`: a pseudo-terminal that a test can read and type on, and its rendering as SVG
 //! - `web`: nginx on separate hosts, with a floating address and a client
+//! - `webhook`: a receiver of alerts
 //! - `replicated`, `redis`: a replicated resource with a writing client; real Redis servers for it
 //! - `released`: the programs of earlier releases, and the orders that an upgrade must keep
 //! - `tls_recipe`: the commands of docs/encryption.md
@@ -32,3 +33,4 @@ pub(crate) mod terminal;
 pub(crate) mod time;
 pub(crate) mod tls_recipe;
 pub(crate) mod web;
+pub(crate) mod webhook;

@@ -20,6 +20,9 @@ use crate::script::one_shot;
 const RUN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The limit of a whole delivery. Even the start of a program can hang on a failed disk.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
+/// A host that is cut off gives up early, because its alert would be stale when the network returns. The time still
+/// lets the resolver try a second name server.
+const CONNECT_SECONDS: &str = "7";
 /// Searched after `PATH`, which often lacks the directory of `sendmail`.
 const DIRECTORIES: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";
 /// The digits of an HTTP status.
@@ -68,7 +71,10 @@ async fn run(starter: &Starter, target: &AlertTarget, message: &Message) -> Resu
         }
         AlertTarget::Url { format, .. } => {
             command.args(["-q", "--silent", "--globoff", "--output", "/dev/null", "--write-out", "%{http_code}"]);
-            command.args(["--config", "-"]).stdout(Stdio::piped()).stderr(Stdio::null());
+            command
+                .args(["--connect-timeout", CONNECT_SECONDS, "--config", "-"])
+                .stdout(Stdio::piped())
+                .stderr(Stdio::null());
             curl_options(target.address(), *format, message)
         }
     };
@@ -122,6 +128,7 @@ fn curl_result(code: i32, status: Option<u16>) -> Result<(), String> {
         (3, _) => "the URL is malformed",
         (5 | 6, _) => "the name of the server or proxy cannot be resolved",
         (7, _) => "the connection to the server failed",
+        (28, _) => "the server does not answer",
         (35, _) => "the TLS handshake failed",
         (51 | 60 | 77, _) => "the server's certificate cannot be verified",
         (52 | 55 | 56, _) => "the server closed the connection",
