@@ -16,9 +16,10 @@ use crate::site::{CLIENT_HOST, Site, WITNESS, address};
 use crate::support::cloud::{self, Cloud};
 use crate::support::process;
 use crate::support::time::{WAIT_TIMEOUT, pause};
+use crate::support::webhook::Webhook;
 use crate::waiting::{now, within};
 use crate::watch::Watch;
-use crate::{shop, wiki};
+use crate::{alerts, shop, wiki};
 
 pub(crate) const CONFIG: &str = "/var/lib/config/hastmon.conf";
 pub(crate) const DATA: &str = "/var/lib/postgresql/data";
@@ -43,6 +44,7 @@ tcp_keepidle = 5\ntcp_keepintvl = 1\ntcp_keepcnt = 5\ntcp_user_timeout = 10000";
 pub(crate) struct Cluster {
     pub(crate) clients: Clients,
     pub(crate) cloud: Cloud,
+    pub(crate) alerts: Webhook,
     pub(crate) watch: Watch,
     pub(crate) site: Arc<Site>,
     pub(crate) settings: Settings,
@@ -72,10 +74,11 @@ impl Cluster {
         if settings.uses_pgbouncer {
             start_pgbouncer(site.machine(CLIENT_HOST));
         }
+        let alerts = alerts::start(&site);
         let cloud = Cloud::start(&site.hosts, address(CLIENT_HOST));
         site.members().for_each(Machine::start_service);
         let (clients, watch) = (Clients::start(&site, settings), Watch::start(&site));
-        let cluster = Self { clients, cloud, watch, site, settings: settings.clone() };
+        let cluster = Self { clients, cloud, alerts, watch, site, settings: settings.clone() };
         cluster.wait_until_healthy();
         Some(cluster)
     }
@@ -277,6 +280,9 @@ fn configuration(settings: &Settings) -> String {
     if !settings.has("db") {
         // A number for `apply` to change.
         text += "max_hooks 40\n";
+    }
+    if settings.has_alerts {
+        text += &alerts::line();
     }
     if settings.is_pair() {
         text += "primary_needs_peer off\n";

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | lost | An acknowledged row is missing, or a Redis key or file that was not written within seconds of a fault. A file is damaged, or was not kept. |
 //! | two | A superseded PostgreSQL acknowledges, two Redis accept writes, an address is on two hosts, or `is-primary` is wrong. |
-//! | human | The command hangs, a service stops or fails without a reason, clients stay held, or there is no OK with equal files. |
+//! | human | The command hangs, a service stops or fails without a reason, clients stay held, there is no OK with equal files, or the last alert is no all-clear. |
 //! | false-ok | `cluster` says OK, but a service does not work, a standby lacks data, or a power loss that follows at once is not survived. |
 //!
 //! `tests/run --test soak --run-ignored only --no-capture many_rounds` prints one line per round, and a summary. After
@@ -52,7 +52,9 @@ mod support {
     pub(crate) mod hosts;
     pub(crate) mod process;
     pub(crate) mod time;
+    pub(crate) mod webhook;
 }
+mod alerts;
 mod clients;
 mod cluster;
 mod commands;
@@ -119,7 +121,7 @@ fn many_rounds() {
     if support::hosts::are_skipped() {
         return;
     }
-    let settings = Settings::from_environment();
+    let settings = Settings { has_alerts: true, ..Settings::from_environment() };
     let rounds: Option<usize> = variable("HASTMON_SOAK_ROUNDS");
     let seconds = variable("HASTMON_SOAK_SECONDS").or(rounds.is_none().then_some(240));
     let end = seconds.map(|seconds| now() + Duration::from_secs(seconds));

@@ -35,6 +35,7 @@ pub(crate) struct Settings {
     pub(crate) resources: &'static [&'static str],
     pub(crate) uses_pgbouncer: bool,
     pub(crate) has_groups: bool,
+    pub(crate) has_alerts: bool,
     /// A further line for the resources db and shop.
     pub(crate) line: String,
     /// The names to choose from, separated by commas; empty for all.
@@ -62,6 +63,7 @@ impl Settings {
             },
             resources,
             uses_pgbouncer: resources.contains(&"db") && variable("HASTMON_SOAK_PGBOUNCER") != Some(0),
+            has_alerts: false,
             has_groups: variable("HASTMON_SOAK_CGROUPS") != Some(0),
             line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),
             commands: variable("HASTMON_SOAK_COMMANDS").unwrap_or_default(),

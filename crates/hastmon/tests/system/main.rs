@@ -11,6 +11,8 @@ mod adoption;
 #[cfg(test)]
 mod agents;
 #[cfg(test)]
+mod alerts;
+#[cfg(test)]
 mod check;
 mod clients;
 #[cfg(test)]
