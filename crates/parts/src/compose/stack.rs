@@ -20,7 +20,7 @@ use crate::program::{last_lines, now, sleep};
 use crate::watch::Watch;
 use crate::{Part, PartState, control_group, files, volume};
 
-/// The time for the engine's answer in a status check. It is half the default `status_timeout`.
+/// The least time for the engine's answer in a status check. It is half the default `status_timeout`.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for its answer elsewhere. An engine needs a while after a boot.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,6 +41,8 @@ pub(super) struct Stack {
     replicated: Vec<String>,
     /// The Compose file is on a file system that only the primary mounts.
     is_on_mount: bool,
+    /// The time limit of the hook. A slow host has a longer one, and its engine gets a share.
+    limit: Duration,
     /// A start waits for health checks until this time, which leaves a quarter of its limit to the later parts.
     health_deadline: Duration,
     /// The images that the check has found, by service. Compose is too slow to be asked twice.
@@ -80,7 +82,8 @@ impl Part for Stack {
     }
 
     fn check_can_start(&self) -> Result<(), String> {
-        let answer = self.engine.containers(after(STATUS_TIMEOUT));
+        // The daemon raises the limit after a check that has used more than half of it.
+        let answer = self.engine.containers(after(QUERY_TIMEOUT.min(self.limit / 4 * 3)));
         let images = if let Some(services) = self.running_services() {
             // The status reports the faults of a running stack.
             answer.and_then(|containers| self.images_in_use(services, &containers)).unwrap_or_default()
@@ -188,7 +191,7 @@ impl Part for Stack {
 
     fn stop(&self, within: Duration) -> Result<(), String> {
         let (graceful, end) = (now() + within / 4 * 3, now() + within);
-        let containers = self.observe(after(STATUS_TIMEOUT.min(within / 4)));
+        let containers = self.observe(after(QUERY_TIMEOUT.min(within / 4)));
         if containers.is_ok_and(|all| all.iter().any(Container::is_alive)) {
             // Compose knows the order and the signals. The steps below end whatever it leaves.
             let _ = self.engine.compose(&["stop"], None, Some(graceful));
@@ -228,7 +231,7 @@ impl Part for Stack {
     }
 
     fn status(&self) -> PartState {
-        let containers = match self.observe(after(STATUS_TIMEOUT)) {
+        let containers = match self.observe(after(STATUS_TIMEOUT.max(self.limit / 2))) {
             Ok(containers) => containers,
             Err(why) if !groups::of(&self.record.ids()).is_empty() => {
                 return PartState::Degraded(format!("containers run, but their state is unknown: {why}"));
@@ -276,6 +279,7 @@ impl Stack {
             record: Record::new(resource, &line.directory),
             replicated: replicated.map(str::to_owned).collect(),
             is_on_mount: siblings.iter().any(mounts_it),
+            limit,
             health_deadline: now() + limit / 4 * 3,
             checked: OnceLock::new(),
         }
