@@ -845,6 +845,25 @@ def figure_throughput():
     require(re.search(IN_SYNC, drbd(standby)), "DRBD has lost its connection during the measurement")
 
 
+@scenario
+def detach():
+    primary, standby = initialize(WITH_DRBD.replace(DISK, "/dev/vdb"), "systemd")
+    writer = wait_for_writes(primary).record[:8]
+    say(primary.do("hastmonctl detach --yes files"))
+    standby.power_off()
+    primary.do("systemctl stop hastmon")
+    require(wait_for_writes(primary).record[:8] == writer, "the writer was restarted")
+    primary.do("sync")
+    primary.power_off()
+    boot(a, b)
+    wait_for_writes(primary)
+    require_no_start(standby)
+    say(primary.do("hastmonctl detach --undo files"))
+    require(settle()[0] is primary, "the resource has moved")
+    require("resource-and-stonith" in primary.do("drbdsetup show all"), "the fencing policy is not back")
+    switch_over()
+
+
 scenario(guide.guide_nfs)
 scenario(guide.guide_mariadb)
 scenario(stack.guide_compose)
