@@ -171,6 +171,11 @@ impl Part for Redis {
         Ok(vec![format!("the server keeps running outside {unit}, which starts it from the next boot on")])
     }
 
+    /// A unit that runs the server is left to the operator, because its stop may lose the data.
+    fn adopt(&self) -> Result<(), String> {
+        self.0.keep_units_off()
+    }
+
     fn start(&self) -> Result<(), String> {
         let main = self.0.server.main()?.filter(|_| !self.0.has(TRIAL));
         main.ok_or("the server is not running, so there is nothing to promote")?;
