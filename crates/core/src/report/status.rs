@@ -460,7 +460,9 @@ fn collect_problems(
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
     let has_cause = problems.iter().any(|problem| problem.is_severe);
-    problems.extend(failing::exits(supervisor, detail).map(|exits| exits.effect(has_cause)));
+    let exits =
+        failing::exits(supervisor, detail).filter(|_| failed_starts.is_empty() || detail.recent_exits.is_some());
+    problems.extend(exits.map(|exits| exits.effect(has_cause)));
     let is_silent = matches!(location, Location::MayRun(_) | Location::Unseen(_) | Location::Unknown)
         || lacks_quorum(supervisor, detail);
     let is_effect = !matches!(location, Location::LeftPaused(_)) && supervisor.settings().auto_takeover;

@@ -75,7 +75,10 @@ impl<'a> Absence<'a> {
             (format!("hastmon does not run on {nodes}"), "start hastmon there")
         } else {
             let verb = if self.nodes.len() == 1 { "is" } else { "are" };
-            (format!("{nodes} {verb} unreachable{time}"), "check the power, the network and hastmon there")
+            (
+                format!("{nodes} {verb} unreachable{time}"),
+                "check the power, the network, the firewall and hastmon there",
+            )
         };
         let text = if self.ends_quorum { text + ", so there is no quorum" } else { text };
         // While the services run, only the host needs attention.

@@ -49,7 +49,7 @@ fn services(resources: &[ResourceView]) -> (String, Vec<&str>) {
     }
     let has_standby = |it: &ResourceView| it.nodes.iter().any(|on| on.role == Some(Role::Secondary.to_string()));
     let (all, alone) = (with(&|_| true), with(&is_alone));
-    let lack = if resources.iter().any(|it| it.last_resort_node.is_some()) {
+    let lack = if resources.iter().filter(|it| is_alone(it)).all(|it| it.last_resort_node.is_some()) {
         "a ready standby"
     } else if resources.iter().any(|it| is_alone(it) && has_standby(it)) {
         "failover"
@@ -74,7 +74,12 @@ pub(super) fn summary(view: &ClusterView) -> String {
         return format!("{} running, {} up", count(view.resources.len(), "resource"), count(view.nodes.len(), "node"));
     }
     let (services, named) = services(&view.resources);
-    let causes: Vec<&Cause> = view.causes.iter().filter(|cause| cause.brief.is_some()).collect();
+    let mut causes: Vec<&Cause> = view.causes.iter().filter(|cause| cause.brief.is_some()).collect();
+    causes.sort_by_key(|cause| {
+        let Problem { level, resources, .. } = &cause.problem;
+        let concerns_named = resources.is_empty() || resources.iter().any(|name| named.contains(&name.as_str()));
+        std::cmp::Reverse((*level, concerns_named))
+    });
     let Some((worst, others)) = causes.split_first() else { return services };
     let describe = |cause: &Cause| {
         let text = cause.brief.clone().unwrap_or_default();
@@ -125,6 +130,8 @@ mod tests {
         let down = || Finding { brief: None, ..finding(Severity::Critical, TroubleKind::Effect, "web", "not running") };
         assert_eq!(headline(&both, &[down(), dead()]), "web is down (db runs): a is unreachable for 8 s");
         assert_eq!(headline(&both, &[down(), full()]), "web is down (db runs): db: full");
+        let own = finding(Severity::Warning, TroubleKind::Other, "web", "hangs");
+        assert_eq!(headline(&both, &[full(), own]), "web is down (db runs): hangs (and 1 more problem)");
     }
 
     #[test]

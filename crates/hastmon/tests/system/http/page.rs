@@ -24,6 +24,7 @@ fn page_on_the_witness_follows_a_failover_and_shows_names_as_text() {
     switch_over(&lab, "<b>", "b");
     browser.wait_text(".incidents", "<b> moved a → b");
     browser.wait_text(".incidents", "switchover");
+    browser.wait_text(".incidents", "Planned");
     browser.wait_text(".resource", "Would take over a in about");
 
     lab.power_off("b");
@@ -33,7 +34,7 @@ fn page_on_the_witness_follows_a_failover_and_shows_names_as_text() {
     wait_for("b is shown as down", || browser.count("#verdict.warning") == 1 && browser.count(".path.critical") == 2);
     browser.wait_text("h1", "<b> runs on a, without a standby: ");
     assert_eq!(browser.count("#problems li"), 1);
-    assert_eq!((browser.count(".number.planned"), browser.count(".number.critical")), (1, 1));
+    assert_eq!(browser.count(".incidents li:first-child .number.planned"), 0);
     browser.check_layout("failover", 1920, "dark");
     browser.check_layout("phone", 360, "light");
 

@@ -44,8 +44,9 @@ Promise.all([import("/periods.js"), import("/timeline.js")]).then(([{ periodsOf 
   const restart = [state(20, "b", "run", "stopping"), started(21, "b")];
   const drawings = [
     [[...lost(20), ...lost(21), ...lost(80)], "marker critical 3, marker critical shared 2×", "lost an address on bdown 0.50 sb: gone"],
-    [[command(19.9, "b"), ...restart], "marker planned 1", "restarted on b"],
-    [[event("probe_failed", 19.9, "b", { text: "check" }), ...restart], "marker critical 1", "failed and recovered on b"],
+    [[command(12, "b"), ...restart], "marker planned 1", "restarted on b"],
+    [[event("probe_failed", 19.9, "b", { text: "check" }), ...restart], "marker critical 1", "restarted on b"],
+    [[state(20, "b", "run", "stopped"), started(21, "b")], "marker critical 1", "failed and recovered on b"],
   ];
   for (const [events, expected, words] of drawings) {
     const past = { since_ms: 0, missing: [], events: [started(9, "b"), ...events].map((it) => ({ ...it, resource: "r" })) };

@@ -1,10 +1,12 @@
 // Reconstructs from the events of all nodes where a resource ran, and why it did not.
 //
-// A period is { kind, node, from, to, reasons, wasStopped }. Its kind is "run", "gap" or "unknown". A node that has failed recorded
+// A period is { kind, node, from, to, reasons, isPlanned }. Its kind is "run", "gap" or "unknown". A node that has failed recorded
 // no end, and its history may be out of reach, so the votes and takeovers of the other nodes fill in for it.
 
 // A reason belongs to a gap that begins at most this much later, or has ended at most this much earlier.
 const REASON_LEAD_MS = 2000;
+// A command may prepare its stop for this long. It counts as the reason only if the stop has no other.
+const COMMAND_LEAD_MS = 60_000;
 // These events name the part that has ended a run.
 const PART_EVENTS = ["part_failed", "address_lost"];
 
@@ -29,8 +31,9 @@ class Periods {
   end(node, at, wasStopped = false) {
     if (this.list.length === 1) Object.assign(this.last, { kind: "run", node });
     if (this.last.node !== node) return;
-    this.last.wasStopped = wasStopped;
+    const command = wasStopped && this.recent.find(({ kind, unix_ms }) => kind === "commanded" && unix_ms >= at - COMMAND_LEAD_MS);
     this.begin("gap", null, at);
+    Object.assign(this.last, { wasStopped, command });
   }
 
   /** Ends the run on a node that fell silent. Nothing that the other nodes did before is a reason for that. */
@@ -68,9 +71,9 @@ function onState(periods, { node, unix_ms, old, new: state }, lastEventAt) {
 }
 
 /** Whether a gap began with an orderly stop, and none of its reasons is a failure. A takeover without a wait follows a release. */
-function isPlanned({ kind, reasons }, before) {
+function isPlanned({ wasStopped, reasons }) {
   const isOrderly = (reason) => reason.is_planned || reason.silent_ms === 0;
-  return kind === "gap" && Boolean(before?.wasStopped) && reasons.length > 0 && reasons.every(isOrderly);
+  return Boolean(wasStopped) && reasons.length > 0 && reasons.every(isOrderly);
 }
 
 /** Makes the last period agree with the present state, which is newer than the history. */
@@ -123,7 +126,10 @@ export function periodsOf(view, past, resource, events) {
     if (node === periods.last.node && kind === "state_changed") lastEventAt = unix_ms;
   }
   reconcile(periods, view, resource);
-  for (const [at, period] of periods.list.entries()) period.isPlanned = isPlanned(period, periods.list[at - 1]);
+  for (const period of periods.list) {
+    if (period.command && !period.reasons.length) period.reasons.push(period.command);
+    period.isPlanned = isPlanned(period);
+  }
   return periods.list;
 }
 

@@ -29,6 +29,7 @@ function healthOf(resource) {
 
 function place(view, { runs_on, running_seconds, running_longer, health }) {
   if (!runs_on) return html("strong", "", health === "unknown" ? "Unknown" : "No node");
+  if (health === "down") return [nodeTag(view, runs_on), " but keeps exiting"];
   // The seconds would jump, because each report takes a different time to arrive.
   const since = clock(view.unix_ms - running_seconds * 1000, view.unix_ms).slice(0, -":00".length);
   const age = [` for ${running_longer ? "over " : ""}${duration(running_seconds)}`, note(`since ${running_longer ? "before " : ""}${since}`)];

@@ -108,12 +108,12 @@ function reasonOf({ reasons }) {
 }
 
 /** Says what has happened, to follow the names of the resources. */
-function outcome(view, { before, after, reasons, isPlanned }) {
+function outcome(view, { before, after, reasons, wasStopped }) {
   const tag = (node) => nodeTag(view, node);
   if (!before) return after ? [" started on ", tag(after)] : " did not run";
   if (after && after !== before) return [" moved ", tag(before), " → ", tag(after)];
   if (reasons.some(({ kind }) => kind === "address_lost")) return [" lost an address on ", tag(before)];
-  if (isPlanned) return [after ? " restarted on " : " stopped on ", tag(before)];
+  if (wasStopped) return [after ? " restarted on " : " stopped on ", tag(before)];
   return [after ? " failed and recovered on " : " failed on ", tag(before)];
 }
 
