@@ -100,7 +100,10 @@ impl Shell {
             hastmon_host::route::reach::OP => super::clients::try_routes(daemon, call),
             hastmon_host::left_behind::OP => super::left_behind::on_call(daemon, Rc::clone(&self.starter), call),
             call::REPORT => {
-                _ = call.reply.send(NodeReport::of(clock::now(), daemon, self.apply.revision.lineage(), self.events.alerts.notes()).encode())
+                _ = call.reply.send(
+                    NodeReport::of(clock::now(), daemon, self.apply.revision.lineage(), self.events.alerts.notes())
+                        .encode(),
+                )
             }
             call::ALERT_TEST => {
                 let results = self.events.alerts.test(daemon);

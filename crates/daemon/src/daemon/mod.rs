@@ -401,7 +401,9 @@ impl Shell {
                 None
             }
             LoopEvent::ListServed(task) => task.send(clients::Served::of(daemon)).ok().and(None),
-            LoopEvent::AlertRound(task) => task.send(self.events.alerts.round(daemon, self.apply.revision.lineage())).ok().and(None),
+            LoopEvent::AlertRound(task) => {
+                task.send(self.events.alerts.round(daemon, self.apply.revision.lineage())).ok().and(None)
+            }
             LoopEvent::ListPrimaries(task) => task.send(primary_socket::answer(daemon)).ok().and(None),
             LoopEvent::Recheck(resource) => {
                 self.workers.recheck(&resource);

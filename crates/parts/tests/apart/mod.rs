@@ -22,7 +22,10 @@ pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
         return false;
     }
     let mut again = unshare();
-    again.arg(std::env::current_exe().unwrap()).args(["--exact", test, "--include-ignored", "--nocapture"]).env(INSIDE, "1");
+    again
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
+        .env(INSIDE, "1");
     let output = again.output().unwrap();
     let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
     for line in text.lines().filter(|line| line.contains("NOT TESTED")) {
