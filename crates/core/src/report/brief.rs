@@ -17,7 +17,9 @@ use crate::types::State;
 /// A longer configuration line or reason is left to the full text, so that a headline can be read at a glance.
 const MAX_QUOTE_LEN: usize = 60;
 
-fn name_of(part: &Part) -> Message {
+/// Names a part, or else the whole service.
+pub(super) fn name_of(part: Option<&Part>) -> Message {
+    let Some(part) = part else { return "the service".into() };
     let (line, keyword) = (part.to_string(), public_name(part));
     if line.len() <= MAX_QUOTE_LEN {
         return Message::new(line, keyword);
@@ -28,12 +30,17 @@ fn name_of(part: &Part) -> Message {
     }
 }
 
-/// The first part that `text` quotes, or else the whole service. A part begins each line of output with its name.
+/// The first part that `text` quotes. A part begins each line of output with its name.
 /// An optional part comes last, because it is never the reason why a resource is down.
-pub(super) fn part(program: &Program, text: &str) -> Message {
-    let Program::Parts(parts) = program else { return "the service".into() };
+pub(super) fn quoted_part<'a>(program: &'a Program, text: &str) -> Option<&'a Part> {
+    let Program::Parts(parts) = program else { return None };
     let quoted = parts.iter().filter(|part| parts.len() == 1 || text.contains(&format!("{part}: ")));
-    quoted.min_by_key(|part| part.is_optional()).map_or_else(|| "the service".into(), name_of)
+    quoted.min_by_key(|part| part.is_optional())
+}
+
+/// Names the part that `text` quotes.
+pub(super) fn part(program: &Program, text: &str) -> Message {
+    name_of(quoted_part(program, text))
 }
 
 /// A primary that does not run the resource.

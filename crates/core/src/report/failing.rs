@@ -11,7 +11,7 @@ use crate::readiness::NoTakeover;
 use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
 use crate::time::Instant;
-use crate::types::{Role, State};
+use crate::types::Role;
 use crate::wire::detail::{StatusDetail, StatusProblem};
 
 /// If the resource is not running anywhere, returns the nodes on which `start` failed, each with its error.
@@ -31,9 +31,14 @@ pub(super) fn starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetai
 }
 
 /// Names the part that `error` quotes, with all nodes on which it does not start.
-pub(super) fn start_brief(supervisor: &Supervisor, error: &str, starts: &[(String, Message)]) -> Message {
-    let part = brief::part(supervisor.program(), error);
-    let same = starts.iter().filter(|(_, why)| brief::part(supervisor.program(), why) == part);
+pub(super) fn start_brief(now: Instant, supervisor: &Supervisor, error: &str, starts: &[(String, Message)]) -> Message {
+    let program = supervisor.program();
+    // A start that has timed out quotes no part. It was waiting for the first one that does not run.
+    let status = supervisor.failures(now).find(|failure| failure.hook == Hook::Status);
+    let awaited = status.and_then(|status| status.failed_part(program));
+    let part_in = |text: &str| brief::name_of(brief::quoted_part(program, text).or(awaited));
+    let part = part_in(error);
+    let same = starts.iter().filter(|(_, why)| part_in(why.as_str()) == part);
     let mut nodes: Vec<&str> = same.map(|(node, _)| node.as_str()).collect();
     nodes.sort_unstable();
     nodes.dedup();
@@ -67,11 +72,14 @@ pub(super) fn exits(supervisor: &Supervisor, detail: &StatusDetail) -> Option<St
     Some(StatusProblem::new(is_severe, text).briefly(part() + public!(" {what} on {me}")))
 }
 
-/// Names the check that keeps this primary in the state `starting`.
-pub(super) fn awaited_check(supervisor: &Supervisor) -> Option<Message> {
+/// Names the check that keeps this primary from running the resource. A restart clears the results of the checks.
+pub(super) fn awaited_check(now: Instant, supervisor: &Supervisor) -> Option<Message> {
+    let me = supervisor.inbound().me();
     let mut checks = supervisor.probes().map(|(report, _)| report).filter(|report| report.kind == ProbeKind::Check);
-    let check = checks.find(|check| check.state != ProbeState::Passing && check.last_attempt_failed)?;
-    (supervisor.state() == Some(State::Starting)).then(|| brief::probe(supervisor.inbound().me(), check))
+    match checks.find(|check| check.state != ProbeState::Passing && check.last_attempt_failed) {
+        Some(check) => Some(brief::probe(me, check)),
+        None => supervisor.has_check_failed(now).then(|| public!("a check has failed on {me}")),
+    }
 }
 
 /// Whether the service is down after a failure, so that a start in progress is only another attempt.

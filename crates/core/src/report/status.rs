@@ -452,7 +452,7 @@ fn collect_problems(
     let failed_starts = failed_starts(now, supervisor, detail);
     // A service that starts nowhere is one problem, although its error differs between the hosts.
     for (index, failed) in failed_starts.iter().enumerate() {
-        let brief = failing::start_brief(supervisor, failed, &failing::starts(now, supervisor, detail));
+        let brief = failing::start_brief(now, supervisor, failed, &failing::starts(now, supervisor, detail));
         problems.push(StatusProblem::new(true, failed.clone()).briefly(brief).effect(index > 0));
     }
     problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
@@ -514,7 +514,7 @@ fn location_problems(
     let start_failed = supervisor.failures(now).any(|failure| failure.hook == Hook::Start);
     if detail.runs_on.is_none() && is_primary && !start_failed {
         let state = supervisor.state().unwrap_or(State::Unknown);
-        let brief = failing::awaited_check(supervisor).unwrap_or_else(|| brief::state(&detail.node, state));
+        let brief = failing::awaited_check(now, supervisor).unwrap_or_else(|| brief::state(&detail.node, state));
         problems.push(StatusProblem::new(true, public!("primary, state {state}")).briefly(brief));
     }
     let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));

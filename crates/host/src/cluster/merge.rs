@@ -276,7 +276,16 @@ impl<'a> Reports<'a> {
             let role = self.on(&detail.node).and_then(|on| on.role);
             std::cmp::Reverse((detail.reachable, role == Some(Role::Primary), role == Some(Role::Secondary)))
         };
-        self.running().find_map(|node| self.by(node)).or_else(|| self.details().min_by_key(rank))
+        let primary = self.running().find_map(|node| self.by(node)).or_else(|| self.retrying_primary());
+        primary.or_else(|| self.details().min_by_key(rank))
+    }
+
+    /// The report of a primary whose service has failed, if all nodes have answered. The others do not hear that
+    /// primary while it restarts the service.
+    fn retrying_primary(&self) -> Option<&'a StatusDetail> {
+        let is_complete = self.node_names().iter().all(|node| self.by(node).is_some());
+        let is_primary = |node: &str| self.on(node).is_some_and(|on| on.role == Some(Role::Primary));
+        self.details().find(|detail| is_complete && detail.is_retrying && is_primary(&detail.node))
     }
 
     fn health(&self) -> Health {
@@ -290,6 +299,7 @@ impl<'a> Reports<'a> {
             1 if best.recent_exits.is_some() => Health::Down,
             1.. => Health::Failing,
             0 if is_retrying && (is_in(State::Starting) || is_in(State::Stopping)) => Health::Down,
+            0 if is_retrying && self.retrying_primary().is_some() && !is_in(State::Failed) => Health::Down,
             0 if is_in(State::Starting) => Health::Starting,
             0 if is_in(State::Stopping) => Health::Stopping,
             0 if is_in(State::Failed) || best.is_location_uncertain => Health::Unknown,
