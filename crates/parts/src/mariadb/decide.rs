@@ -24,6 +24,10 @@ pub(super) const SILENCE: Duration = Duration::from_secs(1);
 const NEXT_HOST_AFTER: Duration = Duration::from_secs(6);
 /// A standby that has not answered for this long is restarted.
 pub(super) const RESTART_AFTER: Duration = Duration::from_secs(60);
+/// A stop waits this long for a server that starts, and then kills it. SIGTERM during its start can hang it for ever.
+const START_GRACE: Duration = Duration::from_secs(30);
+/// A shutdown that takes this long is ended with SIGKILL, as in MariaDB's own unit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// All that is known about the copy.
 #[derive(Clone, Copy)]
@@ -47,9 +51,10 @@ pub(super) enum Server<'a> {
     },
     /// A server runs that hastmon has not launched.
     Foreign,
-    Ending,
-    /// The server has not answered since its launch.
-    Starting,
+    /// The server was told to exit this long ago.
+    Ending(Duration),
+    /// The server has not answered since its launch, this long ago.
+    Starting(Duration),
     /// The server refuses hastmon's session, or has not answered for `hung_for`.
     Silent {
         error: &'a str,
@@ -187,8 +192,10 @@ pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
             let expects_successor = helper_age < HEARING_TIME || (evidence.has_spare && lasted < SUCCESSOR_WAIT);
             launch(facts, has_crashed, expects_successor, target, evidence)
         }
-        (Server::Ending, _) => facts.report(CopyState::Preparing, "waiting for the server to exit"),
-        (Server::Starting, _) => facts.report(CopyState::Preparing, "starting the server"),
+        (Server::Ending(lasted), _) => facts
+            .report(CopyState::Preparing, "waiting for the server to exit")
+            .taking((lasted >= EXIT_TIMEOUT).then_some(Step::Kill)),
+        (Server::Starting(_), _) => facts.report(CopyState::Preparing, "starting the server"),
         (Server::Silent { error, hung_for }, _) => {
             facts.report(CopyState::Failed, error).taking((hung_for >= RESTART_AFTER).then_some(Step::Kill))
         }
@@ -196,7 +203,9 @@ pub(super) fn decide(goal: &Goal, facts: &Facts<'_>, evidence: &Evidence) -> Dec
     };
     match (goal, facts.server) {
         (Goal::Stop, Server::Silent { hung_for, .. }) if !hung_for.is_zero() => decision.taking(Step::Kill),
-        (Goal::Stop, Server::Starting | Server::Silent { .. } | Server::Answering(_)) => {
+        (Goal::Stop, Server::Starting(lasted)) => decision.taking((lasted >= START_GRACE).then_some(Step::Kill)),
+        (Goal::Stop, Server::Ending(_)) => decision,
+        (Goal::Stop, Server::Silent { .. } | Server::Answering(_)) => {
             facts.report(CopyState::Preparing, "stopping the server").taking(Step::Terminate)
         }
         (Goal::Stop, Server::Foreign) => facts.report(CopyState::Down, "the server runs outside hastmon"),

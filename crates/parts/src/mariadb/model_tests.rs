@@ -100,6 +100,17 @@ fn no_step_discards_an_acknowledged_commit_or_attaches_a_diverged_copy() {
 }
 
 #[test]
+fn stop_sends_no_sigterm_to_a_starting_server_and_ends_one_that_hangs() {
+    for state in [Server::Starting, Server::Ending] {
+        let steps = [Duration::ZERO, Duration::MAX].map(|lasted| {
+            let facts = Facts { resource: "db", node: "a", record: None, server: state(lasted), has_room: true };
+            decide(&Goal::Stop, &facts, &Evidence::default()).step
+        });
+        assert_eq!(steps, [None, Some(Step::Kill)]);
+    }
+}
+
+#[test]
 fn own_write_is_damage_only_once_the_copy_replicates() {
     let seen = Observation { applied: history(&[FIRST, STANDBY]), ..Observation::default() };
     let restarted = Record { server: STANDBY, standbys: vec![STANDBY], has_served_last: true, ..Record::default() };

@@ -40,6 +40,8 @@ const ANSWER_WAIT: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_millis(450);
 /// A standby lags if it has not applied what it had received this long ago.
 const MAX_LAG: Duration = Duration::from_secs(2);
+/// A standby that receives nothing, or does not apply it, is reported after this time.
+const STALL_TIME: Duration = Duration::from_secs(30);
 
 /// The result of one query of the server.
 struct Reading {
@@ -60,14 +62,34 @@ struct Running {
     error: Option<(Duration, Error)>,
     /// Since when a query has been unanswered.
     asked_at: Option<Duration>,
+    ending_since: Option<Duration>,
     last: Option<Report>,
     primary: Option<Primary>,
     tables: TableWatch,
     uplink: Option<Uplink>,
     order: Option<Order>,
     traffic: Unchanged<[u64; 2]>,
+    /// While the primary's helper is heard: the last received transaction, and the count of heartbeats.
+    arrivals: Unchanged<Option<[u64; 2]>>,
     /// Transactions that are not applied yet, and when they were received.
     unapplied: Option<(History, Duration)>,
+}
+
+impl Running {
+    fn describe_lag(&self) -> Option<String> {
+        let (_, received_at) = self.unapplied.as_ref()?;
+        (now() >= *received_at + STALL_TIME).then(|| format!(
+            "it has not applied changes from over {STALL_TIME:?} ago, which delays a failover; SHOW PROCESSLIST there shows a long change, or a reader that blocks it"
+        ))
+    }
+
+    /// The messages of the helpers are small, so they pass where data does not.
+    fn describe_silence(&mut self, seen: &Observation) -> Option<String> {
+        let arrived =
+            self.order.as_ref().map(|_| [seen.history().end(), seen.status.number("Slave_received_heartbeats")]);
+        (self.arrivals.age(arrived) >= STALL_TIME && arrived.is_some())
+            .then(|| "no transaction arrives; unless a very large one is under way, check the network's MTU".to_owned())
+    }
 }
 
 /// This node's copy of a MariaDB database.
@@ -108,6 +130,9 @@ impl Replica for MariadbReplica {
         if let Some(primary) = &self.running.primary {
             report.audit.findings.extend(primary.finding());
             self.running.tables.complete(&self.instance, &mut report);
+        }
+        if report.state == CopyState::Streaming {
+            report.audit.replay = self.running.describe_lag();
         }
         let report = self.disk.complete(report);
         self.role.update(&report);
@@ -178,7 +203,8 @@ impl MariadbReplica {
             None if process.is_none() => self.act(goal, record, self.examine_directory(record)?),
             None if is_ending => {
                 (self.running.query, self.running.primary) = (None, None);
-                self.act(goal, record, Server::Ending)
+                let since = *self.running.ending_since.get_or_insert_with(now);
+                self.act(goal, record, Server::Ending(now() - since))
             }
             None => self.step_silent(goal, record),
         };
@@ -215,7 +241,7 @@ impl MariadbReplica {
         let is_refused = error.as_ref().is_some_and(Error::is_answer);
         let error = error.map_or_else(|| "the server does not answer".to_owned(), String::from);
         if !self.instance.has(Mark::Prepared) && !is_refused {
-            return self.act(goal, record, Server::Starting);
+            return self.act(goal, record, Server::Starting(now() - self.changed_at));
         }
         let lasted = self.running.asked_at.map_or(Duration::ZERO, |at| now() - at);
         // A new helper must not take a primary for failed because its first answer is late.
@@ -312,7 +338,8 @@ impl MariadbReplica {
             });
         }
         self.running.order = order;
-        report
+        let silence = self.running.describe_silence(seen).filter(|_| report.state == CopyState::Streaming);
+        Report { detail: report.detail.or(silence), ..report }
     }
 
     fn act(&mut self, goal: &Goal, record: Option<&Record>, server: Server<'_>) -> Report {
