@@ -40,6 +40,9 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
     accounts::admit(session, &BTreeSet::new(), "")?;
     match record.stage.clone() {
         Stage::Outside => {
+            // The tools that restore files do not sync them.
+            #[cfg(target_os = "linux")]
+            instance.line.act(|data| Ok(rustix::fs::syncfs(std::fs::File::open(data)?)?))?;
             drop_orphaned_notes(instance, session)?;
             if !is_overlaid && let Err(why) = apply_relay_log(instance, session) {
                 eprintln!("the relay log does not fit the data from outside hastmon: {why}");
