@@ -12,7 +12,7 @@
 
 use crate::Part;
 pub use keep_off::keep_off;
-pub(crate) use keep_off::{allow, units_with_argument};
+pub(crate) use keep_off::{allow, keep_off_within, units_with_argument};
 
 mod command;
 #[cfg(target_os = "linux")]

@@ -36,6 +36,9 @@ use crate::ipc::watched;
 /// The roles are read again before a check if they are older than this. The list is long with a thousand resources.
 const LIST_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The time for checking and adopting new units, each of which makes systemd reload twice. `apply` waits for 30 s.
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(27);
+
 /// The interval for reserving space for program output. One process does it for all programs, and the space must last
 /// until its next run.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -233,8 +236,7 @@ impl Adoption {
     const fn mode(&self) -> &'static str {
         match self {
             Self::Refused => check::NEW,
-            Self::Planned(_) => check::ADOPTABLE,
-            Self::Now(..) => check::ADOPT,
+            Self::Planned(_) | Self::Now(..) => check::ADOPTABLE,
         }
     }
 
@@ -242,7 +244,7 @@ impl Adoption {
     async fn note(&self, settings: &Resource, new: &CheckTarget, mut running: Vec<Part>, current: &[CheckTarget]) {
         let (Self::Planned(found) | Self::Now(found, _)) = self else { return };
         running.retain(|part| current.iter().flat_map(|old| parts_of(&old.exec)).all(|old| old.plain() != part));
-        if running.is_empty() {
+        if running.is_empty() || found.borrow().iter().any(|parts| parts.resource == new.resource) {
             return;
         }
         found.borrow_mut().push(RunningParts {
@@ -263,7 +265,7 @@ fn parts_of(program: &Program) -> &[Part] {
 }
 
 /// The faults in the new parts of a configuration that is not yet in effect. With such a fault, the daemon would stop
-/// the resource and be unable to start it. All checks together take at most [`CHECK_TIMEOUT`].
+/// the resource and be unable to start it. All checks together take at most [`CHECK_TIMEOUT`]. An adoption follows them.
 pub(super) async fn faults_of_new(
     starter: &Starter,
     config: &Config,
@@ -271,21 +273,46 @@ pub(super) async fn faults_of_new(
     adoption: &Adoption,
 ) -> Vec<String> {
     let is_new = |new: &CheckTarget| current.iter().all(|old| (&old.resource, &old.exec) != (&new.resource, &new.exec));
-    let mut faults = Vec::new();
-    let check_all = async {
-        for settings in &config.resources {
-            let target = check_target(settings, &config.node, settings.role_on_start);
-            let Some(new) = target.filter(is_new) else { continue };
-            if let Ok(checked) = check_parts(starter, &new, Some(adoption.mode()), CHECK_TIMEOUT).await {
-                faults.extend(checked.images.err().map(|why| format!("{}: {why}", new.resource)));
-                adoption.note(settings, &new, checked.running, current).await;
-            }
-        }
-    };
-    if tokio::time::timeout(CHECK_TIMEOUT, check_all).await.is_err() {
+    let (began, mut faults, mut targets) = (clock::now(), Vec::new(), Vec::new());
+    for settings in &config.resources {
+        let target = check_target(settings, &config.node, settings.role_on_start);
+        targets.extend(target.filter(is_new).map(|new| (settings, new)));
+    }
+    // The running parts are recorded before any is changed, so that an undo gives all of them back.
+    let checks = check_all(starter, &targets, current, (adoption, adoption.mode()), &mut faults);
+    if tokio::time::timeout(CHECK_TIMEOUT, checks).await.is_err() {
         log::warn!("checking whether the new parts can work here takes too long: some were not checked");
     }
+    let (Adoption::Now(found, _), true) = (adoption, faults.is_empty()) else { return faults };
+    let is_service = |part: &Part| matches!(part.plain(), Part::Unit(_) | Part::Compose(_));
+    targets.retain(|(_, new)| parts_of(&new.exec).iter().any(is_service));
+    let adoptions = check_all(starter, &targets, current, (adoption, check::ADOPT), &mut faults);
+    if tokio::time::timeout(ADOPTION_TIMEOUT.saturating_sub(clock::now().since(began)), adoptions).await.is_err() {
+        let why = "taking the new units over takes too long, so some may still be enabled";
+        if found.borrow().is_empty() {
+            log::warn!("{why}: see hastmonctl check");
+        } else {
+            faults.push(format!("{why}: add fewer at once"));
+        }
+    }
     faults
+}
+
+/// Checks the `new` targets in one mode, and adds their faults. The caller limits the time.
+async fn check_all(
+    starter: &Starter,
+    new: &[(&Resource, CheckTarget)],
+    current: &[CheckTarget],
+    (adoption, mode): (&Adoption, &str),
+    faults: &mut Vec<String>,
+) {
+    let limit = if mode == check::ADOPT { ADOPTION_TIMEOUT } else { CHECK_TIMEOUT };
+    for (settings, target) in new {
+        if let Ok(checked) = check_parts(starter, target, Some(mode), limit).await {
+            faults.extend(checked.images.err().map(|why| format!("{}: {why}", target.resource)));
+            adoption.note(settings, target, checked.running, current).await;
+        }
+    }
 }
 
 /// The result of one check.

@@ -173,7 +173,11 @@ impl Part for Redis {
 
     /// A unit that runs the server is left to the operator, because its stop may lose the data.
     fn adopt(&self) -> Result<(), String> {
-        self.0.keep_units_off()
+        self.0
+            .line
+            .stopped_units()?
+            .iter()
+            .try_for_each(|unit| crate::unit::keep_off_within(unit, &self.0.resource, None))
     }
 
     fn start(&self) -> Result<(), String> {

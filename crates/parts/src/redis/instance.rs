@@ -71,7 +71,7 @@ pub(super) struct Observation {
 pub(super) struct Instance {
     pub(super) line: RedisLine,
     pub(super) server: Server,
-    resource: String,
+    pub(super) resource: String,
     directory: PathBuf,
 }
 
@@ -213,15 +213,10 @@ impl Instance {
         Ok((Client::new(stream.map_err(io::Error::other)??, deadline)?, [user, password]))
     }
 
-    /// Keeps the distribution's units from starting a writable server. Fails if one of them runs.
-    pub(super) fn keep_units_off(&self) -> Result<(), String> {
-        self.line.stopped_units()?.iter().try_for_each(|unit| unit::keep_off(unit, &self.resource))
-    }
-
     /// Launches the server as a replica of nothing. Its configuration has passwords, so it is passed as its input.
     pub(super) fn launch(&self, setup: &ReplicaSetup, is_trial: bool) -> Result<Child, String> {
         let ((settings, account), program) = (self.line.load()?, self.line.program()?);
-        self.keep_units_off()?;
+        self.line.stopped_units()?.iter().try_for_each(|unit| unit::keep_off(unit, &setup.resource))?;
         self.server.kill(CLEANUP_TIMEOUT)?;
         for file in ["pidfile", "unixsocket"].into_iter().filter_map(|name| settings.path(name)) {
             create_runtime_directory(&file, &settings, &account)

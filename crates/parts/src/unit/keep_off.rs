@@ -12,8 +12,8 @@ const DROP_IN: &str = "zz-hastmon-replica.conf";
 /// The time limit of a call of systemctl. A reload takes about a second on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-fn systemctl(args: &[&str]) -> Result<String, String> {
-    let output = run(&search_path(), "systemctl", args, Some(now() + TIMEOUT))?;
+fn systemctl(args: &[&str], within: Option<Duration>) -> Result<String, String> {
+    let output = run(&search_path(), "systemctl", args, within.map(|time| now() + time))?;
     if output.status.success() { Ok(output.text) } else { Err(format!("systemctl: {}", output.first_line())) }
 }
 
@@ -22,6 +22,11 @@ fn systemctl(args: &[&str]) -> Result<String, String> {
 /// # Errors
 /// If the drop-in cannot be written or loaded.
 pub fn keep_off(unit: &str, resource: &str) -> Result<(), String> {
+    keep_off_within(unit, resource, Some(TIMEOUT))
+}
+
+/// Like [`keep_off`], with the caller's time limit for the reload of systemd.
+pub(crate) fn keep_off_within(unit: &str, resource: &str, within: Option<Duration>) -> Result<(), String> {
     let directory = Path::new("/etc/systemd/system").join(format!("{unit}.d"));
     let path = directory.join(DROP_IN);
     let text = format!(
@@ -36,7 +41,7 @@ pub fn keep_off(unit: &str, resource: &str) -> Result<(), String> {
     fs::create_dir_all(&directory)
         .and_then(|()| replace_file(&path, text, Replace { mode: 0o644, concurrent: true, ..Replace::DURABLE }))
         .map_err(|error| format!("cannot keep {unit} from starting: {}: {error}", path.display()))?;
-    systemctl(&["daemon-reload"]).map(drop)
+    systemctl(&["daemon-reload"], within).map(drop)
 }
 
 /// Undoes [`keep_off`], and makes the unit start at boot.
@@ -59,7 +64,7 @@ pub(crate) fn units_with_argument(candidates: &[String], argument: &str) -> Resu
         property("ExecStart=")?.split(' ').find(|word| is_same_file(word, argument))?;
         Some((property("Id=")?.to_owned(), property("MainPID=")? != "0"))
     };
-    Ok(systemctl(&args)?.split("\n\n").filter_map(matching).collect())
+    Ok(systemctl(&args, Some(TIMEOUT))?.split("\n\n").filter_map(matching).collect())
 }
 
 fn is_same_file(word: &str, path: &str) -> bool {
