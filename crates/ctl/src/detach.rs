@@ -240,8 +240,9 @@ impl<'a> Subject<'a> {
             Ok(detail) if detail.runs_on.is_some() => Verdict::Passed,
             _ => Verdict::Pending(limit, "it has no primary yet".into()),
         };
+        let caution = "The other nodes stay drained. Leave them so until it runs here, because their data may be old.";
         verdict::wait(name, limit, look)
-            .map_err(|why| Refused(format!("{name}: {why}. Next: hastmonctl explain {name}")))?;
+            .map_err(|why| Refused(format!("{name}: {why}. Next: hastmonctl explain {name}\n{caution}")))?;
         self.mark.clear().map_err(Refused)?;
         self.undrain(&drained)
     }
