@@ -1,10 +1,11 @@
-"""Runs the steps of docs/compose.md that put a database container on DRBD, with a real Docker. The witness is the client."""
+"""Runs the steps of docs/compose.md that put a database container on DRBD, with a real Docker. This host is the client."""
 
 import re
+import subprocess
 
 from checks import wait_for_status, wait_until_in_sync
 from guide import type_in
-from rig import HERE, WORK, a, b, fresh, host, require, say, start_hastmon, w, wait_for
+from rig import HERE, WORK, a, b, fresh, host, require, say, start_hastmon, wait_for
 
 # Each call of Docker takes an emulated processor a second or more.
 CONFIGURATION = """secret "only for the guests of this test"
@@ -13,7 +14,9 @@ node a 192.0.2.1
 node b 192.0.2.2
 witness w 192.0.2.3
 resource shop {
-    lease 30
+    heartbeat_interval 5
+    timeout 20
+    lease 40
     start_timeout 180
     status_timeout 60
     drbd /dev/mapper/data
@@ -22,7 +25,7 @@ resource shop {
 STACK = """services:
   db:
     image: db
-    command: /postgres -D /var/lib/postgresql/data
+    command: postgres -D /var/lib/postgresql/data
     user: postgres
     restart: always
     network_mode: host
@@ -39,8 +42,9 @@ def start_docker(node):
 
 
 def sql(statement, address="192.0.2.10"):
-    wait_for("the database answers", lambda: w.run(f"pg_isready -h {address} -U shop")[0] == 0)
-    return w.do(f'psql -XqAt -h {address} -U shop postgres -c "{statement}"').split()
+    server = ["-h", address, "-U", "shop", "-d", "postgres"]
+    wait_for("the database answers", lambda: subprocess.call(["pg_isready", "-q", *server]) == 0)
+    return subprocess.check_output(["psql", "-XqAt", *server, "-c", statement], text=True).split()
 
 
 def run_on_one_host():
@@ -48,9 +52,11 @@ def run_on_one_host():
     fresh(extra=WORK / "containers")
     for node in a, b:
         start_docker(node)
+        # hastmon then runs docker-compose directly, which takes a third of the time.
+        node.write("/root/.docker/config.json", '{"cliPluginsExtraDirs": ["/usr/local/bin"]}')
         node.do("mkdir /srv/data && tar -C /usr/local/db/image -c . | docker import - db && sync")
     a.write("/srv/shop/compose.yaml", STACK)
-    a.do("cd /srv/shop && docker compose create && tar -C /var/lib/docker/volumes/shop_db/_data -xf /usr/local/db/data.tar && docker compose start")
+    a.do("cd /srv/shop && docker-compose create && tar -C /var/lib/docker/volumes/shop_db/_data -xf /usr/local/db/data.tar && docker-compose start")
     sql("CREATE TABLE orders AS SELECT 'tea' AS item", "192.0.2.1")
 
 
