@@ -43,8 +43,8 @@ pub(super) struct Stack {
     is_on_mount: bool,
     /// The time limit of the hook. A slow host has a longer one, and its engine gets a share.
     limit: Duration,
-    /// A start waits for health checks until this time, which leaves a quarter of its limit to the later parts.
-    health_deadline: Duration,
+    /// Waits that can be given up end at this time, which leaves a quarter of the limit to the other parts.
+    deadline: Duration,
     /// The images that the check has found, by service. Compose is too slow to be asked twice.
     checked: OnceLock<Vec<(String, Image)>>,
 }
@@ -280,7 +280,7 @@ impl Stack {
             replicated: replicated.map(str::to_owned).collect(),
             is_on_mount: siblings.iter().any(mounts_it),
             limit,
-            health_deadline: now() + limit / 4 * 3,
+            deadline: now() + limit / 4 * 3,
             checked: OnceLock::new(),
         }
     }
@@ -290,12 +290,16 @@ impl Stack {
     }
 
     fn model(&self, containers: &[Container]) -> Result<Model, String> {
+        self.model_until(containers, now() + QUERY_TIMEOUT)
+    }
+
+    fn model_until(&self, containers: &[Container], until: Duration) -> Result<Model, String> {
         let directory = self.engine.directory();
         if !self.engine.has_file() {
             return Err(format!("there is no Compose file in {}", directory.display()));
         }
         let name = containers.first().map(|container| container.project.as_str());
-        let printed = self.engine.compose(&["config"], None, after(QUERY_TIMEOUT))?;
+        let printed = self.engine.compose(&["config"], None, Some(until))?;
         Model::parse(&printed.output, &Project { directory, engine: self.engine.name(), name })
     }
 
@@ -308,7 +312,8 @@ impl Stack {
         if let Some(services) = self.record.read(Fact::Services).filter(is_current) {
             return Ok(services);
         }
-        let services = self.model(containers)?.services;
+        // A status check that exceeds its limit would move a stack that runs well.
+        let services = self.model_until(containers, self.deadline)?.services;
         self.record.write(Fact::Services, &services).map(|()| services)
     }
 
@@ -430,13 +435,13 @@ impl Stack {
                 {
                     continue;
                 }
-                let until = self.health_deadline.min(now() + QUERY_TIMEOUT);
+                let until = self.deadline.min(now() + QUERY_TIMEOUT);
                 match self.engine.run(&["exec", &container.id], &container.health_check, Some(until)) {
                     Ok(_) => passed.push(container.id.clone()),
                     Err(_) => is_ready = false,
                 }
             }
-            if is_ready || now() >= self.health_deadline {
+            if is_ready || now() >= self.deadline {
                 return Ok(containers);
             }
             sleep(HEALTH_INTERVAL);

@@ -69,14 +69,14 @@ mod tests {
 
     fn load(net: &mut Net, at: usize, image: &str) {
         net.give(at, Input::ImagesChecked { resource: RESOURCE.into(), images: [image.into()].into() });
-        net.wait(s(30));
+        net.wait(s(10));
     }
 
     #[test]
     fn another_version_starts_only_by_command() {
         for is_repaired in [false, true] {
             let mut net = Net::of([FILE; 3]);
-            net.wait(s(30));
+            net.wait(s(10));
             load(&mut net, A, "web=1");
             load(&mut net, B, "web=2");
             for (to, primary) in [(None, A), (Some("b".into()), B)] {
@@ -85,7 +85,7 @@ mod tests {
                 assert!(net.runs(primary, RESOURCE));
             }
             net.kill(B);
-            net.wait(s(300));
+            net.wait(s(30));
             assert!(!net.runs(A, RESOURCE));
             if is_repaired {
                 load(&mut net, A, "web=2");
