@@ -323,11 +323,14 @@ impl Alerter {
 
     fn next_record(&self, now: Instant, unix_ms: u64) -> Record {
         let mut record = Record { unix_ms, facts: BTreeSet::new(), early: BTreeSet::new(), ..self.record.clone() };
-        for (fact, sighting) in &self.present {
+        // Of many resources that move together, some are always between two steps and show no successor.
+        let is_moving = self.present.values().any(|sighting| sighting.is_passing);
+        for fact in self.present.keys() {
+            let is_passing = is_moving && matches!(fact, Fact::Outage(_));
             let is_lasting = self.record.facts.contains(fact) || self.has_lasted(fact, Duration::ZERO);
-            if is_lasting || (fact.is_urgent() && !sighting.is_passing) {
+            if is_lasting || (fact.is_urgent() && !is_passing) {
                 record.facts.insert(fact.clone());
-            } else if !sighting.is_passing {
+            } else if !is_passing {
                 record.early.insert(fact.clone());
             }
         }

@@ -56,7 +56,8 @@ impl Cluster {
 #[test]
 fn loss_and_return_of_the_sender_cause_two_alerts_despite_a_slow_failover_and_rebuild() {
     let mut cluster = Cluster::default();
-    assert_eq!(cluster.run(9, &[1, 2], &[absent("a"), failover(), warning(1)]), [1]);
+    let between_steps = (Fact::Outage("web".into()), warning(1).1);
+    assert_eq!(cluster.run(9, &[1, 2], &[absent("a"), failover(), between_steps, warning(1)]), [1]);
     assert!(cluster.run(40, &[1, 2], &[absent("a"), failover()]).is_empty());
     assert!(cluster.run(900, &[1, 2], &[absent("a")]).is_empty());
     cluster.restart(0);

@@ -45,7 +45,16 @@ impl Message {
             Severity::Critical => "CRITICAL",
         };
         let mut message = Self::new(view.level, &format!("{verdict}: {}", view.summary), &view.node, view.unix_ms);
-        message.add_causes(&view.causes);
+        let unfinished = view.resources.iter().filter(|it| is_moving(view, it)).map(|it| &it.name);
+        let moving: Vec<&String> = unfinished.filter(|name| !record.covers(&Fact::Outage(name.to_string()))).collect();
+        // The steps of a takeover need no action, and must not push the lost host out of the message.
+        let mut causes: Vec<&Cause> = view.causes.iter().collect();
+        causes.retain(|cause| {
+            let names = &cause.problem.resources;
+            names.is_empty() || !names.iter().all(|name| moving.contains(&name))
+        });
+        causes.sort_by_key(|cause| !cause.is_absence);
+        message.add_causes(&causes);
         for node in view.nodes.iter().filter(|node| ended.contains(&&Fact::Absent(node.name.clone()))) {
             message.add(&format!("{} is back.", node.name));
         }
@@ -56,9 +65,11 @@ impl Message {
                 message.add(&format!("Running on {}: {}.", node.name, some_of(&names)));
             }
         }
-        let mut moving = view.resources.iter().filter(|it| is_moving(view, it));
-        if moving.any(|it| !record.covers(&Fact::Outage(it.name.clone()))) {
-            message.add(&format!("A takeover is under way. Another alert follows if it takes over {}.", roughly(MOVE)));
+        if !moving.is_empty() {
+            message.add(&format!(
+                "A takeover is under way. Another alert follows unless it ends within {}.",
+                roughly(MOVE)
+            ));
         }
         if is_minority(view) {
             message.add(&format!("If only {} is cut off, the other nodes send their own alert.", view.node));
@@ -71,7 +82,7 @@ impl Message {
         message
     }
 
-    fn add_causes(&mut self, causes: &[Cause]) {
+    fn add_causes(&mut self, causes: &[&Cause]) {
         for (index, Cause { problem, advice, consequences, .. }) in causes.iter().enumerate() {
             if self.details.len() > MAX_CAUSE_BYTES {
                 return self.add(&format!("{} more: hastmonctl cluster", causes.len() - index));
