@@ -26,7 +26,7 @@ pub(crate) fn test(control: &Path, only: Option<&str>) -> Result<u8, ControlErro
             Ok(results) => results,
             Err(error) => {
                 has_failed = true;
-                say(&format!("NOT TESTED: {error}"))?;
+                say(&format!("NOT SENT: {error}"))?;
                 continue;
             }
         };
