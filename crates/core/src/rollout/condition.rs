@@ -27,7 +27,7 @@ pub struct Condition {
     pub(crate) is_stopped: bool,
     /// A hook is starting or stopping the resource.
     pub(crate) is_busy: bool,
-    /// The node is not a witness, not drained, and not `replica_only`.
+    /// The node is not a witness, not drained, and not `replica_only`, and has no other version of an image.
     pub(crate) may_run: bool,
     /// The copy is not expected to be in sync.
     pub(crate) is_replica_only: bool,

@@ -30,13 +30,16 @@ impl Daemon {
 fn condition(now: Instant, of: &Supervisor) -> Condition {
     let detail = detail(now, of, None);
     let faults = faults(now, of, &detail);
+    let basic = Condition::of(&detail);
     Condition {
+        // The switchover of a rolling change names its target, which would then start its own version.
+        may_run: basic.may_run && of.other_image(now).is_none(),
         is_busy: of.role_machine().is_some_and(RoleMachine::is_starting_or_stopping),
         failure: faults.iter().find(|fault| fault.kind == FaultKind::Hook).map(|fault| fault.text.clone()),
         faults,
         heartbeat: of.settings().heartbeat_interval,
         start_time: Some(of.settings().start_timeout).filter(|time| *time != DEFAULT_START_TIMEOUT),
-        ..Condition::of(&detail)
+        ..basic
     }
 }
 

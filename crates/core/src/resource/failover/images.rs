@@ -33,7 +33,7 @@ impl Supervisor {
     }
 
     /// Why this node's images may not be started, with the commands that overrule it.
-    pub(super) fn other_image(&self, now: Instant) -> Option<Message> {
+    pub(crate) fn other_image(&self, now: Instant) -> Option<Message> {
         let last = &self.carryover.last_images;
         if now < last.waived_until {
             return None;
@@ -79,6 +79,7 @@ mod tests {
             net.wait(s(10));
             load(&mut net, A, "web=1");
             load(&mut net, B, "web=2");
+            assert_eq!([A, B].map(|at| net.daemon(at).conditions(net.now)[RESOURCE].may_run), [true, false]);
             for (to, primary) in [(None, A), (Some("b".into()), B)] {
                 net.control(A, &Request::Switchover { resource: RESOURCE.into(), to });
                 net.wait(s(10));
