@@ -45,6 +45,11 @@ impl<'a> Judgement<'a> {
         this
     }
 
+    /// Whether waiting cannot help. A container that starts slowly may count as unhealthy meanwhile.
+    pub(super) fn is_hopeless(&self) -> bool {
+        self.failed.iter().any(|container| container.state != State::Running(Health::Failing))
+    }
+
     /// The first failure, with the command that shows more.
     pub(super) fn failure(&self, engine: &str) -> Option<String> {
         // A container that has not started usually waits for the one that has failed.
@@ -94,6 +99,10 @@ mod tests {
             assert!(matches!(judge(web, job, false), PartState::Unclear(_)), "{web:?}, {job:?}");
         }
         assert_eq!(Judgement::of(&services, &[container("job", good)], &ComposeLine::default()).missing, ["web"]);
+        for (web, is_hopeless) in [(good, false), (sick, false), (State::Exited(Some(1)), true)] {
+            let containers = [container("web", web)];
+            assert_eq!(Judgement::of(&services, &containers, &ComposeLine::default()).is_hopeless(), is_hopeless);
+        }
         let line = ComposeLine { optional: vec!["job".into()], ..ComposeLine::default() };
         let state = Judgement::of(&services, &[container("web", good), container("job", sick)], &line).state("docker");
         assert_eq!(state, PartState::Degraded("runs, but container job is unhealthy".into()));

@@ -419,17 +419,18 @@ impl Stack {
         self.while_starting(|| self.engine.run(&["restart"], &ids(containers.iter().copied()), None)).map(drop)
     }
 
-    /// Returns the containers once the required ones have passed their health checks, or one has failed. The checks are
+    /// Returns the containers once the required ones have passed their health checks, or one has exited. The checks are
     /// run from here, because an engine runs its first one only after an interval, by default 30 s. A container that is
     /// still starting at the deadline is left to the status checks: it may be in the middle of a migration.
     fn await_health(&self, services: &[Service]) -> Result<Vec<Container>, String> {
         let (line, mut passed) = (&self.engine.0, Vec::new());
         loop {
             let containers = self.observe(after(QUERY_TIMEOUT))?;
-            if line.keeps_unhealthy || !self.judge(services, &containers).failed.is_empty() {
+            let found = self.judge(services, &containers);
+            if line.keeps_unhealthy || found.is_hopeless() {
                 return Ok(containers);
             }
-            let mut is_ready = true;
+            let mut is_ready = found.failed.is_empty();
             for container in containers.iter().filter(|it| it.state == State::Running(Health::Starting)) {
                 if container.is_one_off || line.optional.contains(&container.service) || passed.contains(&container.id)
                 {
