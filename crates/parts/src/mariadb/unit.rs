@@ -45,10 +45,11 @@ fn write(path: &str, text: &str) -> Result<bool, String> {
 /// Call this while no server runs.
 pub(super) fn take_over(instance: &Instance) -> Result<(), String> {
     let call = |verb: &str| format!("+/bin/sh -c '[ ! -e {SCRIPT} ] || exec /bin/sh {SCRIPT} {verb}'");
+    // A failed unit would ignore the next stop. After a refused restart, `Restart=` makes it active again.
     let drop_in = format!(
         "# hastmon runs this server. The unit would start a second writable copy, so it only passes commands on.\n\
          # To use the unit again, remove the resource and this file, then run: systemctl daemon-reload\n\
-         [Service]\nType=oneshot\nRemainAfterExit=yes\nRestart=no\nRuntimeDirectoryPreserve=yes\n\
+         [Service]\nType=oneshot\nRemainAfterExit=yes\nRestart=on-failure\nRestartSec=100ms\nRuntimeDirectoryPreserve=yes\n\
          ExecStartPre=\nExecStart=\nExecStartPost=\nExecStopPost=\nExecStart={}\nExecStop={}\n",
         call("start"),
         call("stop")
