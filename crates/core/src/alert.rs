@@ -40,6 +40,8 @@ pub enum Fact {
     Absent(String),
     /// This resource does not serve its clients.
     Outage(String),
+    /// The outage of this resource is total. A failing resource may still serve some clients.
+    Down(String),
     /// This node is drained.
     Drained(String),
     /// A resource, and its standby that is not ready.
@@ -255,7 +257,9 @@ impl Alerter {
             }
         }
         self.tracks.retain(|fact, track| {
-            self.record.covers(fact) || track.gone_since.is_none_or(|since| now.since(since) < ALL_CLEAR)
+            // Problems that take turns keep their age, or else none of them would ever last.
+            let may_return = !self.present.is_empty() && !track.age.is_zero();
+            may_return || self.record.covers(fact) || track.gone_since.is_none_or(|since| now.since(since) < ALL_CLEAR)
         });
         if self.present.is_empty() {
             self.well_since.get_or_insert(now);

@@ -139,3 +139,13 @@ fn flapping_is_reported_but_not_each_time() {
         assert_eq!(cluster.run(400, ALL, &[]), [0]);
     }
 }
+
+#[test]
+fn brief_problems_that_take_turns_are_reported() {
+    let (mut cluster, mut alerts) = (Cluster::default(), 0);
+    for _ in 0..20 {
+        alerts += cluster.run(15, ALL, &[warning(1)]).len() + cluster.run(10, ALL, &[failover()]).len();
+    }
+    assert_eq!(alerts, 1);
+    assert_eq!(cluster.run(60, ALL, &[]), [0]);
+}

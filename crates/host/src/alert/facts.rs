@@ -99,6 +99,9 @@ fn add_resource(
         let is_passing = is_moving(view, resource);
         let sighting = Sighting { is_passing, ..after(if is_passing { MOVE } else { LASTING }) };
         facts.insert(Fact::Outage(name.clone()), sighting);
+        if !matches!(resource.health, Health::Healthy | Health::Failing) {
+            facts.insert(Fact::Down(name.clone()), sighting);
+        }
         return;
     }
     let is_planned = is_stopped || resource.paused.is_some() || view.nodes.iter().any(|node| node.drained.is_some());
@@ -108,5 +111,22 @@ fn add_resource(
         if view.nodes.iter().any(|node| node.name == standby.node && node.up) {
             facts.insert(Fact::NotReady(name.clone(), standby.node.clone()), sighting);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_resource_that_goes_down_is_news() {
+        let [failing, down, starting] = [Health::Failing, Health::Down, Health::Starting].map(|health| {
+            let resources = vec![ResourceView { name: "db".into(), health, ..ResourceView::default() }];
+            let view = ClusterView { level: Severity::Critical, resources, ..ClusterView::default() };
+            facts(&view).into_keys().collect::<Vec<_>>()
+        });
+        assert_eq!(failing, [Fact::Outage("db".into())]);
+        assert_eq!(down, [Fact::Outage("db".into()), Fact::Down("db".into())]);
+        assert_eq!(starting, down);
     }
 }
