@@ -8,13 +8,17 @@ pub(crate) mod notice;
 
 use std::path::PathBuf;
 
-use hastmon_core::config::{Part, Program, Resource};
+use hastmon_core::config::{Part, Program, ReplicatedKind, Resource};
 use hastmon_core::hooks::failures::public_name;
+use hastmon_core::replication::CopyState;
 use hastmon_core::restriction::{Maintenance, Scope};
+use hastmon_core::rollout::maintenance::{Facts, Place};
 use hastmon_core::rollout::verdict::Verdict;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
+use hastmon_core::wire::reply::RoleReply;
+use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::helper::parts::named;
 use hastmon_host::os::sysexits;
@@ -26,7 +30,7 @@ use hastmon_parts::sequence::Named;
 
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError::{self, Refused};
-use crate::client::{confirm, control_in_use, done, print, status};
+use crate::client::{confirm, control_in_use, done, print, query, status};
 use crate::replies::no_resource;
 use crate::{forward, operate, verdict};
 
@@ -225,6 +229,10 @@ impl<'a> Subject<'a> {
                 "this node reaches no quorum: bring back the other nodes first. Nothing was changed.".into(),
             ));
         }
+        let has_redis =
+            self.parts.iter().any(|part| matches!(part, Part::Replicated { kind: ReplicatedKind::Redis, .. }));
+        // The mark shows that this host was not reinstalled, and the record that no other node has run the resource.
+        let may_force = has_redis && self.mark.is_set() && Facts::new(detail, &[]).is_reserved;
         self.runnable()?.iter().try_for_each(|(_, named)| named.tell(named.part.adopt())).map_err(Refused)?;
         boot_units::remove(name).map_err(Refused)?;
         // A copy becomes writable only in a real start, so such a resource is restarted.
@@ -235,15 +243,79 @@ impl<'a> Subject<'a> {
         } else {
             self.operate(Operation::EndMaintenance)?;
         }
-        let limit = self.settings.start_timeout + self.settings.lease;
-        let look = || match self.detail() {
-            Ok(detail) if detail.runs_on.is_some() => Verdict::Passed,
-            _ => Verdict::Pending(limit, "it has no primary yet".into()),
-        };
-        let caution = "The other nodes stay drained. Leave them so until it runs here, because their data may be old.";
-        verdict::wait(name, limit, look)
-            .map_err(|why| Refused(format!("{name}: {why}. Next: hastmonctl explain {name}\n{caution}")))?;
+        self.await_primary(may_force).map_err(|why| {
+            let remedy = format!("If no other node runs it, to keep this data: hastmonctl role --force primary {name}\n");
+            let remedy = if has_redis { remedy.as_str() } else { "" };
+            Refused(format!(
+                "{name}: {why}. Next: hastmonctl explain {name}\n{remedy}\
+                 The other nodes stay drained, because their data may be old. Only when it runs here: hastmonctl undrain NODE"
+            ))
+        })?;
         self.mark.clear().map_err(Refused)?;
         self.undrain(&drained)
+    }
+
+    fn await_primary(&self, may_force: bool) -> Result<(), String> {
+        let (limit, mut has_forced) = (self.settings.start_timeout + self.settings.lease, false);
+        let force = Request::SetRole { role: Role::Primary, resources: self.names().to_vec(), force: true };
+        verdict::wait(&self.settings.name, limit, || {
+            let detail = self.detail().unwrap_or_default();
+            if may_force && !has_forced && needs_force(&detail) {
+                has_forced = query(&self.control, &force, RoleReply::decode).is_ok();
+            }
+            match Facts::new(&detail, &[]).place {
+                Place::Nowhere => Verdict::Pending(limit, "it has no primary yet".into()),
+                Place::HereUnrecorded if has_forced => {
+                    Verdict::Pending(limit, "the other nodes have not recorded its data yet".into())
+                }
+                _ => Verdict::Passed,
+            }
+        })
+    }
+}
+
+/// A restarted Redis is a new copy, so the in-sync set admits only the replicas with the data from before the detach.
+/// Forcing this copy is safe while all of them are heard and drained.
+fn needs_force(detail: &StatusDetail) -> bool {
+    let Some(data) = &detail.replication else { return false };
+    let is_stuck = data.copies.iter().all(|copy| {
+        let is_drained = detail.restrictions.drain_of(&copy.node).is_some();
+        if copy.node == detail.node {
+            !is_drained && !copy.is_in_sync && copy.state == Some(CopyState::Standby)
+        } else {
+            is_drained && copy.state.is_some_and(|state| state != CopyState::Writable)
+        }
+    });
+    is_stuck && detail.runs_on.is_none() && detail.restrictions.stop().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::replication::{CopyDetail, ReplicationDetail};
+
+    use super::*;
+
+    #[test]
+    fn restarted_copy_is_forced_only_while_the_other_is_heard_and_drained() {
+        let standby = Some(CopyState::Standby);
+        for (own, is_in_sync, other, is_lifted, expected) in [
+            (standby, false, standby, false, true),
+            (standby, true, standby, false, false),
+            (standby, false, standby, true, false),
+            (standby, false, None, false, false),
+            (standby, false, Some(CopyState::Writable), false, false),
+            (Some(CopyState::Preparing), false, standby, false, false),
+        ] {
+            let copies = vec![
+                CopyDetail { node: "a".into(), state: own, is_in_sync, ..CopyDetail::default() },
+                CopyDetail { node: "b".into(), state: other, is_in_sync: true, ..CopyDetail::default() },
+            ];
+            let replication = Some(ReplicationDetail { copies, ..ReplicationDetail::default() });
+            let mut detail = StatusDetail { node: "a".into(), replication, ..StatusDetail::default() };
+            let scope = Scope::Node("b".into());
+            let drain = detail.restrictions.next(&scope, is_lifted, "root", "a", 0);
+            detail.restrictions.insert(scope, drain);
+            assert_eq!(needs_force(&detail), expected, "{detail:?}");
+        }
     }
 }
