@@ -64,7 +64,9 @@ impl GiveBack {
             });
             match outcome {
                 Ok(_) => started += &format!("{parts} runs on {node} without hastmon again.\n"),
-                Err(why) => failures.push(format!("{parts} stays stopped: {why}. Enable and start it on {node}")),
+                Err(why) => failures.push(format!(
+                    "{parts} was not started: {why}. Make sure that no host runs it, then enable and start it on {node}"
+                )),
             }
         }
         print(&started)?;
