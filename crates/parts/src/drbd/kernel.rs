@@ -59,6 +59,12 @@ impl State {
     pub(super) const fn is_connected(self) -> bool {
         matches!(self.link, Link::Syncing | Link::Connected)
     }
+
+    /// Whether the settings must be read again in this new state. A standby's new connection has no checksum yet, and
+    /// `detach` disconnects a primary after lifting its fencing. A thaw must not wait for the reading.
+    pub(super) fn may_have_new_settings(self) -> bool {
+        !self.is_primary || (self.link == Link::StandAlone && !self.is_frozen)
+    }
 }
 
 /// A device's entry in /proc/drbd.
@@ -313,6 +319,14 @@ mod tests {
 
     /// Entries of one real device at different times, with other minors.
     const PROC: &str = include_str!("recorded/proc.txt");
+
+    #[test]
+    fn the_settings_of_a_detached_primary_are_read_again() {
+        let detached = State { is_primary: true, link: Link::StandAlone, ..State::default() };
+        assert!(detached.may_have_new_settings());
+        assert!(!State { is_frozen: true, ..detached }.may_have_new_settings());
+        assert!(!State { link: Link::Connected, ..detached }.may_have_new_settings());
+    }
 
     #[test]
     fn recorded_states_are_read() {

@@ -206,8 +206,7 @@ impl DrbdReplica {
 
     fn on_state_changed(&mut self, state: Option<State>) {
         (self.generations.0, self.content.0) = (None, None);
-        if state.is_some_and(|state| !state.is_primary) {
-            // A new connection has no checksum yet.
+        if state.is_some_and(State::may_have_new_settings) {
             self.live.0 = None;
         }
         if state.is_some_and(|state| state.disk == Disk::Diskless) && self.report.disk != Some(DiskFault::Unwritable) {
