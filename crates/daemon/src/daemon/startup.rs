@@ -233,11 +233,15 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
         if left.is_empty() { Ok(()) } else { Err(StartError::MayStillRun(left.join(", "))) }
     };
     let end = LocalSet::new().block_on(&runtime, Box::pin(run));
+    remove_pidfile(pidfile);
+    previous.end();
+    end
+}
+
+fn remove_pidfile(pidfile: Rc<RefCell<Pidfile>>) {
     if let Some(Err(error)) = Rc::into_inner(pidfile).map(|pidfile| pidfile.into_inner().remove()) {
         ::log::warn!("{error}");
     }
-    previous.end();
-    end
 }
 
 const fn protocol(args: &DaemonArgs) -> PeerProtocol {
