@@ -268,10 +268,19 @@ impl<'a> Subject<'a> {
                 Place::HereUnrecorded if has_forced => {
                     Verdict::Pending(limit, "the other nodes have not recorded its data yet".into())
                 }
+                _ if !self.has_postgresql() && has_stale_member(&detail) => {
+                    Verdict::Pending(limit, "a copy from before the detach still counts as in sync".into())
+                }
                 _ => Verdict::Passed,
             }
         })
     }
+}
+
+/// Whether another copy could be promoted although it receives nothing. Its node must stay drained.
+fn has_stale_member(detail: &StatusDetail) -> bool {
+    let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
+    copies.any(|copy| copy.node != detail.node && copy.is_in_sync && copy.state != Some(CopyState::Streaming))
 }
 
 /// A restarted Redis is a new copy, so the in-sync set admits only the replicas with the data from before the detach.
@@ -294,6 +303,21 @@ mod tests {
     use hastmon_core::replication::{CopyDetail, ReplicationDetail};
 
     use super::*;
+
+    #[test]
+    fn member_that_does_not_stream_is_stale() {
+        for (state, is_in_sync, expected) in [
+            (Some(CopyState::Standby), true, true),
+            (None, true, true),
+            (Some(CopyState::Standby), false, false),
+            (Some(CopyState::Streaming), true, false),
+        ] {
+            let copies = vec![CopyDetail { node: "b".into(), state, is_in_sync, ..CopyDetail::default() }];
+            let replication = Some(ReplicationDetail { copies, ..ReplicationDetail::default() });
+            let detail = StatusDetail { node: "a".into(), replication, ..StatusDetail::default() };
+            assert_eq!(has_stale_member(&detail), expected, "{detail:?}");
+        }
+    }
 
     #[test]
     fn restarted_copy_is_forced_only_while_the_other_is_heard_and_drained() {
