@@ -1,6 +1,6 @@
 //! Tests that copying harms neither files nor hosts.
 
-use crate::pair::{B, Pair, is_isolated, sh};
+use crate::pair::{A, B, Pair, is_isolated, sh};
 
 #[test]
 fn special_files_keep_their_attributes_and_a_standby_keeps_free_inodes() {
@@ -43,4 +43,37 @@ fn empty_lock_file_is_copied_while_it_is_truncated() {
     assert!(!format!("{:?}", pair.reports).contains("never holds still"));
     sh("touch stop");
     locker.wait().unwrap();
+}
+
+#[test]
+fn other_programs_keep_a_share_of_the_watches() {
+    if !is_isolated() {
+        return;
+    }
+    sh("echo 40 >limit; mount --bind limit /proc/sys/fs/inotify/max_user_watches; mkdir a; cd a; mkdir $(seq 50)");
+    let most_watches = || sh("grep -cs '^inotify wd' /proc/$PPID/fdinfo/* | cut -d: -f2 | sort -n | tail -n 1");
+    let mut pair = Pair::running();
+    assert_eq!(most_watches(), "30");
+    pair.says(A, "max_user_watches");
+    sh("for name in $(seq 50); do echo 1 >a/$name/f; done");
+    pair.converge();
+    sh("echo 80 >limit");
+    pair.wait(|[a, _]| a.warnings.is_empty());
+    assert_eq!(most_watches(), "51");
+}
+
+#[test]
+fn images_of_databases_do_not_fill_the_disk_together() {
+    if !is_isolated() {
+        return;
+    }
+    // The disk has room for only a few images. Each run of sqlite3 is slow, and notes the number of images.
+    sh(r#"mkdir a; for name in 1 2 3; do sqlite3 a/$name 'CREATE TABLE t AS SELECT zeroblob(600000) n'; done
+        cp "$(command -v sqlite3)" real; touch images; chmod 666 images; mount -t tmpfs -o size=6m none /var/tmp
+        printf '#!/bin/sh\nsleep .3; ls /var/tmp | wc -l >>/run/t/images; exec /run/t/real "$@"' >slow; chmod +x slow
+        mount --bind slow "$(command -v sqlite3)""#);
+    let mut pair = Pair::running();
+    sh("for name in 1 2 3; do ./real a/$name 'INSERT INTO t VALUES (1)'; done");
+    pair.converge();
+    assert_eq!(sh("sort -u images"), "1");
 }

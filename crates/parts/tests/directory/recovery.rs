@@ -1,5 +1,7 @@
 //! Trees that were restored or replaced, and disks that have failed.
 
+use std::process::Command;
+
 use hastmon_replica::{CopyState, DiskFault, Goal, Rebuild};
 
 use crate::pair::{A, B, Pair, differences, is_isolated, sh};
@@ -111,4 +113,47 @@ fn writes_into_a_replaced_tree_stay_and_are_reported_after_a_move() {
     pair.follow(A, Rebuild::IfNeeded);
     pair.says(A, "written there since stays on a");
     assert_eq!(sh("cat a/upload; ls b"), "late\nf");
+}
+
+#[test]
+fn planned_move_has_a_commit_whose_sync_was_slow() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; sqlite3 a/db 'PRAGMA journal_mode=WAL; CREATE TABLE t(n)'; chown -R 4711 a");
+    let mut pair = Pair::running();
+    pair.converge();
+    // A commit is visible only after its sync, which changes no file. The writer ends without a checkpoint.
+    let script = "import os, sqlite3; os.setuid(4711); db = sqlite3.connect('a/db', isolation_level=None)
+db.execute('INSERT INTO t VALUES (1)'); os._exit(0)";
+    let slow = ["-o", "/dev/null", "-e", "inject=fsync,fdatasync:delay_exit=1500000", "python3", "-c", script];
+    let mut writer = Command::new("strace").args(slow).spawn().unwrap();
+    pair.wait(|_| writer.try_wait().unwrap().is_some());
+    assert!(writer.wait().unwrap().success());
+    pair.hand_over(A);
+    assert_eq!(sh("sqlite3 b/db 'SELECT n FROM t'"), "1");
+}
+
+#[test]
+fn starting_service_clears_its_cache_without_an_operator() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/cache; touch a/f; cd a/cache; touch $(seq 20)");
+    let mut pair = Pair::running();
+    pair.converge();
+    pair.demote(A);
+    pair.goals[B] = Goal::Lead { epoch: 2, wait_for: None };
+    pair.reach(B, CopyState::Standby);
+    // The service's line precedes that of the directory, so the mark is not set yet.
+    sh("rm b/cache/*");
+    pair.wait(|_| sh("grep Missing b.state/index | wc -l") == "20");
+    sh("touch b/later");
+    pair.wait(|_| sh("grep later b.state/index | wc -l") != "0");
+    pair.wait(|_| true);
+    assert_eq!((pair.reports[B].state, pair.reports[B].refused), (CopyState::Standby, None));
+    pair.promote(B);
+    pair.follow(A, Rebuild::IfNeeded);
+    pair.converge();
+    assert_eq!(sh("ls a/cache"), "");
 }

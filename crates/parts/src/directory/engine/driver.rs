@@ -84,6 +84,8 @@ pub(super) struct Driver {
     has_failed_disk: bool,
     /// The goal of the last turn was to lead.
     was_leading: bool,
+    /// The trees were complete when the goal became to lead. Files that vanish since were deleted by the starting service.
+    leads_intact: bool,
     /// An operator has accepted the trees as the running pass finds them.
     is_confirmed: bool,
     pass: Option<PassRequest>,
@@ -107,6 +109,7 @@ impl Driver {
             fault: None,
             has_failed_disk: false,
             was_leading: false,
+            leads_intact: false,
             is_confirmed: false,
             pass: None,
             answers: FilesReport::default(),
@@ -205,6 +208,9 @@ impl Driver {
         let was_leading = std::mem::replace(&mut self.was_leading, matches!(order.goal, Goal::Lead { .. }));
         if self.was_leading && !was_leading && !store.record.is_writer {
             store.record.whole = store.record.whole.min(intact_until(&store.index));
+        }
+        if self.was_leading != was_leading {
+            self.leads_intact = self.was_leading && self.has_passed && identity::emptied(&store).is_none();
         }
         self.check_trees(&mut store, order);
         if order.is_serving {

@@ -1,10 +1,10 @@
 //! Collects the kernel's notifications of changes, and decides when each name is examined.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
@@ -20,6 +20,13 @@ const MAX_UPLOAD_WAIT: Duration = Duration::from_secs(3);
 const MAX_PENDING: usize = 100_000;
 /// One turn reads at most as many events as the kernel queues by default.
 const MAX_EVENTS: usize = 16_384;
+/// All programs of root share one limit of watches. This limit divided by this number is left to the others.
+const SPARED_WATCHES_DIVISOR: usize = 4;
+
+fn allowed_watches() -> usize {
+    let text = fs::read_to_string("/proc/sys/fs/inotify/max_user_watches").unwrap_or_default();
+    text.trim().parse().map_or(usize::MAX, |limit: usize| limit - limit / SPARED_WATCHES_DIVISOR)
+}
 
 struct Pending {
     cause: Cause,
@@ -34,6 +41,8 @@ struct Pending {
 pub(super) struct Notifier {
     inotify: Option<OwnedFd>,
     directories: BTreeMap<i32, Key>,
+    /// The last result of [`allowed_watches`].
+    allowed: usize,
     pending: BTreeMap<Key, Pending>,
     /// The first half of a rename, with its cookie.
     moved: Option<(u32, Key)>,
@@ -50,6 +59,12 @@ impl Notifier {
     }
 
     pub(super) fn watch(&mut self, key: &Key, dir: &Dir) -> io::Result<()> {
+        if self.directories.len() >= self.allowed {
+            self.allowed = allowed_watches();
+        }
+        if self.directories.len() >= self.allowed {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
         let inotify = match &self.inotify {
             Some(inotify) => inotify,
             None => self.inotify.insert(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?),

@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileExt as _, fchown};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, fcntl};
@@ -34,6 +34,8 @@ const VERSION_AT: u64 = 18;
 const COUNTER_AT: u64 = 24;
 /// A byte of the database that each reader locks shared, and a committing writer exclusively.
 const SHARED_BYTE: i32 = 0x4000_0002;
+/// The byte of the -shm file that a writer locks until its commit is visible.
+const WRITER_BYTE: i32 = 120;
 /// The byte of the -shm file that a reader locks to keep checkpoints from writing to the database.
 const READER_BYTE: i32 = 123;
 /// The byte of the -shm file that each open connection locks.
@@ -57,9 +59,13 @@ const NOBODY: u32 = 65533;
 /// sqlite3 needs a path that any user can walk. Unlike /tmp, the first one is on a disk.
 const SCRATCH_PLACES: [&str; 2] = ["/var/tmp", "/tmp"];
 const SCRATCH_PREFIX: &str = "hastmon-sqlite-";
+/// Four standbys can request this many images at once.
+const MAX_IMAGES: u64 = 24;
 
 /// No writer is paused before this time.
 static NEXT_PAUSE: Mutex<Duration> = Mutex::new(Duration::ZERO);
+/// Held while an image is made that needs much of the free space. Several would fill the disk, although each one fits.
+static LARGE_IMAGE: Mutex<()> = Mutex::new(());
 
 fn field<const N: usize>(file: &File, at: u64) -> Option<[u8; N]> {
     let mut bytes = [0; N];
@@ -136,13 +142,17 @@ impl Database<'_> {
         if is_copied { scratch.recover().map(|()| Some(scratch)) } else { Ok(None) }
     }
 
-    /// Runs the backup interface as the owner. `None` if no connection is open, or the owner cannot walk the path.
+    /// Runs the backup interface as the owner. `None` if no connection is open, a commit is slow, or the owner cannot
+    /// walk the path.
     fn back_up(&self, path: &Path, bytes: u64) -> io::Result<Option<Scratch>> {
         let (Stat(stat), locked) = (Stat::of(self.file)?, self.dir.read(self.name)?);
         let Some(shared_memory) = sidecar(self.dir, self.name, "-shm")? else { return Ok(None) };
         // The first and the last connection lock the others out for a moment. With these locks, sqlite3 is neither.
         let is_open = stat.stx_uid != 0 && holder(&shared_memory, CONNECTION_BYTE, FlockType::WriteLock)?.is_some();
         if !(is_open && try_share(&locked, SHARED_BYTE) && try_share(&shared_memory, CONNECTION_BYTE)) {
+            return Ok(None);
+        }
+        if !self.await_commit(&shared_memory)? {
             return Ok(None);
         }
         let mut scratch = Scratch::new(bytes)?;
@@ -152,6 +162,20 @@ impl Database<'_> {
         command.arg("-readonly").arg(path).args(["BEGIN", "PRAGMA schema_version", ".backup --async db"]);
         let is_done = run(&mut command, Some(TIMEOUT))?.succeeded();
         Ok((is_done && self.dir.stat(self.name)?.is_some_and(|now| now.0.stx_ino == stat.stx_ino)).then_some(scratch))
+    }
+
+    /// Returns whether a reader sees all commits in the log, or a further write has given the database a new version. A
+    /// commit becomes visible only after its sync. That changes no file, so an image without it would stay for good.
+    fn await_commit(&self, shared_memory: &File) -> io::Result<bool> {
+        let Some(log) = sidecar(self.dir, self.name, "-wal")? else { return Ok(false) };
+        let (before, until) = (Stat::of(&log)?.shape(), now() + GAP_WAIT);
+        while now() < until {
+            if holder(shared_memory, WRITER_BYTE, FlockType::ReadLock)?.is_none() || Stat::of(&log)?.shape() != before {
+                return Ok(true);
+            }
+            sleep(RETRY_PAUSE);
+        }
+        Ok(false)
     }
 
     /// The log has every page that a checkpoint writes meanwhile, unless the log restarts. After a first failure, the
@@ -254,6 +278,7 @@ pub(super) struct Scratch {
     parent: Dir,
     name: Vec<u8>,
     dir: Dir,
+    _turn: Option<MutexGuard<'static, ()>>,
 }
 
 impl Scratch {
@@ -261,20 +286,20 @@ impl Scratch {
         let name = format!("{SCRATCH_PREFIX}{:016x}", random()).into_bytes();
         let create = |place: &str| {
             let parent = open_path(Path::new(place))?;
+            let turn = parent.check_room(bytes.saturating_mul(MAX_IMAGES)).is_err().then(|| lock(&LARGE_IMAGE));
             parent.check_room(bytes)?;
             rustix::fs::mkdirat(&parent, &*name, rustix::fs::Mode::RWXU)?;
-            Self::open(parent, name.clone())
+            Self::open(parent, name.clone(), turn)
         };
         let [first, second] = SCRATCH_PLACES;
         let created = create(first).or_else(|error| create(second).or(Err(error)));
         created.map_err(|error| io::Error::other(format!("cannot make an image in {first} on the primary: {error}")))
     }
 
-    fn open(parent: Dir, name: Vec<u8>) -> io::Result<Self> {
+    fn open(parent: Dir, name: Vec<u8>, turn: Option<MutexGuard<'static, ()>>) -> io::Result<Self> {
         let dir = parent.enter(&name)?;
-
         flock(&dir, FlockOperation::NonBlockingLockExclusive)?;
-        Ok(Self { user: (NOBODY, NOBODY), parent, name, dir })
+        Ok(Self { user: (NOBODY, NOBODY), parent, name, dir, _turn: turn })
     }
 
     fn clear(&self) -> io::Result<()> {
@@ -356,6 +381,6 @@ pub(super) fn remove_leftovers() {
         let names = parent.names().into_iter().flatten().map_while(Result::ok);
         names
             .filter(|name| name.starts_with(SCRATCH_PREFIX.as_bytes()))
-            .for_each(|name| _ = Scratch::open(parent.clone(), name));
+            .for_each(|name| _ = Scratch::open(parent.clone(), name, None));
     }
 }

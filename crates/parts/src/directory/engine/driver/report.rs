@@ -65,7 +65,7 @@ impl Driver {
         report.disk = self.has_failed_disk.then_some(DiskFault::Unwritable);
         report.kept = self.inventory.kept.iter().map(|(_, kept)| kept.clone()).collect();
         let follows = self.pull.as_ref().is_some_and(|pull| pull.follower.is_some() || pull.refused.is_some());
-        let fault = self.fault.clone().or_else(|| identity::emptied(&store).filter(|_| !follows));
+        let fault = self.fault.clone().or_else(|| identity::emptied(&store).filter(|_| !follows && !self.leads_intact));
         let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
         if order.goal == Goal::Stop && !order.is_serving {
             report.state = CopyState::Down;
