@@ -192,7 +192,8 @@ fn lines_change_without_a_restart_and_stale_files_are_promoted_only_by_force() {
     site.wait_file("b", "uploads/round", "last");
     fs::rename(site.path("a", "uploads"), site.path("a", "older")).unwrap();
     site.wait_shown("a", "status", "hastmonctl replica confirm");
-    cluster.ctl("a", &["switchover"]);
+    let moved = lab.ctl("a", &["switchover", cluster.name()]);
+    assert!(moved.code == 0 && moved.stderr.contains("written there since stays on a"), "{moved:?}");
     site.wait_file("a", "uploads/round", "last");
     cluster.ctl(cluster.wait_in_sync(), &["switchover"]);
 
