@@ -1,4 +1,4 @@
-//! Finds fence scripts that plainly cannot switch a host off. Runs none of them.
+//! Finds fence scripts and agents that plainly cannot switch a host off. Runs none of them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,17 +10,28 @@ use super::Findings;
 
 /// Programs and shell commands that have no effect on another host.
 const HARMLESS: [&str; 10] = [":", "true", "false", "echo", "printf", "logger", "sleep", "test", "exit", "set"];
+/// The agent of the package fence-agents that only writes its state to a file.
+const DUMMY_AGENT: &str = "dummy";
 /// A longer file is no placeholder, and is not read.
 const MAX_PLACEHOLDER_BYTES: u64 = 4096;
 
 pub(super) fn check(config: &Config, found: &mut Findings) {
-    let scripts: BTreeSet<&str> = config.resources.iter().filter_map(Resource::fence_script).collect();
-    for script in scripts.into_iter().filter(|script| cannot_fence(Path::new(script))) {
+    for line in placeholders(config) {
         found.warning(format!(
-            "fence {script} cannot switch a host off. If it reports success, a partition can run the service on two \
-             hosts. Use a real fence or a witness; for two hosts, see primary_needs_peer in hastmon.conf(5)"
+            "{line} cannot switch a host off. If it reports success, a partition can run the service on two hosts. \
+             Use a real fence or a witness; for two hosts, see primary_needs_peer in hastmon.conf(5)"
         ));
     }
+}
+
+/// The beginning of each line that names such a script or agent.
+fn placeholders(config: &Config) -> Vec<String> {
+    let scripts: BTreeSet<&str> = config.resources.iter().filter_map(Resource::fence_script).collect();
+    let scripts = scripts.into_iter().filter(|script| cannot_fence(Path::new(script)));
+    let agents = config.resources.iter().flat_map(|resource| &resource.fence_agents);
+    let dummies = agents.filter(|agent| agent.agent.rsplit("fence_").next() == Some(DUMMY_AGENT));
+    let dummies: BTreeSet<String> = dummies.map(|it| format!("fence_agent {} {}", it.node, it.agent)).collect();
+    scripts.map(|script| format!("fence {script}")).chain(dummies).collect()
 }
 
 fn is_harmless(program: &Path) -> bool {
@@ -46,7 +57,17 @@ fn does_nothing(script: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use hastmon_core::config::{NodeName, load};
+
     use super::*;
+
+    #[test]
+    fn dummy_agent_is_a_placeholder() {
+        let agents = "fence_agent a dummy\nfence_agent b ipmilan";
+        let text = format!("node a 10.0.0.1\nnode b 10.0.0.2\n{agents}\nresource r {{\nexec /r\n}}");
+        let config = load(&text, &NodeName::new("a").unwrap()).config.unwrap();
+        assert_eq!(placeholders(&config), ["fence_agent a dummy"]);
+    }
 
     #[test]
     fn placeholder_is_told_from_a_script_that_may_fence() {
