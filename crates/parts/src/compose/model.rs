@@ -28,6 +28,8 @@ pub(super) struct Model {
     pub(super) services: Vec<Service>,
     /// A service waits for the health or the end of another.
     pub(super) has_conditions: bool,
+    /// A service has a `pull_policy`, with which `up` may download an image that the host has. Compose 1 ignores it.
+    pub(super) may_pull: bool,
     /// The writable volumes and directories that are on this host's disks.
     pub(super) stores: Vec<Store>,
     /// The files and directories that the containers only read.
@@ -63,6 +65,7 @@ impl Model {
             let mut awaited = service["depends_on"].as_hash().into_iter().flatten();
             model.has_conditions |=
                 awaited.any(|(_, it)| it["condition"].as_str().is_some_and(|it| it != "service_started"));
+            model.may_pull |= !service["pull_policy"].is_badvalue() && (separator == '-' || project.engine != "docker");
             let restart = restart_policy(service);
             let is_awaited = services().any(|(_, other)| {
                 other["depends_on"][name]["condition"].as_str() == Some("service_completed_successfully")
@@ -185,7 +188,7 @@ services:
     restart: always
     depends_on: {migrate: {condition: service_completed_successfully}}
     volumes: ['data:/a', '../up:/b:z', './conf:/c:z,ro', /d, 'nfs:/e', 'disk:/f', {source: old, target: /g}]
-  migrate: {image: x, expose: [80]}
+  migrate: {image: x, expose: [80], pull_policy: always}
   unused: {image: x, scale: 0}
 networks: {proxy: {external: true}, own: {}, spare: {external: true}, default: {external: true, name: lan}}
 volumes:
@@ -203,6 +206,7 @@ volumes:
         assert_eq!(services, [("myshop_web", false), ("x", true)]);
         let stores: Vec<_> = model.stores.iter().map(|store| store.name.as_str()).collect();
         assert_eq!(stores, ["podman:myshop_data", "/srv/up", "/mnt/x", "podman:old"]);
+        assert!(model.may_pull);
         assert_eq!(model.external_networks, ["proxy", "lan"]);
         assert_eq!(model.settings, [Path::new("/srv/My.Shop/conf")]);
         assert_eq!(env_files(FILE, project.directory), ["/srv/a.env", "/b.env"].map(PathBuf::from));

@@ -451,14 +451,17 @@ impl Stack {
 
     /// Creates the containers, and starts them only when they are on record and have no restart policy.
     fn up(&self, before: &[Container]) -> Result<(), String> {
-        let (Model { services, has_conditions, .. }, engine) = (self.model(before)?, self.engine.name());
+        let (Model { services, has_conditions, may_pull, .. }, engine) = (self.model(before)?, self.engine.name());
         // Compose would download a missing image, in whatever version is current.
         let images = self.images_of(&services)?;
-        let mut create = vec!["up", "--no-start", "--no-build"];
+        let no_pull = (may_pull && !self.engine.is_podman()).then_some("--pull=never");
+        let mut create: Vec<&str> = ["up", "--no-start", "--no-build"].into_iter().chain(no_pull).collect();
         let extra = self.engine.is_podman().then(|| self.record.path(Fact::Override));
         if extra.is_some() {
+            let policy =
+                if may_pull { json!({"restart": "no", "pull_policy": "never"}) } else { json!({"restart": "no"}) };
             let policies: serde_json::Map<_, _> =
-                services.iter().map(|service| (service.name.clone(), json!({"restart": "no"}))).collect();
+                services.iter().map(|service| (service.name.clone(), policy.clone())).collect();
             self.record.write(Fact::Override, &json!({"services": policies}))?;
             // podman-compose does not notice a new image under the same name.
             let is_old = |it: &Container| images.iter().any(|(name, new)| *name == it.service && new.id != it.image_id);
@@ -484,7 +487,8 @@ impl Stack {
                     containers.iter().filter(|it| !it.is_one_off && services.iter().any(|of| of.name == it.service));
                 return Ok(self.engine.run(&["start"], &ids(own), None).err().unwrap_or_default());
             }
-            let start = ["up", "--detach", "--no-build", "--no-recreate"];
+            let start: Vec<&str> =
+                ["up", "--detach", "--no-build", "--no-recreate"].into_iter().chain(no_pull).collect();
             Ok(self.engine.compose(&start, extra.as_deref(), None)?.errors)
         })?;
         // podman-compose succeeds even if a container does not start.
