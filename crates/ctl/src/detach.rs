@@ -58,7 +58,7 @@ pub(crate) fn detach(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Contro
     }
     subject.give_back().map_err(|error| {
         Refused(format!(
-            "{error}\n{name} is partly detached. Repeat the command, or run: hastmonctl detach --undo {name}"
+            "{error}. {name} is partly detached. Repeat the command, or run: hastmonctl detach --undo {name}"
         ))
     })?;
     done(&format!(
@@ -244,10 +244,10 @@ impl<'a> Subject<'a> {
             self.operate(Operation::EndMaintenance)?;
         }
         self.await_primary(may_force).map_err(|why| {
-            let remedy = format!("If no other node runs it, to keep this data: hastmonctl role --force primary {name}\n");
+            let remedy = format!("If no other node runs it, to keep this data: hastmonctl role --force primary {name}. ");
             let remedy = if has_redis { remedy.as_str() } else { "" };
             Refused(format!(
-                "{name}: {why}. Next: hastmonctl explain {name}\n{remedy}\
+                "{name}: {why}. Next: hastmonctl explain {name}. {remedy}\
                  The other nodes stay drained, because their data may be old. Only when it runs here: hastmonctl undrain NODE"
             ))
         })?;

@@ -13,6 +13,8 @@ use crate::upgrade::service::SYSTEMD;
 
 const DIRECTORY: &str = "/etc/systemd/system";
 const ONESHOT: &str = "Type=oneshot\nRemainAfterExit=yes\n";
+/// The units that start the containers of a stack at boot.
+const ENGINES: &str = "docker.service podman-restart.service";
 
 /// Writes and enables the units, and starts none. Returns the parts that have one now, each with its name.
 pub(super) fn install<'a>(resource: &str, parts: &[(&'a Part, Named)]) -> Result<Vec<(&'a Part, String)>, String> {
@@ -35,13 +37,22 @@ pub(super) fn install<'a>(resource: &str, parts: &[(&'a Part, Named)]) -> Result
             let names = names.unwrap_or_default().iter().filter(|name| name.ends_with(".service"));
             names.cloned().collect::<Vec<_>>().join(" ")
         };
-        let (after, before) = (services(names.get(..at)), services(names.get(at + 1..)));
+        let (after, mut before) = (services(names.get(..at)), services(names.get(at + 1..)));
         // A service must not write to an empty mount point.
         let is_storage = matches!(part, Part::Filesystem { .. }) || part.drbd().is_some();
+        if is_storage {
+            if parts.iter().skip(at).any(|(later, _)| matches!(later, Part::Compose(_))) {
+                before = format!("{before} {ENGINES}");
+            }
+            // A restart of the service starts the units that it requires, but this storage is up until the next boot.
+            let path = format!("/run/{name}.skip");
+            fs::write(&path, "").map_err(|error| format!("cannot write {path}: {error}"))?;
+        }
         let required_by = if is_storage { before.as_str() } else { "" };
         let text = format!(
             "# Written by hastmonctl detach.\n[Unit]\nWants=network-online.target\nAfter=network-online.target {after}\n\
-             Before={before}\n\n[Service]\n{service}\n[Install]\nWantedBy=multi-user.target\nRequiredBy={required_by}\n"
+             Before={before}\nConditionPathExists=!/run/%n.skip\n\n[Service]\n{service}\n\
+             [Install]\nWantedBy=multi-user.target\nRequiredBy={required_by}\n"
         );
         // A command may hold a password.
         let (path, mode) = (Path::new(DIRECTORY).join(name), if part.is_address() { 0o644 } else { 0o600 });
@@ -64,6 +75,8 @@ pub(super) fn remove(resource: &str) -> Result<(), String> {
         if name.starts_with(&prefix) && name.ends_with(".service") {
             output("systemctl", &["disable", "--now", &name])?;
             fs::remove_file(file.path()).map_err(|error| format!("cannot remove {DIRECTORY}/{name}: {error}"))?;
+            // Only storage has this file, and only until a boot.
+            let _ = fs::remove_file(format!("/run/{name}.skip"));
         }
     }
     Ok(())

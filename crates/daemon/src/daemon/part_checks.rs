@@ -15,12 +15,14 @@ use std::time::Duration;
 use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::event::{Event, GiveUpReason, RoleReason};
 use hastmon_core::node::{Daemon, Input};
+use hastmon_core::restriction::Maintenance;
 use hastmon_core::types::Role;
 use hastmon_host::helper::parts::{CHECK, IMAGE, RESERVE_SPACE, check};
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::script::{group_of, prepare, printable};
 use hastmon_parts::address;
+use hastmon_parts::detached::DetachMark;
 use hastmon_parts::watch::IsUnchanged;
 use rustix::process::{Signal, kill_process_group};
 use tokio::io::Interest;
@@ -66,7 +68,11 @@ impl LinkWatch {
 
 /// All resources that have parts, except those for which this node is a witness.
 pub(super) fn check_targets(daemon: &Daemon) -> Vec<CheckTarget> {
-    daemon.resources().iter().filter_map(|of| check_target(of.settings(), &daemon.config().node, of.role())).collect()
+    let targets = daemon.resources().iter().filter_map(|of| {
+        let is_detached = matches!(of.restrictions().maintenance(), Some((Maintenance::Detach, _)));
+        Some(CheckTarget { is_detached, ..check_target(of.settings(), &daemon.config().node, of.role())? })
+    });
+    targets.collect()
 }
 
 fn check_target(settings: &Resource, node: &str, role: Role) -> Option<CheckTarget> {
@@ -76,6 +82,17 @@ fn check_target(settings: &Resource, node: &str, role: Role) -> Option<CheckTarg
         exec: settings.exec.clone(),
         node: settings.own_name(node).to_string(),
         role,
+        is_detached: false,
+    })
+}
+
+/// The fault of a standby on which the resource is still detached, although the cluster has taken it back elsewhere. Its
+/// hooks do not see the parts, so nothing else shows that they run there too.
+fn forgotten_detach(target: &CheckTarget) -> Option<String> {
+    let CheckTarget { resource, node, .. } = target;
+    let may_be_left = target.role == Role::Secondary && !target.is_detached;
+    (may_be_left && DetachMark::new(resource, node).obstacle().is_some()).then(|| {
+        format!("it is still detached on {node}, and may run twice. Run there: hastmonctl detach --undo {resource}")
     })
 }
 
@@ -107,7 +124,10 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
         }
         if let Some((target, limit)) = schedule.due(clock::now()) {
             let began = clock::now();
-            let checked = check_parts(&starter, &target, None, limit).await.map(|checked| checked.images);
+            let checked = match forgotten_detach(&target) {
+                Some(why) => Ok(Err(why)),
+                None => check_parts(&starter, &target, None, limit).await.map(|checked| checked.images),
+            };
             schedule.on_checked(
                 clock::now(),
                 &target.resource,
@@ -215,7 +235,7 @@ impl RunningParts {
     /// Lets the parts run without hastmon again, and logs the result.
     pub(super) async fn give_back(self, starter: Rc<Starter>) -> Result<(), String> {
         let Self { resource, exec, node, .. } = self.clone();
-        let target = CheckTarget { resource, exec, node, role: Role::Secondary };
+        let target = CheckTarget { resource, exec, node, role: Role::Secondary, is_detached: false };
         let checked = check_parts(&starter, &target, Some(check::UNDO), self.start_timeout + CHECK_TIMEOUT).await;
         checked
             .map_err(|error| error.to_string())
@@ -333,7 +353,7 @@ async fn check_parts(
     mode: Option<&str>,
     limit: Duration,
 ) -> io::Result<Checked> {
-    let CheckTarget { resource, exec, node, role } = target;
+    let CheckTarget { resource, exec, node, role, .. } = target;
     let reason = "hastmon looks whether its parts could work on this node";
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
     command.args([CHECK, resource]).args(mode);

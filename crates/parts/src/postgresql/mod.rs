@@ -145,6 +145,18 @@ impl Part for Postgresql {
         self.act(check::all)
     }
 
+    /// hastmon does not start a detached server, so the resource would go down with all its other parts.
+    fn check_adoptable(&self) -> Result<(), String> {
+        if self.is_detached() {
+            return Err(format!(
+                "the database is detached. If its resource has left the cluster, first run there: hastmonctl detach \
+                 --undo {}",
+                self.directory.display()
+            ));
+        }
+        self.check()
+    }
+
     /// The replica reports all other faults.
     fn check_can_start(&self) -> Result<(), String> {
         self.act(check::programs)
@@ -292,5 +304,23 @@ impl Replica for PostgresqlReplica {
 
     fn set_evidence(&mut self, evidence: &Evidence) {
         self.evidence.clone_from(evidence);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detached_server_is_not_adopted() {
+        let lab = tempfile::tempdir().unwrap();
+        let user = [("user".to_owned(), "nobody".to_owned())];
+        let server = Postgresql::new(lab.path().join("main").to_str().unwrap(), &user);
+        let instance = server.instance().unwrap();
+        let is_refused = || server.check_adoptable().is_err_and(|why| why.contains("detach --undo"));
+        assert!(!is_refused());
+        std::fs::create_dir(&instance.side).unwrap();
+        std::fs::write(instance.path(Entry::Detached), "").unwrap();
+        assert!(is_refused());
     }
 }

@@ -29,6 +29,8 @@ pub(in crate::daemon) struct CheckTarget {
     pub(super) exec: Program,
     pub(super) node: String,
     pub(super) role: Role,
+    /// The cluster has recorded that the resource is detached.
+    pub(super) is_detached: bool,
 }
 
 impl CheckTarget {
@@ -144,7 +146,10 @@ mod tests {
         fn new(resources: usize, role: Role) -> Self {
             let address = Part::Address { address: [192, 0, 2, 10].into(), prefix: 24, interface: None, label: None };
             let exec = Program::Parts(vec![address]);
-            let target = |at| CheckTarget { resource: format!("r{at}"), exec: exec.clone(), node: "a".into(), role };
+            let target = |at| {
+                let (resource, exec) = (format!("r{at}"), exec.clone());
+                CheckTarget { resource, exec, node: "a".into(), role, is_detached: false }
+            };
             let mut bench = Self(Schedule::default(), Instant::default());
             bench.0.set_targets(bench.1, (0..resources).map(target).collect());
             bench
