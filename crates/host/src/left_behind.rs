@@ -41,7 +41,10 @@ impl Survey {
                 data.insert(store.name.clone(), describe(&store));
             }
         }
-        Self { data, settings: settings::survey(&footprint.settings, &settled) }
+        let replicated = parts.iter().filter(|part| part.has_files()).filter_map(Part::data_location);
+        let mut paths = footprint.settings.clone();
+        paths.extend(replicated.chain(data.keys().map(String::as_str)).filter_map(settings::of_package));
+        Self { data, settings: settings::survey(&paths, &settled) }
     }
 }
 
@@ -117,6 +120,7 @@ fn describe(store: &Store) -> String {
         Sign::Mounted(container) => format!("{container} mounts it at {seen_as}"),
         Sign::Open(file) => format!("{} is open for writing", file.display()),
         Sign::Owned(user) => format!("the service's user {user} owns it"),
+        Sign::Created(user) => format!("the service's user {user} has created files in it"),
         Sign::Unnamed(container) => {
             let remedy = if places::database_in(&path).is_some() { DATABASE_STEPS } else { "give it a named volume" };
             return format!(

@@ -41,6 +41,8 @@ pub enum Sign {
     Open(PathBuf),
     /// A user of the service owns it.
     Owned(String),
+    /// A user of the service has created files in it, but does not own it.
+    Created(String),
 }
 
 impl Store {

@@ -19,9 +19,17 @@ const MAX_BYTES: u64 = 16 << 20;
 const LARGE: &str = "large";
 /// Begins the names of hastmon's own drop-ins, which depend on the role.
 const OWN_FILES: &str = "zz-hastmon";
+/// These directories in /var/lib belong to an engine or to the host, not to an application.
+const NOT_PACKAGES: [&str; 4] = ["containers", "docker", "private", "systemd"];
 
 /// Each path with the digest of its content, or `None` if it has no file.
 pub type Settings = BTreeMap<String, Option<String>>;
+
+/// The configuration of a package that keeps its data in /var/lib/NAME. No unit names that of a web application.
+pub(super) fn of_package(data: &str) -> Option<PathBuf> {
+    let name = data.strip_prefix("/var/lib/")?.split('/').next()?;
+    (!NOT_PACKAGES.contains(&name)).then(|| Path::new("/etc").join(name))
+}
 
 /// The digests of these paths on this host. Everything below `settled` is left out.
 pub(super) fn survey(paths: &[PathBuf], settled: &[PathBuf]) -> Settings {
@@ -95,6 +103,14 @@ pub fn differences(nodes: &[(&str, &Settings)]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn configuration_of_a_package_is_found_from_its_data() {
+        let parts = hastmon_core::config::Program::from_lines("directory /var/lib/x-wiki/data\ndirectory docker:x");
+        let Some(hastmon_core::config::Program::Parts(parts)) = parts else { panic!("the lines are invalid") };
+        let survey = super::super::Survey::of(&hastmon_parts::footprint::Footprint::default(), &parts, &[]);
+        assert_eq!(survey.settings.keys().collect::<Vec<_>>(), ["/etc/x-wiki"]);
+    }
 
     #[test]
     fn only_unreplicated_configuration_is_compared() {
