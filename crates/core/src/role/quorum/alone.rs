@@ -71,7 +71,7 @@ impl Quorum {
     pub(super) fn check_alone(&mut self, now: Instant, base: &mut RoleShared) {
         if base.resource.may_be_on_both() {
             self.call_missing_peer(now, base);
-            self.announce_after_partition(base);
+            self.announce_after_partition(now, base);
         }
         if self.alone.allowed_by.is_none() || self.assumed_peer().is_some() || self.announces_third_node() {
             return;
@@ -99,16 +99,20 @@ impl Quorum {
         }
     }
 
-    /// Starts the addresses again, which announces them, once the peer votes for this node and thus has removed its own.
-    fn announce_after_partition(&mut self, base: &mut RoleShared) {
-        if self.assumed_peer().is_some() {
-            self.alone.must_announce = true;
+    /// Starts the addresses again, which announces them, once the peer has removed its own. Its vote can come a whole
+    /// hold later, if it has lost its worker or its daemon.
+    fn announce_after_partition(&mut self, now: Instant, base: &mut RoleShared) {
+        let has_removed = self.replies().any(|(_, reply)| {
+            reply.bound.as_deref() == Some(self.lease.claim.me())
+                || (reply.role == Role::Secondary && reply.state == State::Stopped)
+        });
+        if !has_removed || self.voting().any(|peer| peer.is_missing(now, base)) {
+            self.alone.must_announce |= self.assumed_peer().is_some();
             return;
         }
-        let has_vote = self.replies().any(|(_, reply)| reply.bound.as_deref() == Some(self.lease.claim.me()));
         let runs = self.role == Role::Primary && base.state == State::Run && base.shutdown.is_none();
         let is_free = !base.is_busy() && !base.is_handing_over && !base.is_paused();
-        if has_vote && runs && is_free && core::mem::take(&mut self.alone.must_announce) {
+        if runs && is_free && core::mem::take(&mut self.alone.must_announce) {
             base.run_hook(Hook::Start, "the other node is back, so the addresses are announced again");
         }
     }
