@@ -128,6 +128,9 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             "{primary} is stopped first. The writes that it has taken since the two copies diverged will be LOST: the other \
              nodes replace their data with that of {me}."
         ),
+        _ if supervisor.serves_alone(now) => {
+            format!("{me} already serves alone, and nothing is interrupted. It will also start alone after a reboot.")
+        }
         _ => force_warning(now, supervisor, &copies),
     };
     if files.iter().any(|copy| copy.node == me && !copy.is_in_sync) {

@@ -439,6 +439,11 @@ impl Supervisor {
         if self.leaving || self.choose_own_copy(cx.now, &reason) {
             return;
         }
+        // The order only states that the peer is off. A forced epoch here could outrank a later takeover by the peer, and
+        // this node would undo that takeover when it returns.
+        if self.serves_alone(cx.now) {
+            return self.inbound.casting_vote.take_durably();
+        }
         // Do not force while another node runs the resource: this node would start nothing now, but run a second copy
         // after a partition. Legacy mode needs no votes anyway.
         if self.is_legacy() || self.inbound.runs_on_now(cx.now, &self.settings).is_some() {

@@ -14,7 +14,7 @@ use crate::role::RoleMachine;
 use crate::time::Instant;
 use crate::types::Role;
 
-/// The peer's silence, as a node without the lease sees it.
+/// The peer's silence, as this node sees it.
 #[derive(Debug, Default)]
 pub(in crate::resource) struct PeerWatch {
     /// When this node began to listen for the peer.
@@ -23,6 +23,8 @@ pub(in crate::resource) struct PeerWatch {
     /// its input, and lets the requirements be tested.
     suspicion: Option<(Instant, Instant)>,
     pub(in crate::resource) next_check: Option<Instant>,
+    /// The peer has announced its shutdown and then fallen silent, so its next vote comes from a new daemon.
+    was_off: bool,
 }
 
 impl Supervisor {
@@ -94,7 +96,13 @@ impl Supervisor {
             if self.is_peer_idle(cx.now, peer) {
                 self.inbound.withdraw_vote(cx, &self.settings, peer);
             }
-            match self.has_pinned_vote_of(cx.now, peer) {
+            let is_pinned = self.has_pinned_vote_of(cx.now, peer);
+            // A returned peer may only reply: in the role init, or if its own connections are blocked.
+            let is_back = is_pinned.is_some() || self.hears_heartbeats(cx.now, peer);
+            if is_back && core::mem::take(&mut self.peer_watch.was_off) {
+                self.inbound.fence.set_has_left(peer, false);
+            }
+            match is_pinned {
                 Some(true) => self.inbound.casting_vote.take(),
                 // The peer has other settings, or an earlier release.
                 Some(false) => self.inbound.casting_vote.give_up(),
@@ -106,8 +114,15 @@ impl Supervisor {
             if is_forced || (self.assumed_peer() == Some(peer) && !self.runs_by_force()) {
                 self.inbound.withdraw_vote(cx, &self.settings, peer);
                 self.inbound.casting_vote.take_durably();
+                self.peer_watch.was_off = self.assumed_peer().is_some();
             }
         }
+    }
+
+    /// Whether this node runs the resource on its casting vote, out of contact with its peer.
+    pub(crate) fn serves_alone(&self, now: Instant) -> bool {
+        let runs = self.runs_here() && self.holds_lease(now) && !self.runs_by_force();
+        runs && self.has_casting_vote() && self.pair_peer().is_some_and(|peer| !self.is_in_contact(now, peer))
     }
 
     /// Whether the peer has the role `init` and has stopped the resource. In that role it sends no release.
@@ -161,7 +176,7 @@ impl Supervisor {
                     .any(|(node, why)| node == peer && why.kind == NoContact::NotListening)
             });
         if is_excused || self.role_runs_nothing() || self.leaving || self.why_barred().is_some() {
-            self.peer_watch = PeerWatch::default();
+            (self.peer_watch.began, self.peer_watch.suspicion) = (None, None);
             return false;
         }
         let began = *self.peer_watch.began.get_or_insert(now);
@@ -235,9 +250,13 @@ impl Supervisor {
         let files = if self.program().has_files() { " The last changes of files may be missing." } else { "" };
         // A peer that has outlasted this node may have a durable casting vote (A8).
         let is_unheard = self.inbound.fence.never_heard().is_some();
-        let stays = if is_unheard { format!(" and stays off until it can reach {me}") } else { String::new() };
+        let ensure = if is_unheard {
+            format!("Start {peer} if you can. Otherwise make sure that it is off and stays off until it can reach {me}")
+        } else {
+            format!("Make sure that {peer} is off")
+        };
         Some(format!(
-            "{peer} is silent and may be serving.{loss}{files} Make sure that {peer} is off{stays}, then run on {me}: hastmonctl role --force primary {name}"
+            "{peer} is silent and may be serving.{loss}{files} {ensure}, then run on {me}: hastmonctl role --force primary {name}"
         ))
     }
 
@@ -248,5 +267,79 @@ impl Supervisor {
         Some(format!(
             "{me} serves alone, but would wait for {peer} after a reboot. If {peer} is off, run on {me}: hastmonctl role --force primary {name}"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hooks::Hook;
+    use crate::node::{Action, Input};
+    use crate::testing::net::{A, B, Net};
+    use crate::testing::{RESOURCE, s};
+    use crate::wire::request::Request;
+
+    fn file(lines: &str) -> String {
+        let nodes = "secret \"a text that is long enough\"\nnode a 10.0.0.1\nnode b 10.0.0.2\nprimary_needs_peer off";
+        format!("{nodes}\nresource {RESOURCE} {{\n{lines}\n}}")
+    }
+
+    fn running(lines: &str) -> Net {
+        let mut net = Net::of([file(lines).as_str(); 2]);
+        net.wait(s(15));
+        net
+    }
+
+    /// Lets time pass while `a` keeps the resource. Returns whether `a` would then start alone after a reboot.
+    #[track_caller]
+    fn becomes_survivor(net: &mut Net) -> bool {
+        net.wait(s(15));
+        assert!(net.runs(A, RESOURCE), "{:?}", net.events(A));
+        net.nodes[A].log.iter().fold(false, |last, action| match action {
+            Action::RecordVote { record, .. } => record.has_casting_vote,
+            _ => last,
+        })
+    }
+
+    #[test]
+    fn shutdown_no_longer_counts_after_a_return_in_the_role_init() {
+        let net = &mut running("exec /r");
+        net.give(B, Input::Stop);
+        assert!(becomes_survivor(net));
+        net.start(B, &file("exec /r\non b { role_on_start init }"));
+        assert!(!becomes_survivor(net));
+        net.kill(B);
+        assert!(!becomes_survivor(net));
+    }
+
+    #[test]
+    fn forcing_a_primary_that_serves_alone_keeps_its_epoch_below_a_later_takeover() {
+        let net = &mut running("exec /r");
+        net.kill(B);
+        assert!(!becomes_survivor(net));
+        let epoch = net.resource(A, RESOURCE).epoch();
+        net.control(A, &Request::SetRole { role: Role::Primary, resources: [RESOURCE.into()].into(), force: true });
+        assert!(becomes_survivor(net));
+        assert_eq!(net.resource(A, RESOURCE).epoch(), epoch);
+    }
+
+    #[test]
+    fn address_is_announced_again_before_the_vote_of_its_other_holder_is_free() {
+        let lines = "address 10.0.0.9/24\nallow_address_on_both on\nlease 10";
+        let net = &mut running(lines);
+        net.give(A, Input::Stop);
+        net.wait(s(20));
+        assert!(net.runs(B, RESOURCE));
+        net.kill(B);
+        net.wait(s(20));
+        net.start(A, &file(lines));
+        net.wait(s(20));
+        assert!(net.runs(A, RESOURCE));
+        net.clear_logs();
+        net.start(B, &file(lines));
+        for _ in 0..2 {
+            net.wait(s(7));
+            assert_eq!([A, B].map(|at| net.calls(at, Hook::Start)), [1, 0], "{:?}", net.events(A));
+        }
     }
 }
