@@ -113,7 +113,7 @@ impl Holds {
                 self.attempts.retain(|resource, attempt| *resource != setup.resource || attempt.id() != id);
                 self.proxies_of(&setup.resource).for_each(|proxy| proxy.release(fx, id));
             }
-            ClientOrder::ResetStrays { .. } | ClientOrder::Connect(_) | ClientOrder::ReadCaches => {}
+            ClientOrder::ResetStrays(_) | ClientOrder::Connect(_) | ClientOrder::ReadCaches => {}
             ClientOrder::Serve => {
                 setup.records().for_each(|record| _ = self.proxy(record));
                 self.proxies_of(&setup.resource).for_each(|proxy| proxy.serve(fx.now));

@@ -22,13 +22,8 @@ pub enum ClientOrder {
     /// All parts have begun to run here. Wake the clients of the previous node, make the proxies reconnect, and end the
     /// client hold of any node.
     Serve,
-    /// Reset the connections that a route has led to this standby.
-    ResetStrays {
-        /// The route's name.
-        route: String,
-        /// Reset only those of the hosts that the previous reset has found.
-        is_repeat: bool,
-    },
+    /// Reset the connections that the route with this name may have led to this standby.
+    ResetStrays(String),
     /// Connect through the route with this name, and answer with [`ClientReport::Reached`].
     Connect(String),
     /// Ask each PgBouncer how long it keeps the server's address, and answer with [`ClientReport::CachedFor`].

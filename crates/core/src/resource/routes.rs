@@ -124,8 +124,8 @@ impl Supervisor {
             }
             let mut strays = old.remove(&own.name).unwrap_or_default();
             strays.observe(cx.now, &own, primary, tracker.cache_time());
-            if let Some(earlier) = strays.take_reset(cx.now).filter(|_| self.role == Role::Secondary) {
-                self.order(cx, ClientOrder::ResetStrays { route: own.name.clone(), is_repeat: earlier > 0 });
+            if strays.take_reset(cx.now) && self.role == Role::Secondary {
+                self.order(cx, ClientOrder::ResetStrays(own.name.clone()));
             }
             self.routes.strays.insert(own.name, strays);
         }

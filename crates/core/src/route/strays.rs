@@ -9,7 +9,8 @@ use super::RouteReport;
 use crate::time::{Duration, Instant};
 
 /// The resets, counted from the end of the TTL. The later ones are for clients with a cache of their own, which lasts
-/// 15 s in PgBouncer and 30 s in Java.
+/// 15 s in PgBouncer and 30 s in Java. They spare no host, because such a client may have had no connection at the
+/// first one.
 const RESETS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(16), Duration::from_secs(32)];
 
 /// The stray clients of one route.
@@ -38,8 +39,10 @@ impl Strays {
         let is_own = |id: &str| own.own_id.iter().flat_map(|own| own.split(',')).any(|own| own == id);
         let leads_here = |holder: &Option<String>| holder.iter().flat_map(|ids| ids.split(',')).any(is_own);
         let best = primary.filter(|primary| primary.holder.is_some()).unwrap_or(own);
+        // A standby that reaches neither a primary nor the provider must assume that the route has moved.
+        let is_cut_off = primary.is_none() && !own.is_primary && own.fault.is_some();
         *self = match *self {
-            _ if leads_here(&best.holder) => Self::Arriving,
+            _ if leads_here(&best.holder) && !is_cut_off => Self::Arriving,
             _ if own.is_primary => Self::None,
             Self::None | Self::Arriving | Self::Cached if leads_here(&best.cached_holder) => Self::Cached,
             Self::Cached if best.is_primary => Self::Expiring { at: now, resets: 0 },
@@ -58,12 +61,13 @@ impl Strays {
         Some(at + *RESETS.get(resets)?)
     }
 
-    /// If a reset is due, returns the number of those before it.
-    pub(crate) fn take_reset(&mut self, now: Instant) -> Option<usize> {
-        self.deadline().filter(|due| now >= *due)?;
-        let Self::Expiring { at, resets } = *self else { return None };
-        *self = if resets + 1 < RESETS.len() { Self::Expiring { at, resets: resets + 1 } } else { Self::None };
-        Some(resets)
+    /// Whether a reset is due. It then counts as done.
+    pub(crate) fn take_reset(&mut self, now: Instant) -> bool {
+        let is_due = self.deadline().is_some_and(|due| now >= due);
+        if is_due && let Self::Expiring { at, resets } = *self {
+            *self = if resets + 1 < RESETS.len() { Self::Expiring { at, resets: resets + 1 } } else { Self::None };
+        }
+        is_due
     }
 }
 
@@ -71,6 +75,7 @@ impl Strays {
 mod tests {
     use alloc::vec::Vec;
 
+    use super::super::FaultKind;
     use super::*;
 
     /// The seconds at which the standby a resets. `primary` gives the holder and the cached holder at each second.
@@ -81,7 +86,7 @@ mod tests {
             let (holder, cached_holder) = (Some(holder.into()), Some(cached.into()));
             let report = RouteReport { is_primary: true, holder, cached_holder, ..RouteReport::default() };
             strays.observe(now, &own, Some(&report), Duration::from_secs(5));
-            strays.take_reset(now).is_some()
+            strays.take_reset(now)
         };
         (0..200).filter(resets_at).collect()
     }
@@ -94,5 +99,19 @@ mod tests {
         let learns_late = |second| (if second < 10 { "a4" } else { "b4" }, if second < 12 { "a4" } else { "" });
         assert_eq!(resets(learns_late), [12, 28, 44]);
         assert!(resets(|_| ("a4", "")).is_empty());
+    }
+
+    #[test]
+    fn standby_that_is_cut_off_assumes_that_the_route_has_moved() {
+        let mut strays = Strays::None;
+        let resets_at = |second: &u64| {
+            let now = Instant::default() + Duration::from_secs(*second);
+            let fault = (*second >= 20).then(|| (FaultKind::Unreachable, "no".into()));
+            let id = Some(String::from("a"));
+            let own = RouteReport { own_id: id.clone(), holder: id, fault, ..RouteReport::default() };
+            strays.observe(now, &own, None, Duration::from_secs(5));
+            strays.take_reset(now)
+        };
+        assert_eq!((0..200).filter(resets_at).collect::<Vec<_>>(), [25, 41, 57]);
     }
 }

@@ -58,9 +58,7 @@ impl Clients {
     pub(super) fn execute(&self, daemon: &Daemon, resource: &str, order: &ClientOrder) {
         match (order, daemon.resource(resource)) {
             (ClientOrder::Serve, Some(of)) => self.connections.wake(of),
-            (ClientOrder::ResetStrays { route, is_repeat }, Some(of)) => {
-                self.routed.reset_strays(of, route, *is_repeat)
-            }
+            (ClientOrder::ResetStrays(route), Some(of)) => routed::reset_strays(of, route),
             (ClientOrder::Connect(route), Some(of)) => self.routed.connect(of, route),
             (ClientOrder::ReadCaches, Some(of)) => self.routed.read_caches(of.settings()),
             (ClientOrder::Hold { .. } | ClientOrder::Release(_), _) | (_, None) => {}

@@ -8,7 +8,7 @@ use crate::database::{Database, address};
 use crate::support::cloud::{Cloud, FLOATING_IP, PORT, TOKEN};
 use crate::support::command::Output;
 use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for};
+use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some};
 
 const PAGE: &str = include_str!("../../../../docs/cloud.md");
 
@@ -124,6 +124,23 @@ fn drill_connects_through_a_name_and_the_old_primary_resets_its_clients() {
     wait_for("the client of b is reset", || stray.query("SELECT 1").is_err());
     assert!(served.query("SELECT 1").is_ok() && db.session("b").unwrap().query("SELECT 1").is_ok());
     assert!(fs::read_to_string(db.path("b", "log")).unwrap().contains("may have led to this standby"));
+}
+
+/// A pool with a cache of its own may be idle, or wait before a retry, when the TTL ends.
+#[test]
+#[ignore = "belongs to the long tier"]
+fn client_that_reaches_the_old_primary_after_the_ttl_is_reset() {
+    let Some(db) = Database::create(&["a", "b", "w"], "", "route /SCRIPT db.example.com ttl=1") else { return };
+    let script = "#!/bin/sh\ncase $1 in current) cat \"$0.at\" ;; assign) echo $3 >\"$0.at\" ;; esac\n";
+    fs::write(db.path("", "move"), script).unwrap();
+    db.shell("", "chmod 755 move; touch move.at; sed -i \"s,/SCRIPT,$PWD/move,\" hastmon.conf");
+    let db = db.boot();
+    await_ok(&db);
+    assert_eq!(db.ctl("a", &["switchover", "db"]).code, 0);
+    pause(Duration::from_secs(5));
+    let mut stray = wait_some("a is a standby", || db.session("a").ok());
+    wait_for("the client of a is reset", || stray.query("SELECT 1").is_err());
+    wait_for("a has logged it", || fs::read_to_string(db.path("a", "log")).unwrap().contains("led to this standby"));
 }
 
 #[test]

@@ -1,9 +1,6 @@
 //! Carries out the orders about the clients of routes: resets stray ones, connects like one, and reads proxies' caches.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,42 +22,14 @@ use tokio::sync::mpsc;
 
 use crate::daemon::LoopEvent;
 
-type Hosts = BTreeSet<IpAddr>;
-
 pub(super) struct Routed {
     to_loop: mpsc::Sender<LoopEvent>,
     resolver: Resolver,
-    /// For each route, the hosts whose connections its latest reset has found.
-    strays: RefCell<BTreeMap<String, Hosts>>,
 }
 
 impl Routed {
     pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>, resolver: Resolver) -> Rc<Self> {
-        Rc::new(Self { to_loop, resolver, strays: RefCell::default() })
-    }
-
-    pub(super) fn reset_strays(self: &Rc<Self>, of: &Supervisor, route: &str, is_repeat: bool) {
-        let Some(entrance) = entrance_of(of, route) else { return };
-        let ports = reach::service_ports(of.settings(), &entrance);
-        let previous = self.strays.borrow_mut().remove(route).unwrap_or_default();
-        if ports.is_empty() || (is_repeat && previous.is_empty()) {
-            return;
-        }
-        let (this, name, route) = (Rc::clone(self), of.settings().name.clone(), route.to_owned());
-        spawn_local(async move {
-            let work = move || reset(&entrance, &ports, is_repeat.then_some(&previous));
-            match thread::run("strays", work).await.unwrap_or_else(Err) {
-                Ok((0, _)) => {}
-                Ok((count, hosts)) => {
-                    log::info!("[{name}] reset {count} connections that {route} may have led to this standby");
-                    this.strays.borrow_mut().insert(route, hosts);
-                }
-                Err(error) => log::warn!(
-                    "[{name}] cannot reset the connections that {route} has led to this standby: {error}. Restart \
-                     clients that get read-only errors"
-                ),
-            }
-        });
+        Rc::new(Self { to_loop, resolver })
     }
 
     pub(super) fn connect(self: &Rc<Self>, of: &Supervisor, route: &str) {
@@ -119,16 +88,27 @@ fn entrance_of(of: &Supervisor, route: &str) -> Option<Entrance> {
     of.entrances().into_iter().find(|entrance| entrance.route.to_string() == route)
 }
 
-/// Returns the number of connections that were reset, and their hosts.
-fn reset(entrance: &Entrance, ports: &[u16], only: Option<&Hosts>) -> io::Result<(usize, Hosts)> {
-    realtime::leave();
-    let (arrivals, mut hosts) = (local::arrivals(&entrance.route, entrance.own_id.as_deref()), Hosts::new());
-    let count = connections::reset(&mut |local, client| {
-        let is_stray = ports.contains(&local.port())
-            && arrivals.contains(&local.ip())
-            && only.is_none_or(|only| only.contains(&client.ip()));
-        hosts.extend(is_stray.then_some(client.ip()));
-        is_stray
-    })?;
-    Ok((count, hosts))
+/// Resets the connections to the service's ports at the addresses of a route.
+pub(super) fn reset_strays(of: &Supervisor, route: &str) {
+    let Some(entrance) = entrance_of(of, route) else { return };
+    let ports = reach::service_ports(of.settings(), &entrance);
+    if ports.is_empty() {
+        return;
+    }
+    let (name, route) = (of.settings().name.clone(), route.to_owned());
+    let work = move || {
+        realtime::leave();
+        let arrivals = local::arrivals(&entrance.route, entrance.own_id.as_deref());
+        connections::reset(&mut |local, _| ports.contains(&local.port()) && arrivals.contains(&local.ip()))
+    };
+    spawn_local(async move {
+        match thread::run("strays", work).await.unwrap_or_else(Err) {
+            Ok(0) => {}
+            Ok(count) => log::info!("[{name}] reset {count} connections that {route} may have led to this standby"),
+            Err(error) => log::warn!(
+                "[{name}] cannot reset the connections that {route} has led to this standby: {error}. Restart clients \
+                 that get read-only errors"
+            ),
+        }
+    });
 }
