@@ -179,6 +179,7 @@ pub(super) fn fetch(
         return Err(format!("mariadb-backup --prepare: {}", prepared.reason()));
     }
     let info = line.act(|data| {
+        remove_links(data)?;
         sync_tree(data)?;
         files::read_text(&data.join("mariadb_backup_binlog_info"))
             .or_else(|_| files::read_text(&data.join("xtrabackup_binlog_info")))
@@ -246,6 +247,18 @@ fn unpack(command: &mut Command, input: &mut BufReader<&UnixStream>, progress: &
         }
     }
     Err(io::Error::other("the clone was cancelled"))
+}
+
+/// A backup has the file of a table with `DATA DIRECTORY` beside a link to its former place. InnoDB would refuse the table
+/// if an old file is still there.
+fn remove_links(data: &Path) -> io::Result<()> {
+    for database in data_entries(data)?.iter().map(|name| data.join(name)).filter(|path| path.is_dir()) {
+        let paths = names(&database)?.into_iter().map(|name| database.join(name));
+        for link in paths.filter(|path| path.extension().is_some_and(|extension| extension == "isl")) {
+            fs::remove_file(link)?;
+        }
+    }
+    Ok(())
 }
 
 /// Syncs the files of a clone, which are at most one directory deep.

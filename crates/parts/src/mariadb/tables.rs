@@ -13,7 +13,9 @@ use crate::audit::INTERVAL;
 use crate::job::Job;
 use crate::program::now;
 
-const UNSAFE_ENGINES: [&str; 4] = ["MyISAM", "MEMORY", "CSV", "ARCHIVE"];
+const UNSAFE_ENGINES: [&str; 5] = ["MyISAM", "MEMORY", "CSV", "ARCHIVE", UNSAFE_ARIA];
+/// An Aria table is not crash-safe with `TRANSACTIONAL=0`, or with one of MyISAM's row formats.
+const UNSAFE_ARIA: &str = "non-transactional Aria";
 /// The time limit of a query that reads the definition of every table.
 pub(super) const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// A search is followed by a rest of this multiple of its time, which spares the server.
@@ -36,6 +38,19 @@ fn full_name(table: &Row) -> String {
     format!("{}.{}", identifier(table.text("db")), identifier(table.text("name")))
 }
 
+/// Selects one table in `information_schema`, so that the server opens no other.
+fn condition(table: &Row) -> String {
+    format!("table_schema = {} AND table_name = {}", quote(table.text("db")), quote(table.text("name")))
+}
+
+fn is_unsafe_aria(session: &mut Session, table: &Row) -> Result<bool, Error> {
+    if table.text("engine") != "Aria" {
+        return Ok(false);
+    }
+    let query = format!("SELECT create_options AS options FROM information_schema.tables WHERE {}", condition(table));
+    Ok(session.row(&query)?.text("options").contains("transactional=0"))
+}
+
 impl Tables {
     pub(super) fn read(session: &mut Session) -> Result<Self, Error> {
         let (names, of_users) =
@@ -47,7 +62,10 @@ impl Tables {
             "SELECT {names} FROM information_schema.statistics WHERE {of_users} AND non_unique = 0 AND seq_in_index = 1"
         ))?;
         let (keyed, mut found) = (keys.iter().map(full_name).collect::<BTreeSet<_>>(), Self::default());
-        for table in all {
+        for mut table in all {
+            if is_unsafe_aria(session, &table)? {
+                table.0.insert("engine".to_owned(), UNSAFE_ARIA.to_owned());
+            }
             match table.text("engine") {
                 "NULL" => found.unreadable.push(full_name(&table)),
                 "InnoDB" | "Aria" if !keyed.contains(&full_name(&table)) => found.keyless.push(table),
@@ -62,8 +80,9 @@ impl Tables {
     pub(super) fn loss(&self) -> Option<String> {
         let is_used = |engine: &&str| self.lossy.iter().any(|table| table.text("engine") == *engine);
         let engines = UNSAFE_ENGINES.into_iter().filter(is_used).collect::<Vec<_>>().join(" and ");
-        let statements: Vec<String> =
-            self.lossy.iter().map(|table| format!("ALTER TABLE {} ENGINE=InnoDB", full_name(table))).collect();
+        // InnoDB refuses a table that keeps `ROW_FORMAT=FIXED`.
+        let convert = |table| format!("ALTER TABLE {} ENGINE=InnoDB ROW_FORMAT=DYNAMIC", full_name(table));
+        let statements: Vec<String> = self.lossy.iter().map(convert).collect();
         Some(format!("{engines} tables can lose rows in a failover. Run on the primary: {}", list(&statements)?))
     }
 
@@ -71,8 +90,7 @@ impl Tables {
     pub(super) fn delay(&self, session: &mut Session) -> Result<Option<String>, Error> {
         let mut statements = Vec::new();
         for table in &self.keyless {
-            let this =
-                format!("table_schema = {} AND table_name = {}", quote(table.text("db")), quote(table.text("name")));
+            let this = condition(table);
             let estimate = session.row(&format!(
                 "SELECT table_rows DIV (SELECT GREATEST(1, IFNULL(MAX(cardinality), 1)) FROM information_schema.statistics \
                  WHERE {this}) AS searched FROM information_schema.tables WHERE {this}"
