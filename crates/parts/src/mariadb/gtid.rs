@@ -71,6 +71,20 @@ impl History {
             .any(|own| (own.domain, own.server) == (wanted.domain, wanted.server) && own.number >= wanted.number)
     }
 
+    /// Also true for a transaction that changed nothing, which a replica executes but does not log.
+    pub(super) fn has_passed(&self, gtid: Gtid) -> bool {
+        self.has(gtid) || self.has_later(gtid)
+    }
+
+    fn has_later(&self, gtid: Gtid) -> bool {
+        self.0.iter().any(|own| own.domain == gtid.domain && own.number > gtid.number)
+    }
+
+    /// The last transaction of each domain.
+    pub(super) fn ends(&self) -> impl Iterator<Item = Gtid> {
+        self.0.iter().copied().filter(|gtid| !self.has_later(*gtid))
+    }
+
     pub(super) fn has_all(&self, other: &Self) -> bool {
         other.0.iter().all(|gtid| self.has(*gtid))
     }

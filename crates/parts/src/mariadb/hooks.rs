@@ -40,21 +40,20 @@ impl Mariadb {
         }
     }
 
-    fn promote(&self) -> Result<(), String> {
+    fn promote(&self, is_forced: bool) -> Result<(), String> {
         let (instance, mut session) = (&self.0, self.connect_to_standby()?);
-        let record = instance.record()?;
         standby::detach(&mut session)?;
-        // Only a forced promotion chooses a copy with a recorded fault.
-        if record.fault().is_none() {
-            let seen = Observation::read(&mut session, false)?;
-            seen.damage(&record).map_or(Ok(()), Err)?;
+        if !is_forced {
+            let (record, seen) = (instance.record()?, Observation::read(&mut session, false)?);
+            seen.damage(&record).or(record.damage).map_or(Ok(()), Err)?;
             if seen.is_applying && instance.has(Mark::Replayed) {
                 standby::wait_until_applied(instance, &mut session, &seen.received)?;
             } else {
                 standby::replay(instance, &mut session)?;
             }
         }
-        session.run("STOP SLAVE; RESET SLAVE ALL")?;
+        standby::stop(&mut session, &History::default())?;
+        session.run("RESET SLAVE ALL")?;
         let mut history = Observation::read(&mut session, false)?.applied;
         if history == History::default() {
             history = history.with_unlogged_writes(new_server_id()?);
@@ -62,6 +61,7 @@ impl Mariadb {
         }
         // A backup takes this as its position until the server has written a transaction itself.
         session.run("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")?;
+        let record = instance.record()?;
         let (id, promoted) = (record.copy().0, Some(history));
         instance.save(&Record {
             id,
@@ -146,6 +146,8 @@ impl Part for Mariadb {
     }
 
     fn start(&self) -> Result<(), String> {
+        // Only a forced promotion chooses a copy with a fault. One that is recorded from now on must prevent the promotion.
+        let is_forced = self.0.record().is_ok_and(|record| record.fault().is_some());
         let _lock = self.0.lock()?;
         if self.0.server().main()?.is_none() || self.0.has(Mark::Ending) || !self.0.has(Mark::Prepared) {
             return Err("the server is not running, so there is nothing to promote".to_owned());
@@ -153,12 +155,12 @@ impl Part for Mariadb {
         if self.0.has(Mark::Writable) {
             return Ok(());
         }
-        match self.promote() {
+        match self.promote(is_forced) {
             // A backup may hold a global lock.
             Err(why) if !self.0.has(Mark::Promoted) => {
                 eprintln!("the promotion has failed, and is repeated without the sessions of clients: {why}");
                 standby::end_readers(&self.0, &mut self.connect_to_standby()?)?;
-                self.promote()
+                self.promote(is_forced)
             }
             result => result,
         }

@@ -40,6 +40,8 @@ pub(super) enum Mark {
     Prepared,
     /// The relay log has nothing beyond the position that the server reports.
     Replayed,
+    /// Holds the position at which the last replay has failed.
+    ReplayFailed,
     /// Holds the server ID of the primary with which the copy was compared.
     Upstream,
     /// Exists from before a promotion until the server can commit nothing more.
@@ -80,6 +82,7 @@ impl Instance {
             Mark::ParallelMode => "parallel-mode",
             Mark::Prepared => "prepared",
             Mark::Replayed => "replayed",
+            Mark::ReplayFailed => "replay-failed",
             Mark::Upstream => "upstream",
             Mark::Promoted => "promoted",
             Mark::Writable => "writable",

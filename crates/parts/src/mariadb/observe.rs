@@ -26,6 +26,8 @@ pub(super) struct Observation {
     pub(super) port: Option<u16>,
     /// The transactions in the binary log.
     pub(super) applied: History,
+    /// The last transactions that replication has executed. The binary log lacks one that changed nothing.
+    pub(super) executed: History,
     /// The last complete transactions in the relay log.
     pub(super) received: History,
     pub(super) receiver: Receiver,
@@ -56,7 +58,7 @@ impl Observation {
         let guarded = GUARDED.map(|(name, value)| format!("@@global.{name} = {value} AS {name}")).join(", ");
         let row = session.row(&format!(
             "SELECT @@global.server_id AS server, @@port AS port, @@read_only AS read_only, @@rpl_semi_sync_master_enabled AS waits, \
-             @@rpl_semi_sync_slave_enabled AS acknowledges, @@gtid_binlog_state AS history, {guarded}"
+             @@rpl_semi_sync_slave_enabled AS acknowledges, @@gtid_slave_pos AS executed, @@gtid_binlog_state AS history, {guarded}"
         ))?;
         let receiver = match status.text("Slave_IO_Running") {
             "Yes" => Receiver::Connected(status.number("Master_Server_Id")),
@@ -69,6 +71,7 @@ impl Observation {
             server: row.text("server").parse().unwrap_or_default(),
             port: row.text("port").parse().ok(),
             applied: History::parse(row.text("history"))?,
+            executed: History::parse(row.text("executed"))?,
             received: History::parse(status.text("Gtid_IO_Pos"))?,
             receiver,
             is_applying: status.is_on("Slave_SQL_Running"),
@@ -83,7 +86,11 @@ impl Observation {
     }
 
     pub(super) fn has_backlog(&self) -> bool {
-        !self.applied.has_all(&self.received)
+        !self.has_reached(&self.received)
+    }
+
+    pub(super) fn has_reached(&self, wanted: &History) -> bool {
+        wanted.ends().all(|end| self.applied.has(end) || self.executed.has(end))
     }
 
     pub(super) const fn is_receiving(&self) -> bool {

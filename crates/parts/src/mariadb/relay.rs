@@ -50,7 +50,8 @@ pub(super) fn find_backlog(data: &Path, applied: &History) -> io::Result<Option<
             let next = at + u64::from(length);
             let Some(rest) = length.checked_sub(HEADER_BYTES).filter(|_| next <= size) else { break };
             let mut body = Vec::new();
-            if rest <= MAX_READ_BYTES {
+            // The GTID event of a very large transaction is padded.
+            if rest <= MAX_READ_BYTES || kind == GTID {
                 input.by_ref().take(rest.into()).read_to_end(&mut body)?;
             } else {
                 input.seek_relative(rest.into())?;
@@ -59,7 +60,7 @@ pub(super) fn find_backlog(data: &Path, applied: &History) -> io::Result<Option<
                 open = parse_gtid(server, &body).map(|(gtid, is_standalone)| (gtid, is_standalone, (name.clone(), at)));
             } else if let Some((gtid, _, begin)) =
                 open.take_if(|(_, is_standalone, _)| is_end(kind, &body, *is_standalone))
-                && !applied.has(gtid)
+                && !applied.has_passed(gtid)
             {
                 let found =
                     backlog.get_or_insert(Backlog { begin, end: Place::default(), transactions: History::default() });
@@ -87,5 +88,29 @@ fn is_end(kind: u8, body: &[u8], is_standalone: bool) -> bool {
         // The checksum is optional.
         QUERY => is_commit(body) || body.split_last_chunk::<4>().is_some_and(|(text, _)| is_commit(text)),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(kind: u8, server: u32, body: &[u8]) -> Vec<u8> {
+        let length = HEADER_BYTES + u32::try_from(body.len()).unwrap();
+        [&[0, 0, 0, 0, kind][..], &server.to_le_bytes(), &length.to_le_bytes(), &[0; 6], body].concat()
+    }
+
+    fn transaction(server: u32, number: u64, padding: usize) -> Vec<u8> {
+        let gtid = [&number.to_le_bytes()[..], &vec![0; 5 + padding]].concat();
+        [event(GTID, server, &gtid), event(XID, server, &[0; 8])].concat()
+    }
+
+    #[test]
+    fn backlog_omits_a_passed_empty_transaction_and_has_a_padded_one() {
+        let data = tempfile::tempdir().unwrap();
+        let log = [vec![0; MAGIC_BYTES.into()], transaction(1, 5, 0), transaction(2, 6, 0), transaction(2, 7, 4100)];
+        std::fs::write(data.path().join("hastmon-relay.000001"), log.concat()).unwrap();
+        let backlog = find_backlog(data.path(), &History::parse("0-1-4,0-2-6").unwrap()).unwrap().unwrap();
+        assert_eq!(backlog.transactions.to_string(), "0-2-7");
     }
 }

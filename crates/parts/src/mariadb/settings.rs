@@ -11,12 +11,13 @@ use crate::account::Account;
 use crate::program::{PATH, run};
 
 /// The settings on which the promise rests. They are also restored if somebody changes them at run time.
-pub(super) const GUARDED: [(&str, &str); 8] = [
+pub(super) const GUARDED: [(&str, &str); 9] = [
     ("sync_binlog", "1"),
     ("sync_relay_log", "1"),
     ("innodb_flush_log_at_trx_commit", "1"),
     ("gtid_strict_mode", "1"),
     ("binlog_format", "'ROW'"),
+    ("slave_exec_mode", "'STRICT'"),
     ("rpl_semi_sync_master_wait_point", "'AFTER_SYNC'"),
     ("rpl_semi_sync_master_wait_no_slave", "1"),
     ("rpl_semi_sync_master_timeout", "1000000000000"),
@@ -27,8 +28,7 @@ const FORCED: &str = "--read-only --skip-slave-start --log-slave-updates --gtid-
     --relay-log=hastmon-relay --relay-log-index=hastmon-relay.index --relay-log-purge=1 --relay-log-recovery=0 \
     --relay-log-info-file=hastmon-relay.info --master-info-file=hastmon-source.info --slave-net-timeout=5 \
     --rpl-semi-sync-master-enabled=0 --rpl-semi-sync-slave-enabled=0 --rpl-semi-sync-slave-kill-conn-timeout=1 \
-    --replicate-events-marked-for-skip=REPLICATE --slave-exec-mode=STRICT \
-    --ignore-db-dirs=.hastmon --ignore-db-dirs=lost+found";
+    --replicate-events-marked-for-skip=REPLICATE --ignore-db-dirs=.hastmon --ignore-db-dirs=lost+found";
 /// The options that apply unless the administrator sets them.
 const PREFERRED: [(&str, &str); 3] = [
     // With a binary log, triggers and functions would need the SUPER privilege. A log of rows does not run them.

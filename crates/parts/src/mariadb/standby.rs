@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::client::{Error, Session, quote};
-use super::gtid::History;
+use super::gtid::{Gtid, History};
 use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
 use super::observe::{Observation, Receiver};
 use super::record::{Record, Stage, new_server_id};
@@ -96,22 +96,61 @@ pub(super) fn set_history(session: &mut Session, history: &History) -> Result<()
 pub(super) fn replay(instance: &Instance, session: &mut Session) -> Result<(), String> {
     instance.remove(Mark::Replayed)?;
     instance.remove(Mark::Upstream)?;
+    if instance.has(Mark::ReplayFailed) && stopped_at(session)?.0 != instance.read(Mark::ReplayFailed) {
+        let why = "replication was continued by hand after an error, so changes may have been skipped";
+        instance.save(&Record { damage: Some(why.to_owned()), ..instance.record()? })?;
+        return Err(why.to_owned());
+    }
+    instance.remove(Mark::ReplayFailed)?;
     let result =
         apply_relay_log(instance, session).map_err(|why| format!("it cannot apply the primary's changes: {why}"));
     let (record, replay_error) = (instance.record()?, result.clone().err());
     if record.replay_error != replay_error {
         instance.save(&Record { replay_error, ..record })?;
     }
-    result.and_then(|()| instance.write(Mark::Replayed, ""))
+    if result.is_ok() {
+        return instance.write(Mark::Replayed, "");
+    }
+    if let Ok((position, true)) = stopped_at(session) {
+        instance.write(Mark::ReplayFailed, &position)?;
+    }
+    result
+}
+
+/// Stops replication. Returns its position, and whether a transaction has failed there.
+fn stopped_at(session: &mut Session) -> Result<(String, bool), Error> {
+    session.run("STOP SLAVE")?;
+    let Observation { applied, executed, status, .. } = Observation::read(session, false)?;
+    Ok((format!("{applied} {executed}"), status.number("Last_SQL_Errno") != 0))
+}
+
+/// Stops replication. If the last transaction from the primary changed nothing, the replica has not logged it. It is
+/// logged here, because the copy would otherwise seem to lack an acknowledged commit. `replayed` has the transactions
+/// that the server has not received since its start.
+pub(super) fn stop(session: &mut Session, replayed: &History) -> Result<(), Error> {
+    session.run("STOP SLAVE")?;
+    let Observation { applied, executed, received, .. } = Observation::read(session, false)?;
+    let known = received.joined(replayed);
+    for Gtid { domain, number, server } in executed.ends().filter(|end| known.has(*end) && !applied.has_passed(*end)) {
+        session.run(&format!(
+            "SET sql_log_bin = 1, gtid_domain_id = {domain}, server_id = {server}; SET gtid_seq_no = {number}; \
+             DROP TABLE IF EXISTS hastmon.empty_transaction; SET sql_log_bin = 0"
+        ))?;
+    }
+    Ok(())
 }
 
 fn apply_relay_log(instance: &Instance, session: &mut Session) -> Result<(), String> {
-    session.run("STOP SLAVE")?;
-    let Observation { applied, received, .. } = Observation::read(session, false)?;
+    stop(session, &History::default())?;
+    let Observation { applied, executed, received, .. } = Observation::read(session, false)?;
     let mut wanted = received;
     if let Some(Backlog { begin, end, transactions }) = instance.line.act(|data| find_backlog(data, &applied))? {
+        if !applied.has_all(&executed) {
+            // That position may come from a skipped transaction or a restored dump, so it proves nothing.
+            session.run("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")?;
+        }
         // Parallel replay gives up its work at a torn event, and `UNTIL` can crash it.
-        session.run("SET GLOBAL slave_parallel_mode = none")?;
+        session.run("SET GLOBAL slave_parallel_mode = none, GLOBAL sql_slave_skip_counter = 0")?;
         // The server keeps its relay log only without GTID mode. The host is never contacted.
         session.run(&format!(
             "CHANGE MASTER TO MASTER_HOST = 'localhost', MASTER_USE_GTID = no, RELAY_LOG_FILE = '{}', RELAY_LOG_POS = {}; \
@@ -121,8 +160,9 @@ fn apply_relay_log(instance: &Instance, session: &mut Session) -> Result<(), Str
         wanted = wanted.joined(&transactions);
     }
     wait_until_applied(instance, session, &wanted)?;
+    stop(session, &wanted)?;
     let mode = quote(&instance.read(Mark::ParallelMode));
-    Ok(session.run(&format!("STOP SLAVE; RESET SLAVE ALL; SET GLOBAL slave_parallel_mode = {mode}"))?)
+    Ok(session.run(&format!("RESET SLAVE ALL; SET GLOBAL slave_parallel_mode = {mode}"))?)
 }
 
 /// Waits for as long as the server applies its relay log.
@@ -130,7 +170,7 @@ pub(super) fn wait_until_applied(instance: &Instance, session: &mut Session, wan
     let mut readers_until = now() + READER_GRACE;
     loop {
         let seen = Observation::read(session, false)?;
-        if seen.applied.has_all(wanted) {
+        if seen.has_reached(wanted) {
             return Ok(());
         }
         if !seen.is_applying {
@@ -198,8 +238,9 @@ pub(super) fn attach(
     }
     let Source { host, port, server, acknowledges } = source;
     let uses_tls = u8::from(session.row("SELECT @@have_ssl AS tls")?.is_on("tls"));
+    stop(session, &History::default())?;
     session.run(&format!(
-        "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; \
+        "RESET SLAVE ALL; SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; \
          SET GLOBAL rpl_semi_sync_slave_enabled = {acknowledges}; \
          CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {port}, MASTER_USER = '{}', MASTER_PASSWORD = {}, \
          MASTER_SSL = {uses_tls}, MASTER_SSL_VERIFY_SERVER_CERT = 0, MASTER_USE_GTID = slave_pos, MASTER_DELAY = 0, \
@@ -221,8 +262,9 @@ pub(super) fn acknowledge_again(instance: &Instance, session: &mut Session) -> R
         return Ok(());
     }
     instance.remove(Mark::Replayed)?;
+    stop(session, &History::default())?;
     session.run(&format!(
-        "STOP SLAVE; CHANGE MASTER TO MASTER_USE_GTID = no, MASTER_LOG_FILE = {}, MASTER_LOG_POS = {}; START SLAVE IO_THREAD",
+        "CHANGE MASTER TO MASTER_USE_GTID = no, MASTER_LOG_FILE = {}, MASTER_LOG_POS = {}; START SLAVE IO_THREAD",
         quote(seen.status.text("Relay_Master_Log_File")),
         seen.status.number("Exec_Master_Log_Pos")
     ))?;

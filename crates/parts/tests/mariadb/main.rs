@@ -114,14 +114,20 @@ fn server_in_use_is_adopted_and_survives_ordinary_life() {
     cluster.nodes[A].install();
     cluster.nodes[A].shell("rmdir data/lost+found; cp -a data/. ../b/data");
     cluster.nodes.iter().for_each(Node::start_by_hand);
-    cluster.nodes[A].sql(&format!("{SHOP} {ORDER} CREATE TABLE shop.old (n INT) ENGINE=MyISAM"));
-    cluster.until(A, |node| node.says("left running"));
+    cluster.nodes[A].sql(&format!("{SHOP} {ORDER} CREATE TABLE shop.old (n INT) ENGINE=MyISAM ROW_FORMAT=FIXED"));
+    cluster.nodes[A].sql("CREATE TABLE shop.fixed (n INT) ENGINE=Aria ROW_FORMAT=FIXED");
+    cluster.nodes[A].sql("CREATE TABLE shop.apart (n INT) DATA DIRECTORY '/run/a'; INSERT shop.apart SET n = 7");
+    cluster.until(A, |node| node.says("left running") && node.says("Aria"));
     cluster.nodes[A].sql(cluster.nodes[A].part.check().unwrap_err().split_once("primary: ").unwrap().1);
-    cluster.nodes[A].shell("mariadb-dump --no-defaults -S socket -A --flush-privileges >before.sql");
+    cluster.nodes[A]
+        .shell("mariadb-dump --no-defaults -S socket -A --flush-privileges --ignore-table=shop.apart >before.sql");
     cluster.promote(A);
     cluster.join(B);
     assert_eq!((orders(&cluster.nodes[B]).len(), cluster.nodes[B].report.kept.len()), (1, 1));
     assert_eq!(cluster.nodes[A].sql("SHOW DATABASES"), cluster.nodes[B].sql("SHOW DATABASES"));
+    // These nodes would share the table's directory when a dump creates it again.
+    assert_eq!(cluster.nodes[B].sql("SELECT n FROM shop.apart"), "7");
+    cluster.nodes[A].sql("DROP TABLE shop.apart");
 
     cluster.nodes[A].sql("CREATE TABLE shop.`a b` (n INT) ENGINE=MEMORY; GRANT ALL ON *.* TO admin IDENTIFIED BY 'x'; CREATE ROLE boss; GRANT ALL ON *.* TO boss");
     cluster.until(A, |node| node.says("MEMORY") && node.says("admin") && node.says("boss"));
@@ -256,6 +262,54 @@ fn broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate() {
     cluster.promote(B);
     cluster.nodes[A].shell("rm data/filler*");
     cluster.join(A);
+}
+
+#[test]
+fn last_transaction_that_changes_nothing_prevents_no_failover() {
+    // The primary logs this, because it cannot undo the temporary table. The replica executes it without logging it.
+    const EMPTY: &str =
+        "BEGIN; INSERT INTO shop.orders () VALUES (); CREATE TEMPORARY TABLE shop.scratch (n INT); ROLLBACK";
+    let Some(mut cluster) = Cluster::running("last_transaction_that_changes_nothing_prevents_no_failover", 2) else {
+        return;
+    };
+    let end = |node: &Node| node.sql("SELECT @@gtid_binlog_state");
+    cluster.nodes[A].sql(EMPTY);
+    let acknowledged = end(&cluster.nodes[A]);
+    cluster.catch_up(B);
+    assert_ne!(end(&cluster.nodes[B]), acknowledged);
+    cluster.nodes[A].part.stop(cluster::LIMIT).unwrap();
+    cluster.nodes[A].is_on = false;
+    cluster.promote(B);
+    assert_eq!(end(&cluster.nodes[B]), acknowledged);
+    cluster.join(A);
+    assert!(!cluster.nodes[A].acts.contains(&Act::Clone));
+
+    cluster.nodes[B].sql(&format!("{ORDER} {EMPTY}"));
+    let position = cluster.nodes[B].sql("SELECT @@gtid_binlog_pos");
+    cluster.nodes.iter_mut().for_each(Node::lose_power);
+    cluster.promote(A);
+    assert_eq!(cluster.nodes[A].sql("SELECT @@gtid_binlog_pos"), position);
+}
+
+#[test]
+fn replica_that_cannot_apply_a_commit_is_not_promoted_and_cannot_skip_it() {
+    let Some(mut cluster) =
+        Cluster::running("replica_that_cannot_apply_a_commit_is_not_promoted_and_cannot_skip_it", 2)
+    else {
+        return;
+    };
+    // The error comes after the last report.
+    cluster.nodes[B].end_helper();
+    cluster.nodes[B].sql("SET sql_log_bin = 0; RENAME TABLE shop.orders TO shop.hidden");
+    cluster.nodes[A].sql(&format!("{ORDER} CREATE TABLE shop.later (n INT)"));
+    cluster.until(B, |node| node.sql("SHOW SLAVE STATUS").contains("\tYes\tNo\t"));
+    assert!(cluster.nodes[B].part.start().unwrap_err().contains("shop.orders"));
+    assert_eq!(cluster.nodes[B].sql("SELECT @@read_only"), "1");
+
+    cluster.nodes[B].sql("STOP SLAVE; SET GLOBAL sql_slave_skip_counter = 1; START SLAVE SQL_THREAD");
+    cluster.until(B, |node| node.sql("SHOW TABLES FROM shop").contains("later"));
+    cluster.nodes[B].is_on = true;
+    cluster.until(B, |node| node.report.state == CopyState::Diverged && node.says("skipped"));
 }
 
 #[test]
