@@ -138,7 +138,8 @@ fn client_that_reaches_the_old_primary_after_the_ttl_is_reset() {
     await_ok(&db);
     assert_eq!(db.ctl("a", &["switchover", "db"]).code, 0);
     pause(Duration::from_secs(5));
-    let mut stray = wait_some("a is a standby", || db.session("a").ok());
+    // Only the host w has had no client so far.
+    let mut stray = wait_some("a is a standby", || db.hosts.inside("w", || Session::open(address("a"))).ok());
     wait_for("the client of a is reset", || stray.query("SELECT 1").is_err());
     wait_for("a has logged it", || fs::read_to_string(db.path("a", "log")).unwrap().contains("led to this standby"));
 }
