@@ -134,7 +134,9 @@ pub(crate) const COMMANDS: &[Command] = &[
     .of(&["wiki"]),
     command("alter-table", 2, 3000, |order, scene| {
         let load = "CREATE OR REPLACE TABLE bulk (PRIMARY KEY (seq)) SELECT seq, md5(seq) AS pad FROM seq_1_to_50000";
-        heavy_work(order, scene, "shop", format!("mariadb -u app app -e '{load}; ALTER TABLE bulk ADD INDEX (pad)'"));
+        // At Ctrl-C the client would send KILL QUERY, of which hastmon rightly warns for longer than a round lasts.
+        let client = "mariadb --sigint-ignore -u app app";
+        heavy_work(order, scene, "shop", format!("{client} -e '{load}; ALTER TABLE bulk ADD INDEX (pad)'"));
     })
     .of(&["shop"]),
 ];
