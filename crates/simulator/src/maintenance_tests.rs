@@ -221,9 +221,9 @@ fn all_nodes_report_a_standbys_hanging_status_without_blaming_its_host() {
         Box::new(ScriptProfile { status: Behaviour::Hangs, ..ScriptProfile::healthy() }),
     ));
     world.run_for(BEAT * 120);
-    for host in [A, B] {
+    for (host, verdict) in [(A, "take over only as a last resort"), (B, "cannot take over")] {
         let reported = problems(&mut world, host);
-        assert!(reported.contains("take over: its script does not work: status"), "{host:?}: {reported}");
+        assert!(reported.contains(&format!("{verdict}: its script does not work: status")), "{host:?}: {reported}");
     }
     assert_eq!(world.status(B).unwrap().lateness, None);
 }
