@@ -146,7 +146,7 @@ fn apply_relay_log(instance: &Instance, session: &mut Session) -> Result<(), Str
     let mut wanted = received;
     if let Some(Backlog { begin, end, transactions }) = instance.line.act(|data| find_backlog(data, &applied))? {
         if !applied.has_all(&executed) {
-            // That position may come from a skipped transaction or a restored dump, so it proves nothing.
+            // A skipped transaction or a restored dump also advances `gtid_slave_pos`, so reset it to the binary log.
             session.run("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")?;
         }
         // Parallel replay gives up its work at a torn event, and `UNTIL` can crash it.
