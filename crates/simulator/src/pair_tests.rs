@@ -109,6 +109,30 @@ fn takeover_outlasts_a_reboot_and_the_old_primary_starts_nothing_in_a_partition(
 }
 
 #[test]
+fn earlier_takeover_does_not_discard_the_writes_of_a_later_one() {
+    for mode in [Sync, Async] {
+        let world = &mut running(&cluster(PrimaryContinues, Some(mode)), 0);
+        world.kernel.database.may_lose_writes = true;
+        // The moves raise the epoch, so that the first takeover gets a higher one than the second.
+        for (from, to) in [(A, B), (B, A)].repeat(10) {
+            expect(world, &[Fault::Switchover(from, Some(to))], &[to]);
+        }
+        expect(world, &[PowerLoss(A), PowerLoss(B), Boot(A)], &[]);
+        expect(world, &[Force(A)], &[A]);
+        expect(world, &[PowerLoss(A), Boot(B)], &[]);
+        expect(world, &[Force(B)], &[B]);
+        let later = world.data(B).unwrap().log.tip();
+
+        expect(world, &[PowerLoss(B), Boot(A), Boot(B)], &[A]);
+        assert!(world.data(B).unwrap().log.has(later), "{mode:?}: the later writes are gone");
+        assert!(world.explain(A).unwrap().contains("run on b: hastmonctl role --force primary"));
+        expect(world, &[Force(B)], &[B]);
+        assert!(world.is_in_sync(&[A, B]) && world.data(A).unwrap().log.has(later));
+        assert_safe(world);
+    }
+}
+
+#[test]
 fn replaced_survivor_starts_nothing_after_a_brief_contact() {
     let world = &mut running(&cluster(PrimaryContinues, None), 0);
     expect(world, &[StopDaemon(B)], &[A]);

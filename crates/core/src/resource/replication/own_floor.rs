@@ -21,6 +21,11 @@ pub(super) struct OwnWrites {
     awaited: Option<u64>,
 }
 
+/// Whether the epoch `later` results from more forcings than the epoch `earlier`.
+const fn is_forcing_between(earlier: u64, later: u64) -> bool {
+    later.saturating_sub(earlier) > FORCED_EPOCH_JUMP / 2
+}
+
 impl Replicas {
     /// The new own floor, if there is news about the copy.
     pub(in crate::resource) fn next_own_floor(&mut self, facts: &Facts<'_>) -> Option<OwnFloor> {
@@ -94,7 +99,9 @@ impl Replicas {
     fn protect_whole_copy(&self, facts: &Facts<'_>, floor: OwnFloor) -> Option<OwnFloor> {
         for (_, status) in self.recent_copies(facts).filter(|(_, status)| status.leads.is_some()) {
             let forced_epoch = status.set.as_ref().map_or(0, |set| set.forced_epoch);
-            if forced_epoch > floor.epoch && self.may_have_written_since_forcing(facts, status) {
+            // If both nodes were forced without contact, their epochs do not show which order came last.
+            let were_both_forced = !is_forcing_between(floor.epoch, forced_epoch);
+            if forced_epoch > floor.epoch && (were_both_forced || self.may_have_written_since_forcing(facts, status)) {
                 return Some(floor.disputed());
             }
         }
@@ -103,7 +110,7 @@ impl Replicas {
         }
         // An asynchronous floor leaves out what a failover may lose. A forcing is no such failover.
         let set = facts.in_sync.newest().filter(|set| !set.is_synchronous && set.member_on(facts.me).is_none())?;
-        let was_forced = set.epoch.saturating_sub(floor.epoch) > FORCED_EPOCH_JUMP / 2;
+        let was_forced = is_forcing_between(floor.epoch, set.epoch);
         (was_forced && set.forced_epoch <= floor.epoch).then_some(OwnFloor { until: Position::END, ..floor })
     }
 
