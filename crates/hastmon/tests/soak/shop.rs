@@ -11,7 +11,9 @@ use crate::machine::Machine;
 pub(crate) const LINES: &str = "mariadb /var/lib/mysql";
 /// The operator's own settings, which the server reads after those of the package.
 pub(crate) const OPTION_FILE: &str = "/etc/mysql/mariadb.conf.d/70-shop.cnf";
-const OPTIONS: &str = "[mysqld]\nbind_address = 0.0.0.0\nskip_name_resolve\ninnodb_log_file_size = 16M\n";
+/// All hosts share /tmp, where a server that starts would remove the temporary tables of the others.
+const OPTIONS: &str =
+    "[mysqld]\nbind_address = 0.0.0.0\nskip_name_resolve\ninnodb_log_file_size = 16M\ntmpdir = /run/mysqld\n";
 const SCHEMA: &str = "FLUSH PRIVILEGES;\nCREATE DATABASE app;\nCREATE TABLE app.written (id bigint PRIMARY KEY);
 CREATE USER app;\nGRANT ALL ON app.* TO app;\n";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
