@@ -65,7 +65,8 @@ fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over(release
     fs::create_dir(&saved).unwrap();
     cluster.configure(&format!("lease 8\naddress 192.0.2.10/24 eth0\nclient_hold {} wait=3s", script.display()));
     ["w", "a"].into_iter().for_each(|node| lab.start_program(node, &program_of(release, "hastmon")));
-    wait_for("a runs the resource", || lab.res("a").field("lease").contains("2 of 3 votes"));
+    // A resource that is still starting moves without a client hold.
+    lab.wait_status("a", "primary", "run");
     lab.start("b");
 
     let has_call = |call: String| fs::read_to_string(&calls).unwrap_or_default().lines().any(|line| line == call);
