@@ -136,11 +136,17 @@ impl Daemon {
         self.connections.links.entry(conn).and_modify(|link| link.reply = Some(answer));
         for (number, item) in items {
             match (item, self.connections.in_link(conn, number)) {
-                (BundleItem::Open(first), None) if self.on_open(step, conn, number, &first).is_none() => {
-                    self.connections
-                        .links
-                        .entry(conn)
-                        .and_modify(|link| link.items.push_back((number, BundleItem::Close)));
+                (BundleItem::Open(first), existing) => {
+                    // The peer waits for the answer without a time limit, so it gets one even if the number is in use.
+                    if let Some(session) = existing {
+                        self.on_peer_closed(step, session, None);
+                    }
+                    if self.on_open(step, conn, number, &first).is_none() {
+                        self.connections
+                            .links
+                            .entry(conn)
+                            .and_modify(|link| link.items.push_back((number, BundleItem::Close)));
+                    }
                 }
                 (BundleItem::Message(message), Some(session)) => {
                     self.on_session_message(step, session, &List::decode(&message).unwrap_or_default())

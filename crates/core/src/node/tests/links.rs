@@ -279,6 +279,22 @@ proptest! {
 }
 
 #[test]
+fn opening_a_session_that_exists_is_answered() {
+    let mut net = Net::steady(&["q", "r"]);
+    let (_, conn) = net.links(A, B).pop().unwrap();
+    let open = (99, BundleItem::Open(DaemonBench::hello_of("a", Role::Secondary, 1).encode().encode()));
+    let answers = |action: &Action| match action {
+        Action::Send { message, .. } => Bundle::decode(message).unwrap().items.iter().any(|item| item.0 == open.0),
+        _ => false,
+    };
+    for attempt in 1..=2 {
+        net.clear_logs();
+        net.give(B, Input::PeerMessage(conn, Bundle { items: vec![open.clone()], ..Bundle::default() }.encode()));
+        assert!(net.nodes[B].log.iter().any(answers), "attempt {attempt}");
+    }
+}
+
+#[test]
 fn reconnecting_resource_does_not_wait_behind_refused_ones() {
     let mut net = Net::steady(&["r"]);
     net.delay = ms(300);
