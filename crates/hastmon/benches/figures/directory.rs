@@ -21,6 +21,8 @@ const LINE: &str = "directory /srv/tree";
 const UPLOADS: u32 = 15;
 const UPLOAD_SIZE: usize = 100_000;
 const SETTLE_TIME: Duration = Duration::from_secs(4);
+/// A new standby's first full pass is over an empty tree, so its second one follows after the shortest pause.
+const SECOND_PASS_TIME: Duration = Duration::from_secs(30);
 /// Commits up to 50 times a second. Each commit changes a random row, and records the time since the boot.
 const WRITER: &str = "import random, sqlite3, time
 db = sqlite3.connect('/srv/tree/app.db')
@@ -151,7 +153,7 @@ fn with_lsyncd() -> Vec<f64> {
 /// The figures up to the idle cost.
 fn after_first_copy(site: &Site, copy: f64) -> Vec<f64> {
     let nodes = [site.machine("a"), site.machine("b")];
-    pause(SETTLE_TIME);
+    pause(SECOND_PASS_TIME + SETTLE_TIME);
     let before = nodes.map(ticks);
     pause(observe_time());
     let after = nodes.map(ticks);
