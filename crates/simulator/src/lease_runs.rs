@@ -433,6 +433,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         // Lost rounds were retried without a pause: by one candidate, and by four rivals.
         (3_403_050_281, FaultMode::Replicated),
         (562_950_051_015_017, FaultMode::Replicated),
+        // The old primary's host is paused during a late `kill`.
+        (562_952_354_255_722, FaultMode::Covered),
         // The new primary is stopped before a late `kill` on the old one has ended.
         (562_954_159_068_100, FaultMode::Covered),
         // The late host is frozen and thawed at the same instant.

@@ -35,7 +35,11 @@ impl ExclusionChecker {
         }
         self.running = running;
         match (two_before, two_now) {
-            (false, true) => self.overlaps.push((now, None)),
+            (false, true) => match self.overlaps.last_mut() {
+                // A pause of no length does not end an overlap.
+                Some((_, to)) if *to == Some(now) => *to = None,
+                _ => self.overlaps.push((now, None)),
+            },
             (true, false) => self.overlaps.iter_mut().for_each(|(_, to)| *to = to.or(Some(now))),
             _ => {}
         }
