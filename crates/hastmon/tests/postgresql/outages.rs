@@ -136,8 +136,7 @@ fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
     ["b", "w"].into_iter().for_each(|node| db.power_off(node));
     db.hosts.isolate("a");
     ["b", "w"].into_iter().for_each(|node| db.power_on(node));
-    let is_witness_up = |line: &str| line.contains(" up, witness ");
-    wait_for("b reaches w", || db.ctl("b", &["cluster"]).stdout.lines().any(is_witness_up));
+    wait_for("b reaches w", || db.ctl("b", &["cluster"]).stdout.contains(" up, witness "));
     wait_for("b hears of that vote", || explain("b").contains("a may run db") || explain("b").contains("a may still"));
     let text = db.ctl("b", &["cluster"]).stdout;
     assert!(text.starts_with("CRITICAL: db is not known to run: a is unreachable"), "{text}");
