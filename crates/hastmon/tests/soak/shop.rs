@@ -31,11 +31,15 @@ pub(crate) fn mount(node: &Machine) {
 
 /// Creates the package's empty database, and on the first node also the application's.
 pub(crate) fn install(node: &Machine) {
-    node.save(OPTION_FILE, OPTIONS);
-    node.shell("mariadb-install-db --user=mysql --datadir=/var/lib/mysql --skip-test-db --skip-name-resolve");
+    install_empty(node);
     if node.name == "a" {
         create_schema(node);
     }
+}
+
+pub(crate) fn install_empty(node: &Machine) {
+    node.save(OPTION_FILE, OPTIONS);
+    node.shell("mariadb-install-db --user=mysql --datadir=/var/lib/mysql --skip-test-db --skip-name-resolve");
 }
 
 pub(crate) fn create_schema(node: &Machine) {

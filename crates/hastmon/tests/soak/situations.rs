@@ -201,6 +201,7 @@ impl<'a> Stage<'a> {
             "boot" => crate::cluster::boot(host, &self.cluster.settings),
             "start-hastmon" => host.start_service(),
             "install-mariadb" => shop::install(host),
+            "install-empty-mariadb" => shop::install_empty(host),
             "silence" => host.silence(),
             "save-image" => host.save_image(),
             "restore-image" => host.restore_image(),
