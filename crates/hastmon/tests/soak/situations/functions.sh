@@ -19,6 +19,8 @@ ok() { says '^OK' cluster; }
 warns() { says "^(WARNING|CRITICAL).*($1)" cluster; }
 has_address() { ip -o address | grep -q " $shop/"; }
 is_alone() { warns "$(hostname) has the only in-sync copy"; }
+# The only copy needs its quorum until the next renewal has pinned the votes.
+has_pinned_vote() { grep -x 'only_copy yes' /var/lib/hastmon/vote.shop; }
 
 # A condition must hold for longer than a round of the server checks, and than the time limit of a silent server.
 stays() {
