@@ -241,18 +241,19 @@ impl LeaseWorkerHarness {
     fn shut_down(&mut self) {
         self.request_exit(true);
         self.handle(WorkerInput::Dismissed);
-        let mut waits_forever = false;
-        for _ in 0..MAX_SHUTDOWN_STEPS {
+        let lease_end = self.worker.worker.permit().map_or(self.now, |permit| permit.until);
+        let mut hooks_succeed = false;
+        for step in 0..MAX_SHUTDOWN_STEPS {
             for id in std::mem::take(&mut self.killed) {
                 self.finish_hook(id, Exit::Signal(9));
             }
             // End the hooks now: waiting for their timeouts would take one step per heartbeat.
             for id in self.hooks.clone() {
-                self.finish_hook(id, Exit::Code((!waits_forever).into()));
+                self.finish_hook(id, Exit::Code((!hooks_succeed).into()));
             }
-            // A holder repeats a failed `stop` while its lease lasts (H10). If that is endless, the next one must succeed.
-            waits_forever |= self.worker.machine.as_ref().is_some_and(|machine| machine.keeps_lease())
-                && self.worker.worker.permit().is_some_and(|permit| permit.until == FOREVER);
+            // A holder repeats a failed `stop` while its lease lasts (H10). If that outlasts our steps, the next one must succeed.
+            let is_too_long = lease_end == FOREVER || (step >= MAX_SHUTDOWN_STEPS / 2 && self.now < lease_end);
+            hooks_succeed |= is_too_long && self.worker.machine.as_ref().is_some_and(|machine| machine.keeps_lease());
             // The surrounding process enforces the fence script's timeout, so report its exit here.
             self.handle(WorkerInput::FenceExited(Exit::Code(1), Vec::new()));
             if self.exit_reason.is_some() {
