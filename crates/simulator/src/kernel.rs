@@ -162,7 +162,7 @@ pub(crate) struct Kernel {
     pub(crate) late_starts: Vec<LateStart>,
     /// When and where a node has reported that a resource may still run.
     pub(crate) late_reports: Vec<(Time, Site)>,
-    /// The latest time for which a node has announced a delayed move.
+    /// The latest time for which a node has announced a delayed move, or at which a fenced host boots and may ask for one.
     pub(crate) moves_delayed_until: Time,
     pub(crate) database: Database,
     /// The latest order for the directories of each host, and the daemon that sent it.

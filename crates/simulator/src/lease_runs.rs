@@ -443,6 +443,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (386_829_448, FaultMode::Fair),
         // A delayed failback.
         (1_437_834_990, FaultMode::Covered),
+        // A fenced host boots late, and takes the resource back.
+        (1_466_875_715, FaultMode::Covered),
         // A backup is restored on the primary.
         (1_313_160_458, FaultMode::Replicated),
     ] {

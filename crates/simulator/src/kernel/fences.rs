@@ -209,6 +209,7 @@ impl Kernel {
                 self.events.add(self.now, SimEvent::Fault(Fault::PowerLoss(target)));
                 if let Some(after) = self.fences.reboot_after {
                     self.events.add(self.now + after, SimEvent::Fault(Fault::Boot(target)));
+                    self.moves_delayed_until = self.moves_delayed_until.max(self.now + after);
                 }
             }
             FenceStep::End(exit) => {
