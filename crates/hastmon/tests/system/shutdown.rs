@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::Lab;
+use crate::support::lab::{FORK_SERVER_TITLE, Lab};
 use crate::support::plan::Plan;
 use crate::support::process;
 use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
@@ -23,6 +23,16 @@ fn assert_clean(lab: &Lab, node: &str) {
     let is_kept = |name: &str| theirs.contains(&name) || name.ends_with("~alone");
     let left: Vec<&String> = names.iter().filter(|name| !is_kept(name)).collect();
     assert!(left.is_empty(), "left on {node}: {left:?}");
+}
+
+/// Asserts that no worker, script or service has outlived the daemon, and that the fork server follows it. The daemon
+/// dismisses the fork server as it exits, and does not wait for it.
+#[track_caller]
+fn assert_no_process_is_left(lab: &Lab, node: &str) {
+    let mut left: Vec<String> = lab.all_processes(node).into_iter().filter_map(process::title).collect();
+    left.retain(|title| title != FORK_SERVER_TITLE);
+    assert!(left.is_empty(), "left on {node}: {left:?}");
+    wait_for("the fork server has ended", || lab.all_processes(node).is_empty());
 }
 
 /// Stops a daemon and returns its exit code and the seconds that took.
@@ -48,8 +58,7 @@ fn shutdown_stops_resources_and_leaves_no_file_or_process() {
         assert!(lab.pidfile(node).exists() && lab.control_socket(node).exists());
         lab.signal(node, signal);
         assert_eq!(lab.wait_exit(node), 0);
-        // No process may be left at the moment the daemon exits.
-        assert_eq!(lab.all_processes(node), [0; 0], "{node}");
+        assert_no_process_is_left(&lab, node);
         assert_clean(&lab, node);
     }
     assert_eq!((lab.count("a", "down one"), lab.count("a", "down two")), (1, 1));
@@ -211,7 +220,7 @@ fn fifty_workers_that_have_just_started_also_exit() {
     let (code, took) = stop(&lab, "a");
     assert_eq!((code, lab.running("a")), (0, 0));
     assert!(took < 25.0, "it took {took:.1} s");
-    assert_eq!(lab.all_processes("a"), [0; 0]);
+    assert_no_process_is_left(&lab, "a");
     assert_clean(&lab, "a");
 }
 
@@ -232,7 +241,7 @@ fn shutdown_during_a_role_change_waits_for_no_notification_hook() {
     let (code, took) = stop(&lab, "b");
     assert_eq!(code, 0);
     assert!(took < 20.0, "it took {took:.1} s");
-    assert_eq!(lab.all_processes("b"), [0; 0]);
+    assert_no_process_is_left(&lab, "b");
     assert_clean(&lab, "b");
 }
 
