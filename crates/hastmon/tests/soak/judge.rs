@@ -56,6 +56,7 @@ pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
                 judge.check_damage();
                 let uploads: Reader = |node, _| Ok(wiki::uploads(node).into_iter().collect());
                 findings.extend([judge.check_files(), judge.check_standbys("wiki", uploads), judge.check_cron()]);
+                findings.push(judge.check_standby_databases());
             }
             "shop" => findings.extend([judge.check_orders(), judge.check_standbys("shop", shop::stored)]),
             SHARED => findings.push(judge.check_one_holder()),
@@ -254,6 +255,22 @@ impl Judge<'_, '_> {
                     Check::StandbyLacksData,
                     format!("{} lacks {} writes of {resource}", node.name, lacking()),
                 ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A transfer that a fault has slowed is followed by an equally long rest, so the SQLite databases may arrive later
+    /// than the uploads. The next round must not inherit that lag.
+    fn check_standby_databases(&self) -> Result<(), Finding> {
+        let (site, limits) = (&self.scene.cluster.site, self.case.limits);
+        // `check_files` reports it if the primary cannot be read.
+        let Some(primary) = site.holder("wiki") else { return Ok(()) };
+        let Ok(expected) = wiki::stored(primary, limits.service).map(BTreeSet::from_iter) else { return Ok(()) };
+        for node in site.nodes().filter(|node| node.name != primary.name) {
+            let has_all = || wiki::copied(node, limits.service).is_ok_and(|copied| copied.is_superset(&expected));
+            if !within(limits.recovery, has_all) {
+                return Err((Check::SqliteNotCopied, format!("the SQLite databases on {} lack rows", node.name)));
             }
         }
         Ok(())

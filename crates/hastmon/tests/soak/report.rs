@@ -24,6 +24,7 @@ pub(crate) enum Check {
     SqliteDamaged,
     WriterDisturbed,
     StandbyLacksData,
+    SqliteNotCopied,
     WrongCronHost,
     NeedlessStop,
     NoAllClear,
@@ -41,7 +42,7 @@ impl Check {
                 "human"
             }
             Self::WriterDisturbed | Self::NeedlessStop | Self::NoAllClear => "human",
-            Self::NoService | Self::NoFailover | Self::StandbyLacksData => "false-ok",
+            Self::NoService | Self::NoFailover | Self::StandbyLacksData | Self::SqliteNotCopied => "false-ok",
         }
     }
 }

@@ -223,16 +223,18 @@ fn each_check_of_wiki_fails_after_its_sabotage() {
         Check::SqliteDamaged,
         Check::WriterDisturbed,
         Check::StandbyLacksData,
+        Check::SqliteNotCopied,
         Check::WrongCronHost,
     ];
     expect(&cluster, &checks, |case| {
-        let (primary, first) = (roles(&cluster, "wiki").0, cluster.clients.of("wiki").first().unwrap().number);
+        let ((primary, standby), first) = (roles(&cluster, "wiki"), cluster.clients.of("wiki").first().unwrap().number);
         suspend_hastmon(&cluster, case);
-        case.limits.service = SHORT * 5;
+        case.limits = Limits { service: SHORT * 5, recovery: SHORT, ..case.limits };
         for node in cluster.site.nodes() {
             node.shell(&format!("find /var/lib -name upload-{first} -delete; echo true >{}", wiki::CRON_GUARD));
         }
         primary.save(&wiki::upload(u32::MAX), "half");
+        standby.shell(&format!("sqlite3 {}/delete.db 'DELETE FROM written'", wiki::TREE));
         // The pages of a table without an entry in the schema are damage that leaves the rows readable.
         let sql =
             "CREATE TABLE leak (x); CREATE TRIGGER fail BEFORE INSERT ON written BEGIN SELECT raise(FAIL, 'no'); END;

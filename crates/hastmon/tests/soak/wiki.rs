@@ -49,10 +49,11 @@ pub(crate) fn damaged_upload(node: &Machine) -> Option<String> {
     uploads(node).into_iter().find(is_damaged).map(|number| format!("upload {number} on {} is damaged", node.name))
 }
 
-/// The output of a statement in each of the primary's databases.
-fn query(node: &Machine, sql: &str, limit: Duration) -> [Result<String, String>; 2] {
+/// The output of a statement in each of a node's databases. `options` are those of SQLite's URIs.
+fn query(node: &Machine, options: &str, sql: &str, limit: Duration) -> [Result<String, String>; 2] {
     ["wal", "delete"].map(|mode| {
-        match node.run(&["sqlite3", "-readonly", "-cmd", ".timeout 5000", &format!("{TREE}/{mode}.db"), sql], limit) {
+        let uri = format!("file:{TREE}/{mode}.db?{options}");
+        match node.run(&["sqlite3", "-readonly", "-cmd", ".timeout 5000", &uri, sql], limit) {
             (Some(0), output) => Ok(output),
             (_, output) => Err(format!("{mode}.db: {output}")),
         }
@@ -60,19 +61,28 @@ fn query(node: &Machine, sql: &str, limit: Duration) -> [Result<String, String>;
 }
 
 pub(crate) fn damaged_database(primary: &Machine) -> Option<String> {
-    let mut results = query(primary, "PRAGMA integrity_check(3)", WAIT_TIMEOUT).into_iter();
+    let mut results = query(primary, "", "PRAGMA integrity_check(3)", WAIT_TIMEOUT).into_iter();
     results.find(|result| result.as_deref() != Ok("ok\n")).map(|result| format!("on {}: {result:?}", primary.name))
 }
 
 /// The numbers that the primary has as an upload and in both databases.
 pub(crate) fn stored(primary: &Machine, limit: Duration) -> io::Result<Vec<String>> {
-    let mut numbers = uploads(primary);
-    for rows in query(primary, "SELECT id FROM written", limit) {
+    numbers(primary, "", limit).map(Vec::from_iter)
+}
+
+/// The same for a standby, where SQLite must create no file beside a database.
+pub(crate) fn copied(standby: &Machine, limit: Duration) -> io::Result<BTreeSet<String>> {
+    numbers(standby, "immutable=1", limit)
+}
+
+fn numbers(node: &Machine, options: &str, limit: Duration) -> io::Result<BTreeSet<String>> {
+    let mut numbers = uploads(node);
+    for rows in query(node, options, "SELECT id FROM written", limit) {
         let rows = rows.map_err(io::Error::other)?;
         let rows: BTreeSet<&str> = rows.lines().collect();
         numbers.retain(|number| rows.contains(number.as_str()));
     }
-    Ok(numbers.into_iter().collect())
+    Ok(numbers)
 }
 
 /// The numbers of the uploads that are anywhere on a node's disk, including those that were set aside.
