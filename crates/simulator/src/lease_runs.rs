@@ -447,6 +447,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (1_466_875_715, FaultMode::Covered),
         // A backup is restored on the primary.
         (1_313_160_458, FaultMode::Replicated),
+        // A copy is run by hand on a node that has lost its records, and must be forced.
+        (281_475_441_500_950, FaultMode::Replicated),
     ] {
         assert_eq!(run_one(seed, mode, None, TraceLevel::Off).1.violations, [""; 0], "seed {seed}");
     }

@@ -97,7 +97,9 @@ pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Resul
             return Ok(None);
         }
         let best = world.most_advanced_copy(&voters);
-        let is_conflict = may_conflict && best.is_some_and(|best| world.is_newer_outsider(best, &voters));
+        let blocks =
+            |best| world.is_newer_outsider(best, &voters) || world.is_outside_writer_without_set(best, &voters);
+        let is_conflict = may_conflict && best.is_some_and(blocks);
         if !is_conflict && (world.has_electable_copy(&voters) || !has_lost_state(world)) {
             return Err("writes do not resume after the faults have ended".to_string());
         }

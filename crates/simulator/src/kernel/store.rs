@@ -96,7 +96,7 @@ pub(crate) struct Data {
     /// The log from before a backup was restored, until the copy has all of it again. hastmon detects a restored copy
     /// only if it is behind a floor that the voters know, so the writes in between are outside the guarantee.
     pub(crate) before_restore: Option<Log>,
-    origin: Origin,
+    pub(crate) origin: Origin,
     /// The primary no longer has the log that this copy needs next.
     has_gap: bool,
     /// An operator has asked to replace this copy.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hastmon_core::lease::in_sync::InSyncSet;
-use hastmon_replica::CopyState;
+use hastmon_replica::{CopyState, Origin};
 
 use super::World;
 use crate::kernel::ids::HostId;
@@ -69,6 +69,14 @@ impl World {
         sets().any(|(set, _)| set.is_retired)
             && sets().any(|(set, _)| !set.is_retired)
             && members.all(|member| end(*member) < end(host))
+    }
+
+    /// Whether the copy on `host` has run without hastmon and has writes of its own, and its node has lost its set. The
+    /// others let it go first, but it cannot be elected.
+    pub(crate) fn is_outside_writer_without_set(&self, host: HostId, voters: &[HostId]) -> bool {
+        let Some(data) = self.data(host).filter(|data| data.origin == Origin::OutsidePrimary) else { return false };
+        let mut others = voters.iter().filter(|other| **other != host).filter_map(|other| self.data(*other));
+        self.recorded_set(host).is_none() && others.all(|other| !other.log.has(data.log.tip()))
     }
 
     /// The copy that an operator would keep: the longest one, if possible among those with all acknowledged writes.
