@@ -24,6 +24,7 @@ mod fuzz;
 mod links;
 mod many_resources;
 mod reload;
+mod restart;
 mod roles;
 mod start_queue;
 mod status;

@@ -85,7 +85,7 @@ pub struct Quorum {
     is_inherited: bool,
     /// A resource left running by an earlier role machine is not known to have stopped, so its votes must stay bound.
     may_run: bool,
-    /// A release that is withheld until the resource has stopped.
+    /// A release that is withheld until the resource has stopped, or while a restart may still win the lease.
     withheld: Option<Release>,
     peers: Vec<QuorumPeer>,
     next_beat: Instant,
@@ -331,7 +331,8 @@ impl Quorum {
         }
         if base.state == State::Stopped {
             self.may_run = false;
-            if !self.lease.claim.is_campaigning() && self.withheld.is_some() {
+            let is_withheld = self.withheld.is_some() && !self.lease.claim.is_campaigning();
+            if is_withheld && !self.keeps_votes_for_restart(now, base) {
                 self.release(base, None);
             }
         }

@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use super::*;
 use crate::hosts::HostRecords;
 use crate::lease::Voters;
-use crate::lease::record::VoteRecord;
+use crate::lease::record::{RecordLoadError, VoteRecord};
 use crate::node::{Action, Input};
 use crate::pause::PauseRecord;
 use crate::resource::Supervisor;
@@ -61,6 +61,8 @@ pub(crate) struct Node {
     /// Incremented whenever the node's daemon exits.
     generation: u64,
     records: BTreeMap<String, VoteRecord>,
+    /// If set, the next daemon gets this instead of its vote record.
+    pub(crate) found_record: Option<Result<Option<VoteRecord>, RecordLoadError>>,
     pauses: BTreeMap<String, PauseRecord>,
     /// How long the disk takes for one vote record or pause record.
     pub(crate) write_time: Duration,
@@ -219,7 +221,7 @@ impl Net {
     }
 
     fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {
-        let Node { daemon, records, hosts, .. } = &mut self.nodes[at];
+        let Node { daemon, records, hosts, found_record, .. } = &mut self.nodes[at];
         Some(match action {
             Action::LoadVoteRecord(resource) => {
                 let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
@@ -234,7 +236,7 @@ impl Net {
                     has_casting_vote: false,
                     in_sync: None,
                 };
-                let found = Ok(Some(records.get(resource).cloned().unwrap_or(new)));
+                let found = found_record.take().unwrap_or(Ok(Some(records.get(resource).cloned().unwrap_or(new))));
                 Input::VoteRecordLoaded { resource: resource.clone(), found }
             }
             Action::RecordVote { id, resource, record } => {

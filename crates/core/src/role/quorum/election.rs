@@ -161,7 +161,7 @@ impl Quorum {
         base.act(Action::RequestVote(request));
     }
 
-    /// Releases the votes of a lost round, and schedules a retry for when more may be free.
+    /// Releases the votes of a lost round unless they are still needed, and schedules a retry for when more may be free.
     pub(super) fn lose_round(&mut self, now: Instant, base: &mut RoleShared, retry_after: Option<Duration>) {
         // A voter without a trusted vote record ends its wait for all candidates at once. No random delay is added
         // then, so the best candidate goes first.
@@ -170,7 +170,11 @@ impl Quorum {
         let has_rival = self.refusals.is_empty() || !self.refusals.values().all(waits);
         let random = if has_rival { self.next_random() % RANDOM_STEPS } else { 0 };
         let steps = self.rank(base).saturating_add(random);
-        self.release(base, None);
+        if self.keeps_votes_for_restart(now, base) {
+            self.withhold_release(base, None);
+        } else {
+            self.release(base, None);
+        }
         let mut delay = retry_after.unwrap_or_else(|| base.heartbeat()) + base.heartbeat() / STAGGER_DIVISOR * steps;
         // This node may learn that votes are free before the voters do. Retry after a delay proportional to the time
         // since then.

@@ -46,7 +46,8 @@ impl Quorum {
 
     /// Holds the lease without votes, on an operator's responsibility.
     pub(crate) fn force(&mut self) {
-        self.candidacy = None;
+        // Sending a withheld release would end the forced lease too. The release of that lease frees the same votes.
+        (self.candidacy, self.withheld) = (None, None);
         self.lease.claim.force();
         if self.lease.may_continue_until().is_none() {
             self.lease.clear_earlier();

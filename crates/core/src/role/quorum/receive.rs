@@ -203,6 +203,9 @@ impl Quorum {
         // Enough voters may be reachable now.
         if was_silent {
             self.check_new_cluster(now);
+            if self.withheld.is_some() && self.keeps_votes_for_restart(now, base) {
+                self.request_votes_now(now);
+            }
             self.check_campaign(now, base);
         }
     }

@@ -64,15 +64,14 @@ impl Quorum {
     /// Releases the lease or the candidate's votes. Call this only when the resource does not run under this lease;
     /// while it may run under an earlier one, the release is withheld.
     pub(crate) fn release(&mut self, base: &mut RoleShared, successor: Option<String>) {
-        let reserve = base.heartbeat() * RESERVE_BEATS;
-        self.pinned_by = None;
-        let release = self.lease.claim.release(successor.clone(), reserve);
         if self.may_run && base.state != State::Stopped {
             // For voters that voted for both, this release would also free the earlier lease, under which the resource
             // may still run.
-            self.withheld = release.or(self.withheld.take());
-            return;
+            return self.withhold_release(base, successor);
         }
+        let reserve = base.heartbeat() * RESERVE_BEATS;
+        self.pinned_by = None;
+        let release = self.lease.claim.release(successor.clone(), reserve);
         if self.role == Role::Primary {
             // The release also frees the votes of an earlier lease, pinned or not.
             self.lease.set_may_continue(false);
@@ -88,6 +87,23 @@ impl Quorum {
         }
         self.broadcast(base, &PeerMessage::Release(release.clone()));
         base.act(Action::Release(release));
+    }
+
+    /// Ends the claim, but leaves the votes bound until the next [`release`](Self::release) or a won round.
+    pub(super) fn withhold_release(&mut self, base: &RoleShared, successor: Option<String>) {
+        self.pinned_by = None;
+        let release = self.lease.claim.release(successor, base.heartbeat() * RESERVE_BEATS);
+        self.withheld = release.or(self.withheld.take());
+    }
+
+    /// Whether a primary that restarts the resource keeps its votes after a lost round. Its first rounds ask only the
+    /// voters that are connected already. The others may still grant the lease, and a release would move the resource.
+    pub(super) fn keeps_votes_for_restart(&self, now: Instant, base: &RoleShared) -> bool {
+        let is_restarting = self.role == Role::Primary && self.lease.may_continue_until().is_some();
+        let voters = self.lease.claim.voters();
+        let not_refused = voters.iter().filter(|voter| !self.refusals.contains_key(*voter)).count();
+        let may_win = self.wants_lease() && not_refused >= voters.quorum();
+        is_restarting && may_win && now < self.began + base.heartbeat()
     }
 
     /// Releases the votes when the role machine shuts down. A lease that was won for this node's next role machine is
