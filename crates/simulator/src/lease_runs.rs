@@ -449,6 +449,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (1_313_160_458, FaultMode::Replicated),
         // A copy is run by hand on a node that has lost its records, and must be forced.
         (281_475_441_500_950, FaultMode::Replicated),
+        // A node in the role `init` refuses a rename until its daemon is restarted.
+        (281_475_587_294_133, FaultMode::Replicated),
     ] {
         assert_eq!(run_one(seed, mode, None, TraceLevel::Off).1.violations, [""; 0], "seed {seed}");
     }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use hastmon_core::replication::ReplicaCommand;
+use hastmon_core::types::Role;
 use hastmon_replica::Refusal;
 
 use crate::event_queue::Time;
@@ -76,6 +77,19 @@ pub(crate) fn begin(seed: u64, world: &mut World, generator: &FaultGenerator, un
     if renames {
         let (name, line) = choose(&mut rng);
         all.for_each(|host| world.at(until, Fault::Redefine(host, name, line.clone())));
+    }
+}
+
+/// Restarts each daemon that has refused a rename, as its message advises. A node in the role `init` connects to no peer,
+/// so it cannot learn that the holder of its pinned vote has dropped the old name.
+pub(crate) fn restart_after_refused_rename(world: &mut World, hosts: &[HostId], beat: Duration) {
+    for &host in hosts {
+        let Some(daemon) = world.daemon(host) else { continue };
+        let has_name = daemon.core.resource(&world.kernel.host(host).first_resource().name()).is_some();
+        if !has_name && daemon.core.resources().iter().all(|old| old.role() == Role::Init) {
+            world.kernel.count("daemons restarted after a refused rename", 1);
+            world.apply(Fault::Leave(host, beat / 4));
+        }
     }
 }
 

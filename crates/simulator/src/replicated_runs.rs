@@ -9,7 +9,7 @@ use hastmon_core::types::Role;
 use crate::cluster::{Cluster, MAX_LAG};
 use crate::kernel::faults::{Fault, StoreFault};
 use crate::kernel::ids::HostId;
-use crate::operator::decide_conflicts;
+use crate::operator::{decide_conflicts, restart_after_refused_rename};
 use crate::random_faults::FaultGenerator;
 use crate::rng::Rng;
 use crate::world::World;
@@ -82,6 +82,7 @@ pub(crate) fn plan_unloadable_copies(seed: u64, world: &mut World, beat: Duratio
 pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Result<Option<Duration>, String> {
     let (beat, voters) = (generator.cluster.heartbeat, generator.voters.clone());
     let limit = beat * RECOVERY_BEATS + RECOVERY_EXTRA;
+    restart_after_refused_rename(world, &voters, beat);
     let took = world.await_write(limit);
     world.run_for(beat * SETTLE_BEATS);
     // Crashes and cuts alone must never need an operator.
