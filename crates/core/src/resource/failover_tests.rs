@@ -205,6 +205,22 @@ fn switchover_to_a_node_whose_request_was_declined_works_from_both_sides() {
     }
 }
 
+/// The old primary's first reply from the target is from before that node has won its election.
+#[test]
+fn switchover_straight_back_works_after_a_slow_election() {
+    for pause in [0, 500, 1_200, 2_000].map(ms) {
+        let mut net = Net::steady(&[RESOURCE]);
+        net.nodes.iter_mut().for_each(|node| node.write_time = ms(50));
+        let switch_to = |node: &str| Request::Switchover { resource: RESOURCE.to_string(), to: Some(node.to_string()) };
+        net.nodes[A].host.slow = Some((Hook::Status, ms(20)));
+        net.control(A, &switch_to("b"));
+        net.until(s(2), |net| net.runs(B, RESOURCE));
+        net.wait(ms(10) + pause);
+        net.control(A, &switch_to("a"));
+        net.until(ms(500), |net| net.runs(A, RESOURCE));
+    }
+}
+
 #[test]
 fn node_whose_request_was_declined_takes_over_at_once_and_asks_again_after_an_hour() {
     let mut net = after_failed_failback("");

@@ -45,8 +45,13 @@ impl RoleMachine {
     /// the best ready node. A secondary requests the resource for itself.
     pub fn switch_over(&mut self, to: Option<String>) {
         self.pending_handover = Some((self.now, to));
+        let Some(quorum) = &mut self.quorum else { return };
         // A missing node may have returned since the last connection attempt.
-        self.quorum.iter_mut().for_each(|quorum| quorum.connect_missing(&mut self.base));
+        quorum.connect_missing(&mut self.base);
+        if matches!(self.role_state, RoleState::Secondary(_)) {
+            // The last replies may be from before the primary's election, because an idle node seldom asks.
+            quorum.beat_all(self.now, &mut self.base);
+        }
     }
 
     /// Begins a handover from this primary, or reports why it is not possible.
@@ -104,7 +109,7 @@ impl RoleMachine {
     }
 
     /// When a pending switchover may begin. It waits for the first replies to a new role machine, and for a connection
-    /// to the node that it needs.
+    /// to the node that it needs. A secondary waits for a reply from the primary.
     fn handover_start(&self) -> Option<Instant> {
         let ((asked, to), quorum) = self.pending_handover.as_ref().zip(self.quorum.as_deref())?;
         let is_requester = matches!(self.role_state, RoleState::Secondary(_));
@@ -113,7 +118,7 @@ impl RoleMachine {
             Some(to) => node == to,
             None => reply.role == Role::Secondary,
         });
-        Some(if !has_partner && quorum.awaits_first_reply() {
+        Some(if !has_partner && (is_requester || quorum.awaits_first_reply()) {
             *asked + MIN_REPLY_TIMEOUT
         } else if is_requester || (quorum.holds(self.now) && quorum.reaches_all()) {
             *asked
