@@ -13,7 +13,7 @@ use crate::support::command::{Output, run};
 use crate::support::lab::{self, Lab};
 use crate::support::plan::Plan;
 use crate::support::process;
-use crate::support::time::{wait_for, wait_some};
+use crate::support::time::wait_for;
 
 const REFUSED: i32 = 1;
 const CONFIG: i32 = 78;
@@ -151,15 +151,15 @@ fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
         lab.power_off(node);
     }
     wait_for("it is seen", || on_terminal(&lab, "a", "env NO_COLOR=1 TERM=xterm").contains("1 of 3 votes"));
-    let coloured = wait_some("it has stopped", || {
-        Some(on_terminal(&lab, "a", "env -u NO_COLOR TERM=xterm")).filter(|text| {
-            text.contains("role: secondary")
-                && text.contains("! 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
-        })
-    });
     let unknown = "hastmon does not run on b, w";
     let start = format!("0 of 1 resource is known to run; \u{1b}[31m{unknown}");
-    assert!(coloured.starts_with(&start), "{coloured:?}");
+    // The headline names that cause only once the secondary's worker has started and tried to connect.
+    wait_for("it has stopped, and names the cause in red", || {
+        let coloured = on_terminal(&lab, "a", "env -u NO_COLOR TERM=xterm");
+        coloured.starts_with(&start)
+            && coloured.contains("role: secondary")
+            && coloured.contains("! 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
+    });
     for environment in ["env NO_COLOR=1 TERM=xterm", "env -u NO_COLOR TERM=dumb"] {
         let plain = on_terminal(&lab, "a", environment);
         assert!(plain.starts_with(&format!("0 of 1 resource is known to run; {unknown}")), "{plain:?}");
@@ -406,6 +406,7 @@ fn test_exec_is_refused_just_after_a_daemon_restart_if_the_resource_runs() {
 fn test_exec_is_refused_while_the_resource_runs_without_hastmon() {
     let lab = cluster();
     lab.role("b", "init");
+    wait_for("the worker of b has exited", || lab.res("b").worker.is_none());
     wait_for("all votes are kept", || {
         assert_eq!(lab.ctl("a", &["pause", "res"]).code, 0);
         json(&lab.ctl("a", &["status", "--json"]))["resources"][0]["votes_kept_for"]["votes"] == 3
