@@ -85,8 +85,10 @@ pub(crate) fn begin(seed: u64, world: &mut World, generator: &FaultGenerator, un
 pub(crate) fn restart_after_refused_rename(world: &mut World, hosts: &[HostId], beat: Duration) {
     for &host in hosts {
         let Some(daemon) = world.daemon(host) else { continue };
-        let has_name = daemon.core.resource(&world.kernel.host(host).first_resource().name()).is_some();
-        if !has_name && daemon.core.resources().iter().all(|old| old.role() == Role::Init) {
+        let [running] = daemon.core.resources() else { continue };
+        let (old, machine) = (ResourceId::of(&running.settings().name), world.kernel.host(host));
+        let is_pinned = machine.disk.files[old.0].record.as_ref().is_some_and(|record| record.pinned);
+        if old != machine.first_resource() && running.role() == Role::Init && is_pinned {
             world.kernel.count("daemons restarted after a refused rename", 1);
             world.apply(Fault::Leave(host, beat / 4));
         }
