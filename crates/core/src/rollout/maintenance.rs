@@ -130,6 +130,8 @@ pub struct Facts {
     pub is_server_down: bool,
     /// Another node has an in-sync copy.
     pub has_other_copy: bool,
+    /// This node's copy is not in the in-sync set, and another one is.
+    pub is_outdated: bool,
     /// The loss for whose confirmation this node's server waits.
     pub pending_loss: Option<Act>,
 }
@@ -144,6 +146,7 @@ impl Facts {
             !detail.is_forced && own.is_some_and(|own| own.is_in_sync && own.state == Some(CopyState::Writable));
         let is_reserved = detail.restrictions.maintenance().is_some_and(|(_, of)| of.node == *me);
         let others = || copies().filter(|copy| copy.node != *me);
+        let has_other_copy = others().any(|copy| copy.is_in_sync);
         let drains = || others().map(|copy| detail.restrictions.get(&Scope::Node(copy.node.clone())));
         // The promotion lifts the stop. If an operator had drained the other nodes before, the task has nothing else left.
         let is_promoting = detail.restrictions.get(&Scope::Everywhere).is_some_and(|stop| {
@@ -166,7 +169,8 @@ impl Facts {
                 Some(_) if is_recorded => Place::Here,
                 Some(_) => Place::HereUnrecorded,
             },
-            has_other_copy: others().any(|copy| copy.is_in_sync),
+            has_other_copy,
+            is_outdated: has_other_copy && own.is_some_and(|own| !own.is_in_sync),
             pending_loss: detail.pending_loss,
             ..Self::default()
         }
@@ -209,6 +213,8 @@ pub struct Task {
     outcome: Outcome,
     /// Why the task is undone, unless the operator has asked for that.
     failure: Option<String>,
+    /// The undo began before the task had touched the data, so this copy has no writes of its own.
+    is_undone_early: bool,
 }
 
 impl Task {
@@ -240,6 +246,7 @@ impl Task {
             acted_at: None,
             outcome: Outcome::Done,
             failure: None,
+            is_undone_early: false,
         }
     }
 
@@ -266,6 +273,7 @@ impl Task {
     fn undo(&mut self) {
         let asks = [Ask::Store(Some(Stage::Undoing)), Ask::TakeBack, Ask::Configure { is_new: false }, Ask::Hold(None)];
         (self.steps, self.outcome) = (asks.map(Step::Do).into(), Outcome::Undone);
+        self.is_undone_early = self.stage == Some(Stage::Stopping);
         let has_old_data = match self.kind {
             Maintenance::Detach => true,
             Maintenance::Upgrade => matches!(self.stage, Some(Stage::Stopping | Stage::Working)),
@@ -313,6 +321,10 @@ impl Task {
             Some(Step::AwaitServerDown) if !facts.is_server_down || facts.place != Place::Nowhere => {
                 Err("the server does not stop")
             }
+            // This node was cut off before the others heard of the task. Only a restore may replace their writes.
+            Some(Step::AwaitServerDown) if facts.is_outdated && self.kind != Maintenance::Restore => {
+                return Err("another node has taken over meanwhile, and has newer data".into());
+            }
             Some(Step::AwaitServerDown) | Some(Step::Do(_)) | None => Ok(None),
             _ if !facts.has_quorum => Err(no_quorum),
             Some(Step::Choose(stage, wants_undo)) => {
@@ -321,6 +333,7 @@ impl Task {
                 Ok(None)
             }
             Some(Step::Promote | Step::RunHere) if facts.place == Place::Here => Ok(None),
+            Some(Step::RunHere) if facts.is_outdated && self.is_undone_early => Ok(None),
             Some(Step::Promote) if facts.is_overruled() => {
                 return Err("it was ended on another node".into());
             }

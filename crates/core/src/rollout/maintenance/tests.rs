@@ -285,6 +285,20 @@ fn undone_on_b() -> StatusDetail {
     detail
 }
 
+/// Node a was cut off just after its task had begun. Node b took writes until the restrictions reached it.
+#[test]
+fn outdated_copy_is_neither_detached_nor_upgraded() {
+    let facts = Facts { is_reserved: true, is_server_down: true, ..Facts::new(&undone_on_b(), &[]) };
+    for kind in [Maintenance::Detach, Maintenance::Upgrade] {
+        let (asks, end) = run_with(Task::begin(kind, "db", PATIENCE), facts);
+        assert!(!asks.contains(&Ask::CarryOut) && !asks.contains(&Ask::Force), "{asks:?}");
+        assert!(asks.ends_with(&[Ask::Operate(Operation::EndMaintenance), Ask::Store(None)]), "{asks:?}");
+        assert!(end.unwrap_err().contains("has newer data"));
+    }
+    let (asks, _) = run_with(Task::begin(Maintenance::Restore, "db", PATIENCE), facts);
+    assert!(asks.contains(&Ask::CarryOut), "{asks:?}");
+}
+
 #[test]
 fn later_stop_drain_or_task_does_not_revive_an_undone_task() {
     let later =
