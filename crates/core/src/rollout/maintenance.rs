@@ -27,7 +27,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// The data is unchanged, and the database may still be running.
+    /// The data is unchanged, and the database may still be running. An undo that begins here keeps this stage.
     Stopping,
     /// The data is being changed.
     Working,
@@ -35,7 +35,7 @@ pub enum Stage {
     Promoting,
     /// The new data is the cluster's, so the task can no longer be undone.
     Ending,
-    /// The task is being undone.
+    /// The task is being undone, and may have changed the data.
     Undoing,
 }
 
@@ -130,7 +130,7 @@ pub struct Facts {
     pub is_server_down: bool,
     /// Another node has an in-sync copy.
     pub has_other_copy: bool,
-    /// This node's copy is not in the in-sync set, and another one is.
+    /// This node's copy is not in the in-sync set, so it may lack writes.
     pub is_outdated: bool,
     /// The loss for whose confirmation this node's server waits.
     pub pending_loss: Option<Act>,
@@ -170,7 +170,7 @@ impl Facts {
                 Some(_) => Place::HereUnrecorded,
             },
             has_other_copy,
-            is_outdated: has_other_copy && own.is_some_and(|own| !own.is_in_sync),
+            is_outdated: own.is_some_and(|own| !own.is_in_sync),
             pending_loss: detail.pending_loss,
             ..Self::default()
         }
@@ -213,8 +213,6 @@ pub struct Task {
     outcome: Outcome,
     /// Why the task is undone, unless the operator has asked for that.
     failure: Option<String>,
-    /// The undo began before the task had touched the data, so this copy has no writes of its own.
-    is_undone_early: bool,
 }
 
 impl Task {
@@ -246,7 +244,6 @@ impl Task {
             acted_at: None,
             outcome: Outcome::Done,
             failure: None,
-            is_undone_early: false,
         }
     }
 
@@ -271,9 +268,10 @@ impl Task {
     }
 
     fn undo(&mut self) {
-        let asks = [Ask::Store(Some(Stage::Undoing)), Ask::TakeBack, Ask::Configure { is_new: false }, Ask::Hold(None)];
+        // A later run must also know whether the task has touched the data.
+        let stage = if self.stage == Some(Stage::Stopping) { Stage::Stopping } else { Stage::Undoing };
+        let asks = [Ask::Store(Some(stage)), Ask::TakeBack, Ask::Configure { is_new: false }, Ask::Hold(None)];
         (self.steps, self.outcome) = (asks.map(Step::Do).into(), Outcome::Undone);
-        self.is_undone_early = self.stage == Some(Stage::Stopping);
         let has_old_data = match self.kind {
             Maintenance::Detach => true,
             Maintenance::Upgrade => matches!(self.stage, Some(Stage::Stopping | Stage::Working)),
@@ -321,9 +319,10 @@ impl Task {
             Some(Step::AwaitServerDown) if !facts.is_server_down || facts.place != Place::Nowhere => {
                 Err("the server does not stop")
             }
-            // This node was cut off before the others heard of the task. Only a restore may replace their writes.
+            // This node was cut off before the others heard of the task. The quorum that has recorded the task has also
+            // sent its in-sync set. Only a restore may replace another node's writes.
             Some(Step::AwaitServerDown) if facts.is_outdated && self.kind != Maintenance::Restore => {
-                return Err("another node has taken over meanwhile, and has newer data".into());
+                return Err("this node's copy is no longer in sync, so another node may have newer data".into());
             }
             Some(Step::AwaitServerDown) | Some(Step::Do(_)) | None => Ok(None),
             _ if !facts.has_quorum => Err(no_quorum),
@@ -333,7 +332,7 @@ impl Task {
                 Ok(None)
             }
             Some(Step::Promote | Step::RunHere) if facts.place == Place::Here => Ok(None),
-            Some(Step::RunHere) if facts.is_outdated && self.is_undone_early => Ok(None),
+            Some(Step::RunHere) if facts.is_outdated && self.may_run_elsewhere() => Ok(None),
             Some(Step::Promote) if facts.is_overruled() => {
                 return Err("it was ended on another node".into());
             }
@@ -361,6 +360,11 @@ impl Task {
         ))
     }
 
+    /// Whether the undo only prefers this node, because the task has not touched the data.
+    fn may_run_elsewhere(&self) -> bool {
+        self.steps.front() == Some(&Step::RunHere) && self.stage == Some(Stage::Stopping)
+    }
+
     fn finish_step(&mut self) {
         self.steps.pop_front();
         (self.since, self.acted_at) = (None, None);
@@ -368,7 +372,7 @@ impl Task {
 
     /// Undoes the task if the new data is not complete. Otherwise the task stays as it is, and the command ends.
     fn fail(&mut self, why: &str) -> Option<Next<Ask>> {
-        let (name, kind) = (&self.resource, self.kind);
+        let (name, kind, why) = (&self.resource, self.kind, why.trim_end_matches('.'));
         let is_choosing = matches!(self.steps.front(), Some(Step::Choose(..)));
         if self.outcome == Outcome::Done && !is_choosing && matches!(self.stage, Some(Stage::Stopping | Stage::Working))
         {
@@ -377,9 +381,9 @@ impl Task {
             return None;
         }
         let cause =
-            self.failure.as_ref().map(|first| format!("{first}\nThe undo has failed too: ")).unwrap_or_default();
+            self.failure.as_ref().map(|first| format!("{first}. The undo has failed too: ")).unwrap_or_default();
         Some(Next::End(Err(Failure::Refused(format!(
-            "{cause}{why}\nThe {kind} of {name} has NOT ENDED. Look for the cause with hastmonctl explain {name}, and then \
+            "{cause}{why}. The {kind} of {name} has NOT ENDED. Look for the cause with hastmonctl explain {name}, and then \
              run here: hastmonctl postgresql continue {name}"
         )))))
     }
@@ -429,7 +433,14 @@ impl Task {
                 Ok(Err(why)) => why.into(),
             },
         };
-        if is_late { self.fail(&waits_for) } else { Some(self.ask(POLL_INTERVAL, Ask::Look)) }
+        if !is_late {
+            Some(self.ask(POLL_INTERVAL, Ask::Look))
+        } else if self.may_run_elsewhere() {
+            self.finish_step();
+            None
+        } else {
+            self.fail(&waits_for)
+        }
     }
 }
 
@@ -449,15 +460,15 @@ impl Procedure for Task {
             Some(Step::Do(ask)) => ask.clone(),
             Some(_) => Ask::Look,
             None => {
-                let failure = self
-                    .failure
-                    .as_ref()
-                    .map(|why| format!("{why}\nThe {kind} was undone: {name} keeps its old data."));
+                let failure =
+                    self.failure.as_ref().map(|why| format!("{why}. The {kind} was undone: {name} keeps its data."));
                 return Next::End(failure.map_or(Ok(()), |text| Err(Failure::Refused(text))));
             }
         };
         *shown += &match ask {
-            Ask::Store(Some(Stage::Stopping)) => format!("Stopping {name} for the {kind}.\n"),
+            Ask::Store(Some(Stage::Stopping)) if self.outcome == Outcome::Done => {
+                format!("Stopping {name} for the {kind}.\n")
+            }
             Ask::Store(Some(Stage::Working)) => format!("Carrying out the {kind}.\n"),
             Ask::Configure { is_new: true } => format!("Starting {name} with the new data.\n"),
             Ask::TakeBack => format!("Undoing the {kind}.\n"),

@@ -288,15 +288,48 @@ fn undone_on_b() -> StatusDetail {
 /// Node a was cut off just after its task had begun. Node b took writes until the restrictions reached it.
 #[test]
 fn outdated_copy_is_neither_detached_nor_upgraded() {
+    for is_other_in_sync in [true, false] {
+        let mut detail = undone_on_b();
+        detail.replication.as_mut().unwrap().copies[1].is_in_sync = is_other_in_sync;
+        let facts = Facts { is_reserved: true, is_server_down: true, ..Facts::new(&detail, &[]) };
+        for kind in [Maintenance::Detach, Maintenance::Upgrade] {
+            let (asks, end) = run_with(Task::begin(kind, "db", PATIENCE), facts);
+            assert!(!asks.contains(&Ask::CarryOut) && !asks.contains(&Ask::Force), "{asks:?}");
+            assert!(asks.ends_with(&[Ask::Operate(Operation::EndMaintenance), Ask::Store(None)]), "{asks:?}");
+            assert!(end.unwrap_err().contains("newer data"));
+        }
+        let (asks, _) = run_with(Task::begin(Maintenance::Restore, "db", PATIENCE), facts);
+        assert!(asks.contains(&Ask::CarryOut), "{asks:?}");
+    }
+}
+
+#[test]
+fn interrupted_undo_does_not_wait_for_an_outdated_copy() {
     let facts = Facts { is_reserved: true, is_server_down: true, ..Facts::new(&undone_on_b(), &[]) };
     for kind in [Maintenance::Detach, Maintenance::Upgrade] {
-        let (asks, end) = run_with(Task::begin(kind, "db", PATIENCE), facts);
-        assert!(!asks.contains(&Ask::CarryOut) && !asks.contains(&Ask::Force), "{asks:?}");
-        assert!(asks.ends_with(&[Ask::Operate(Operation::EndMaintenance), Ask::Store(None)]), "{asks:?}");
-        assert!(end.unwrap_err().contains("has newer data"));
+        for ask in run_with(Task::begin(kind, "db", PATIENCE), facts).0 {
+            let Ask::Store(Some(stage)) = ask else { continue };
+            let (asks, end) = run_with(at(kind, stage), facts);
+            assert_eq!(end, Ok(Outcome::Undone), "{kind} at {stage:?}");
+            assert!(asks.contains(&Ask::Operate(Operation::EndMaintenance)), "{asks:?}");
+        }
     }
-    let (asks, _) = run_with(Task::begin(Maintenance::Restore, "db", PATIENCE), facts);
-    assert!(asks.contains(&Ask::CarryOut), "{asks:?}");
+}
+
+#[test]
+fn early_undo_frees_the_other_nodes_if_the_server_does_not_start() {
+    for kind in [Maintenance::Detach, Maintenance::Upgrade] {
+        let (asks, end) = run_with(at(kind, Stage::Stopping), Facts { is_reserved: true, ..Facts::default() });
+        assert!(end == Ok(Outcome::Undone) && asks.contains(&Ask::Operate(Operation::EndMaintenance)), "{asks:?}");
+    }
+}
+
+/// The other copies lack the writes from the time without hastmon, whatever the in-sync set says.
+#[test]
+fn others_stay_drained_until_a_detached_copy_runs_again() {
+    let facts = Facts { is_reserved: true, ..Facts::new(&undone_on_b(), &[]) };
+    let (asks, end) = run_with(at(Maintenance::Detach, Stage::Undoing), facts);
+    assert!(end.is_err() && !asks.contains(&Ask::Operate(Operation::EndMaintenance)), "{asks:?}");
 }
 
 #[test]
