@@ -46,19 +46,19 @@ struct Subject<'a> {
 
 pub(crate) fn detach(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlError> {
     let subject = Subject::open(args, name)?;
-    let (node, detail) = (&subject.node, subject.detail()?);
+    let node = &subject.node;
     if !subject.mark.is_set() {
-        subject.check(&detail).map_err(|why| Refused(format!("{why}. Nothing was changed.")))?;
+        subject.check(&subject.detail()?).map_err(|why| Refused(format!("{why}. Nothing was changed.")))?;
         let restart = if subject.settings.exec.database().is_some() { " Its database may restart once." } else { "" };
         let warning = format!("{name} will keep running on {node}, WITHOUT failover and replication.{restart}\n");
         if !yes && !confirm(&warning, "you are sure", &format!("detach {name}"))? {
             return Ok(sysexits::USAGE);
         }
-        subject.set_mark(&detail)?;
+        subject.set_mark()?;
     }
     subject.give_back().map_err(|error| {
         Refused(format!(
-            "{error}. {name} is partly detached. Repeat the command, or run: hastmonctl detach --undo {name}"
+            "{error}. {name} is partly detached, so do not undrain another node. Repeat the command, or run: hastmonctl detach --undo {name}"
         ))
     })?;
     done(&format!(
@@ -172,21 +172,31 @@ impl<'a> Subject<'a> {
     }
 
     /// Keeps the resource off the other nodes, and this node's hooks off the parts.
-    fn set_mark(&self, detail: &StatusDetail) -> Result<(), ControlError> {
+    fn set_mark(&self) -> Result<(), ControlError> {
+        let (name, detail) = (&self.settings.name, self.detail()?);
         let others = detail.nodes.iter().filter(|of| of.node != self.node && of.role != Some(Role::Witness));
-        let mut drained: Vec<String> = others.map(|of| of.node.clone()).collect();
+        let others: Vec<String> = others.map(|of| of.node.clone()).collect();
+        let mut drained = others.clone();
         drained.retain(|node| detail.restrictions.drain_of(node).is_none());
         let attempt = || {
-            drained.iter().try_for_each(|node| self.operate(Operation::Restrict(Scope::Node(node.clone()))))?;
+            // An existing drain is repeated, because a quorum may not have recorded it.
+            others.iter().try_for_each(|node| self.operate(Operation::Restrict(Scope::Node(node.clone()))))?;
+            // Another node may have taken over before the drains reached it. From now on, none can.
+            self.operate(Operation::CheckDetach)?;
             // With the mark, `status` reports this marker instead of the parts.
-            Marker::new(&self.settings.name, &self.node).start().map_err(Refused)?;
+            Marker::new(name, &self.node).start().map_err(Refused)?;
             self.mark.set(&drained).map_err(Refused)
         };
-        attempt().inspect_err(|_| {
-            if self.mark.clear().is_ok() {
-                self.undrain(&drained).unwrap_or_else(|error| log::warn!("{error}"));
-            }
-        })
+        let Err(error) = attempt() else { return Ok(()) };
+        self.mark.clear().map_err(|why| Refused(format!("{error}; {why}")))?;
+        Err(Refused(match self.undrain(&drained) {
+            Ok(()) => format!("{error}. {name} was not detached."),
+            Err(why) => format!(
+                "{error}. {name} was not detached, but its drains may remain ({why}). They can STOP {name} on another node. \
+                 Once the nodes are in contact, run for {}: hastmonctl undrain NODE",
+                drained.join(" and ")
+            ),
+        }))
     }
 
     fn undrain(&self, nodes: &[String]) -> Result<(), ControlError> {
@@ -231,8 +241,9 @@ impl<'a> Subject<'a> {
         }
         let has_redis =
             self.parts.iter().any(|part| matches!(part, Part::Replicated { kind: ReplicatedKind::Redis, .. }));
-        // The mark shows that this host was not reinstalled, and the record that no other node has run the resource.
-        let may_force = has_redis && self.mark.is_set() && Facts::new(detail, &[]).is_reserved;
+        // The record shows that no other node has run the resource, and the mark that this host was not reinstalled.
+        let has_newest_redis = has_redis && Facts::new(detail, &[]).is_reserved;
+        let may_force = has_newest_redis && self.mark.is_set();
         self.runnable()?.iter().try_for_each(|(_, named)| named.tell(named.part.adopt())).map_err(Refused)?;
         boot_units::remove(name).map_err(Refused)?;
         // A copy becomes writable only in a real start, so such a resource is restarted.
@@ -245,7 +256,7 @@ impl<'a> Subject<'a> {
         }
         self.await_primary(may_force).map_err(|why| {
             let remedy = format!("If no other node runs it, to keep this data: hastmonctl role --force primary {name}. ");
-            let remedy = if has_redis { remedy.as_str() } else { "" };
+            let remedy = if has_newest_redis { remedy.as_str() } else { "" };
             Refused(format!(
                 "{name}: {why}. Next: hastmonctl explain {name}. {remedy}\
                  The other nodes stay drained, because their data may be old. Only when it runs here: hastmonctl undrain NODE"
