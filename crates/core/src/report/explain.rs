@@ -125,7 +125,7 @@ pub(crate) fn explain(
         return Explanation { why, script: explainer.script_failures(), ..Explanation::default() };
     }
     let (name, restrictions) = (explainer.name(), &explainer.detail.restrictions);
-    why.splice(..0, crate::report::restriction::explain(name, restrictions));
+    why.splice(..0, crate::report::restriction::explain(supervisor));
     if supervisor.is_stopped() {
         let start = restrictions.maintenance().is_none().then(|| format!("hastmonctl start {name}"));
         let (change, script) = (start.into_iter().collect(), explainer.script_failures());

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::pause::TimeOfDay;
+use crate::resource::Supervisor;
 use crate::restriction::{Restriction, Restrictions};
 
 fn dated(restriction: &Restriction) -> String {
@@ -18,9 +19,10 @@ pub(super) fn lines(restrictions: &Restrictions) -> impl Iterator<Item = (&'stat
     restrictions.stop().map(|stop| ("stopped", dated(stop))).into_iter().chain(drains).chain(task)
 }
 
-/// The sentences of `explain` for the resource `name`.
-pub(super) fn explain(name: &str, restrictions: &Restrictions) -> Vec<String> {
-    if let Some(task) = restrictions.describe_maintenance(name) {
+/// The sentences of `explain`.
+pub(super) fn explain(supervisor: &Supervisor) -> Vec<String> {
+    let (name, restrictions) = (&supervisor.settings().name, supervisor.restrictions());
+    if let Some(task) = supervisor.describe_maintenance() {
         return [format!("{name} is in maintenance: {task}")].into();
     }
     let stop = restrictions.stop().map(|stop| format!("{name} is stopped {}. No node starts it.", dated(stop)));

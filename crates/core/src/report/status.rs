@@ -294,7 +294,7 @@ fn blame_pause(pause: StatusProblem, others: &[StatusProblem]) -> StatusProblem 
 
 /// Reports a task of `hastmonctl postgresql` with its progress.
 fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
-    let text = Message::public(detail.restrictions.describe_maintenance(&supervisor.settings().name)?);
+    let text = Message::public(supervisor.describe_maintenance()?);
     let (task, of) = detail.restrictions.maintenance()?;
     let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
     let copy = copies.find(|copy| copy.node == of.node && copy.is_held);
@@ -302,11 +302,13 @@ fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusP
         Some(progress) => text + " (" + progress + ")",
         None => text,
     };
-    let brief = match task {
-        Maintenance::Detach => public!("it runs on {} without hastmon", of.node),
-        _ => public!("the {task} on {} has not ended", of.node),
+    let is_detached = task == Maintenance::Detach && !supervisor.is_detach_overtaken();
+    let brief = if is_detached {
+        public!("it runs on {} without hastmon", of.node)
+    } else {
+        public!("the {task} on {} has not ended", of.node)
     };
-    Some(StatusProblem::new(task != Maintenance::Detach && detail.runs_on.is_none(), text).briefly(brief))
+    Some(StatusProblem::new(!is_detached && detail.runs_on.is_none(), text).briefly(brief))
 }
 
 /// Reports a standby that this primary has failed to fence.

@@ -192,7 +192,7 @@ impl Supervisor {
     /// Only the running primary is known to have all data, which every task but a restore needs.
     fn may_begin_maintenance(&self, now: Instant, task: Maintenance) -> Result<(), String> {
         self.may_switch(now)?;
-        match self.restrictions().describe_maintenance(&self.settings.name) {
+        match self.describe_maintenance() {
             Some(other) => Err(other),
             None if task == Maintenance::Restore || (self.runs_here() && self.holds_lease(now)) => Ok(()),
             None => Err(format!("it no longer runs on {}", self.inbound.me())),
@@ -203,7 +203,7 @@ impl Supervisor {
         let name = &self.settings.name;
         self.may_switch(now)?;
         if let Some(stop) = self.restrictions().stop() {
-            let maintenance = self.restrictions().describe_maintenance(name);
+            let maintenance = self.describe_maintenance();
             return Err(maintenance.unwrap_or_else(|| format!("it is stopped {stop}: hastmonctl start {name}")));
         }
         if self.role_machine().is_some_and(RoleMachine::is_restarting_parts) {
@@ -332,7 +332,7 @@ impl Supervisor {
         let (scope, lifts) = match operation {
             Operation::Restrict(scope) => (scope, false),
             Operation::BeginMaintenance(_) => (&Scope::Everywhere, false),
-            Operation::Lift(scope) => match (scope, self.restrictions().describe_maintenance(&self.settings.name)) {
+            Operation::Lift(scope) => match (scope, self.describe_maintenance()) {
                 (_, None) => (scope, true),
                 (Scope::Everywhere, Some(task)) => return Progress::Failed(task),
                 // The node's other resources are undrained by the same request.

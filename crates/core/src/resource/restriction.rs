@@ -27,6 +27,24 @@ impl Supervisor {
             && matches!(self.since, Some((_, RoleReason::Restricted(_))))
     }
 
+    /// Whether another node took over before it heard of a detach. The detach has then failed, and nothing serves.
+    pub(crate) fn is_detach_overtaken(&self) -> bool {
+        let Some((Maintenance::Detach, of)) = self.restrictions().maintenance() else { return false };
+        self.inbound.in_sync().newest().is_some_and(|set| !set.is_retired && set.member_on(&of.node).is_none())
+    }
+
+    /// Describes the task that has not ended, and the ways out of it.
+    pub(crate) fn describe_maintenance(&self) -> Option<String> {
+        let (name, (_, Restriction { node, by, .. })) = (&self.settings.name, self.restrictions().maintenance()?);
+        if !self.is_detach_overtaken() {
+            return self.restrictions().describe_maintenance(name);
+        }
+        Some(format!(
+            "the detach by {by} has failed, because another node had taken over. Do not use the old data on {node}, but \
+             run there: hastmonctl detach --undo {name}"
+        ))
+    }
+
     /// Why an operator's command keeps the resource off this node.
     pub(crate) fn why_barred(&self) -> Option<String> {
         self.restrictions().why_barred(self.inbound.me())

@@ -1,6 +1,7 @@
 //! Loses the command, the daemon or the host after each step of `hastmonctl postgresql`, under writing clients.
 
 use std::fs::{self, File};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -8,13 +9,14 @@ use rustix::process::Signal;
 use crate::database::Database;
 use crate::support::process;
 use crate::support::time::{now_ns, pause, wait_for, wait_some};
-use crate::tasks::{back_up, prepare_for_upgrade, sql, task, task_command};
+use crate::tasks::{back_up, ctl_on_host, prepare_for_upgrade, sql, task, task_command};
 use crate::{TWO_COPIES, assert_safe};
 
 /// Makes each durable step last long enough to be seen.
 const SLOWED: &str = "strace -D -f -qq -b execve -o /dev/null -e trace=fsync -e inject=fsync:delay_exit=80ms";
 /// Longer than a lease, so that a node which was going to take over has done so.
 const ABSENCE: Duration = Duration::from_secs(4);
+const DETACH_DATABASE: [&str; 4] = ["postgresql", "--yes", "detach", "db"];
 const RECORD: &str = "state/task-db.json";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,6 +197,61 @@ fn after_every_step(task: &'static str) {
 fn upgrade_outlasts_the_loss_of_its_host() {
     let Some(mut trial) = Trial::start("upgrade") else { return };
     assert!(trial.round(6, Loss::Host));
+}
+
+/// Cuts `a` off just before a detach, which its daemon still accepts. Once `b` has taken writes, `end` must restore the
+/// link and end the command.
+fn detach_meets_a_failover(lines: &str, words: &[&str], end: impl FnOnce(&Database, Child)) {
+    let Some(db) = Database::create(&TWO_COPIES, "lease 10s", lines).map(prepare_for_upgrade) else { return };
+    db.hosts.isolate("a");
+    let command = ctl_on_host(&db, "a", "").args(words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    db.await_write(|server| server == "b");
+    let since = if lines.contains("async") { db.clients.count() } else { 0 };
+    sql(&db, "b", "CREATE TABLE newer AS SELECT 'saved'");
+    end(&db, command);
+    assert_eq!(db.settle(), "b");
+    assert_eq!(sql(&db, "b", "TABLE newer"), ["saved"]);
+    assert_safe(&db, since);
+    wait_for("the cluster is OK", || db.ctl("a", &["cluster"]).code == 0);
+}
+
+fn fails_with(refusal: &str) -> impl FnOnce(&Database, Child) {
+    move |db, command| {
+        db.hosts.heal();
+        let output = command.wait_with_output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(refusal), "{error}");
+    }
+}
+
+#[test]
+fn detach_of_a_database_yields_to_a_failover() {
+    for lines in ["", "replication async"] {
+        detach_meets_a_failover(lines, &DETACH_DATABASE, fails_with("newer data. The detach was undone"));
+    }
+}
+
+#[test]
+fn detach_of_a_resource_yields_to_a_failover() {
+    detach_meets_a_failover("", &["detach", "--yes", "db"], fails_with("db was not detached."));
+}
+
+#[test]
+fn killed_detach_yields_to_a_failover_by_the_printed_advice() {
+    detach_meets_a_failover("", &DETACH_DATABASE, |db, mut command| {
+        command.kill().and_then(|()| command.wait()).unwrap();
+        db.hosts.heal();
+        let advice = "Do not use the old data on a, but run there: hastmonctl detach --undo db";
+        let explain = |node| db.ctl(node, &["explain", "db"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        for node in TWO_COPIES {
+            wait_for(advice, || explain(node).contains(advice));
+        }
+        wait_for("the outage is critical", || db.ctl("w", &["cluster"]).stdout.starts_with("CRITICAL"));
+        let log = || fs::read_to_string(db.path("a", "log")).unwrap();
+        wait_for("a has a quorum", || log().split_once("is drained").unwrap().1.contains("connected to"));
+        let undone = ctl_on_host(db, "a", "").args(["detach", "--undo", "db"]).output().unwrap();
+        assert!(undone.status.success(), "{undone:?}");
+    });
 }
 
 #[test]

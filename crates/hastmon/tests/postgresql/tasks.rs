@@ -28,10 +28,16 @@ pub(crate) fn sql(db: &Database, node: &str, sql: &str) -> Vec<String> {
 
 /// `hastmonctl postgresql` on a host, where it sees that host's servers. `wrapper` comes before it.
 pub(crate) fn task_command(db: &Database, node: &str, wrapper: &str) -> Command {
+    let mut command = ctl_on_host(db, node, wrapper);
+    command.args(["postgresql", "--yes"]);
+    command
+}
+
+pub(crate) fn ctl_on_host(db: &Database, node: &str, wrapper: &str) -> Command {
     let mut command = db.hosts.command(node, "sh");
     let script = format!("mount --bind run /run && exec {wrapper} ../hastmonctl \"$@\"");
     command.args(["-c", &script, "sh", "-c"]).arg(db.path("", "hastmon.conf")).current_dir(db.path(node, ""));
-    command.args(["-n", node, "postgresql", "--yes"]);
+    command.args(["-n", node]);
     command
 }
 
