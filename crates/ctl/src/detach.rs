@@ -31,7 +31,7 @@ use hastmon_parts::sequence::Named;
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError::{self, Refused};
 use crate::client::{confirm, control_in_use, done, print, query, status};
-use crate::replies::no_resource;
+use crate::replies::{describe_maintenance, no_resource};
 use crate::{forward, operate, verdict};
 
 /// A resource on this node.
@@ -48,13 +48,21 @@ pub(crate) fn detach(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Contro
     let subject = Subject::open(args, name)?;
     let node = &subject.node;
     if !subject.mark.is_set() {
-        subject.check(&subject.detail()?).map_err(|why| Refused(format!("{why}. Nothing was changed.")))?;
+        let check = || {
+            let detail = subject.detail()?;
+            subject.check(&detail).map_err(|why| Refused(format!("{why}. Nothing was changed.")))?;
+            Ok::<_, ControlError>(detail)
+        };
+        check()?;
         let restart = if subject.settings.exec.database().is_some() { " Its database may restart once." } else { "" };
         let warning = format!("{name} will keep running on {node}, WITHOUT failover and replication.{restart}\n");
         if !yes && !confirm(&warning, "you are sure", &format!("detach {name}"))? {
             return Ok(sysexits::USAGE);
         }
-        subject.set_mark()?;
+        // The question may have been open for hours, and another command may have set the mark meanwhile.
+        if !subject.mark.is_set() {
+            subject.set_mark(&check()?)?;
+        }
     }
     subject.give_back().map_err(|error| {
         Refused(format!(
@@ -157,7 +165,7 @@ impl<'a> Subject<'a> {
 
     fn check(&self, detail: &StatusDetail) -> Result<(), String> {
         let name = &self.settings.name;
-        if let Some(other) = detail.restrictions.describe_maintenance(name) {
+        if let Some(other) = describe_maintenance(detail, name) {
             return Err(other);
         }
         let mut reports = status(&self.control, self.names())?.into_iter().filter_map(|entry| entry.outcome.ok());
@@ -172,8 +180,8 @@ impl<'a> Subject<'a> {
     }
 
     /// Keeps the resource off the other nodes, and this node's hooks off the parts.
-    fn set_mark(&self) -> Result<(), ControlError> {
-        let (name, detail) = (&self.settings.name, self.detail()?);
+    fn set_mark(&self, detail: &StatusDetail) -> Result<(), ControlError> {
+        let name = &self.settings.name;
         let others = detail.nodes.iter().filter(|of| of.node != self.node && of.role != Some(Role::Witness));
         let others: Vec<String> = others.map(|of| of.node.clone()).collect();
         let mut drained = others.clone();

@@ -25,6 +25,7 @@ use self::standbys::Standbys;
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError::{self, Refused};
 use crate::client::{confirm, control_in_use, done, print};
+use crate::replies::describe_maintenance;
 
 pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, ControlError> {
     let task = match (wanted.task, &wanted.words[..]) {
@@ -158,7 +159,7 @@ fn end_for_other_node(db: &Database, wanted: &PostgresqlArgs) -> Result<u8, Cont
     };
     let (node, is_undo) = (&of.node, wanted.task == PostgresqlTask::Undo);
     if task == Maintenance::Detach && !is_undo {
-        return done(&format!("{name} is {}\n", detail.restrictions.describe_maintenance(name).unwrap_or_default()));
+        return done(&format!("{name} is {}\n", describe_maintenance(&detail, name).unwrap_or_default()));
     }
     if !is_undo || detail.nodes.iter().any(|known| known.node == *node && known.role.is_some()) {
         let way_out = format!(". Only if {node} is lost for good, run here: hastmonctl postgresql undo {name}");
@@ -183,7 +184,7 @@ fn end_for_other_node(db: &Database, wanted: &PostgresqlArgs) -> Result<u8, Cont
 fn check_cluster(detail: &StatusDetail, task: Maintenance, wanted: &PostgresqlArgs) -> Result<(), String> {
     let (name, facts) = (&wanted.resource, Facts::new(detail, &[]));
     let own = detail.nodes.iter().find(|known| known.node == detail.node);
-    if let Some(other) = detail.restrictions.describe_maintenance(name) {
+    if let Some(other) = describe_maintenance(detail, name) {
         Err(other)
     } else if detail.pause.is_some() {
         Err(format!("{name} is paused; first run: hastmonctl resume {name}"))

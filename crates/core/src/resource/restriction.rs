@@ -30,7 +30,9 @@ impl Supervisor {
     /// Whether another node took over before it heard of a detach. The detach has then failed, and nothing serves.
     pub(crate) fn is_detach_overtaken(&self) -> bool {
         let Some((Maintenance::Detach, of)) = self.restrictions().maintenance() else { return false };
-        self.inbound.in_sync().newest().is_some_and(|set| !set.is_retired && set.member_on(&of.node).is_none())
+        // A provisional set may come from a forcing that has ended, while the detached server kept running.
+        let set = self.inbound.in_sync().newest().filter(|set| !set.is_retired && !set.is_provisional());
+        set.is_some_and(|set| set.member_on(&of.node).is_none())
     }
 
     /// Describes the task that has not ended, and the ways out of it.

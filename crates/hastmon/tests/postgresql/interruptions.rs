@@ -246,6 +246,7 @@ fn killed_detach_yields_to_a_failover_by_the_printed_advice() {
         for node in TWO_COPIES {
             wait_for(advice, || explain(node).contains(advice));
         }
+        assert!(task(db, "b", &["continue", "db"]).stdout.ends_with("see: hastmonctl explain db\n"));
         wait_for("the outage is critical", || db.ctl("w", &["cluster"]).stdout.starts_with("CRITICAL"));
         let log = || fs::read_to_string(db.path("a", "log")).unwrap();
         wait_for("a has a quorum", || log().split_once("is drained").unwrap().1.contains("connected to"));
