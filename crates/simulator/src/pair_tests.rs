@@ -108,9 +108,39 @@ fn takeover_outlasts_a_reboot_and_the_old_primary_starts_nothing_in_a_partition(
     }
 }
 
+fn force_repeatedly(world: &mut World, host: HostId, times: usize) {
+    expect(world, &[Force(host)], &[host]);
+    for _ in 1..times {
+        // The operator repeats the command while the booted host still listens for its peer.
+        world.apply(PowerLoss(host));
+        world.apply(Boot(host));
+        world.run_for(BEAT / 2);
+        expect(world, &[Force(host)], &[host]);
+    }
+}
+
+#[test]
+fn takeover_accepts_a_loss_again_once_the_hosts_have_met() {
+    for mode in [Sync, Async] {
+        let world = &mut running(&cluster(PrimaryContinues, Some(mode)), 0);
+        world.kernel.database.may_lose_writes = true;
+        expect(world, &[PowerLoss(A)], &[]);
+        expect(world, &[Force(B)], &[B]);
+        expect(world, &[Boot(A)], &[B]);
+        expect(world, &[PowerLoss(A)], &[B]);
+        expect(world, &[PowerLoss(B), Boot(A)], &[]);
+        expect(world, &[Force(A)], &[A]);
+        expect(world, &[Boot(B)], &[A]);
+        assert!(world.is_in_sync(&[A, B]), "{mode:?}: {:?}", world.explain(A));
+        assert_safe(world);
+    }
+}
+
 #[test]
 fn earlier_takeover_does_not_discard_the_writes_of_a_later_one() {
-    for mode in [Sync, Async] {
+    // How often each host is forced.
+    let counts = [(1, 1), (2, 1), (3, 2)];
+    for (mode, (on_a, on_b)) in [Sync, Async].into_iter().flat_map(|mode| counts.map(|count| (mode, count))) {
         let world = &mut running(&cluster(PrimaryContinues, Some(mode)), 0);
         world.kernel.database.may_lose_writes = true;
         // The moves raise the epoch, so that the first takeover gets a higher one than the second.
@@ -118,13 +148,13 @@ fn earlier_takeover_does_not_discard_the_writes_of_a_later_one() {
             expect(world, &[Fault::Switchover(from, Some(to))], &[to]);
         }
         expect(world, &[PowerLoss(A), PowerLoss(B), Boot(A)], &[]);
-        expect(world, &[Force(A)], &[A]);
+        force_repeatedly(world, A, on_a);
         expect(world, &[PowerLoss(A), Boot(B)], &[]);
-        expect(world, &[Force(B)], &[B]);
+        force_repeatedly(world, B, on_b);
         let later = world.data(B).unwrap().log.tip();
 
         expect(world, &[PowerLoss(B), Boot(A), Boot(B)], &[A]);
-        assert!(world.data(B).unwrap().log.has(later), "{mode:?}: the later writes are gone");
+        assert!(world.data(B).unwrap().log.has(later), "{mode:?}, {on_a} and {on_b} times: the later writes are gone");
         assert!(world.explain(A).unwrap().contains("run on b: hastmonctl role --force primary"));
         expect(world, &[Force(B)], &[B]);
         assert!(world.is_in_sync(&[A, B]) && world.data(A).unwrap().log.has(later));

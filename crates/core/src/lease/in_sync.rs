@@ -56,10 +56,13 @@ pub struct OwnFloor {
 }
 
 impl OwnFloor {
+    /// The epoch of writes whose loss no forcing of another copy accepts.
+    pub const ABOVE_ALL_FORCINGS: u64 = u64::MAX;
+
     /// The floor of a copy that is kept until an operator decides about it. No forcing of another copy ends that.
     #[must_use]
     pub const fn disputed(self) -> Self {
-        Self { epoch: u64::MAX, until: Position::END, ..self }
+        Self { epoch: Self::ABOVE_ALL_FORCINGS, until: Position::END, ..self }
     }
 }
 

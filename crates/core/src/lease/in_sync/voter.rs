@@ -93,7 +93,10 @@ impl InSyncVoter {
     /// Whether the next write may wait, because only a floor has moved.
     pub fn may_defer_write(&self) -> bool {
         let keeps_all = |set: &InSyncSet| set.own_floor.filter(|floor| floor.until == Position::END);
+        let outlasts_forcings =
+            |set: &InSyncSet| set.own_floor.is_some_and(|floor| floor.epoch == OwnFloor::ABOVE_ALL_FORCINGS);
         self.is_version_recorded()
+            && self.newest.as_ref().map(outlasts_forcings) == self.recorded.as_ref().map(outlasts_forcings)
             && self.newest.as_ref().and_then(keeps_all) == self.recorded.as_ref().and_then(keeps_all)
     }
 

@@ -37,15 +37,31 @@ impl Replicas {
             if self.lead.is_some() { self.reached_as_primary(facts, set) } else { self.reached_as_replica(facts, set) };
         let Some(reached) = reached else { return self.protect_whole_copy(facts, set.own_floor?) };
         let (copy, position) = self.report().and_then(|own| own.copy.zip(own.position))?;
+        let epoch = if self.is_forcing_unknown_to_peer(facts, set) { OwnFloor::ABOVE_ALL_FORCINGS } else { set.epoch };
         if self.lead.is_none() {
             // The primary has all that this copy has written.
             self.writes.moved_at = None;
         } else if set.is_provisional() {
-            return Some(OwnFloor { copy, epoch: set.epoch, until: Position::END });
+            return Some(OwnFloor { copy, epoch, until: Position::END });
         }
         let earlier = set.own_floor.filter(|floor| floor.copy == copy && floor.until != Position::END);
         let offset = earlier.map_or(0, |floor| floor.until.offset).max(reached).min(position.offset);
-        Some(OwnFloor { copy, epoch: set.epoch, until: Position { offset, ..position } })
+        Some(OwnFloor { copy, epoch, until: Position { offset, ..position } })
+    }
+
+    /// Whether this primary is one of two hosts, was forced, and has not passed its set on since. The other host may
+    /// have been forced any number of times before, so no epoch proves that an operator gave up the writes of this one.
+    fn is_forcing_unknown_to_peer(&self, facts: &Facts<'_>, set: &InSyncSet) -> bool {
+        if facts.settings.nodes.len() != 2 || self.lead.is_none() {
+            return false;
+        }
+        let last_epoch = set.own_floor.map_or(0, |floor| floor.epoch);
+        let was_unknown = last_epoch < set.forced_epoch || last_epoch == OwnFloor::ABOVE_ALL_FORCINGS;
+        let has_set = |node: &str| {
+            let theirs = self.recent_status(facts, node).and_then(|status| status.set.as_ref());
+            theirs.is_some_and(|theirs| theirs.id() == set.id() && theirs.members == set.members)
+        };
+        was_unknown && !facts.settings.nodes.iter().any(|node| node != facts.me && has_set(node))
     }
 
     /// The offset that every copy has reached that could follow this one as primary.
@@ -98,6 +114,9 @@ impl Replicas {
     /// restart.
     fn protect_whole_copy(&self, facts: &Facts<'_>, floor: OwnFloor) -> Option<OwnFloor> {
         for (_, status) in self.recent_copies(facts).filter(|(_, status)| status.leads.is_some()) {
+            if floor.epoch == OwnFloor::ABOVE_ALL_FORCINGS {
+                return Some(floor.disputed());
+            }
             let forced_epoch = status.set.as_ref().map_or(0, |set| set.forced_epoch);
             // If both nodes were forced without contact, their epochs do not show which order came last.
             let were_both_forced = !is_forcing_between(floor.epoch, forced_epoch);
