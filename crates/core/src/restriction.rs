@@ -17,6 +17,10 @@ use crate::time::Duration;
 
 /// A node that has been drained for this long may have been forgotten.
 pub const LONG_DRAIN: Duration = Duration::from_secs(24 * 3600);
+/// The author of the drains that precede a detach. No user has this name, and it is short enough to be recorded whole.
+pub const DETACH_AUTHOR: &str = "detach command";
+/// The author that turns such a drain into an ordinary one.
+pub const UNDO_AUTHOR: &str = "detach --undo";
 /// The most values of one resource: one for each node, and the stop.
 const MAX_VALUES: usize = MAX_NODES + 1;
 /// The maximum size of the text form in bytes. A line has three names, two numbers and a task.
@@ -78,6 +82,14 @@ pub struct Restriction {
     pub by: String,
     /// The task that has imposed the restriction, and alone lifts it. Earlier releases obey the restriction, but drop this.
     pub maintenance: Option<Maintenance>,
+}
+
+impl Restriction {
+    /// Whether this drain precedes a detach. The resource may then run on [`node`](Self::node) without a lease, even
+    /// before the detach is recorded.
+    pub fn is_for_detach(&self) -> bool {
+        self.by == DETACH_AUTHOR
+    }
 }
 
 impl fmt::Display for Restriction {

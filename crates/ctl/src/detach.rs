@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use hastmon_core::config::{Part, Program, ReplicatedKind, Resource};
 use hastmon_core::hooks::failures::public_name;
 use hastmon_core::replication::CopyState;
-use hastmon_core::restriction::{Maintenance, Scope};
+use hastmon_core::restriction::{DETACH_AUTHOR, Maintenance, Scope, UNDO_AUTHOR};
 use hastmon_core::rollout::maintenance::{Facts, Place};
 use hastmon_core::rollout::verdict::Verdict;
 use hastmon_core::types::Role;
@@ -30,7 +30,7 @@ use hastmon_parts::sequence::Named;
 
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError::{self, Refused};
-use crate::client::{confirm, control_in_use, done, print, query, status};
+use crate::client::{confirm, control_in_use, done, operator, print, query, status};
 use crate::replies::{describe_maintenance, no_resource};
 use crate::{forward, operate, verdict};
 
@@ -145,7 +145,11 @@ impl<'a> Subject<'a> {
     }
 
     fn operate(&self, operation: Operation) -> Result<(), ControlError> {
-        let reply = operate::request(&self.control, None, self.names(), operation)?;
+        self.operate_as(operator(), operation)
+    }
+
+    fn operate_as(&self, by: String, operation: Operation) -> Result<(), ControlError> {
+        let reply = operate::request_as(by, &self.control, None, self.names(), operation)?;
         reply.entries.into_iter().try_for_each(|entry| entry.map(drop).map_err(Refused))
     }
 
@@ -188,12 +192,20 @@ impl<'a> Subject<'a> {
         drained.retain(|node| detail.restrictions.drain_of(node).is_none());
         let attempt = || {
             // An existing drain is repeated, because a quorum may not have recorded it.
-            others.iter().try_for_each(|node| self.operate(Operation::Restrict(Scope::Node(node.clone()))))?;
+            for node in &others {
+                self.operate_as(DETACH_AUTHOR.into(), Operation::Restrict(Scope::Node(node.clone())))?;
+            }
             // Another node may have taken over before the drains reached it. From now on, none can.
             self.operate(Operation::CheckDetach)?;
             // With the mark, `status` reports this marker instead of the parts.
             Marker::new(name, &self.node).start().map_err(Refused)?;
-            self.mark.set(&drained).map_err(Refused)
+            self.mark.set(&drained).map_err(Refused)?;
+            // `undrain` was allowed on this node until the mark was set.
+            let restrictions = self.detail()?.restrictions;
+            match others.iter().find(|node| restrictions.drain_of(node).is_none()) {
+                Some(node) => Err(Refused(format!("{node} was undrained meanwhile"))),
+                None => Ok(()),
+            }
         };
         let Err(error) = attempt() else { return Ok(()) };
         self.mark.clear().map_err(|why| Refused(format!("{error}; {why}")))?;
@@ -201,15 +213,22 @@ impl<'a> Subject<'a> {
             Ok(()) => format!("{error}. {name} was not detached."),
             Err(why) => format!(
                 "{error}. {name} was not detached, but its drains may remain ({why}). They can STOP {name} on another node. \
-                 Once the nodes are in contact, run for {}: hastmonctl undrain NODE",
-                drained.join(" and ")
+                 Once the nodes are in contact, run here for {}: hastmonctl undrain NODE",
+                others.join(" and ")
             ),
         }))
     }
 
+    /// Lifts the drains of `nodes`. The other drains are older than the detach, and become ordinary ones again.
     fn undrain(&self, nodes: &[String]) -> Result<(), ControlError> {
         let mut nodes = nodes.iter().filter(|node| self.settings.nodes.contains(node));
-        nodes.try_for_each(|node| self.operate(Operation::Lift(Scope::Node(node.clone()))))
+        nodes.try_for_each(|node| self.operate(Operation::Lift(Scope::Node(node.clone()))))?;
+        for (node, drain) in self.detail()?.restrictions.drains() {
+            if drain.is_for_detach() && drain.node == self.node {
+                self.operate_as(UNDO_AUTHOR.into(), Operation::Restrict(Scope::Node(node.into())))?;
+            }
+        }
+        Ok(())
     }
 
     fn give_back(&self) -> Result<(), ControlError> {
@@ -263,11 +282,15 @@ impl<'a> Subject<'a> {
             self.operate(Operation::EndMaintenance)?;
         }
         self.await_primary(may_force).map_err(|why| {
-            let remedy = format!("If no other node runs it, to keep this data: hastmonctl role --force primary {name}. ");
+            let remedy =
+                format!("If no other node runs it, to keep this data: hastmonctl role --force primary {name}. ");
             let remedy = if has_newest_redis { remedy.as_str() } else { "" };
+            let last_step =
+                if self.mark.is_set() { "repeat this command" } else { "run here: hastmonctl undrain NODE" };
             Refused(format!(
                 "{name}: {why}. Next: hastmonctl explain {name}. {remedy}\
-                 The other nodes stay drained, because their data may be old. Only when it runs here: hastmonctl undrain NODE"
+                 The other nodes stay drained, because their data may be old. Only when it runs here, {last_step}. \
+                 To give up this host's data, switch it off, and force another node."
             ))
         })?;
         self.mark.clear().map_err(Refused)?;

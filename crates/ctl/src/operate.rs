@@ -9,7 +9,9 @@ use hastmon_core::rollout::drain::{Answer, Ask, Drain};
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::Request;
+use hastmon_host::cluster::view::ClusterView;
 use hastmon_host::os::sysexits;
+use hastmon_parts::detached::DetachMark;
 
 use crate::client::{ControlError, done, operator, print};
 use crate::forward::{self, ask, detail_of, holder, remote_holder};
@@ -22,10 +24,21 @@ pub(super) fn request(
     names: &[String],
     operation: Operation,
 ) -> Result<PauseReply, ControlError> {
+    request_as(operator(), control, node, names, operation)
+}
+
+/// Like [`request`], with the author that the cluster records.
+pub(super) fn request_as(
+    by: String,
+    control: &Path,
+    node: Option<&str>,
+    names: &[String],
+    operation: Operation,
+) -> Result<PauseReply, ControlError> {
     if names.is_empty() {
         return Ok(PauseReply { entries: Vec::new() });
     }
-    ask(control, node, &Request::Operate { resources: names.to_vec(), operation, by: operator() }, PauseReply::decode)
+    ask(control, node, &Request::Operate { resources: names.to_vec(), operation, by }, PauseReply::decode)
 }
 
 pub(super) fn stop(control: &Path, names: &[String]) -> Result<u8, ControlError> {
@@ -67,8 +80,7 @@ pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>) -> Result
 }
 
 /// The resources that `node` belongs to, including any that only other nodes know.
-fn resources_of(control: &Path, node: &str) -> Result<Vec<String>, ControlError> {
-    let view = cluster::fetch(control)?;
+fn resources_of(view: ClusterView, node: &str) -> Result<Vec<String>, ControlError> {
     let nodes: BTreeSet<&str> = view.nodes.iter().map(|known| known.name.as_str()).collect();
     if !nodes.contains(node) {
         return Err(ControlError::Refused(format!(
@@ -82,7 +94,7 @@ fn resources_of(control: &Path, node: &str) -> Result<Vec<String>, ControlError>
 
 /// With `for_shutdown`, the command succeeds only if the host can be switched off.
 pub(super) fn drain(control: &Path, node: &str, for_shutdown: bool) -> Result<u8, ControlError> {
-    let code = run(control, Drain::new(node, resources_of(control, node)?));
+    let code = run(control, Drain::new(node, resources_of(cluster::fetch(control)?, node)?));
     if code != sysexits::OK {
         return Ok(code);
     }
@@ -113,7 +125,25 @@ fn why_needed(control: &Path, node: &str) -> Result<Vec<String>, ControlError> {
 }
 
 pub(super) fn undrain(control: &Path, node: &str) -> Result<u8, ControlError> {
-    Ok(run(control, Drain::undo(node, resources_of(control, node)?)))
+    let view = cluster::fetch(control)?;
+    let own = view.node.clone();
+    // Once a detach is recorded, the daemon keeps its drains.
+    let would_lift = |name: &str| {
+        detail_of(control, name)
+            .is_none_or(|of| of.restrictions.maintenance().is_none() && of.restrictions.drain_of(node).is_some())
+    };
+    let is_partly_detached = |name: &String| node != own && DetachMark::new(name, &own).is_set() && would_lift(name);
+    let (kept, lifted): (Vec<_>, Vec<_>) = resources_of(view, node)?.into_iter().partition(is_partly_detached);
+    if kept.is_empty() {
+        return Ok(run(control, Drain::undo(node, lifted)));
+    }
+    show_pause_reply(&request(control, None, &lifted, Operation::Lift(Scope::Node(node.into())))?)?;
+    for name in kept {
+        log::error!(
+            "{name} stays off {node}, because it is partly detached here. Next: hastmonctl detach --undo {name}"
+        );
+    }
+    Ok(sysexits::REFUSED)
 }
 
 /// Returns the exit code.

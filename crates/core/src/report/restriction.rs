@@ -26,11 +26,12 @@ pub(super) fn explain(supervisor: &Supervisor) -> Vec<String> {
         return [format!("{name} is in maintenance: {task}")].into();
     }
     let stop = restrictions.stop().map(|stop| format!("{name} is stopped {}. No node starts it.", dated(stop)));
-    let drains = restrictions.drains().map(|(node, drain)| {
-        format!(
+    let drains = restrictions.drains().map(|(node, drain)| match supervisor.why_drain_stays(node) {
+        Some(why) => why,
+        None => format!(
             "{node} is drained {}. It votes, but does not run {name} until: hastmonctl undrain {node}",
             dated(drain)
-        )
+        ),
     });
     stop.into_iter().chain(drains).collect()
 }

@@ -15,7 +15,7 @@ use crate::io::ids::WorkerId;
 use crate::lease::timing::takeover_time;
 use crate::lease::two_node::is_pair;
 use crate::lease::unseen::{Answer, Poll, unseen_primaries};
-use crate::restriction::{Maintenance, Scope};
+use crate::restriction::{DETACH_AUTHOR, Maintenance, Restriction, Scope, UNDO_AUTHOR};
 use crate::role::RoleMachine;
 use crate::role::part_restart::RestartStage;
 use crate::time::{Duration, Instant};
@@ -277,6 +277,10 @@ impl Supervisor {
         match operation {
             // These would replace the restrictions of the task.
             Operation::Lift(_) if is_in_maintenance => {}
+            Operation::Lift(Scope::Node(node)) if self.why_drain_stays(node).is_some() => {}
+            Operation::Restrict(Scope::Node(node))
+                if ![DETACH_AUTHOR, UNDO_AUTHOR].contains(&by)
+                    && self.restrictions().drain_of(node).is_some_and(Restriction::is_for_detach) => {}
             Operation::Restrict(Scope::Everywhere) if is_in_maintenance && self.is_stopped() => {}
             Operation::BeginMaintenance(task) => self.begin_maintenance(cx, *task, by, unix_now_s),
             Operation::LiftMaintenanceStop => self.end_maintenance(cx, Some(&Scope::Everywhere), by, unix_now_s),
@@ -333,7 +337,11 @@ impl Supervisor {
             Operation::Restrict(scope) => (scope, false),
             Operation::BeginMaintenance(_) => (&Scope::Everywhere, false),
             Operation::Lift(scope) => match (scope, self.describe_maintenance()) {
-                (_, None) => (scope, true),
+                (Scope::Everywhere, None) => (scope, true),
+                (Scope::Node(node), None) => match self.why_drain_stays(node) {
+                    Some(why) => return Progress::Failed(why),
+                    None => (scope, true),
+                },
                 (Scope::Everywhere, Some(task)) => return Progress::Failed(task),
                 // The node's other resources are undrained by the same request.
                 (Scope::Node(node), Some(task)) => return Progress::Done(format!("stays off {node}: {task}")),

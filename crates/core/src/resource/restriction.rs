@@ -47,6 +47,20 @@ impl Supervisor {
         ))
     }
 
+    /// Why this node must not lift the drain of `drained`: only the host of a detach knows whether it still runs the
+    /// resource.
+    pub(crate) fn why_drain_stays(&self, drained: &str) -> Option<String> {
+        let (name, drain) = (&self.settings.name, self.restrictions().drain_of(drained)?);
+        let node = &drain.node;
+        if !drain.is_for_detach() || node == self.inbound.me() || !self.settings.nodes.contains(node) {
+            return None;
+        }
+        Some(format!(
+            "{drained} stays drained, because a detach has begun on {node}, which may run {name} without hastmon. Run on \
+             {node}: hastmonctl undrain {drained}. Only if {node} is off for good: hastmonctl role --force primary {name}"
+        ))
+    }
+
     /// Why an operator's command keeps the resource off this node.
     pub(crate) fn why_barred(&self) -> Option<String> {
         self.restrictions().why_barred(self.inbound.me())
@@ -130,6 +144,15 @@ impl Supervisor {
     pub(crate) fn override_restrictions(&mut self, cx: &mut Context<'_>) {
         if let Some((_, of)) = self.restrictions().maintenance().filter(|(_, of)| of.node != self.inbound.me()) {
             self.end_maintenance(cx, None, "role --force", of.since_unix_s);
+        }
+        // The host of a detach counts as off now, so any node may lift its drains.
+        for (node, drain) in self.restrictions().clone().drains() {
+            if self.why_drain_stays(node).is_some() {
+                let scope = Scope::Node(node.into());
+                let plain =
+                    self.restrictions().next(&scope, false, "role --force", self.inbound.me(), drain.since_unix_s);
+                self.change_restriction(cx, scope, plain);
+            }
         }
         for scope in [Scope::Everywhere, Scope::Node(self.inbound.me().into())] {
             if let Some(old) = self.restrictions().get(&scope).filter(|old| !old.is_lifted) {

@@ -256,6 +256,41 @@ fn killed_detach_yields_to_a_failover_by_the_printed_advice() {
 }
 
 #[test]
+fn partly_detached_resource_is_not_undrained() {
+    // The directory is synced just after the mark is set, and before the cluster records the detach.
+    let killed = "strace -qq -o /dev/null -P /run/hastmon-detached -e trace=fsync -e inject=fsync:signal=KILL";
+    let Some(db) = Database::create(&TWO_COPIES, "", "").map(prepare_for_upgrade) else { return };
+    let run = |node, wrapper, line: &str| ctl_on_host(&db, node, wrapper).args(line.split(' ')).output().unwrap();
+    let succeeds = |node, line| {
+        let output = run(node, "", line);
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    for was_drained in [false, true] {
+        if was_drained {
+            succeeds("a", "drain b");
+        }
+        assert!(!run("a", killed, "detach --yes db").status.success());
+        succeeds("a", "drain b");
+        wait_for("w knows the drain", || db.ctl("w", &["explain", "db"]).stdout.contains("b stays drained"));
+        for (node, advice) in [("w", "Run on a: hastmonctl undrain b"), ("a", "hastmonctl detach --undo db")] {
+            let output = run(node, "", "undrain b");
+            assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(advice), "{output:?}");
+            assert!(db.ctl(node, &["status", "db"]).stdout.contains("drained: b"));
+        }
+        succeeds("a", "detach --undo db");
+        if was_drained {
+            wait_for("the drain is an ordinary one", || {
+                db.ctl("w", &["explain", "db"]).stdout.contains("b is drained")
+            });
+            succeeds("w", "undrain b");
+        }
+        wait_for("the cluster is OK", || db.ctl("a", &["cluster"]).code == 0);
+    }
+    assert_eq!(db.settle(), "a");
+    assert_safe(&db, 0);
+}
+
+#[test]
 #[ignore = "belongs to the long tier"]
 fn restore_outlasts_each_loss_after_each_step() {
     after_every_step("restore");

@@ -33,9 +33,10 @@ impl KnownRestrictions {
         }
     }
 
-    /// The operator's drain of a node. That of a restore or upgrade concerns only its own resource.
+    /// The operator's drain of a node. That of a restore, upgrade or detach concerns only its own resource.
     fn drain(&self, node: &Scope) -> Option<&Restriction> {
-        let all = self.0.values().filter_map(|of| of.get(node)).filter(|of| of.maintenance.is_none());
+        let all =
+            self.0.values().filter_map(|of| of.get(node)).filter(|of| of.maintenance.is_none() && !of.is_for_detach());
         all.max_by_key(|of| (of.since_unix_s, of.is_lifted)).filter(|drain| !drain.is_lifted)
     }
 }
@@ -43,17 +44,19 @@ impl KnownRestrictions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restriction::Maintenance;
+    use crate::restriction::{DETACH_AUTHOR, Maintenance};
 
     #[test]
     fn drain_of_a_task_is_not_passed_on() {
         let here = Scope::Node("b".into());
-        for maintenance in [None, Some(Maintenance::Restore)] {
-            let (node, by, mut of_db) = ("a".into(), "root".into(), Restrictions::NONE);
+        for (by, maintenance, is_passed_on) in
+            [("root", None, true), ("root", Some(Maintenance::Restore), false), (DETACH_AUTHOR, None, false)]
+        {
+            let (node, by, mut of_db) = ("a".into(), by.into(), Restrictions::NONE);
             let drain = Restriction { version: 1, is_lifted: false, since_unix_s: 1, node, by, maintenance };
             of_db.insert(here.clone(), drain);
             let known = KnownRestrictions([("db".into(), of_db)].into());
-            assert_eq!(known.drain(&here).is_some(), maintenance.is_none());
+            assert_eq!(known.drain(&here).is_some(), is_passed_on);
         }
     }
 }
