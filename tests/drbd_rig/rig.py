@@ -67,6 +67,12 @@ def host(command):
     subprocess.run(["sh", "-ec", command], check=True, cwd=WORK)
 
 
+def tsc_khz():
+    """The rate of this host's time stamp counter, which the guests read too. On amd64, BogoMIPS is twice that rate in MHz."""
+    bogomips = re.search(r"^bogomips\s*: (\S+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)[1]
+    return round(float(bogomips) * 500)
+
+
 def read_lines(stream, handle):
     def pump():
         with stream:
@@ -147,6 +153,8 @@ class Guest(Node):
         ours, theirs = zip(*(socket.socketpair() for _ in range(3)))
         kernel = "console=ttyS0 quiet panic=-1 no_timer_check mitigations=off cryptomgr.notests net.ifnames=0 ipv6.disable=1 audit=0 apparmor=0"
         kernel += " init_on_alloc=0 acpi=noirq rodata=off tsc=reliable systemd.show_status=0 systemd.journald.forward_to_console=1"
+        # A guest that measures this rate on a busy machine can get a clock that runs ten times too fast.
+        kernel += f" tsc_early_khz={tsc_khz()}"
         # With random addresses, the emulator would translate each program anew whenever it starts.
         kernel += f" norandmaps mode={self.mode} name={self} address=192.0.2.{self.number}"
         options = f"""-accel tcg -m 512 -nodefaults -display none -no-reboot
