@@ -221,8 +221,19 @@ mod tests {
     #[test]
     #[cfg(feature = "mutations")]
     fn disabled_rules_are_detected() {
+        // A rule is disabled for the whole process, so no other test may run in it.
+        const IS_ALONE: &str = "HASTMON_TEST_IS_ALONE";
+        if std::env::var_os(IS_ALONE).is_none() {
+            let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+            child.args(["--exact", "tests::disabled_rules_are_detected"]).env(IS_ALONE, "1");
+            let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
+            assert!(output.contains("ok. 1 passed"), "{output}");
+            return;
+        }
         assert!(passes("--mutation FinishKill,Retired,Ancestry,Spare,LeftSet,Contained,SameDatabase,Origin,Covered"));
         assert!(passes("--mutation Lossless,Room,UnpinnedHold,LostPin,OwnFloor,Provisional,LaterWrites"));
         assert!(passes("--mutation Superseded,Dismissed,DepartingVote,LastWrites"));
+        assert!(passes("--mutation MakeWay,KillAtEnd,NewTerms,KeepVotes,PendingVoters,VotersRecorded,EpochsOfSteps"));
+        assert!(passes("--mutation OnlyMembers,CopyIds,Floor,LostSet,FirstCommit,CommitRemoval,CatchUp,HeardPeer"));
     }
 }

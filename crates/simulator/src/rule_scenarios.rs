@@ -117,11 +117,15 @@ fn lost_round(world: &mut World) {
     bare_quorum(world);
     world.apply(Fault::SetScriptProfile(
         A,
-        Box::new(ScriptProfile { status_takes: (BEAT * 2, BEAT * 2), ..ScriptProfile::healthy() }),
+        Box::new(ScriptProfile { status_takes: (SHORT, SHORT), ..ScriptProfile::healthy() }),
     ));
     world.apply(Fault::DiskFull(A, true));
+    // The first round must be late, because a primary keeps its votes for a heartbeat even without the rule.
+    world.apply(Fault::Cut(W, A));
     world.apply(Fault::KillWorker(A));
-    world.run_for(BEAT / 10);
+    world.run_for(BEAT * 2);
+    world.apply(Fault::Heal(W, A));
+    world.run_for(BEAT);
     world.isolate(A);
 }
 
