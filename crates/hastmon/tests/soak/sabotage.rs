@@ -182,6 +182,26 @@ fn each_check_fails_after_its_sabotage() {
 #[ignore = "belongs to the long tier"]
 fn power_loss_and_return_cause_two_alerts() {
     let Some(cluster) = Cluster::start(&Settings { has_alerts: true, ..Settings::from_environment() }) else { return };
+    assert_two_alerts(&cluster);
+}
+
+#[test]
+#[ignore = "belongs to the long tier"]
+fn twenty_resources_also_cause_two_alerts() {
+    let Some(cluster) = Cluster::start(&Settings { has_alerts: true, ..Settings::from_environment() }) else { return };
+    let node = cluster.site.machine("a");
+    let mut config = node.read(CONFIG);
+    for number in cluster.settings.resources.len()..20 {
+        config += &format!("resource job{number} {{\n    process /bin/sleep infinity\n}}\n");
+    }
+    node.save(CONFIG, &config);
+    assert_eq!(cluster.order("a", "apply --yes"), Some(0));
+    cluster.wait_until_healthy();
+    assert_two_alerts(&cluster);
+}
+
+/// Switches a off and on again, and prints when the first alert has arrived.
+fn assert_two_alerts(cluster: &Cluster) {
     let began = now();
     cluster.site.machine("a").power_off();
     let first = wait_some("an alert arrives", || cluster.alerts.messages(TOPIC).pop());
