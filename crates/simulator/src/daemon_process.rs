@@ -377,8 +377,7 @@ impl DaemonProcess {
             Action::CancelStatus(id) => kernel.kill_script(self.pid, id),
             Action::DrainWorker(id) => kernel.drain_worker(self.pid, id, self.workers.get(&id)),
             Action::KillWorker(id) => self.kill_worker(kernel, id),
-            // A simulated worker exits as soon as it is killed, and its replacement cuts the resource off.
-            Action::CutOff { .. } => {}
+            Action::CutOff { resource, how, .. } => kernel.cut_off((self.host, ResourceId::of(&resource)), how),
             Action::ServeLegacyPrimary { worker, link, from, request_conn, reply_conn, resuid } => {
                 let ends = (self.take_connection(request_conn), self.take_connection(reply_conn));
                 kernel.send(ends.0, LegacyReply::Resuid(resuid).encode());

@@ -439,6 +439,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (562_954_159_068_100, FaultMode::Covered),
         // The late host is frozen and thawed at the same instant.
         (562_950_648_253_186, FaultMode::Covered),
+        // The worker dies during a late `kill`, so the daemon must end the server.
+        (562_950_933_792_818, FaultMode::Replicated),
         // A fence begins just after the links are repaired.
         (386_829_448, FaultMode::Fair),
         // A delayed failback.

@@ -6,7 +6,7 @@ use hastmon_core::hooks::started_by::StartedBy;
 use hastmon_core::hooks::{Hook, HookRun, HookTimeouts};
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::v0_session::Heartbeat;
-use hastmon_core::worker::{Action, CutOff, Input, Worker, WorkerRequest, WorkerSetup};
+use hastmon_core::worker::{Action, Input, Worker, WorkerRequest, WorkerSetup};
 
 use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::variant::Variant;
@@ -87,11 +87,7 @@ impl WorkerProcess {
                 }
                 // The simulation has only scripts, so there is no process to monitor.
                 Action::Monitor { .. } => {}
-                // Where programs start promptly, the hook must end the server in time without this help.
-                Action::CutOff(CutOff::Everything) if !kernel.late_starts.is_empty() => {
-                    kernel.set_runs((self.host, self.resource), false, "cut off by the worker");
-                }
-                Action::CutOff(_) => {}
+                Action::CutOff(how) => kernel.cut_off((self.host, self.resource), how),
                 Action::Event(event) => {
                     if event == Event::MayStillRun {
                         kernel.late_reports.push((kernel.now, (self.host, self.resource)));

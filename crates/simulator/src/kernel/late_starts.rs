@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use hastmon_core::worker::CutOff;
+
 use crate::event_queue::Time;
 use crate::kernel::Kernel;
 use crate::kernel::ids::Site;
@@ -33,5 +35,13 @@ impl Kernel {
         let delay = self.rng.between((most / 2, most));
         self.late_starts.push(LateStart { site, kind, at: self.now, delay });
         delay
+    }
+
+    /// A worker or a daemon signals a built-in server itself, which needs no new program.
+    pub(crate) fn cut_off(&mut self, site: Site, how: CutOff) {
+        // Where programs start promptly, the hook must end the server in time without this help.
+        if how == CutOff::Everything && !self.late_starts.is_empty() {
+            self.set_runs(site, false, "cut off");
+        }
     }
 }
