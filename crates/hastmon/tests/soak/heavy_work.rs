@@ -13,6 +13,8 @@ use crate::waiting::now;
 
 /// The pause between two runs of `cluster`. A finding of a server check lasts longer.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two checks of a server. The result of a blocked check can first be shown this long after the work.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Faults are reported within this time, so a false alarm can follow the work by as much.
 const AFTERMATH: Duration = Duration::from_secs(15);
 /// Only a step that hangs takes this long.
@@ -179,7 +181,8 @@ fn watch(
         if cluster.site.holder(resource).is_none_or(|holder| holder.name != primary) {
             problems.insert(format!("{resource} has left {primary}"));
         }
-        if has_ended && !is_excused {
+        let awaits_check = may_warn && now() < last_busy + WATCH_INTERVAL + CHECK_INTERVAL;
+        if has_ended && !is_excused && !awaits_check {
             return problems;
         }
     }
