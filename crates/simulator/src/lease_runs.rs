@@ -441,6 +441,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (562_950_648_253_186, FaultMode::Covered),
         // The worker dies during a late `kill`, so the daemon must end the server.
         (562_950_933_792_818, FaultMode::Replicated),
+        // An interrupted `apply` is repeated while a node is down.
+        (281_477_383_603_252, FaultMode::Covered),
         // A fence begins just after the links are repaired.
         (386_829_448, FaultMode::Fair),
         // A delayed failback.

@@ -39,6 +39,8 @@ struct Change {
     /// `None` for `--at-once`.
     trial: Option<u64>,
     origin: HostId,
+    /// The nodes that the trial's last command has reached. It warns that the others may be out of date.
+    reached: Vec<String>,
     /// The first to decide, and whether it has kept the change.
     verdict: Option<(String, bool)>,
 }
@@ -146,7 +148,7 @@ impl World {
                 self.write_files(host, new)?;
             }
             Step::Write => {
-                self.trials.latest = Some(Change { trial: None, origin: from, verdict: None });
+                self.trials.latest = Some(Change { trial: None, origin: from, reached: Vec::new(), verdict: None });
                 self.trial_node(host).guard.give_way();
                 self.store_trial(host)?;
                 self.write_files(host, files)?;
@@ -167,13 +169,14 @@ impl World {
     ) -> Result<Reply, String> {
         self.admit_step(from, host, Step::Begin)?;
         let (now, old, trial) = (self.kernel.clock(host), self.variant_on(host), Some(terms.id));
+        let reached = terms.nodes.clone();
         let node = self.trial_node(host);
         if node.guard.begin(now, terms, node.sets.new == new)? {
             node.sets = Sets { old, new };
         }
         match &mut self.trials.latest {
-            Some(latest) if latest.trial == trial => latest.origin = from,
-            latest => *latest = Some(Change { trial, origin: from, verdict: None }),
+            Some(latest) if latest.trial == trial => (latest.origin, latest.reached) = (from, reached),
+            latest => *latest = Some(Change { trial, origin: from, reached, verdict: None }),
         }
         self.watch_trial(host);
         self.store_trial(host)?;
@@ -219,7 +222,8 @@ impl World {
     fn check_trial_end(&mut self, host: HostId) {
         let (files, Node { guard, sets, .. }) = (self.variant_on(host), &self.trials.nodes[&host]);
         let Record { terms, phase, .. } = guard.record();
-        let is_latest = self.trials.latest.as_ref().is_some_and(|latest| latest.trial == Some(terms.id));
+        let (latest, name) = (self.trials.latest.as_ref(), &self.kernel.host(host).name);
+        let is_latest = latest.is_some_and(|latest| latest.trial == Some(terms.id) && latest.reached.contains(name));
         let has_given_up = *phase == Phase::Undone && guard.has_new();
         if is_latest && !has_given_up && sets.old != sets.new {
             let is_kept = files == sets.new;
