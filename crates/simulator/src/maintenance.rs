@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use hastmon_core::config::Config;
+use hastmon_core::config::{Config, ReplicationMode};
 use hastmon_core::lease::timing;
 use hastmon_core::rollout::LOCK_TIME;
 
@@ -19,6 +19,9 @@ use crate::kernel::store::START_PERIODS;
 use crate::kernel::variant::Variant;
 use crate::rng::Rng;
 use crate::world::World;
+
+/// How long docs/replication.md lets a new primary wait for the last writes of one that has released the lease.
+const LAST_WRITES_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
@@ -385,10 +388,12 @@ impl Admin {
         if host != runner || lasts + resource.heartbeat_interval + HANDOVER_OVERHEAD < resource.lease {
             return AllowedDisruption::default();
         }
-        AllowedDisruption {
-            fenced: vec![host],
-            ..AllowedDisruption::once(timing::takeover_time(resource) + self.max_handover_time())
+        let mut takeover = timing::takeover_time(resource);
+        if self.cluster.replication == Some(ReplicationMode::Async) && self.cluster.fence.is_some() {
+            // The daemon may wake and release the lease just before the fence script takes effect.
+            takeover += LAST_WRITES_WAIT;
         }
+        AllowedDisruption { fenced: vec![host], ..AllowedDisruption::once(takeover + self.max_handover_time()) }
     }
 
     /// Makes a host unreachable for a while.
