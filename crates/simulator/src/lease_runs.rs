@@ -443,6 +443,10 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (562_950_933_792_818, FaultMode::Replicated),
         // An interrupted `apply` is repeated while a node is down.
         (281_477_383_603_252, FaultMode::Covered),
+        // One of two hosts returns without its record, while its vote is still assumed.
+        (562_950_933_793_114, FaultMode::Replicated),
+        // A frozen primary releases the lease, and is fenced before its last writes have arrived.
+        (2_533_277_216_055_256, FaultMode::Fair),
         // A fence begins just after the links are repaired.
         (386_829_448, FaultMode::Fair),
         // A delayed failback.

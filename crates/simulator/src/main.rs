@@ -24,6 +24,8 @@
 //! - [`kernel::exclusion`]: checks that a resource never runs on two hosts.
 //! - `event_queue`, [`rng`], [`trace`]: time, randomness and the trace log.
 
+#[cfg(test)]
+mod assumed_vote_tests;
 mod cluster;
 mod ctl;
 mod daemon_process;

@@ -53,6 +53,7 @@ impl Supervisor {
             },
             reserved_for: self.inbound.voter().and_then(|voter| voter.reserved_for(now)),
             peer_known_off: self.peer_known_off(),
+            assumed_peer: self.current.quorum().and_then(|quorum| quorum.assumed_peer()),
             has_casting_vote: self.has_casting_vote(),
             silent_at: self.silent_at(),
         }

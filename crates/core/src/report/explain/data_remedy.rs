@@ -89,7 +89,7 @@ impl Explainer<'_> {
         let (candidate, needs_set) = (status.as_candidate(node), self.supervisor.needs_set());
         let votes =
             heard.iter().filter(|(_, voter)| InSyncVoter::new(voter.set.clone()).judge(&candidate, needs_set).is_ok());
-        // The vote of a peer is assumed only while that peer is absent.
+        // Do not count on the assumed vote of a peer that is heard again.
         let voters = self.supervisor.settings().nodes.len();
         let needed = if heard.len() == voters { voters / 2 + 1 } else { votes_needed(self.supervisor) as usize };
         status.state().is_some_and(CopyState::is_promotable) && !is_barred && votes.count() >= needed

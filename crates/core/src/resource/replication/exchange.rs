@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{Facts, Replicas};
+use crate::config::PairMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::lease::in_sync::voter::Forcing;
 use crate::replication::{CopyState, ReplicaStatus, Report};
@@ -92,6 +93,9 @@ impl Replicas {
         }
         if status.set.is_some() || status.is_alone {
             self.knows_peers_set = !status.is_alone;
+        } else if facts.settings.pair_mode() == Some(PairMode::PrimaryContinues) && !facts.holds_lease {
+            // The peer may have gone on alone in a partition, and lost the record of that.
+            self.knows_peers_set = false;
         }
         self.peers.retain(|known, _| facts.settings.nodes.contains(known));
         self.peers.insert(node.into(), (facts.now, status.clone()));

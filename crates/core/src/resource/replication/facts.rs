@@ -49,6 +49,8 @@ pub(in crate::resource) struct Facts<'a> {
     pub reserved_for: Option<&'a str>,
     /// With two voters: the peer, if it was fenced or has shut down, or is missing while this node has the casting vote.
     pub peer_known_off: Option<String>,
+    /// With two voters: the peer, if this node counts its vote without asking. It may be connected again.
+    pub assumed_peer: Option<&'a str>,
     /// The peer cannot have changed the in-sync set without this node.
     pub has_casting_vote: bool,
     /// When the primary counts as lost unless it is heard again.

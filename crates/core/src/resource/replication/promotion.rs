@@ -12,6 +12,7 @@ use hastmon_replica::{Origin, Relation};
 use super::comparison::check_contains;
 use super::{Facts, Replicas};
 use crate::eligibility::CopyFacts;
+use crate::event::RoleReason;
 use crate::lease::in_sync::voter::is_first_start;
 use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::lease::rules::{Rule, is_disabled};
@@ -69,6 +70,11 @@ impl Replicas {
             return Err(Obstacle::Unfit("it has no copy of the data yet".into()));
         }
         let ready = report.copy.zip(report.position).filter(|_| report.state.is_promotable());
+        // A primary campaigns before its copy is ready. If it won, a peer without a record would accept its set.
+        let is_candidate = !facts.holds_lease && !facts.runs_by_force && facts.state() != Some(State::Run);
+        if ready.is_none() && is_candidate && facts.in_sync.newest().is_some_and(|set| set.is_synchronous) {
+            self.check_absent_peer(facts)?;
+        }
         let (copy, position) =
             ready.ok_or_else(|| Obstacle::Unready(format!("its copy of the data is not ready ({})", report.state)))?;
         // A directory can be added to a resource while that runs.
@@ -180,17 +186,22 @@ impl Replicas {
     }
 
     /// With two voters, the peer may have changed the set alone while this node was off. Fencing it does not reveal that.
+    /// The check lasts as long as the peer's vote is assumed, even after its return, because its refusal does not count.
     fn check_absent_peer(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
-        match facts
-            .peer_known_off
-            .as_deref()
-            .filter(|peer| self.recent_status(facts, peer).is_none_or(|status| status.is_alone || status.set.is_none()))
-        {
-            Some(peer) if !self.knows_peers_set && !facts.has_casting_vote && !is_disabled(Rule::HeardPeer) => Err(
-                Obstacle::Unfit(format!("{peer} may have accepted writes alone while this node was off; start {peer}")),
-            ),
-            _ => Ok(()),
+        // The previous daemon has made this check for an adopted primary, whose peer has only pinned its vote.
+        let is_adopted = matches!(facts.since, Some((_, RoleReason::RunsOn))) && facts.peer_known_off.is_none();
+        let Some(peer) = facts.assumed_peer.filter(|_| !is_adopted) else { return Ok(()) };
+        if self.knows_peers_set || facts.has_casting_vote || is_disabled(Rule::HeardPeer) {
+            return Ok(());
         }
+        let why = format!("{peer} may have accepted writes alone while this node was off");
+        Err(Obstacle::Unfit(match self.recent_status(facts, peer) {
+            Some(status) if status.has_read_record && status.set.is_none() => {
+                format!("{why}, and has no record of which copies are in sync")
+            }
+            Some(status) if status.set.is_some() => why,
+            _ => format!("{why}; start {peer}"),
+        }))
     }
 
     /// Asynchronous replication: whether no other member is heard. This is the case when all servers of a store in memory

@@ -140,6 +140,13 @@ impl Kernel {
         }
     }
 
+    /// Makes a starting server take longer, as a crash recovery does.
+    #[cfg(test)]
+    pub(crate) fn delay_server_start(&mut self, host: HostId, by: std::time::Duration) {
+        let Server::Starting { until } = &mut self.store(host).server else { panic!("the server is not starting") };
+        *until += by;
+    }
+
     fn follow(&mut self, host: HostId, primary: &Upstream, rebuild: Rebuild, evidence: &Evidence) {
         let from = HostId::of_address(primary.hosts[0].parse().unwrap());
         assert_eq!(self.host(from).name, primary.member.node);
