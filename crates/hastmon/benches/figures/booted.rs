@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::machine::{Machine, PROGRAMS};
-use crate::site::{Site, WITNESS, address};
-use crate::support::lab::{hastmon, hastmonctl};
-use crate::support::time::{WAIT_TIMEOUT, pause};
-use crate::waiting::now;
+use hastmon_harness::cluster::machine::{Machine, PROGRAMS};
+use hastmon_harness::cluster::site::{Site, WITNESS, address};
+use hastmon_harness::programs::{hastmon, hastmonctl};
+use hastmon_harness::time::{WAIT_TIMEOUT, pause};
+use hastmon_harness::waiting::now;
 
 const CONFIG: &str = "/srv/hastmon.conf";
 /// The time limit for copying a million files.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::applications::ADDRESS_LINE;
 use crate::cluster::await_moment;
-use crate::database::Database;
 use crate::figure::{Figure, Measurement, Peer};
-use crate::patroni;
-use crate::support::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::applications::ADDRESS_LINE;
+use hastmon_harness::database::Database;
+use hastmon_harness::patroni;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 
@@ -20,7 +20,7 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         figures: &[Figure { name: "PostgreSQL: untuned client after a power loss", unit: "s", goal: Some(4.0) }],
         measure: |_| untuned_client(&Database::start(&NODES, "", ADDRESS_LINE).unwrap(), "host=10.78.0.10"),
         peer: Some((Peer::Patroni, |_| {
-            let db = patroni::start(Database::create(&NODES, "", "").unwrap());
+            let db = hastmon_harness::patroni::start(Database::create(&NODES, "", "").unwrap());
             db.start_haproxy(|example| example.replace("8459", "8008").replace("/db", ""));
             untuned_client(&db, "host=127.0.0.1 port=5000")
         })),

@@ -6,12 +6,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::peer::{Value, encode, fields};
-use crate::support::plan::Plan;
-use crate::support::process::processor_time;
-use crate::support::time::{WAIT_TIMEOUT, now_ns, pause, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{Value, encode, fields};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process::processor_time;
+use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause, wait_for};
 
 /// The environment variable with the path of the benchmark's `exec` program (`bench/resource`).
 const RESOURCE: &str = "HASTMON_BENCH_RESOURCE";
@@ -21,7 +21,7 @@ pub(crate) const MOMENT: &str = "HASTMON_BENCH_MOMENT";
 
 /// One file-based resource on three nodes in lease mode, by default with complaint_count 3 and heartbeat_interval 1.
 pub(crate) fn plan() -> Plan {
-    Plan::new(&["a", "b", "w"]).lease().files()
+    Plan::new(&["a", "b", "w"]).files()
 }
 
 /// Replaces the nodes' scripts with the cheap program, which logs times in nanoseconds.
@@ -152,7 +152,7 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
 
 /// The milliseconds since `start_ns`.
 pub(crate) fn ms_since(start_ns: u64) -> f64 {
-    crate::support::time::seconds(now_ns() - start_ns) * 1e3
+    hastmon_harness::time::seconds(now_ns() - start_ns) * 1e3
 }
 
 /// The number of a node's resources whose status matches `matches`. Waits first, because each query costs the node

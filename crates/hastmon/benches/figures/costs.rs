@@ -11,10 +11,11 @@ use crate::cluster::{
 use crate::figure::{Figure, ManyOptions, Measurement, Peer};
 use crate::idle::{OBSERVE_TIME, SETTLE_TIME, START_TIMEOUT, idle};
 use crate::keepalived;
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::process::{processor_time, title};
-use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process::{processor_time, title};
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 
 /// The polling interval for lateness. A worker reports its worst lateness for 50 to 60 s, so this misses nothing.
 const LATENESS_POLL_INTERVAL: Duration = Duration::from_secs(45);
@@ -240,7 +241,7 @@ fn hooks() -> Vec<f64> {
         pause(Duration::from_millis(50));
     }
     let events = lab.events();
-    let gap = |pair: &[crate::support::events::Event]| {
+    let gap = |pair: &[hastmon_harness::events::Event]| {
         let [end, next] = pair else { return None };
         (end.call() == "end status res" && next.call() == "start res").then(|| seconds(next.at_ns - end.at_ns) * 1e6)
     };

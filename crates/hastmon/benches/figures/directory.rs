@@ -12,10 +12,10 @@ use crate::booted::{
 };
 use crate::cluster::{host_memory_kb, median};
 use crate::figure::{Figure, Measurement, Peer};
-use crate::machine::Machine;
-use crate::site::{Site, address};
-use crate::support::time::{WAIT_TIMEOUT, pause, wait_for, wait_some_within};
-use crate::waiting::{Repeater, now};
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::site::{Site, address};
+use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for, wait_some_within};
+use hastmon_harness::waiting::{Repeater, now};
 
 const LINE: &str = "directory /srv/tree";
 const UPLOADS: u32 = 15;

@@ -9,12 +9,12 @@ use rustix::process::Signal;
 use crate::cluster::{hosts, plan, running, status_is_answered, with_cheap_script};
 use crate::figure::{Figure, Measurement, Peer};
 use crate::keepalived;
-use crate::support::command::run;
-use crate::support::events::overlaps;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds};
+use hastmon_harness::command::run;
+use hastmon_harness::events::overlaps;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds};
 
 /// Defines a measurement with a single figure.
 macro_rules! alone {
@@ -217,7 +217,7 @@ fn isolated() -> f64 {
 
 /// Partitions a primary and one secondary from the other secondary and the witnesses.
 fn keeps_one() -> f64 {
-    let lab = cluster_of(Plan::new(&["a", "b", "c", "w", "v"]).lease().files());
+    let lab = cluster_of(Plan::new(&["a", "b", "c", "w", "v"]).files());
     let cut = ["a", "b"].into_iter().flat_map(|here| ["c", "w", "v"].map(|there| [(here, there), (there, here)]));
     both_ran(&lab, "c", || lab.hosts().cut_all(cut.flatten()))
 }
@@ -225,7 +225,7 @@ fn keeps_one() -> f64 {
 /// Uses the tests' shell script, which can be made slow.
 fn slow_stop() -> f64 {
     // Nine tenths of a stop budget of a heartbeat, which is the default.
-    let lab = running(hosts(Plan::new(&["a", "b", "w", "v"]).lease()));
+    let lab = running(hosts(Plan::new(&["a", "b", "w", "v"])));
     lab.before_hook("a", "stop", "sleep 0.9");
     both_ran(&lab, "b", || lab.hosts().isolate("a"))
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
 use crate::keepalived;
-use crate::support::time::{WAIT_TIMEOUT, now_ns, pause, seconds};
-use crate::support::web::{FLOATING, Site, UPLINK, get};
+use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause, seconds};
+use hastmon_harness::web::{FLOATING, Site, UPLINK, get};
 
 const URL: &str = "http://127.0.0.1/health";
 

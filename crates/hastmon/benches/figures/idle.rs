@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::cluster::{CpuTime, traffic, used_by};
-use crate::support::lab::Lab;
-use crate::support::process::alive;
-use crate::support::time::pause;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process::alive;
+use hastmon_harness::time::pause;
 
 /// How long an idle cluster is observed, and the number of heartbeats in that time.
 pub(crate) const OBSERVE_TIME: Duration = Duration::from_secs(30);

@@ -6,17 +6,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::clients::Clients;
 use crate::cluster::host_memory_kb;
-use crate::database::Database;
 use crate::figure::{Figure, ManyOptions, Measurement, Peer};
 use crate::idle::SETTLE_TIME;
 use crate::postgresql::{HASTMON, Manager, PATRONI, sql};
 use crate::redis;
-use crate::support::hosts::Hosts;
-use crate::support::redis::call;
-use crate::support::replicated::Replicated;
-use crate::support::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::database::Database;
+use hastmon_harness::database_clients::Clients;
+use hastmon_harness::hosts::Hosts;
+use hastmon_harness::redis::call;
+use hastmon_harness::replicated::Replicated;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 /// The shortest observation. It includes the work that is done once a minute, such as autovacuum.
 const OBSERVE_TIME: Duration = Duration::from_secs(60);

@@ -13,10 +13,10 @@ use rustix::process::Signal;
 
 use crate::cluster::{await_moment, host_memory_kb, hosts, plan, pss_kb, with_cheap_script};
 use crate::idle::{SETTLE_TIME, START_TIMEOUT, idle};
-use crate::support::events::overlaps;
-use crate::support::lab::Lab;
-use crate::support::process::{signal, title};
-use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some_within};
+use hastmon_harness::events::overlaps;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process::{signal, title};
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some_within};
 
 /// The maximum number of virtual routers on one network.
 const MAX_ROUTERS: usize = 255;

@@ -14,40 +14,6 @@ fn main() {
 }
 
 #[cfg(test)]
-#[path = "../../tests/postgresql/applications.rs"]
-mod applications;
-#[cfg(test)]
-#[path = "../../tests/postgresql/clients.rs"]
-#[expect(dead_code, reason = "the figures use a part of what the tests use")]
-mod clients;
-#[cfg(test)]
-#[path = "../../tests/postgresql/database.rs"]
-#[expect(dead_code, reason = "the figures use a part of what the tests use")]
-mod database;
-#[cfg(test)]
-#[path = "../../tests/soak/groups.rs"]
-#[expect(dead_code, reason = "the figures use a part of what the tests use")]
-mod groups;
-#[cfg(test)]
-#[path = "../../tests/soak/machine.rs"]
-#[expect(dead_code, reason = "the figures use a part of what the tests use")]
-mod machine;
-#[cfg(test)]
-#[path = "../../tests/soak/shop.rs"]
-mod shop;
-#[cfg(test)]
-#[path = "../../tests/soak/site.rs"]
-#[expect(dead_code, reason = "the figures use a part of what the tests use")]
-mod site;
-#[cfg(test)]
-#[path = "../../tests/support/mod.rs"]
-#[expect(dead_code, reason = "the figures use a part of what the tests use")]
-mod support;
-#[cfg(test)]
-#[path = "../../tests/soak/waiting.rs"]
-mod waiting;
-
-#[cfg(test)]
 mod booted;
 #[cfg(test)]
 mod client_view;
@@ -77,8 +43,6 @@ mod network;
 mod overload;
 #[cfg(test)]
 mod pair;
-#[cfg(test)]
-mod patroni;
 #[cfg(test)]
 mod postgresql;
 #[cfg(test)]

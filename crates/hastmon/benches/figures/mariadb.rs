@@ -10,11 +10,11 @@ use std::time::Duration;
 use crate::booted::{await_ok, boot, observe_time, resource, serve, start_hastmon, switch_over, time_until};
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
-use crate::machine::Machine;
-use crate::shop::{self, Mariadb, OPTION_FILE};
-use crate::site::{CLIENT_HOST, Site, address};
-use crate::support::time::{WAIT_TIMEOUT, pause, wait_for};
-use crate::waiting::now;
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::shop::{self, Mariadb, OPTION_FILE};
+use hastmon_harness::cluster::site::{CLIENT_HOST, Site, address};
+use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for};
+use hastmon_harness::waiting::now;
 
 const SEMI_SYNC: &str = "log_bin\nlog_slave_updates\nbinlog_format = ROW\ngtid_strict_mode\nsync_binlog = 1
 sync_relay_log = 1\nrpl_semi_sync_slave_enabled\nrpl_semi_sync_master_wait_point = AFTER_SYNC

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use crate::cluster::plan;
-use crate::database::{Database, Disk};
 use crate::failover::cluster_of;
 use crate::figure::{Figure, Measurement, Peer};
 use crate::keepalived;
 use crate::postgresql::{HASTMON, Manager, PATRONI, checked_gap, lose_standby, sql};
-use crate::support::hosts::Hosts;
-use crate::support::lab::Lab;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::database::{Database, Disk};
+use hastmon_harness::hosts::Hosts;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 const BLACKOUTS: usize = 10;
 /// The longest blackout that `hastmonctl check` promises to tolerate by default.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::cluster::{hosts, plan, resources, with_cheap_script};
 use crate::figure::{Figure, ManyOptions, Measurement};
 use crate::idle::{SETTLE_TIME, START_TIMEOUT};
-use crate::support::lab::Lab;
-use crate::support::time::{now_ns, pause, seconds, wait_some_within};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_some_within};
 
 /// The duration of the overload: twenty lease times.
 const OVERLOAD_TIME: Duration = Duration::from_secs(60);

@@ -8,9 +8,9 @@ use rustix::process::Signal;
 use crate::booted::{await_ok, boot, resource, serve, standby, start_hastmon, time_until, time_without_address};
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
-use crate::site::{SHARED, Site, address};
-use crate::support::process;
-use crate::support::time::{WAIT_TIMEOUT, pause};
+use hastmon_harness::cluster::site::{SHARED, Site, address};
+use hastmon_harness::process;
+use hastmon_harness::time::{WAIT_TIMEOUT, pause};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::cluster::await_moment;
-use crate::database::{Database, Disk};
 use crate::figure::{Figure, Measurement, Peer};
-use crate::patroni;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::database::{Database, Disk};
+use hastmon_harness::patroni;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 /// The operations that differ between the two products.
 pub(crate) struct Manager {
@@ -26,8 +26,11 @@ pub(crate) const HASTMON: Manager = Manager {
     boot: Database::start_daemon,
     switch_from: |db, node| assert_eq!(db.ctl(node, &["switchover", "db"]).code, 0),
 };
-pub(crate) const PATRONI: Manager =
-    Manager { start: patroni::start, boot: patroni::boot, switch_from: patroni::switch_from };
+pub(crate) const PATRONI: Manager = Manager {
+    start: hastmon_harness::patroni::start,
+    boot: hastmon_harness::patroni::boot,
+    switch_from: hastmon_harness::patroni::switch_from,
+};
 
 /// Patroni's shortest loop. It is a multiple of hastmon's heartbeat.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -172,7 +175,7 @@ fn start(manager: &Manager, disk: Disk) -> (Database, &'static str) {
 fn gap(db: &Database, fault: impl FnOnce()) -> f64 {
     db.await_write(|_| true);
     pause(INTERVAL * 2);
-    await_moment(if patroni::is_tuned() { INTERVAL } else { DEFAULT_LOOP });
+    await_moment(if hastmon_harness::patroni::is_tuned() { INTERVAL } else { DEFAULT_LOOP });
     let began = now_ns();
     fault();
     db.await_write(|_| true);

@@ -3,8 +3,8 @@
 use crate::cluster::{hosts, own_processes, plan, resources};
 use crate::figure::{Figure, ManyOptions, Measurement};
 use crate::idle::{SETTLE_TIME, START_TIMEOUT, idle};
-use crate::support::lab::Lab;
-use crate::support::time::{now_ns, pause, seconds, wait_some_within};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_some_within};
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
     figures: &[

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
-use crate::support::command::run;
-use crate::support::redis::{self, PASSWORD};
-use crate::support::replicated::{Replicated, Writer};
-use crate::support::time::{pause, seconds, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::redis::{self, PASSWORD};
+use hastmon_harness::replicated::{Replicated, Writer};
+use hastmon_harness::time::{pause, seconds, wait_for};
 
 /// The interval of Sentinel's pings and of a replica's acknowledgements. It is a multiple of hastmon's heartbeat.
 const INTERVAL: Duration = Duration::from_secs(1);

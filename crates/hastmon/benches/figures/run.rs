@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::cluster::MOMENT;
 use crate::figure::{Figure, ManyOptions, Measurement, Peer};
-use crate::support::lab::{hastmon, hastmonctl};
-use crate::support::time::now_ns;
 use crate::table::{Column, Table};
 use crate::{costs, failover, health, overload, postgresql, programs, redis, start};
+use hastmon_harness::programs::{hastmon, hastmonctl};
+use hastmon_harness::time::now_ns;
 
 fn measurements() -> impl Iterator<Item = &'static Measurement> {
     [
@@ -120,7 +120,7 @@ fn measure_in_child(options: &Options, at: usize, what: &Measured, moment: f64) 
         }
         Measured::Peer(peer) => {
             command.args(["--peer", &peer.name()]);
-            command.envs((*peer == Peer::PatroniDefaults).then_some((crate::patroni::DEFAULTS_VAR, "1")));
+            command.envs((*peer == Peer::PatroniDefaults).then_some((hastmon_harness::patroni::DEFAULTS_VAR, "1")));
             peer.name()
         }
     };

@@ -9,9 +9,9 @@ use rustix::process::Signal;
 
 use crate::cluster::{median, ms_since, plan, status_is_answered, with_cheap_script};
 use crate::figure::{Figure, ManyOptions, Measurement};
-use crate::support::lab::{hastmon, hastmonctl};
-use crate::support::process::signal;
-use crate::support::time::{now_ns, pause};
+use hastmon_harness::process::signal;
+use hastmon_harness::programs::{hastmon, hastmonctl};
+use hastmon_harness::time::{now_ns, pause};
 
 /// The number of starts per run, of which the median counts.
 const CALLS: usize = 30;

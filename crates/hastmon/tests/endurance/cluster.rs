@@ -9,12 +9,12 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::measure::{Footprint, TOLERANCE_KB};
-use crate::random::Random;
-use crate::support::events::overlaps;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{now_ns, seconds, wait_for, wait_some};
+use hastmon_harness::events::overlaps;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{now_ns, seconds, wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 
@@ -40,7 +40,6 @@ impl Cluster {
     pub(crate) fn start(mut random: Random) -> Self {
         let role = |role: &str| format!("\trole_on_start {role}");
         let lab = Plan::new(&NODES)
-            .lease()
             .set("complaint_count", "4")
             .set("complaint_interval", &COMPLAINT_INTERVAL_S.to_string())
             .set("attempts", "3")
@@ -208,7 +207,7 @@ impl Cluster {
         self.lab.role("a", "primary");
         wait_for("a runs the resource, seen by all", || self.is_settled() && self.primary() == "a");
         // A friend that was down is retried only at every eighth heartbeat. Until then a connection is missing.
-        crate::support::time::pause(RECONNECT_WAIT);
+        hastmon_harness::time::pause(RECONNECT_WAIT);
     }
 
     /// Measures a node at a moment when no hook runs and no client is connected.
@@ -280,7 +279,7 @@ impl Cluster {
     /// Suspends a process for a while.
     pub(crate) fn freeze(pid: i32, span: Duration) {
         process::signal(pid, Signal::STOP);
-        crate::support::time::pause(span);
+        hastmon_harness::time::pause(span);
         process::signal(pid, Signal::CONT);
     }
 }

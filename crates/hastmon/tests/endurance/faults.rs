@@ -4,8 +4,8 @@
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
-use crate::support::process;
-use crate::support::time::{pause, wait_for, wait_some};
+use hastmon_harness::process;
+use hastmon_harness::time::{pause, wait_for, wait_some};
 
 pub(crate) type Fault = (&'static str, fn(&mut Cluster));
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
-use crate::random::Random;
-use crate::support::lab::Lab;
-use crate::support::peer::{PORT, Wire, encode, poll_of};
-use crate::support::time::pause;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{PORT, Wire, encode, poll_of};
+use hastmon_harness::random::Random;
+use hastmon_harness::time::pause;
 
 /// The number of connections held open at once. It is below the daemon's limit for one address.
 const MAX_HELD: usize = 12;

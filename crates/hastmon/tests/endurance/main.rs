@@ -27,11 +27,6 @@
 //! Host-level faults (no memory, no descriptors, a full disk, a clock that is set) have their own tests.
 
 #[cfg(test)]
-#[path = "../support/mod.rs"]
-#[expect(dead_code, reason = "endurance uses a part of what the tests use")]
-mod support;
-
-#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod faults;
@@ -39,8 +34,6 @@ mod faults;
 mod garbage;
 #[cfg(test)]
 mod measure;
-#[cfg(test)]
-mod random;
 
 fn main() {
     #[cfg(test)]
@@ -54,8 +47,8 @@ mod run {
     use crate::cluster::Cluster;
     use crate::faults::FAULTS;
     use crate::garbage::GarbageSender;
-    use crate::random::Random;
-    use crate::support::time::{now_ns, seconds};
+    use hastmon_harness::random::Random;
+    use hastmon_harness::time::{now_ns, seconds};
 
     /// The default duration, used in CI.
     const DEFAULT_DURATION: Duration = Duration::from_secs(60);

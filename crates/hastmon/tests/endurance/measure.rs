@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use crate::support::lab::Lab;
-use crate::support::process::{descriptors, title, tree};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process::{descriptors, title, tree};
 
 /// How much a node's memory may grow during the test, in kB, because an allocator keeps memory that it once needed. A
 /// leak of 1 kB per garbage connection would reach this in a minute.

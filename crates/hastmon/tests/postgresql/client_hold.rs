@@ -4,10 +4,10 @@ use std::thread;
 
 use rustix::process::Signal;
 
-use crate::applications::THROUGH_PGBOUNCER;
-use crate::database::{Database, address};
-use crate::support::process;
-use crate::support::time::wait_for;
+use hastmon_harness::applications::THROUGH_PGBOUNCER;
+use hastmon_harness::database::{Database, address};
+use hastmon_harness::process;
+use hastmon_harness::time::wait_for;
 
 fn start(options: &str) -> Option<Database> {
     let db = Database::with_pgbouncer("remote_apply on", options, &["auth_type", "server_", "tcp_"])?;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use super::database::Database;
-use crate::support::time::{pause, wait_for};
+use hastmon_harness::database::Database;
+use hastmon_harness::time::{pause, wait_for};
 
 fn wait_shown(db: &Database, node: &str, text: &str) {
     wait_for(text, || {

@@ -3,11 +3,11 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use super::database::{Database, Disk, address, bin};
 use super::faults::Scene;
-use super::random::Random;
 use super::{TWO_COPIES, assert_safe, number, scene};
-use crate::support::time::{pause, wait_for};
+use hastmon_harness::database::{Database, Disk, address, bin};
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{pause, wait_for};
 
 #[test]
 fn primary_gives_way_for_a_full_or_frozen_disk_unless_the_standby_is_no_better_off() {

@@ -3,10 +3,10 @@
 
 use std::fs;
 
-use crate::applications::{THROUGH_PGBOUNCER, printed};
-use crate::database::Database;
-use crate::support::command::run;
-use crate::support::time::{now_ns, seconds, wait_for};
+use hastmon_harness::applications::{THROUGH_PGBOUNCER, printed};
+use hastmon_harness::command::run;
+use hastmon_harness::database::Database;
+use hastmon_harness::time::{now_ns, seconds, wait_for};
 
 const WRITE: &str = "INSERT INTO orders SELECT FROM pg_sleep(2) RETURNING current_setting('data_directory')";
 const PSQL: &str = r#"for _ in $(seq 1000); do yes "$1;" | psql -XAtq "$0"; sleep 0.5; done"#;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::database::{Database, address};
-use crate::support::command::run;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, pause, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::database::{Database, address};
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, pause, wait_for};
 
 /// The setting of one fault.
 pub(crate) struct Scene<'a> {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::database::{Database, address};
-use crate::support::command::run;
-use crate::support::time::{now_ns, pause, wait_for};
 use crate::{TWO_COPIES, assert_safe, patroni};
+use hastmon_harness::command::run;
+use hastmon_harness::database::{Database, address};
+use hastmon_harness::time::{now_ns, pause, wait_for};
 
 const GUIDE: &str = include_str!("../../../../docs/patroni.md");
 
@@ -32,7 +32,7 @@ fn shell(db: &Database, node: &str, line: &str) -> String {
 #[test]
 #[ignore = "needs Patroni 4 and etcd"]
 fn guide_moves_a_patroni_cluster_without_a_clone() {
-    let Some(db) = Database::create(&TWO_COPIES, "", "").map(patroni::start) else { return };
+    let Some(db) = Database::create(&TWO_COPIES, "", "").map(hastmon_harness::patroni::start) else { return };
     assert!(shell(&db, "a", "patroni --version").starts_with("patroni 4."));
     let began = now_ns();
     let steps = GUIDE.lines().filter_map(|line| line.split_once("# ")).filter(|(node, _)| TWO_COPIES.contains(node));

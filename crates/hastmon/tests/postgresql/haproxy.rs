@@ -1,8 +1,8 @@
 //! examples/haproxy.cfg with the real HAProxy, on the clients' host.
 
-use crate::database::{Database, address, bin};
-use crate::support::command::run;
-use crate::support::time::wait_for;
+use hastmon_harness::command::run;
+use hastmon_harness::database::{Database, address, bin};
+use hastmon_harness::time::wait_for;
 
 const PRIMARY: (&str, &str) =
     ("-p5000", "INSERT INTO written SELECT least(min(id), 0) - 1 FROM written RETURNING inet_server_addr()");

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::TWO_COPIES;
-use crate::database::Database;
-use crate::support::time::{pause, wait_some};
 use crate::tasks::{await_status, sql};
+use hastmon_harness::database::Database;
+use hastmon_harness::time::{pause, wait_some};
 
 const UNLOGGED: &str = "unlogged tables in database postgres have rows";
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::database::Database;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, wait_for, wait_some};
 use crate::tasks::{back_up, ctl_on_host, prepare_for_upgrade, sql, task, task_command};
 use crate::{TWO_COPIES, assert_safe};
+use hastmon_harness::database::Database;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, wait_for, wait_some};
 
 /// Makes each durable step last long enough to be seen.
 const SLOWED: &str = "strace -D -f -qq -b execve -o /dev/null -e trace=fsync -e inject=fsync:delay_exit=80ms";

@@ -16,21 +16,7 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
-#[path = "../support"]
-#[expect(dead_code, reason = "this test uses a part of the shared support")]
-mod support {
-    pub(crate) mod command;
-    pub(crate) mod hosts;
-    pub(crate) mod process;
-    pub(crate) mod released;
-    pub(crate) mod slow_starts;
-    pub(crate) mod time;
-    pub(crate) mod tls_recipe;
-}
-mod applications;
 mod client_hold;
-mod clients;
-mod database;
 mod directory;
 mod disks;
 mod documented_clients;
@@ -42,13 +28,7 @@ mod interruptions;
 mod mistakes;
 mod outages;
 mod pair;
-#[path = "../../benches/figures/patroni.rs"]
-#[expect(dead_code, reason = "this test only starts Patroni")]
-mod patroni;
 mod production;
-#[path = "../endurance/random.rs"]
-#[expect(dead_code, reason = "this test needs no random bytes")]
-mod random;
 mod readiness;
 mod recovery;
 mod released;
@@ -59,11 +39,11 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use database::Database;
 use faults::{Fault, Scene};
-use random::Random;
-use support::command::run;
-use support::time::{assert_stays, now_ns, seconds, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::database::Database;
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for};
 
 const TWO_COPIES: [&str; 3] = ["a", "b", "w"];
 const THREE_COPIES: [&str; 3] = ["a", "b", "c"];
@@ -97,7 +77,7 @@ fn prove(nodes: [&'static str; 3], mut next: impl FnMut(&mut Random) -> Option<F
     let mut surprises = Vec::new();
     while let Some((name, inject)) = next(&mut random) {
         // Faults strike at any point between two heartbeats.
-        support::time::pause(random.ms(0, 1000));
+        hastmon_harness::time::pause(random.ms(0, 1000));
         let (scene, began, count) = (scene(&db, &mut random), now_ns(), db.clients.count());
         print!("{name} (primary {}, delay {:?}): ", scene.primary, scene.delay);
         // Check for lost rows even if the fault's own assertions fail, as they can on an overloaded machine.
@@ -152,13 +132,14 @@ fn only_copy_outlasts_its_quorum_and_its_worker_and_can_fail_over_later() {
     });
     db.power_off("w");
     let keeps_serving = || {
-        assert_stays(Duration::from_secs(5), "the server runs", || support::process::alive(postmaster));
+        assert_stays(Duration::from_secs(5), "the server runs", || hastmon_harness::process::alive(postmaster));
         db.await_write(|server| server == primary);
     };
     keeps_serving();
-    let is_worker = |pid: &i32| support::process::title(*pid).is_some_and(|title| title.starts_with("hastmon: db ("));
+    let is_worker =
+        |pid: &i32| hastmon_harness::process::title(*pid).is_some_and(|title| title.starts_with("hastmon: db ("));
     let worker = db.hosts.pids(primary).into_iter().find(is_worker).unwrap();
-    support::process::signal(worker, rustix::process::Signal::KILL);
+    hastmon_harness::process::signal(worker, rustix::process::Signal::KILL);
     keeps_serving();
 
     db.power_on("w");
@@ -174,9 +155,9 @@ fn primary_that_cannot_start_programs_still_ends_its_server() {
     let Some(db) = Database::start(&TWO_COPIES, "", "") else { return };
     let old = db.settle();
     let postmaster = db.pid(old, "disk/data/postmaster.pid");
-    let stalled = support::slow_starts::StalledStarts::of_workers(db.hosts.pids(old));
+    let stalled = hastmon_harness::slow_starts::StalledStarts::of_workers(db.hosts.pids(old));
     db.hosts.isolate(old);
-    wait_for("the server has ended", || !support::process::alive(postmaster));
+    wait_for("the server has ended", || !hastmon_harness::process::alive(postmaster));
     db.await_write(|server| server != old);
     drop(stalled);
     db.hosts.heal();
@@ -210,7 +191,7 @@ fn undoing_a_rename_does_not_revive_the_old_in_sync_set() {
         nodes.iter().for_each(|node| assert_eq!(db.ctl(node, &["reload"]).code, 0));
     };
     let says = |node, name: &str, text: &str| {
-        support::time::pause(Duration::from_millis(200));
+        hastmon_harness::time::pause(Duration::from_millis(200));
         db.ctl(node, &["status", name]).stdout.contains(text)
     };
     rename("shop", &TWO_COPIES);
@@ -259,12 +240,14 @@ fn random_mix() {
 fn throughput_with_and_without_hastmon() {
     let Some(mut db) = Database::start(&TWO_COPIES, "", "") else { return };
     let primary = db.settle();
-    db.clients = clients::Clients::default();
+    db.clients = hastmon_harness::database_clients::Clients::default();
     let pgbench = |args: &str| {
-        let mut command = db.hosts.command("x", database::bin().join("pgbench").to_str().unwrap());
+        let mut command = db.hosts.command("x", hastmon_harness::database::bin().join("pgbench").to_str().unwrap());
         command.env("PGDATABASE", "postgres");
-        let output =
-            run(command.arg(format!("-h{}", database::address(primary))).arg("-Upostgres").args(args.split(' ')));
+        let output = run(command
+            .arg(format!("-h{}", hastmon_harness::database::address(primary)))
+            .arg("-Upostgres")
+            .args(args.split(' ')));
         assert_eq!(output.code, 0, "{output:?}");
         output.stdout.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next()?.parse::<f64>().ok())
     };
@@ -276,7 +259,9 @@ fn throughput_with_and_without_hastmon() {
     };
     let with = measure();
     let is_hastmon = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| it.ends_with("hastmon"));
-    support::process::kill_all(|| db.nodes.iter().flat_map(|node| db.hosts.pids(node)).filter(is_hastmon).collect());
+    hastmon_harness::process::kill_all(|| {
+        db.nodes.iter().flat_map(|node| db.hosts.pids(node)).filter(is_hastmon).collect()
+    });
     let without = measure();
     println!("pgbench: {with:.0} tps with hastmon, {without:.0} without: {:.0} %", with / without * 100.0);
 }

@@ -12,10 +12,10 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::database::{Database, address, bin};
-use crate::random::Random;
-use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some, wait_some_within};
 use crate::{TWO_COPIES, number};
+use hastmon_harness::database::{Database, address, bin};
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some, wait_some_within};
 
 const WEB: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 102);
 /// The exit code for a file that is refused.

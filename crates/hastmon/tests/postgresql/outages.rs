@@ -6,10 +6,10 @@ use std::fs;
 use rustix::process::Signal;
 
 use super::TWO_COPIES;
-use super::database::{Database, address, bin};
-use crate::support::command::run;
-use crate::support::process;
-use crate::support::time::wait_for;
+use hastmon_harness::command::run;
+use hastmon_harness::database::{Database, address, bin};
+use hastmon_harness::process;
+use hastmon_harness::time::wait_for;
 
 /// `setup` writes this line.
 const ONLY_COPY: &str = "only_copy_needs_quorum off";

@@ -1,8 +1,8 @@
 //! PostgreSQL on two hosts without a witness or fencing.
 
 use super::assert_safe;
-use super::database::Database;
-use crate::support::time::wait_for;
+use hastmon_harness::database::Database;
+use hastmon_harness::time::wait_for;
 
 #[test]
 #[ignore = "starts PostgreSQL five times"]

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use crate::database::Database;
-use crate::support::time::wait_some;
 use crate::tasks::{await_status, sql, task};
 use crate::{THREE_COPIES, TWO_COPIES, assert_safe};
+use hastmon_harness::database::Database;
+use hastmon_harness::time::wait_some;
 
 fn start(db: &Database) {
     db.nodes.iter().for_each(|node| db.start_daemon(node));

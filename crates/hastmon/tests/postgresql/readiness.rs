@@ -3,12 +3,12 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::clients::Clients;
-use crate::database::{Database, address};
-use crate::support::command::run;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds, wait_for};
 use crate::{TWO_COPIES, number};
+use hastmon_harness::command::run;
+use hastmon_harness::database::{Database, address};
+use hastmon_harness::database_clients::Clients;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 const ADDRESS: &str = "address 10.78.0.100/24";
 /// Installs a library on one node. Each host has its own /run.

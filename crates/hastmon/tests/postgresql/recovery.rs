@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::TWO_COPIES;
-use super::database::Database;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::database::Database;
+use hastmon_harness::time::{wait_for, wait_some};
 
 const ONLY_COPY: &str = "only_copy_needs_quorum off";
 const FORCE: [&str; 5] = ["role", "--force", "--yes", "primary", "db"];

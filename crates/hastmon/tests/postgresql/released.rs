@@ -1,10 +1,10 @@
 //! The upgrade of a cluster that an earlier release has set up.
 
-use crate::database::Database;
-use crate::support::process;
-use crate::support::released::{Orders, program_of, test_releases};
-use crate::support::time::wait_for;
 use crate::{TWO_COPIES, assert_safe};
+use hastmon_harness::database::Database;
+use hastmon_harness::process;
+use hastmon_harness::released::{Orders, program_of, test_releases};
+use hastmon_harness::time::wait_for;
 
 test_releases!(upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, latest);
 fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins(release: &str) {

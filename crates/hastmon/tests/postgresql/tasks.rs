@@ -5,11 +5,11 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::clients::TABLE;
-use crate::database::{Database, address, bin};
-use crate::support::command::Output;
-use crate::support::time::{now_ns, pause, wait_some, wait_some_within};
 use crate::{TWO_COPIES, assert_safe};
+use hastmon_harness::command::Output;
+use hastmon_harness::database::{Database, address, bin};
+use hastmon_harness::database_clients::TABLE;
+use hastmon_harness::time::{now_ns, pause, wait_some, wait_some_within};
 
 /// Covers a clone on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);

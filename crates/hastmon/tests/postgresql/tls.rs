@@ -1,8 +1,8 @@
 //! Runs the recipe of docs/encryption.md under load. Only its paths are replaced.
 
-use crate::database::Database;
-use crate::support::tls_recipe;
 use crate::{TWO_COPIES, assert_safe};
+use hastmon_harness::database::Database;
+use hastmon_harness::tls_recipe;
 
 #[test]
 #[ignore = "belongs to the long tier"]

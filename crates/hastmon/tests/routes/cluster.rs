@@ -3,12 +3,12 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::clients::Session;
-use crate::database::{Database, address};
-use crate::support::cloud::{Cloud, FLOATING_IP, PORT, TOKEN};
-use crate::support::command::Output;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some};
+use hastmon_harness::cloud::{Cloud, FLOATING_IP, PORT, TOKEN};
+use hastmon_harness::command::Output;
+use hastmon_harness::database::{Database, address};
+use hastmon_harness::database_clients::Session;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some};
 
 const PAGE: &str = include_str!("../../../../docs/cloud.md");
 

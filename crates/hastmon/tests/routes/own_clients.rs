@@ -5,9 +5,9 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::database::address;
 use crate::providers::{Site, alias_line, mocked_lines, python};
-use crate::support::cloud::{PORT, TOKEN};
+use hastmon_harness::cloud::{PORT, TOKEN};
+use hastmon_harness::database::address;
 
 /// Moves the route to b with hastmon, and then runs a client that must read that and send the same write.
 fn compare(site: &Site, line: &str, client: &mut Command) -> String {

@@ -10,11 +10,11 @@ use hastmon_core::config::{NodeName, load};
 use hastmon_core::route::{Answer, Call, Fault, FaultKind, Reading};
 use tempfile::TempDir;
 
-use crate::database::address;
-use crate::support::cloud::{Cloud, PORT, TOKEN};
-use crate::support::command::{Output, run};
-use crate::support::hosts::Hosts;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::cloud::{Cloud, PORT, TOKEN};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::database::address;
+use hastmon_harness::hosts::Hosts;
+use hastmon_harness::time::{wait_for, wait_some};
 
 const PAGE: &str = include_str!("../../../../docs/cloud.md");
 

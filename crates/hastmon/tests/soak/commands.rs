@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use crate::cluster::{CONFIG, Cluster};
-use crate::protocols::{REDIS_SOCKET, client_database};
-use crate::random::Random;
-use crate::settings::Settings;
-use crate::support::time::pause;
+use hastmon_harness::cluster::protocols::{REDIS_SOCKET, client_database};
+use hastmon_harness::cluster::settings::Settings;
+use hastmon_harness::cluster::{CONFIG, Cluster};
+use hastmon_harness::random::Random;
+use hastmon_harness::time::pause;
 
 /// A word that occurs only in a wrong configuration.
 pub(crate) const MISTAKE: &str = "mistake";

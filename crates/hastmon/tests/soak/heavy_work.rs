@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::{Cluster, DATA, configure_servers, create_database, describe};
-use crate::machine::Machine;
-use crate::settings::Settings;
-use crate::site::Site;
-use crate::support::time::{WAIT_TIMEOUT, pause, wait_for};
-use crate::waiting::now;
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::settings::Settings;
+use hastmon_harness::cluster::site::Site;
+use hastmon_harness::cluster::{Cluster, DATA, configure_servers, create_database, describe};
+use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for};
+use hastmon_harness::waiting::now;
 
 /// The pause between two runs of `cluster`. A finding of a server check lasts longer.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,17 +5,17 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::clients::{Ack, Acks};
 use crate::commands::{Order, Scene};
-use crate::machine::{Job, Machine};
 use crate::operator::{Operator, take_over};
-use crate::protocols::{Postgresql, Redis};
-use crate::report::{Check, Finding, Report, seconds};
-use crate::settings::Limits;
-use crate::site::SHARED;
-use crate::support::time::pause;
-use crate::waiting::{now, within};
-use crate::{alerts, shop, wiki};
+use hastmon_harness::cluster::clients::{Ack, Acks};
+use hastmon_harness::cluster::machine::{Job, Machine};
+use hastmon_harness::cluster::protocols::{Postgresql, Redis};
+use hastmon_harness::cluster::report::{Check, Finding, Report, seconds};
+use hastmon_harness::cluster::settings::Limits;
+use hastmon_harness::cluster::site::SHARED;
+use hastmon_harness::cluster::{alerts, shop, wiki};
+use hastmon_harness::time::pause;
+use hastmon_harness::waiting::{now, within};
 
 /// Redis and wiki acknowledge a write before a standby has it. Writes may be lost from this long before a fault.
 const KEYS_AT_RISK_BEFORE: Duration = Duration::from_secs(3);

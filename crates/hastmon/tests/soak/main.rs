@@ -44,53 +44,26 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
-#[path = "../support"]
-#[expect(dead_code, reason = "this test uses a part of the shared support")]
-mod support {
-    pub(crate) mod cloud;
-    pub(crate) mod command;
-    pub(crate) mod hosts;
-    pub(crate) mod process;
-    pub(crate) mod time;
-    pub(crate) mod webhook;
-}
-mod alerts;
-mod clients;
-mod cluster;
 mod commands;
-mod faults;
-mod groups;
 mod heavy_work;
 mod judge;
-mod machine;
 mod memory;
 mod operator;
-mod protocols;
-#[path = "../endurance/random.rs"]
-#[expect(dead_code, reason = "this test needs only some kinds of random values")]
-mod random;
 mod recoveries;
-mod report;
 mod round;
 mod sabotage;
-mod settings;
-mod shop;
-mod site;
 mod situations;
 mod sweep;
 mod transfers;
-mod waiting;
-mod watch;
-mod wiki;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use cluster::Cluster;
-use report::{Report, summary};
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::report::{Report, summary};
+use hastmon_harness::cluster::settings::{Limits, Settings, variable};
+use hastmon_harness::waiting::now;
 use round::Round;
-use settings::{Limits, Settings, variable};
-use waiting::now;
 
 /// A long run goes on after a round that could not be played, but ends after this many.
 const MAX_UNPLAYED: usize = 3;
@@ -118,7 +91,7 @@ fn a_few_rounds() {
 #[test]
 #[ignore = "belongs to the long tier"]
 fn many_rounds() {
-    if support::hosts::are_skipped() {
+    if hastmon_harness::hosts::are_skipped() {
         return;
     }
     let settings = Settings { has_alerts: true, ..Settings::from_environment() };

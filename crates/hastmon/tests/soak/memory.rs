@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use crate::cluster::{Cluster, describe};
-use crate::settings::{Settings, variable};
-use crate::support::process;
-use crate::support::time::pause;
+use hastmon_harness::cluster::settings::{Settings, variable};
+use hastmon_harness::cluster::{Cluster, describe};
+use hastmon_harness::process;
+use hastmon_harness::time::pause;
 
 /// The run is divided into periods. Only a period's lowest sample counts, because a leak raises it and a buffer that is
 /// in use for a moment does not.

@@ -7,11 +7,11 @@ use std::time::Duration;
 use hastmon_core::rollout::LOCK_TIME;
 use serde_json::Value;
 
-use crate::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
 use crate::commands::{MISTAKE, Order, Scene};
-use crate::site::SHARED;
-use crate::support::time::pause;
-use crate::waiting::{now, within};
+use hastmon_harness::cluster::site::SHARED;
+use hastmon_harness::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
+use hastmon_harness::time::pause;
+use hastmon_harness::waiting::{now, within};
 
 /// An earlier OK may only mean that the last fault has not been noticed yet.
 const NOTICE_TIME: Duration = Duration::from_millis(1500);

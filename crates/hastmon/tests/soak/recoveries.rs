@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{ASK_INTERVAL, Cluster};
 use crate::commands::Scene;
-use crate::faults::program;
 use crate::judge::Case;
-use crate::machine::Machine;
-use crate::report::{Check, Finding};
-use crate::settings::Settings;
-use crate::site::{WITNESS, has_address};
-use crate::support::process;
-use crate::support::time::{pause, wait_some};
-use crate::waiting::{now, within};
-use crate::wiki;
+use hastmon_harness::cluster::faults::program;
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::report::{Check, Finding};
+use hastmon_harness::cluster::settings::Settings;
+use hastmon_harness::cluster::site::{WITNESS, has_address};
+use hastmon_harness::cluster::wiki;
+use hastmon_harness::cluster::{ASK_INTERVAL, Cluster};
+use hastmon_harness::process;
+use hastmon_harness::time::{pause, wait_some};
+use hastmon_harness::waiting::{now, within};
 
 /// Longer than a lease, so all nodes have noticed a change by then.
 const BEYOND_LEASE: Duration = Duration::from_secs(5);

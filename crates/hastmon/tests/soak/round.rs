@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::Cluster;
 use crate::commands::{COMMANDS, Command, Order, Scene};
-use crate::faults::{FAULTS, Fault, Harm, KILL_DAEMON, Target};
 use crate::judge::{Case, judge};
 use crate::operator::follow_advice;
-use crate::random::Random;
 use crate::recoveries::{RECOVERIES, Recovery};
-use crate::report::{Report, seconds};
-use crate::settings::{Choice, Settings};
-use crate::support::process;
-use crate::support::time::{pause, wait_some};
-use crate::waiting::now;
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::faults::{FAULTS, Fault, Harm, KILL_DAEMON, Target};
+use hastmon_harness::cluster::report::{Report, seconds};
+use hastmon_harness::cluster::settings::{Choice, Settings};
+use hastmon_harness::process;
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{pause, wait_some};
+use hastmon_harness::waiting::now;
 
 /// The longest time between two faults. It is shorter than a lease, so the cluster is still reacting to the first.
 const MAX_GAP_MS: usize = 2000;

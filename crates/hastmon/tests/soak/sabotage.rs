@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::alerts::{ALL_CLEAR_LIMIT, TOPIC, check_all_clear};
-use crate::cluster::{CONFIG, Cluster};
 use crate::commands::Scene;
-use crate::faults::program;
 use crate::judge::{Case, judge};
-use crate::machine::{Machine, START_DELAY, Shortage};
-use crate::protocols::{Postgresql, Redis};
-use crate::random::Random;
 use crate::recoveries::stays_up;
-use crate::report::Check;
-use crate::settings::{Limits, Settings};
-use crate::shop::Mariadb;
-use crate::site::{CLIENT_HOST, SHARED, Site, address};
-use crate::support::process;
-use crate::support::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
-use crate::waiting::now;
-use crate::wiki;
+use hastmon_harness::cluster::alerts::{ALL_CLEAR_LIMIT, TOPIC, check_all_clear};
+use hastmon_harness::cluster::faults::program;
+use hastmon_harness::cluster::machine::{Machine, START_DELAY, Shortage};
+use hastmon_harness::cluster::protocols::{Postgresql, Redis};
+use hastmon_harness::cluster::report::Check;
+use hastmon_harness::cluster::settings::{Limits, Settings};
+use hastmon_harness::cluster::shop::Mariadb;
+use hastmon_harness::cluster::site::{CLIENT_HOST, SHARED, Site, address};
+use hastmon_harness::cluster::wiki;
+use hastmon_harness::cluster::{CONFIG, Cluster};
+use hastmon_harness::process;
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
+use hastmon_harness::waiting::now;
 
 const SHORT: Duration = Duration::from_secs(1);
 

@@ -20,17 +20,17 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{CONFIG, Cluster};
 use crate::commands::Scene;
 use crate::judge::{Case, judge};
-use crate::machine::Machine;
-use crate::random::Random;
-use crate::settings::{Limits, Settings, variable};
-use crate::shop::{self, OPTION_FILE};
-use crate::site::{WITNESS, address};
-use crate::support::process;
-use crate::support::time::{pause, wait_some};
-use crate::waiting::{now, within};
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::settings::{Limits, Settings, variable};
+use hastmon_harness::cluster::shop::{self, OPTION_FILE};
+use hastmon_harness::cluster::site::{WITNESS, address};
+use hastmon_harness::cluster::{CONFIG, Cluster};
+use hastmon_harness::process;
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{pause, wait_some};
+use hastmon_harness::waiting::{now, within};
 
 const DIRECTORY: &str = "tests/soak/situations";
 /// The time limit of each step.
@@ -198,7 +198,7 @@ impl<'a> Stage<'a> {
         match action {
             "power-on" => self.cluster.power_on(host),
             // These are the two halves of `power-on`.
-            "boot" => crate::cluster::boot(host, &self.cluster.settings),
+            "boot" => hastmon_harness::cluster::boot(host, &self.cluster.settings),
             "start-hastmon" => host.start_service(),
             "install-mariadb" => shop::install(host),
             "install-empty-mariadb" => shop::install_empty(host),

@@ -24,12 +24,12 @@ mod redis;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::Cluster;
-use crate::machine::Machine;
-use crate::report::seconds;
-use crate::settings::{Limits, Settings, variable};
-use crate::support::time::pause;
-use crate::waiting::{now, within};
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::report::seconds;
+use hastmon_harness::cluster::settings::{Limits, Settings, variable};
+use hastmon_harness::time::pause;
+use hastmon_harness::waiting::{now, within};
 
 /// The cluster has this long to report a setting, before the servers are restarted with it.
 const NOTICE_TIME: Duration = Duration::from_secs(15);

@@ -8,15 +8,15 @@ use hastmon_host::net::Dialer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::net::stream::admission::{DataPeer, Offers};
 
-use crate::cluster::{CONFIG, Cluster};
-use crate::machine::Machine;
-use crate::protocols::reach;
 use crate::recoveries::stays_up;
-use crate::settings::{Limits, Settings};
-use crate::site::{WITNESS, address};
-use crate::support::time::{WAIT_TIMEOUT, wait_some_within};
-use crate::waiting::now;
-use crate::wiki::TREE;
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::protocols::reach;
+use hastmon_harness::cluster::settings::{Limits, Settings};
+use hastmon_harness::cluster::site::{WITNESS, address};
+use hastmon_harness::cluster::wiki::TREE;
+use hastmon_harness::cluster::{CONFIG, Cluster};
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_some_within};
+use hastmon_harness::waiting::now;
 
 /// Requests a stream on the witness's host, with its configuration, and returns the refusal.
 fn refusal_for_the_witness(cluster: &Cluster, claimed: &str, to: &str) -> String {

@@ -8,17 +8,17 @@ use std::time::Duration;
 use rustix::process::Signal;
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use crate::support::command::run;
-use crate::support::lab::{FORK_SERVER_TITLE, Lab};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{WAIT_TIMEOUT, assert_stays, now_ns, pause, wait_for, wait_some};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::{FORK_SERVER_TITLE, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{WAIT_TIMEOUT, assert_stays, now_ns, pause, wait_for, wait_some};
 
 /// Longer than the lease of the plan.
 const BEYOND_LEASE: Duration = Duration::from_secs(4);
 
 fn plan() -> Plan {
-    Plan::new(&["a", "b", "w"]).lease()
+    Plan::new(&["a", "b", "w"])
 }
 
 /// The process on `a` whose title contains this text.
@@ -196,7 +196,7 @@ fn hung_standby_daemon_is_replaced_and_can_take_over() {
 #[test]
 fn two_nodes_hung_daemon_is_replaced_before_its_host_is_fenced() {
     for (role, other, primary) in [("primary", "secondary", "a"), ("secondary", "primary", "b")] {
-        let lab = Plan::new(&["a", "b"]).lease().loopback();
+        let lab = Plan::new(&["a", "b"]).loopback();
         lab.set_fence_script("exit 1", "");
         lab.start("b");
         assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
@@ -214,7 +214,7 @@ fn two_nodes_hung_daemon_is_replaced_before_its_host_is_fenced() {
 
 #[test]
 fn two_nodes_peer_stopped_without_a_worker_is_not_fenced() {
-    let lab = Plan::new(&["a", "b"]).lease().loopback();
+    let lab = Plan::new(&["a", "b"]).loopback();
     lab.set_fence_script("exit 1", "");
     ["a", "b"].iter().for_each(|node| lab.start(node));
     lab.role("a", "primary");
@@ -260,7 +260,7 @@ fn daemon_that_loses_its_quorum_is_not_treated_as_hung() {
 #[test]
 fn hung_foreground_daemon_is_killed_only_under_systemd() {
     for is_service in [false, true] {
-        let lab = Plan::new(&["a"]).lease().loopback();
+        let lab = Plan::new(&["a"]).loopback();
         let path = lab.dir().join("notify");
         let _manager = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
         let socket = format!("NOTIFY_SOCKET={}", if is_service { path.to_str().unwrap() } else { "" });

@@ -5,10 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use crate::support::command::run;
-use crate::support::lab::{Lab, hastmon, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::programs::{hastmon, hastmonctl};
+use hastmon_harness::time::wait_for;
 
 /// Logs each start and stop. A file NODE.ACTION holds shell code that runs before the action. `validate-all` always
 /// fails.
@@ -29,7 +30,7 @@ const WITH_AGENT: &str = "mkdir -p /usr/lib/ocf && mount -t tmpfs agents /usr/li
 
 /// A cluster in which `a` runs the agent and `b` is ready to take over. `lines` follow the agent in the resource.
 fn cluster(lines: &str) -> Option<Lab> {
-    let lab = Plan::new(&["a", "b", "w"]).lease().hosts()?;
+    let lab = Plan::new(&["a", "b", "w"]).hosts()?;
     let agent = lab.dir().join("agent");
     fs::write(&agent, AGENT).unwrap();
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
@@ -85,7 +86,7 @@ fn a_monitor_that_times_out_is_followed_by_stop_then_start() {
 
 #[test]
 fn check_warns_when_agents_together_need_more_than_an_explicit_stop_timeout() {
-    let Some(lab) = Plan::new(&["a"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a"]).hosts() else { return };
     let agent = lab.dir().join("agent");
     fs::write(&agent, AGENT).unwrap();
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();

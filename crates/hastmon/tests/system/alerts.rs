@@ -5,10 +5,10 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some_within};
-use crate::support::webhook::Webhook;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some_within};
+use hastmon_harness::webhook::Webhook;
 
 fn write_script(path: &Path, body: &str) {
     fs::write(path, format!("#!/bin/sh\n{body}\n")).unwrap();
@@ -33,7 +33,7 @@ fn start_cluster(lab: &Lab, lines: &str) {
 
 #[test]
 fn loss_of_the_usual_sender_reaches_mail_ntfy_and_chat_despite_failed_deliveries() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (server, mailbox) = (listener.local_addr().unwrap(), lab.dir().join("mailbox"));
     let webhook = Webhook::start(listener);
@@ -70,7 +70,7 @@ fn loss_of_the_usual_sender_reaches_mail_ntfy_and_chat_despite_failed_deliveries
 #[test]
 #[ignore = "waits up to 90 s for the periodic check of a standby"]
 fn notify_script_learns_that_the_standby_has_lost_its_program() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     let [program, script, told] = ["sleep", "notify", "told"].map(|name| lab.dir().join(name));
     fs::copy("/bin/sleep", &program).unwrap();
     write_script(&script, &format!("echo \"$HASTMON_EVENT $HASTMON_TEXT\" >>{}", told.display()));

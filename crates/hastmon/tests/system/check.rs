@@ -9,10 +9,10 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::{hastmon, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::programs::{hastmon, hastmonctl};
+use hastmon_harness::time::wait_for;
 
 const CONFIG: i32 = 78;
 const EXAMPLE: &str = include_str!("../../../../examples/hastmon.conf");
@@ -165,7 +165,7 @@ fn check_finds_a_source_address_that_other_nodes_do_not_expect() {
 
 #[test]
 fn daemon_listening_on_loopback_reports_why_it_reaches_no_peer() {
-    let Some(lab) = Plan::new(&["a", "b", "w"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
     let listens = format!("listen tcp4://{}", lab.listen_address("a"));
     lab.write_config(&lab.standard_config().replacen(&listens, "listen 127.0.1.1", 1));
     lab.start("a");

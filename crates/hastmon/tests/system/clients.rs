@@ -6,10 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use crate::support::command::run;
-use crate::support::lab::hastmonctl;
-use crate::support::replicated::Replicated;
-use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some};
+use hastmon_harness::command::run;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::replicated::Replicated;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some};
 
 fn shell(cluster: &Replicated, node: &str, script: &str) -> String {
     let output = run(cluster.lab.hosts().command(node, "sh").args(["-ec", script]));

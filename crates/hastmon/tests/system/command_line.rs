@@ -7,11 +7,11 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::{self, Lab};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{wait_for, wait_some};
 
 const USAGE: i32 = 64;
 const NO_INPUT: i32 = 66;
@@ -181,7 +181,7 @@ fn daemon_detaches_from_the_terminal_when_it_is_ready() {
 /// This is the situation when a dead daemon is restarted automatically.
 #[test]
 fn startup_errors_without_a_terminal_go_to_syslog() {
-    if crate::support::hosts::are_skipped() {
+    if hastmon_harness::hosts::are_skipped() {
         return;
     }
     let lab = Plan::new(&["a"]).loopback();

@@ -3,11 +3,11 @@
 
 use rustix::process::Signal;
 
-use crate::support::hosts::are_skipped;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::hosts::are_skipped;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{wait_for, wait_some};
 
 /// A wrapper that creates a PID namespace, as a container engine does.
 const CONTAINER: [&str; 5] = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];

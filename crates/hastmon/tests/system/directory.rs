@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::replicated::Replicated;
-use crate::support::time::{wait_for, wait_some};
-use crate::support::{process, web};
+use hastmon_harness::replicated::Replicated;
+use hastmon_harness::time::{wait_for, wait_some};
+use hastmon_harness::{process, web};
 
 /// Stores uploads, and a last one when it is stopped. `$1` is the lab, whose file `stored` lists them.
 const SERVICE: &str = r#"cd "$1"
@@ -61,7 +61,7 @@ impl Site {
 
     fn wait_shown(&self, node: &str, command: &str, text: &str) {
         wait_for(text, || {
-            crate::support::time::pause(Duration::from_millis(200));
+            hastmon_harness::time::pause(Duration::from_millis(200));
             self.0.ctl(node, &[command]).split_whitespace().collect::<Vec<_>>().join(" ").contains(text)
         });
     }

@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::support::command::{Output, run};
-use crate::support::hosts::Hosts;
-use crate::support::lab::{self};
-use crate::support::time::{WAIT_TIMEOUT, now_ns, pause};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::hosts::Hosts;
+use hastmon_harness::lab::{self};
+use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause};
 
 /// The pages with commands, in the order in which an administrator follows them.
 const TESTED_PAGES: [&str; 4] = ["docs/install.md", "docs/operating.md", "docs/upgrade-early.md", "docs/upgrade.md"];

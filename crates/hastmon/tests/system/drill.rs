@@ -5,16 +5,17 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::time::{now_ns, wait_for};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{now_ns, wait_for};
 
 const REFUSED: i32 = 1;
 const USAGE: i32 = 64;
 
 fn plan() -> Plan {
-    Plan::new(&["a", "b", "w"]).lease().set("lease", "5").set("stop_timeout", "5")
+    Plan::new(&["a", "b", "w"]).set("lease", "5").set("stop_timeout", "5")
 }
 
 /// Starts the lab and waits until `a` runs the resource and knows that `b` is ready.

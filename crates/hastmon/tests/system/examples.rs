@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::command::run;
-use crate::support::hosts::are_skipped;
-use crate::support::process;
-use crate::support::time::{assert_stays, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::hosts::are_skipped;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, wait_for};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// The start of the test service: it spawns a process in its own session that keeps writing after the main process has

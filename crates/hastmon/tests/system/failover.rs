@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, wait_for};
 
 /// More than the 3 s after which silence or three complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);
@@ -156,7 +156,7 @@ fn resource_running_on_a_secondary_is_stopped() {
     lab.allow_overlap();
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
-    assert_eq!(crate::support::command::run(&mut start).code, 0);
+    assert_eq!(hastmon_harness::command::run(&mut start).code, 0);
     lab.wait_call("b", "down res", 1);
     lab.wait_status("b", "secondary", "stopped");
     lab.wait_status("a", "primary", "run");

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use crate::support::command::Output;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::command::Output;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::wait_for;
 
 /// Pairs of a node name and the lab's host that has it.
 type Listed<'a> = &'a [(&'a str, &'a str)];
@@ -22,7 +22,7 @@ struct Site {
 
 impl Site {
     fn running(secret: &'static str) -> Self {
-        let site = Self { lab: Plan::new(&["a", "b", "w", "c", "v"]).lease().loopback(), secret };
+        let site = Self { lab: Plan::new(&["a", "b", "w", "c", "v"]).loopback(), secret };
         site.start(&["a", "b", "w"], OLD);
         site.wait_whole("a");
         site

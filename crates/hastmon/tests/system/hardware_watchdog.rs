@@ -7,10 +7,11 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 const FEEDER: &str = "hastmon hardware watchdog";
@@ -24,7 +25,7 @@ fn guarded() -> (Lab, PathBuf) {
 
 /// A lab whose configuration gives `a` a watchdog device.
 fn with_device() -> (Lab, PathBuf) {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     let device = lab.dir().join("device");
     fs::write(&device, "").unwrap();
     let text = fs::read_to_string(lab.config()).unwrap();

@@ -5,18 +5,18 @@ use std::net::{SocketAddr, SocketAddrV4, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::command::run;
-use crate::support::events::{overlaps, parse};
-use crate::support::peer::{self, Key, LegacyNode, PORT, RUN, SECONDARY, STOPPED, Session, decode, encode};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::recorded;
-use crate::support::time::{assert_stays, now_ns, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::events::{overlaps, parse};
+use hastmon_harness::peer::{self, Key, LegacyNode, PORT, RUN, SECONDARY, STOPPED, Session, decode, encode};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::recorded;
+use hastmon_harness::time::{assert_stays, now_ns, wait_for};
 
 const RECORDINGS: [&str; 5] = ["nokey.json", "key-MD5.json", "key-SHA1.json", "key-SHA256.json", "key-RIPEMD160.json"];
 
 /// Runs a node's exec script as a daemon would, and returns its exit code.
-fn call(lab: &crate::support::lab::Lab, node: &str, arguments: &[&str]) -> i32 {
+fn call(lab: &hastmon_harness::lab::Lab, node: &str, arguments: &[&str]) -> i32 {
     let mark = lab.node_dir(node);
     run(Command::new(lab.script(node)).args(arguments).env(process::MARK, mark)).code
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::command::run;
-use crate::support::lab::hastmonctl;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some, wait_some_within};
-use crate::support::web::{FLOATING, Site, UPLINK, write_script};
+use hastmon_harness::command::run;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some, wait_some_within};
+use hastmon_harness::web::{FLOATING, Site, UPLINK, write_script};
 
 const URL: &str = "http://127.0.0.1/health";
 
@@ -114,7 +114,7 @@ fn nginx_that_answers_500_on_one_host_moves_to_the_other() {
 #[test]
 fn check_waits_while_systemd_restarts_the_unit() {
     let checks = "check unit app\ncheck command /bin/ls /run/systemd/mock/ready interval 0.2";
-    let Some(lab) = Plan::new(&["a"]).lease().in_resource(checks).hosts() else { return };
+    let Some(lab) = Plan::new(&["a"]).in_resource(checks).hosts() else { return };
     let mock = lab.node_dir("a").join("systemd/mock");
     [&mock, &mock.with_file_name("system")].into_iter().for_each(|path| fs::create_dir_all(path).unwrap());
     let state =

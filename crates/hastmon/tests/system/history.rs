@@ -7,11 +7,12 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::command::run;
-use crate::support::hosts::are_skipped;
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::command::run;
+use hastmon_harness::hosts::are_skipped;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::wait_for;
 
 /// The events of a node, the oldest first.
 fn events(lab: &Lab, node: &str) -> Vec<Value> {
@@ -30,7 +31,7 @@ fn wait_event(lab: &Lab, node: &str, kind: &str, what: impl Fn(&Value) -> bool) 
 
 #[test]
 fn takeover_is_recorded_on_all_nodes_with_reason_votes_hooks_and_commands() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.before_hook("a", "start", "echo mounting; echo no such device >&2");
     lab.run_standard();
     lab.power_off("a");
@@ -70,7 +71,7 @@ fn takeover_is_recorded_on_all_nodes_with_reason_votes_hooks_and_commands() {
 
 #[test]
 fn switchover_is_recorded_with_the_command_and_the_release() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     // Retry until a knows that b is ready.
     wait_for("it is handed over", || lab.ctl("a", &["switchover", "res", "b"]).code == 0);
@@ -144,7 +145,7 @@ fn full_disk_is_logged_once_and_the_history_resumes_when_there_is_space() {
     if are_skipped() {
         return;
     }
-    let lab = Plan::new(&["a"]).lease().set("heartbeat_interval", "200ms").loopback();
+    let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").loopback();
     let wrapper = on_a_small_disk(&lab, "a");
     lab.start_under("a", &wrapper.iter().map(String::as_str).collect::<Vec<_>>());
     lab.role("a", "primary");

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{seconds, wait_for, wait_some};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{seconds, wait_for, wait_some};
 
 /// Entries that the lab's script and the tests add to the event log, besides the hook runs.
 const TEST_ENTRIES: [&str; 6] = ["up", "down", "died", "end", "terminated", "hung"];
@@ -57,7 +57,7 @@ fn hook_environment_describes_the_event() {
 
 #[test]
 fn every_status_call_gets_the_same_node_name_on_a_host_with_a_domain() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "250ms").set("lease", "5").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "250ms").set("lease", "5").loopback();
     lab.before_hook("a", "status", "echo $HASTMON_NODE >>$dir/names");
     lab.start_under("a", &["sh", "-c", "shift 2; exec \"$0\" -n a.example \"$@\""]);
     ["b", "w"].into_iter().for_each(|node| lab.start(node));

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
 
-use crate::support::lab::Lab;
-use crate::support::time::{now_ns, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::time::{now_ns, wait_for};
 
 /// The connection limit per address, with one resource.
 const MAX_PER_ADDRESS: usize = 32 + 4;

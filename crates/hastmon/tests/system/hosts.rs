@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, wait_for};
 
 /// More than the 3 s after which silence or three complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(6);

@@ -9,14 +9,14 @@ mod server;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddrV4, TcpStream};
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{WAIT_TIMEOUT, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for};
 
 const PORT: u16 = 8459;
 
 fn three_nodes() -> Plan {
-    Plan::new(&["a", "b", "w"]).lease().set("stop_timeout", "3")
+    Plan::new(&["a", "b", "w"]).set("stop_timeout", "3")
 }
 
 fn address(lab: &Lab, node: &str) -> SocketAddrV4 {

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, listen, socket_with, sockopt};
 
-use crate::support::lab::Lab;
-use crate::support::peer::Wire;
-use crate::support::plan::Plan;
-use crate::support::process::{connecting, processor_time};
-use crate::support::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::Wire;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process::{connecting, processor_time};
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 #[test]
 fn fault_1_node_with_one_remote_starts_the_resource() {

@@ -23,13 +23,13 @@ mod steady;
 mod upgrade;
 mod votes;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::wait_for;
 
 /// A plan with a lease and a stop budget that are long enough for a machine running many tests at once.
 fn plan(nodes: &[&str]) -> Plan {
-    Plan::new(nodes).lease().set("lease", "5").set("stop_timeout", "5")
+    Plan::new(nodes).set("lease", "5").set("stop_timeout", "5")
 }
 
 fn cluster() -> Lab {

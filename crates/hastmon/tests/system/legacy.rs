@@ -4,14 +4,14 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use crate::support::lab::Lab;
-use crate::support::peer::{
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{
     self, Fields, INIT, Key, LegacyNode, PRIMARY, RUN, Received, SECONDARY, STOPPED, Session, Value, ask, ask_signed,
     decode, encode, fields, get, heartbeat_answer, poll_of, time_of_day,
 };
-use crate::support::plan::Plan;
-use crate::support::recorded;
-use crate::support::time::{assert_stays, wait_for, wait_some};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::recorded;
+use hastmon_harness::time::{assert_stays, wait_for, wait_some};
 
 const ALGORITHMS: [&str; 4] = ["MD5", "SHA1", "SHA256", "RIPEMD160"];
 const SECRET: &str = "s3cret";

@@ -8,12 +8,13 @@ use std::process::Command;
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 
-use crate::support::command::run;
-use crate::support::hosts::are_skipped;
-use crate::support::lab::{FORK_SERVER_TITLE, Lab, hastmon};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::command::run;
+use hastmon_harness::hosts::are_skipped;
+use hastmon_harness::lab::{FORK_SERVER_TITLE, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::programs::hastmon;
+use hastmon_harness::time::{wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
@@ -576,7 +577,7 @@ fn failed_stop_is_recorded_in_the_state_file_on_a_full_disk() {
 }
 
 fn runs_on_a_small_disk() -> Lab {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     ["b", "w"].iter().for_each(|node| lab.start(node));
     start_on(&lab, &on_a_small_disk(&lab, ":"));
     lab.standard_roles();

@@ -2,11 +2,6 @@
 //! because most of them spend their time waiting. `cargo test -p hastmon --test system hooks::` runs one module.
 
 #[cfg(test)]
-#[path = "../support/mod.rs"]
-#[expect(dead_code, reason = "some faults of the hosts are only for the soak test")]
-mod support;
-
-#[cfg(test)]
 mod adoption;
 #[cfg(test)]
 mod agents;

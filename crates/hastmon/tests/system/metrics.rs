@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some_within};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some_within};
 
 const PORT: u16 = 9458;
 
@@ -58,7 +58,7 @@ fn examples() -> PathBuf {
 
 #[test]
 fn metrics_match_status_and_follow_a_failover() {
-    let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease());
+    let lab = with_metrics(Plan::new(&["a", "b", "w"]));
     lab.run_standard();
     let is = |node: &str, sample: &str, expected: f64| {
         wait_for(&format!("{sample} on {node} is {expected}"), || value(&scrape(&lab, node), sample) == Some(expected));
@@ -175,7 +175,7 @@ fn values_of(text: &str, label: &str) -> BTreeSet<String> {
 
 #[test]
 fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
-    let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease().in_resource("require link lo"));
+    let lab = with_metrics(Plan::new(&["a", "b", "w"]).in_resource("require link lo"));
     lab.run_standard();
     lab.role("a", "secondary");
     lab.wait_stopped("a");
@@ -183,11 +183,11 @@ fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
         let text = scrape(&lab, "a");
         text.contains("hook=\"start\"") && text.contains("hook=\"stop\"")
     });
-    let replicated = with_metrics(Plan::new(&["a", "b", "w"]).lease().in_resource("replication async"));
+    let replicated = with_metrics(Plan::new(&["a", "b", "w"]).in_resource("replication async"));
     replicated.start("a");
     // One metric has samples only while a standby has a problem. In this cluster, b does not run.
     replicated.role("a", "secondary");
-    let text = crate::support::time::wait_some("b is not ready", || {
+    let text = hastmon_harness::time::wait_some("b is not ready", || {
         Some(scrape(&lab, "a") + &scrape(&replicated, "a")).filter(|text| text.contains("\nhastmon_standby_problem{"))
     });
     let samples: BTreeSet<&str> =
@@ -230,7 +230,7 @@ fn promtool_accepts_the_rules_and_the_exposition() {
     let tests = examples().join("hastmon-rules-test.yml");
     let (code, report) = promtool(&["test", "rules", tests.to_str().unwrap()], None).unwrap();
     assert_eq!(code, 0, "{report}");
-    let lab = with_metrics(Plan::new(&["a", "b", "w"]).lease().resources(["web".to_owned(), "a \\name".to_owned()]));
+    let lab = with_metrics(Plan::new(&["a", "b", "w"]).resources(["web".to_owned(), "a \\name".to_owned()]));
     lab.write_config(
         &fs::read_to_string(lab.config()).unwrap().replace("resource a \\name", "resource \"a \\\\name\""),
     );

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use crate::hostile::names::HangingDns;
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{assert_stays, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{assert_stays, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 /// Longer than the lease in these tests, and than the wait for a name lookup.
@@ -46,7 +46,7 @@ fn wait_healthy(lab: &Lab) -> (&'static str, &'static str) {
 
 #[test]
 fn restart_failover_and_cold_start_work_while_dns_is_dead() {
-    let Some(plan) = Plan::new(&NODES).lease().private_dns() else { return };
+    let Some(plan) = Plan::new(&NODES).private_dns() else { return };
     let lab = plan.loopback();
     write_config(&lab);
     lab.write_names(&names(&lab), "");
@@ -85,7 +85,7 @@ fn restart_failover_and_cold_start_work_while_dns_is_dead() {
 
 #[test]
 fn unresponsive_dns_is_reported_as_such_and_not_as_a_firewall() {
-    let Some(plan) = Plan::new(&NODES).lease().private_dns() else { return };
+    let Some(plan) = Plan::new(&NODES).private_dns() else { return };
     let lab = plan.loopback();
     write_config(&lab);
     let name_service = HangingDns::start(&lab);
@@ -103,7 +103,7 @@ fn unresponsive_dns_is_reported_as_such_and_not_as_a_firewall() {
 
 #[test]
 fn dual_stack_nodes_connect_while_a_firewall_drops_ipv6() {
-    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
+    let Some(lab) = Plan::new(&NODES).private_dns().and_then(Plan::hosts) else { return };
     write_config(&lab);
     let mut both = names(&lab);
     for (number, node) in (1..).zip(NODES) {
@@ -143,7 +143,7 @@ fn old_addresses_can_be_removed_with_many_resources_that_are_not_steady() {
 }
 
 fn lose_old_addresses(resources: usize, are_awake: bool) {
-    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
+    let Some(lab) = Plan::new(&NODES).private_dns().and_then(Plan::hosts) else { return };
     write_config(&lab);
     let config = std::fs::read_to_string(lab.config()).unwrap();
     let everywhere = |text: String, node| text.replace(&format!("listen tcp4://{}", lab.listen_address(node)), "");
@@ -190,7 +190,7 @@ fn lose_old_addresses(resources: usize, are_awake: bool) {
 
 #[test]
 fn check_reports_a_node_with_an_ipv6_address_that_listens_on_ipv4() {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     lab.write_config("listen 0.0.0.0\nnode a [2001:db8::1]\nnode b [2001:db8::2]\nwitness w [2001:db8::3]\nresource res { exec /bin/true }");
     let checked = lab.ctl("a", &["check"]);
     assert!(format!("{checked:?}").contains("has only IPv6 addresses"), "{checked:?}");
@@ -198,7 +198,7 @@ fn check_reports_a_node_with_an_ipv6_address_that_listens_on_ipv4() {
 
 #[test]
 fn nodes_whose_names_have_only_ipv6_addresses_are_reachable() {
-    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
+    let Some(lab) = Plan::new(&NODES).private_dns().and_then(Plan::hosts) else { return };
     let address = |node| format!("fd77::{}", lab.ip(node).octets()[3]);
     for node in NODES {
         let add = ["addr", "add", &format!("{}/64", address(node)), "dev", "eth0", "nodad"];
@@ -214,7 +214,7 @@ fn nodes_whose_names_have_only_ipv6_addresses_are_reachable() {
 
 #[test]
 fn restart_does_not_wait_to_resolve_the_listen_name() {
-    let Some(plan) = Plan::new(&NODES).lease().private_dns() else { return };
+    let Some(plan) = Plan::new(&NODES).private_dns() else { return };
     let lab = plan.loopback();
     let listen = format!("listen tcp4://{}:", lab.ip("a"));
     lab.write_config(&lab.standard_config().replace(&listen, "listen tcp4://a.test:"));

@@ -3,11 +3,11 @@
 
 use serde_json::Value;
 
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::replicated::Replicated;
-use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::replicated::Replicated;
+use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECOND: [u8; 3] = [10, 78, 0];
@@ -41,7 +41,7 @@ fn config(lab: &Lab, heartbeat: &str, both: bool) -> String {
 
 /// A cluster with two networks in which the resource runs on a.
 fn cluster(heartbeat: &str) -> Option<Lab> {
-    let lab = Plan::new(&NODES).lease().hosts()?;
+    let lab = Plan::new(&NODES).hosts()?;
     lab.hosts().add_network(SECOND);
     lab.write_config(&config(&lab, heartbeat, true));
     lab.start_with_primary("a");
@@ -128,7 +128,7 @@ fn losing_one_of_two_networks_causes_no_disruption_at_100_ms_heartbeat() {
 
 #[test]
 fn second_network_is_added_and_removed_by_reloads_without_interruption() {
-    let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&NODES).hosts() else { return };
     lab.hosts().add_network(SECOND);
     lab.write_config(&config(&lab, "1s", false));
     lab.start_with_primary("a");
@@ -151,7 +151,7 @@ fn second_network_is_added_and_removed_by_reloads_without_interruption() {
 /// Otherwise one node's replies would be attributed to the other, and its vote would be counted twice.
 #[test]
 fn swapped_second_addresses_are_reported_and_not_used() {
-    let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&NODES).hosts() else { return };
     lab.hosts().add_network(SECOND);
     let (of_b, of_w) = (format!(" {}\n", second(&lab, "b")), format!(" {}\n", second(&lab, "w")));
     lab.write_config(&config(&lab, "1s", true).replace(&of_b, "@").replace(&of_w, &of_b).replace('@', &of_w));
@@ -172,7 +172,7 @@ fn swapped_second_addresses_are_reported_and_not_used() {
 
 #[test]
 fn name_in_one_network_and_address_in_the_other_work_like_two_addresses() {
-    let Some(lab) = Plan::new(&NODES).lease().private_dns().and_then(Plan::hosts) else { return };
+    let Some(lab) = Plan::new(&NODES).private_dns().and_then(Plan::hosts) else { return };
     lab.hosts().add_network(SECOND);
     let by_name =
         |text: String, node| text.replace(&format!(" {node} {} ", lab.ip(node)), &format!(" {node} {node}.test "));
@@ -181,7 +181,7 @@ fn name_in_one_network_and_address_in_the_other_work_like_two_addresses() {
     lab.start_with_primary("a");
     wait_healthy(&lab);
     assert_eq!(
-        crate::support::command::run(lab.hosts().command("a", "ip").args(["link", "set", "eth1", "down"])).code,
+        hastmon_harness::command::run(lab.hosts().command("a", "ip").args(["link", "set", "eth1", "down"])).code,
         0
     );
     assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
@@ -190,7 +190,7 @@ fn name_in_one_network_and_address_in_the_other_work_like_two_addresses() {
 /// This models a tunnel that drops large packets without notifying the sender.
 #[test]
 fn failover_works_on_a_network_that_drops_large_packets() {
-    let Some(lab) = Plan::new(&NODES).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&NODES).hosts() else { return };
     lab.hosts().drop_larger_than(1280);
     lab.write_config(&config(&lab, "1s", false));
     lab.start_with_primary("a");

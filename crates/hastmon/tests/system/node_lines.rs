@@ -7,10 +7,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::{Lab, hastmon, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::time::{assert_stays, wait_for, wait_some};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::programs::{hastmon, hastmonctl};
+use hastmon_harness::time::{assert_stays, wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 /// For a machine that runs many tests at once.
@@ -37,7 +38,7 @@ fn node_lines_config(lab: &Lab, nodes: &[&str]) -> String {
 }
 
 fn cluster() -> Lab {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     lab.write_config(&node_lines_config(&lab, &NODES));
     lab
 }
@@ -104,7 +105,7 @@ fn config_mismatches(lab: &Lab, node: &str) -> Vec<String> {
 
 #[test]
 fn old_configuration_and_its_short_form_work_in_one_cluster() {
-    let lab = Plan::new(&NODES).lease().set("lease", "5").set("stop_timeout", "5").loopback();
+    let lab = Plan::new(&NODES).set("lease", "5").set("stop_timeout", "5").loopback();
     let new = lab.dir().join("new.conf");
     let output = lab.ctl("a", &["dump", "--short", "-o", new.to_str().unwrap()]);
     assert_eq!((output.code, output.stdout.as_str(), output.stderr.as_str()), (0, "", ""));
@@ -128,7 +129,7 @@ fn old_configuration_and_its_short_form_work_in_one_cluster() {
 
 #[test]
 fn check_shows_the_progress_of_adding_a_node_on_any_node() {
-    let lab = Plan::new(&["a", "b", "w", "c"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w", "c"]).loopback();
     lab.write_config(&node_lines_config(&lab, &NODES));
     NODES.into_iter().for_each(|node| lab.start(node));
     runs_on(&lab);
@@ -154,7 +155,7 @@ fn check_shows_the_progress_of_adding_a_node_on_any_node() {
 #[test]
 fn node_removed_while_running_the_service_is_named_and_reports_successors() {
     let all = ["a", "b", "w", "c"];
-    let lab = Plan::new(&all).lease().loopback();
+    let lab = Plan::new(&all).loopback();
     lab.write_config(&node_lines_config(&lab, &all));
     all.into_iter().for_each(|node| lab.start(node));
     let first = runs_on(&lab);
@@ -182,7 +183,7 @@ fn node_removed_while_running_the_service_is_named_and_reports_successors() {
 
 #[test]
 fn replacing_a_node_takes_two_changes_and_check_refuses_both_at_once() {
-    let lab = Plan::new(&["a", "b", "w", "c"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w", "c"]).loopback();
     lab.write_config(&node_lines_config(&lab, &NODES));
     NODES.into_iter().for_each(|node| lab.start(node));
     runs_on(&lab);

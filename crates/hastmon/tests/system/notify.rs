@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{now_ns, seconds, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{now_ns, seconds, wait_for};
 
 /// Configures a notify script for all nodes. It runs in the lab's directory.
 fn script(lab: &Lab, body: &str) -> PathBuf {
@@ -55,7 +55,7 @@ const RECORD_INPUT: &str = "cat >>told-$HASTMON_NODE";
 
 #[test]
 fn node_that_takes_over_notifies_of_the_failover_and_its_reason() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     script(&lab, RECORD_INPUT);
     lab.run_standard();
     lab.power_off("a");
@@ -75,7 +75,7 @@ fn node_that_takes_over_notifies_of_the_failover_and_its_reason() {
 
 #[test]
 fn failed_stop_and_lost_quorum_are_notified() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "500ms").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "500ms").loopback();
     script(&lab, RECORD_INPUT);
     lab.run_standard();
     lab.before_hook("a", "stop", "exit 1");
@@ -93,7 +93,7 @@ fn failed_stop_and_lost_quorum_are_notified() {
 
 #[test]
 fn hanging_or_failing_notify_script_blocks_nothing() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     let path = script(&lab, "echo >>hung-$HASTMON_NODE; exec sleep 1000");
     lab.run_standard();
     wait_for("the script of b hangs", || lab.dir().join("hung-b").exists());

@@ -9,18 +9,18 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::{self, Lab};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::wait_for;
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::wait_for;
 
 const REFUSED: i32 = 1;
 const CONFIG: i32 = 78;
 const SCHEMA: &str = include_str!("../../../../docs/status.schema.json");
 
 fn plan(nodes: &[&str]) -> Plan {
-    Plan::new(nodes).lease().set("lease", "5").set("stop_timeout", "5")
+    Plan::new(nodes).set("lease", "5").set("stop_timeout", "5")
 }
 
 fn cluster() -> Lab {

@@ -6,18 +6,18 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::Signal;
 
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::peer::PORT;
-use crate::support::plan::Plan;
-use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::PORT;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some};
 
 const FLOATING: &str = "10.77.0.100";
 
 /// Hosts whose resource consists of `parts` followed by a script. The script dispatches to each node's own script by
 /// node name.
 fn cluster(parts: &str) -> Option<Lab> {
-    let lab = Plan::new(&["a", "b", "w"]).lease().hosts()?;
+    let lab = Plan::new(&["a", "b", "w"]).hosts()?;
     let script = lab.dir().join("res.sh");
     let text = format!("#!/bin/sh\nexec {}/\"${{HASTMON_NODE%%.*}}\"/res.sh \"$@\"\n", lab.dir().display());
     fs::write(&script, text).unwrap();
@@ -194,9 +194,9 @@ fn worker_killed_while_it_changes_addresses_leaves_none_behind() {
     ["a", "w"].into_iter().for_each(|node| lab.start(node));
     lab.wait_status("a", "primary", "run");
     let worker = lab.res("a").worker.unwrap();
-    crate::support::process::freeze(worker);
+    hastmon_harness::process::freeze(worker);
     edit(&lab, FLOATING, "10.77.0.101");
-    crate::support::process::signal(worker, Signal::KILL);
+    hastmon_harness::process::signal(worker, Signal::KILL);
     wait_for_floating(&lab, "a", &["10.77.0.101"]);
     lab.wait_status("a", "primary", "run");
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::{Lab, hastmon, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::process::{alive, pids, signal};
-use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process::{alive, pids, signal};
+use hastmon_harness::programs::{hastmon, hastmonctl};
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some};
 
 /// A resource that consists of one program.
 struct Program {
@@ -252,7 +253,7 @@ fn program_that_ignores_sigterm_is_killed_in_time_and_its_output_is_kept() {
 
 #[test]
 fn check_reports_a_missing_or_non_executable_program() {
-    let lab = Plan::new(&["a"]).lease().loopback();
+    let lab = Plan::new(&["a"]).loopback();
     let file = lab.dir().join("file");
     fs::write(&file, "").unwrap();
     let lines = [format!("process {} -x", file.display()), "process /nonexistent/program".to_owned()];
@@ -268,7 +269,7 @@ fn check_reports_a_missing_or_non_executable_program() {
 
 #[test]
 fn check_warns_of_a_container_that_outlives_its_client() {
-    let lab = Plan::new(&["a"]).lease().loopback();
+    let lab = Plan::new(&["a"]).loopback();
     let docker = lab.dir().join("docker");
     fs::copy("/bin/true", &docker).unwrap();
     let line = format!("process {} run --name web nginx", docker.display());
@@ -294,7 +295,7 @@ impl Cluster {
     }
 
     fn new(name: &str, script: &str, heartbeat: &str) -> Self {
-        let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+        let lab = Plan::new(&["a", "b", "w"]).loopback();
         let program = Program::new(name, script);
         let mut text = format!("secret \"of the laboratory alone\"\nheartbeat_interval {heartbeat}\n");
         for (keyword, node) in [("node", "a"), ("node", "b"), ("witness", "w")] {

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{wait_for, wait_some};
 
 /// The values of SCHED_OTHER (the default policy) and SCHED_RR.
 const OTHER: u32 = 0;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::command::run;
-use crate::support::redis::{self, call};
-use crate::support::replicated::{Acknowledged, Replicated, Writer, assert_stored};
-use crate::support::time::{assert_stays, wait_for, wait_some};
-use crate::support::{process, web};
+use hastmon_harness::command::run;
+use hastmon_harness::redis::{self, call};
+use hastmon_harness::replicated::{Acknowledged, Replicated, Writer, assert_stored};
+use hastmon_harness::time::{assert_stays, wait_for, wait_some};
+use hastmon_harness::{process, web};
 
 const PAIR: &[&str] = &["a", "b", "w"];
 /// Time limits that a busy machine keeps.
@@ -104,7 +104,7 @@ fn writes_continue_if_the_worker_dies_while_its_stop_delays_them() {
     let replica = server(cluster, cluster.other(primary));
     process::signal(replica, Signal::STOP);
     writer.wait_writes(primary);
-    let mut restart = Command::new(crate::support::lab::hastmonctl());
+    let mut restart = Command::new(hastmon_harness::programs::hastmonctl());
     restart.arg("-c").arg(cluster.lab.config()).args(["-n", primary, "restart", cluster.name()]);
     std::thread::scope(|scope| {
         let worker = cluster.lab.worker(primary, &format!("hastmon: {} (primary)", cluster.name())).unwrap();

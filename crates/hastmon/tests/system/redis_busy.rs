@@ -4,9 +4,9 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::thread::JoinHandle;
 
-use crate::support::redis::{self, call};
-use crate::support::replicated::Replicated;
-use crate::support::time::{WAIT_TIMEOUT, wait_for};
+use hastmon_harness::redis::{self, call};
+use hastmon_harness::replicated::Replicated;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for};
 
 const PAIR: &[&str] = &["a", "b", "w"];
 /// Time limits that a busy machine keeps.

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use crate::support::command::run;
-use crate::support::redis::{self, call};
-use crate::support::time::wait_for;
+use hastmon_harness::command::run;
+use hastmon_harness::redis::{self, call};
+use hastmon_harness::time::wait_for;
 
 #[test]
 #[ignore = "long tier: needs a server that was built with TLS"]

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use crate::support::command::run;
-use crate::support::redis::{self, PASSWORD, SERVER_UID};
-use crate::support::tls_recipe;
+use hastmon_harness::command::run;
+use hastmon_harness::redis::{self, PASSWORD, SERVER_UID};
+use hastmon_harness::tls_recipe;
 
 #[test]
 fn tls_recipe_keeps_the_keys_and_survives_a_failover() {

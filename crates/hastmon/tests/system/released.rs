@@ -3,10 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::support::redis::{self, call};
-use crate::support::released::{Orders, program_of, test_releases};
-use crate::support::replicated::{Replicated, Writer, assert_stored};
-use crate::support::time::wait_for;
+use hastmon_harness::redis::{self, call};
+use hastmon_harness::released::{Orders, program_of, test_releases};
+use hastmon_harness::replicated::{Replicated, Writer, assert_stored};
+use hastmon_harness::time::wait_for;
 
 test_releases!(upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, latest);
 fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins(release: &str) {

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::Lab;
-use crate::support::peer::{
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{
     self, Key, LegacyNode, PORT, Received, SECONDARY, STOPPED, Session, Value, Wire, complain, decode, encode, get,
     poll_of,
 };
-use crate::support::plan::Plan;
-use crate::support::process::{self, descriptors, title};
-use crate::support::time::{now_ns, seconds, wait_for, wait_some, wait_some_within};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process::{self, descriptors, title};
+use hastmon_harness::time::{now_ns, seconds, wait_for, wait_some, wait_some_within};
 
 mod addresses;
 mod apply;
@@ -265,7 +265,7 @@ fn added_resource_takes_its_role_and_removed_resource_is_stopped() {
 
 #[test]
 fn failed_stop_on_removal_or_init_is_reported_everywhere_and_retried() {
-    let lab = Plan::new(&["a"]).lease().resources(["res", "other"].map(str::to_owned)).loopback();
+    let lab = Plan::new(&["a"]).resources(["res", "other"].map(str::to_owned)).loopback();
     let config = lab.standard_config();
     let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
     lab.start("a");
@@ -298,7 +298,7 @@ fn failed_stop_on_removal_or_init_is_reported_everywhere_and_retried() {
 
 #[test]
 fn check_warns_that_a_reload_would_stop_the_resource_and_explains_renaming() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let check = || lab.ctl("a", &["check"]).stdout;
     assert!(!check().contains(": runs here"), "{}", check());
@@ -421,7 +421,7 @@ fn last_read_configuration_wins_when_reloads_overlap() {
         let ask = || {
             let path = path.clone();
             scope.spawn(|| {
-                run(Command::new(crate::support::lab::hastmonctl()).args([
+                run(Command::new(hastmon_harness::programs::hastmonctl()).args([
                     "reload".to_owned(),
                     "--control".to_owned(),
                     path,
@@ -449,7 +449,7 @@ fn many_concurrent_reloads_are_all_answered() {
     std::thread::scope(|scope| {
         let all: Vec<_> = (0..8)
             .map(|_| {
-                let mut command = Command::new(crate::support::lab::hastmonctl());
+                let mut command = Command::new(hastmon_harness::programs::hastmonctl());
                 command.args(["reload", "-n", "a", "-c", &config]);
                 scope.spawn(move || run(&mut command))
             })

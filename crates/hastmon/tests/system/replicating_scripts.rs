@@ -5,11 +5,11 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
-use crate::support::command::run;
-use crate::support::lab::hastmonctl;
-use crate::support::replicated::{Replicated, Writer, assert_stored};
-use crate::support::time::{assert_stays, wait_for};
-use crate::support::web::write_script;
+use hastmon_harness::command::run;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::replicated::{Replicated, Writer, assert_stored};
+use hastmon_harness::time::{assert_stays, wait_for};
+use hastmon_harness::web::write_script;
 
 /// A cluster whose script runs the shell text `before`, and then the example.
 fn cluster(before: &str) -> Option<Replicated> {

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{assert_stays, pause, wait_for, wait_some};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, pause, wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
 /// A lab in which the resource runs on `a`, and `b` and `w` know that.
 fn running() -> Lab {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
     lab
 }
@@ -36,7 +36,7 @@ fn assert_undisturbed(lab: &Lab, service_before: i32) {
 #[test]
 fn repeatedly_killing_the_daemon_does_not_affect_the_service() {
     // After the longest downtime, the default lease would leave a busy machine only 0.5 s to start the daemon.
-    let lab = Plan::new(&["a", "b", "w"]).lease().set("lease", "5").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).set("lease", "5").loopback();
     lab.run_standard();
     let before = service(&lab);
     let old = wait_some("there is a worker", || lab.worker("a", PRIMARY));
@@ -137,20 +137,20 @@ fn leave_is_refused_with_a_configuration_that_the_next_daemon_would_reject() {
     let lab = running();
     let wrong = lab.pidfile("a").with_extension("conf");
     std::fs::write(&wrong, "resource {").unwrap();
-    let mut leave = std::process::Command::new(crate::support::lab::hastmonctl());
+    let mut leave = std::process::Command::new(hastmon_harness::programs::hastmonctl());
     leave.arg("-c").arg(wrong).arg("--control").arg(lab.control_socket("a")).arg("leave");
     assert_eq!((run(&mut leave).code, lab.is_up("a")), (78, true));
 }
 
 #[test]
 fn leave_without_a_daemon_reports_that_there_is_none() {
-    let left = Plan::new(&["a", "b", "w"]).lease().loopback().ctl("a", &["leave"]);
+    let left = Plan::new(&["a", "b", "w"]).loopback().ctl("a", &["leave"]);
     assert!(left.code != 0 && left.stderr.contains("Cannot reach hastmon"), "{left:?}");
 }
 
 #[test]
 fn background_daemon_that_dies_is_restarted_automatically() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     ["b", "w"].iter().for_each(|node| lab.start(node));
     assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
     lab.standard_roles();
@@ -184,7 +184,7 @@ fn leave_on_a_standby_stops_nothing() {
 
 #[test]
 fn start_that_is_running_when_the_daemon_dies_may_finish() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.before_hook("a", "start", "log begun; while [ ! -e $dir/go ]; do sleep 0.1; done");
     lab.start_all();
     lab.standard_roles();
@@ -201,7 +201,7 @@ fn start_that_is_running_when_the_daemon_dies_may_finish() {
 
 /// A lab in which `start` hangs on `a` and the daemon has been restarted.
 fn restarted_during_start() -> Lab {
-    let lab = Plan::new(&["a", "b", "w"]).lease().set("start_timeout", "600").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).set("start_timeout", "600").loopback();
     lab.before_hook("a", "start", "log begun; sleep 600");
     lab.start_all();
     lab.standard_roles();
@@ -246,7 +246,7 @@ fn adopted_start_does_not_block_shutdown_during_a_pause() {
 #[test]
 fn just_restarted_standby_learns_of_the_primarys_shutdown() {
     // Use an interval so long that no heartbeat occurs during the test.
-    let lab = Plan::new(&["a", "b"]).lease().set("heartbeat_interval", "20").loopback();
+    let lab = Plan::new(&["a", "b"]).set("heartbeat_interval", "20").loopback();
     lab.start_all();
     lab.role("b", "secondary");
     lab.role("a", "primary");
@@ -311,7 +311,7 @@ fn resource_is_stopped_by_the_script_that_started_it() {
 #[test]
 fn resource_removed_while_no_daemon_ran_is_stopped_at_once_by_the_next() {
     // With this lease, the worker alone would wait longer than the test does.
-    let lab = Plan::new(&["a", "b", "w"]).lease().set("lease", "600s").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).set("lease", "600s").loopback();
     lab.run_standard();
     lab.kill("a");
     let config = std::fs::read_to_string(lab.config()).unwrap();
@@ -373,7 +373,7 @@ fn next_daemon_continues_the_lease_without_writing_a_vote() {
 
 #[test]
 fn resource_left_without_daemon_worker_and_record_is_killed_not_stopped() {
-    let plan = Plan::new(&["a", "b", "w"]).lease().in_resource("kill_timeout 1").on("a", "role_on_start secondary");
+    let plan = Plan::new(&["a", "b", "w"]).in_resource("kill_timeout 1").on("a", "role_on_start secondary");
     let lab = plan.loopback();
     lab.run_standard();
     let worker = wait_some("there is a worker", || lab.worker("a", PRIMARY));
@@ -387,7 +387,7 @@ fn resource_left_without_daemon_worker_and_record_is_killed_not_stopped() {
 
 #[test]
 fn removed_leftover_resource_is_killed_if_its_old_settings_had_kill() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().in_resource("kill_timeout 1").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).in_resource("kill_timeout 1").loopback();
     lab.run_standard();
     let worker = wait_some("there is a worker", || lab.worker("a", PRIMARY));
     lab.kill("a");
@@ -434,7 +434,7 @@ fn standby_keeps_its_role_after_a_crash() {
 
 #[test]
 fn daemon_that_never_had_a_worker_is_also_restarted() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
     let pid = || fs::read_to_string(lab.pidfile("a")).ok()?.parse::<i32>().ok();
     let first = pid().unwrap();
@@ -449,7 +449,6 @@ fn daemon_that_never_had_a_worker_is_also_restarted() {
 /// Restarts the daemon while the old worker is running a `stop` that then fails.
 fn restarted_during_failing_stop(trigger_stop: impl FnOnce(&Lab)) -> Lab {
     let lab = Plan::new(&["a"])
-        .lease()
         .set("lease", "10")
         .set("stop_timeout", "10")
         .resources(["res", "other"].map(str::to_owned))

@@ -1,9 +1,9 @@
 //! Tests of `hastmonctl role` and `status`. Their output must match that of a legacy node line by line.
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::recorded;
-use crate::support::time::{WAIT_TIMEOUT, now_ns, pause, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::recorded;
+use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause, wait_for};
 
 /// Waits until a command prints exactly this text. On timeout, panics with the actual output.
 #[track_caller]

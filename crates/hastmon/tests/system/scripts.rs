@@ -7,10 +7,10 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{wait_for, wait_some};
 
 /// A worker's title in these tests.
 const PRIMARY: &str = "hastmon: res (primary)";
@@ -286,7 +286,7 @@ fn leftovers_of_an_aborted_start_that_stop_misses_are_killed() {
 fn check_leftovers_killed(stop: &str) {
     // Give b the better priority, so that it ends up with the lease even if a wins the free votes first.
     let plan = Plan::new(&["a", "b", "w"]).priority("a", 5).priority("b", 1);
-    let lab = plan.lease().set("lease", "5").set("stop_timeout", "2").loopback();
+    let lab = plan.set("lease", "5").set("stop_timeout", "2").loopback();
     lab.before_hook("a", "start", HANGS_AFTER_DETACHING);
     lab.before_hook("a", "stop", stop);
     lab.start_all();

@@ -4,8 +4,8 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 
-use crate::support::plan::Plan;
-use crate::support::time::{WAIT_TIMEOUT, wait_some};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_some};
 
 #[test]
 fn service_manager_is_notified_and_its_variables_are_hidden_from_scripts() {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{FORK_SERVER_TITLE, Lab};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
+use hastmon_harness::lab::{FORK_SERVER_TITLE, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
 
 /// A hook with a child that runs until it gets SIGTERM, and logs that.
 const HANGS: &str = "trap 'log terminated; exit 1' TERM; log hung; sleep 1000 & wait";
@@ -319,7 +319,7 @@ fn shutdown_waits_for_a_secondary_that_is_stopping_a_stray_resource() {
     lab.before_hook("b", "stop", "log stopping; sleep 3");
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
-    assert_eq!(crate::support::command::run(&mut start).code, 0);
+    assert_eq!(hastmon_harness::command::run(&mut start).code, 0);
     lab.role("b", "secondary");
     lab.wait_call("b", "stopping", 1);
     assert_eq!(lab.stop("b"), 0);

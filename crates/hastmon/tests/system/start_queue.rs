@@ -4,9 +4,9 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::wait_for;
 
 const RESOURCE_COUNT: usize = 12;
 const START_SLOTS: usize = 2;
@@ -20,7 +20,7 @@ fn weight(at: usize) -> usize {
 /// takes `start` seconds.
 fn cluster(start: f64) -> Lab {
     let names = (0..RESOURCE_COUNT).map(|at| format!("r{at}"));
-    let plan = Plan::new(&["a", "b", "w"]).lease().set("lease", "10").set("stop_timeout", "5");
+    let plan = Plan::new(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "5");
     let lab = plan.set("max_hooks", &START_SLOTS.to_string()).resources(names).loopback();
     let mut config = lab.standard_config();
     for at in 0..RESOURCE_COUNT {
@@ -97,7 +97,7 @@ fn resource_queued_on_its_primary_is_not_taken_over() {
 
 #[test]
 fn reload_changes_the_number_of_start_slots_and_the_order() {
-    let plan = Plan::new(&["a", "b", "w"]).lease().set("lease", "10").set("stop_timeout", "5").set("max_hooks", "1");
+    let plan = Plan::new(&["a", "b", "w"]).set("lease", "10").set("stop_timeout", "5").set("max_hooks", "1");
     let lab = plan.resources(["r0", "r1", "r2"].map(String::from)).loopback();
     lab.before_hook("a", "start", "sleep 1000");
     lab.start_all();

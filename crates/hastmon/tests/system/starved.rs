@@ -1,17 +1,14 @@
 //! A primary that is cut off and cannot start its `kill` hook must still let go of the resource.
 
-#[path = "../support/slow_starts.rs"]
-mod slow_starts;
-
 use std::fs;
 
 use rustix::process::Signal;
 use slow_starts::StalledStarts;
 
-use crate::support::command::run;
-use crate::support::process;
-use crate::support::redis::{self, call};
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::command::run;
+use hastmon_harness::process;
+use hastmon_harness::redis::{self, call};
+use hastmon_harness::time::{wait_for, wait_some};
 
 const FLOATING: &str = "10.77.0.100";
 

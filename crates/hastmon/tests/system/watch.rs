@@ -5,19 +5,19 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::command::run;
-use crate::support::lab::{self, Lab};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::terminal::Terminal;
-use crate::support::time::wait_for;
+use hastmon_harness::command::run;
+use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::terminal::Terminal;
+use hastmon_harness::time::wait_for;
 
 const USAGE: i32 = 64;
 const CTRL_C: &str = "\u{3}";
 const CTRL_Z: &str = "\u{1a}";
 
 fn plan() -> Plan {
-    Plan::new(&["a", "b", "w"]).lease().set("lease", "5").set("stop_timeout", "5")
+    Plan::new(&["a", "b", "w"]).set("lease", "5").set("stop_timeout", "5")
 }
 
 fn cluster() -> Lab {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::lab::{FORK_SERVER_TITLE, Lab};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds, wait_for, wait_some};
+use hastmon_harness::lab::{FORK_SERVER_TITLE, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some};
 
 #[test]
 fn worker_title_is_exactly_its_resource_and_role() {
@@ -40,7 +40,7 @@ fn secondary_stops_a_running_resource_as_soon_as_its_role_is_set() {
     lab.start("b");
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
-    assert_eq!(crate::support::command::run(&mut start).code, 0);
+    assert_eq!(hastmon_harness::command::run(&mut start).code, 0);
     lab.role("b", "secondary");
     wait_for("it has a worker", || lab.workers("b") == ["hastmon: res (secondary)"]);
     lab.wait_call("b", "down res", 1);

@@ -2,12 +2,12 @@
 //! directory. The operator edits the option file on all nodes.
 
 use super::{CLIENT_TIMEOUT, Case, End, Server};
-use crate::cluster::Cluster;
-use crate::faults::program;
-use crate::machine::Machine;
-use crate::shop::{self, Mariadb as Session, OPTION_FILE};
-use crate::site::{CLIENT_HOST, address};
-use crate::waiting::{now, within};
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::faults::program;
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::shop::{self, Mariadb as Session, OPTION_FILE};
+use hastmon_harness::cluster::site::{CLIENT_HOST, address};
+use hastmon_harness::waiting::{now, within};
 
 const CASES: &str = "SELECT concat(lower(variable_name), ' ',
         CASE global_value WHEN 'ON' THEN 'OFF' WHEN 'OFF' THEN 'ON' ELSE '/missing/mistake' END)

@@ -3,12 +3,12 @@
 use std::io;
 
 use super::{CLIENT_TIMEOUT, Case, End, Outcome, Server, bad};
-use crate::cluster::{CONFIG, Cluster, DATA};
-use crate::machine::{Machine, postgresql_bin};
-use crate::protocols::Postgresql as Session;
-use crate::site::{CLIENT_HOST, address};
-use crate::support::command::run;
-use crate::waiting::{now, within};
+use hastmon_harness::cluster::machine::{Machine, postgresql_bin};
+use hastmon_harness::cluster::protocols::Postgresql as Session;
+use hastmon_harness::cluster::site::{CLIENT_HOST, address};
+use hastmon_harness::cluster::{CONFIG, Cluster, DATA};
+use hastmon_harness::command::run;
+use hastmon_harness::waiting::{now, within};
 
 /// Words in the description of a setting, and wrong values for it. The first entry that matches counts.
 const KINDS: [(&[&str], &[&str]); 6] = [

@@ -3,11 +3,11 @@
 use std::io;
 
 use super::{CLIENT_TIMEOUT, Case, End, Server};
-use crate::cluster::Cluster;
-use crate::machine::Machine;
-use crate::protocols::{Redis as Session, tcp};
-use crate::site::{CLIENT_HOST, address};
-use crate::waiting::{now, within};
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::protocols::{Redis as Session, tcp};
+use hastmon_harness::cluster::site::{CLIENT_HOST, address};
+use hastmon_harness::waiting::{now, within};
 
 const FILE: &str = "/var/lib/redis/redis.conf";
 /// Precedes a key in the operator's log that all running copies have had.

@@ -3,10 +3,10 @@
 use std::process::{Child, Command, Stdio};
 
 use super::{configure, content, put, scripts};
-use crate::support::hosts::are_skipped;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::hosts::are_skipped;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::wait_for;
 
 const PASSWORD: &str = "hunter2";
 
@@ -56,7 +56,7 @@ fn ipmi_agent_turns_the_lost_node_off_and_a_wrong_password_is_reported() {
     if are_skipped() {
         return;
     }
-    let lab = Plan::new(&["a", "b"]).lease().loopback();
+    let lab = Plan::new(&["a", "b"]).loopback();
     let _bmc = Bmc::start(&lab);
     let file = put(&lab, "password", 0o600, PASSWORD);
     lose_primary(
@@ -82,7 +82,7 @@ fn survivor_waits_until_the_agent_succeeds() {
     if are_skipped() {
         return;
     }
-    let lab = Plan::new(&["a", "b"]).lease().loopback();
+    let lab = Plan::new(&["a", "b"]).loopback();
     let power = put(&lab, "power", 0o600, "unknown");
     lose_primary(&lab, &format!("fence_dummy status_file={power}"));
     wait_for("fencing fails", || lab.log_text("a").contains("fence_dummy off: Failed"));
@@ -94,7 +94,7 @@ fn survivor_waits_until_the_agent_succeeds() {
 
 #[test]
 fn password_reaches_the_agent_only_on_its_standard_input() {
-    let lab = Plan::new(&["a", "b"]).lease().loopback();
+    let lab = Plan::new(&["a", "b"]).loopback();
     let agent = put(&lab, "agent", 0o700, "#!/bin/sh\necho \"$*\" $(env) >$0.seen\ntee $0.input >&2\nexit 1\n");
     configure(&lab, &format!("fence_agent a none\nfence_agent b {agent} password={PASSWORD}"), "res", &scripts(&lab));
     for command in [&["check", "--run"][..], &["dump"], &["dump", "--short"]] {
@@ -108,7 +108,7 @@ fn password_reaches_the_agent_only_on_its_standard_input() {
 
 #[test]
 fn unknown_plug_is_found_and_the_cluster_view_shows_it_for_each_node() {
-    let lab = Plan::new(&["a", "b"]).lease().loopback();
+    let lab = Plan::new(&["a", "b"]).loopback();
     let script = "#!/bin/sh\ngrep -qx action=monitor || { echo no such plug >&2; exit 1; }\n";
     let agent = put(&lab, "agent", 0o700, script);
     configure(&lab, &format!("fence_agent a {agent}\nfence_agent b {agent}"), "res", &scripts(&lab));

@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::hastmonctl;
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::programs::hastmonctl;
 
 fn import(files: &[(&str, &str)], arguments: &str) -> Output {
     let dir = tempfile::tempdir().unwrap();

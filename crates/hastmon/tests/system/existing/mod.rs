@@ -10,7 +10,7 @@ mod secrets;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::support::lab::Lab;
+use hastmon_harness::lab::Lab;
 
 /// Writes a file in the lab's directory and returns its path.
 fn put(lab: &Lab, name: &str, mode: u32, text: &str) -> String {

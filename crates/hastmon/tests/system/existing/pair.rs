@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::configure;
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{assert_stays, wait_for, wait_some};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{assert_stays, wait_for, wait_some};
 
 const ADDRESS: &str = "10.77.0.154/32";
 
@@ -26,7 +26,7 @@ fn settle(lab: &Lab) -> [&'static str; 2] {
 
 #[test]
 fn address_stays_in_a_partition_and_moves_by_one_command() {
-    let Some(lab) = Plan::new(&["a", "b"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a", "b"]).hosts() else { return };
     configure(&lab, "", "dns", &format!("address {ADDRESS}\nlease 5"));
     lab.start_all();
     let [primary, standby] = settle(&lab);
@@ -51,7 +51,7 @@ fn address_stays_in_a_partition_and_moves_by_one_command() {
 
 #[test]
 fn address_that_may_be_on_both_fails_over_and_ends_on_one() {
-    let Some(lab) = Plan::new(&["a", "b"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a", "b"]).hosts() else { return };
     configure(&lab, "", "dns", &format!("address {ADDRESS}\nallow_address_on_both on\nlease 4"));
     lab.start("b");
     wait_for("a host that boots alone takes it", || holders(&lab) == ["b"]);

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{configure, content, put};
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{assert_stays, pause, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{assert_stays, pause, wait_for};
 
 fn shell(lab: &Lab, node: &str, line: &str) -> String {
     let output = run(lab.hosts().command(node, "sh").args(["-ec", line]));
@@ -21,7 +21,7 @@ fn run_on_a(lab: &Lab) {
 
 #[test]
 fn all_256_addresses_move_with_the_interface_and_label_of_each_node() {
-    let Some(lab) = Plan::new(&["a", "b", "w"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
     shell(&lab, "b", "ip link add lan0 up type veth peer name lan1; ip link set lan1 up");
     let lines: String = (0..256).map(|last| format!("address 10.99.1.{last}/16 eth0 label=eth0:{last}\n")).collect();
     configure(&lab, "kill_timeout 3", "many", &(lines + "on b { address 10.99.1.7/16 lan0 label=lan0:web }"));
@@ -37,7 +37,7 @@ fn all_256_addresses_move_with_the_interface_and_label_of_each_node() {
     lab.wait_exit("a");
     lab.start("a");
     lab.wait_status("a", "primary", "run");
-    assert!(crate::support::process::alive(worker), "the worker is adopted");
+    assert!(hastmon_harness::process::alive(worker), "the worker is adopted");
     wait_for("the switchover succeeds", || lab.ctl("a", &["switchover", "many", "b"]).code == 0);
     assert_eq!((count("a"), count("b")), (0, 256));
     assert!(shell(&lab, "b", "ip -o address show dev lan0").contains("lan0:web"));
@@ -46,7 +46,7 @@ fn all_256_addresses_move_with_the_interface_and_label_of_each_node() {
 #[test]
 #[ignore = "waits out the minute in which a new address is announced anyway"]
 fn address_is_announced_again_when_the_hardware_address_changes() {
-    let Some(lab) = Plan::new(&["a", "b", "w"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
     configure(&lab, "", "bond", "address 10.77.0.153/24\nlease 20");
     run_on_a(&lab);
     pause(Duration::from_secs(65));
@@ -59,7 +59,7 @@ fn address_is_announced_again_when_the_hardware_address_changes() {
 
 #[test]
 fn process_runs_with_its_user_directory_and_environment() {
-    let Some(lab) = Plan::new(&["a"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a"]).hosts() else { return };
     let output = tempfile::NamedTempFile::new().unwrap();
     shell(&lab, "a", &format!("chown nobody {}", output.path().display()));
     let program = format!(
@@ -84,7 +84,7 @@ fn process_runs_with_its_user_directory_and_environment() {
 
 #[test]
 fn agent_is_monitored_at_its_own_interval_and_at_once_after_a_start() {
-    let Some(lab) = Plan::new(&["a"]).lease().hosts() else { return };
+    let Some(lab) = Plan::new(&["a"]).hosts() else { return };
     let script = "#!/bin/sh\ncd $OCF_RESKEY_dir; echo $1 >>calls\ncase $1 in start) : >runs;; stop) rm -f runs;;\n\
         monitor) [ -e runs ] || exit 7;; meta-data) echo \"<resource-agent><parameter name='dir'/></resource-agent>\";; esac\n";
     let install = "mkdir -p /usr/lib/ocf && mount -t tmpfs agents /usr/lib/ocf && \

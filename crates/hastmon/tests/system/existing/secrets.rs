@@ -1,13 +1,13 @@
 //! Tests of `secret_file`.
 
 use super::{configure, content, put, scripts};
-use crate::support::plan::Plan;
+use hastmon_harness::plan::Plan;
 
 const SECRET: &str = "of the laboratory alone";
 
 #[test]
 fn secret_from_a_file_or_credential_equals_the_inline_one() {
-    let lab = Plan::new(&["a", "b", "w"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w"]).loopback();
     configure(&lab, &format!("secret \"{SECRET}\""), "res", &scripts(&lab));
     lab.start("w");
     put(&lab, "a/secret", 0o600, &format!("\u{feff}{SECRET}\r\n"));
@@ -23,7 +23,7 @@ fn secret_from_a_file_or_credential_equals_the_inline_one() {
 
 #[test]
 fn secret_stays_out_of_messages_and_rewritten_files() {
-    let lab = Plan::new(&["a"]).lease().loopback();
+    let lab = Plan::new(&["a"]).loopback();
     let path = put(&lab, "secret", 0o644, SECRET);
     configure(&lab, &format!("secret_file {path}"), "res", &scripts(&lab));
     assert!(lab.ctl("a", &["check"]).stdout.contains("this file holds the secret and is readable by all users"));

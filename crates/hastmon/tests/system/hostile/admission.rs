@@ -8,10 +8,10 @@ use super::{
     AT_ONCE, MAX_CONNECTIONS, MAX_PER_ADDRESS, REQUEST_TIMEOUT, address, assert_undisturbed, closes_within,
     connect_from, history, log_lines, pss_kib, wait_line,
 };
-use crate::support::lab::Lab;
-use crate::support::peer::{self, RUN, STOPPED, Session, Value, Wire, decode, encode, fields, get, poll_of};
-use crate::support::plan::Plan;
-use crate::support::time::{WAIT_TIMEOUT, assert_stays, now_ns, pause, seconds, wait_for, wait_some_within};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{self, RUN, STOPPED, Session, Value, Wire, decode, encode, fields, get, poll_of};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{WAIT_TIMEOUT, assert_stays, now_ns, pause, seconds, wait_for, wait_some_within};
 
 /// A lab in which a and b are connected. w and v are configured but not running.
 fn connected_pair() -> Lab {
@@ -209,15 +209,15 @@ fn repeated_refusals_are_logged_once_a_minute_with_a_count() {
 fn stuck_worker_receives_its_stop_request_despite_a_flood_of_complaints() {
     let lab = connected_pair();
     let worker = lab.worker("b", "hastmon: res (secondary)").unwrap();
-    crate::support::process::signal(worker, rustix::process::Signal::STOP);
+    hastmon_harness::process::signal(worker, rustix::process::Signal::STOP);
     for _ in 0..300 {
         peer::complain(lab.ip("w"), lab.listen_address("b"), "res", None);
     }
     assert_eq!(lab.res("b").role, "secondary", "the primary is connected, as far as b knows");
     lab.role("b", "init");
     pause(Duration::from_millis(500));
-    crate::support::process::signal(worker, rustix::process::Signal::CONT);
-    wait_for("the worker has ended", || !crate::support::process::alive(worker));
+    hastmon_harness::process::signal(worker, rustix::process::Signal::CONT);
+    wait_for("the worker has ended", || !hastmon_harness::process::alive(worker));
     lab.wait_call("b", "role res secondary init", 1);
     assert_eq!(log_lines(&lab, "b", "would miss messages").len(), 0, "there was a place for it");
     assert!(log_lines(&lab, "b", "complaint").len() < 60, "and the log is no longer for it");

@@ -13,12 +13,12 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::{assert_undisturbed, history, log_lines, wait_line};
-use crate::support::command::{Output, run};
-use crate::support::lab::Lab;
-use crate::support::peer::{self, Key, PRIMARY, SECONDARY, Value, decode, get};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{now_ns, seconds, wait_for};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{self, Key, PRIMARY, SECONDARY, Value, decode, get};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, seconds, wait_for};
 
 /// Exit codes from sysexits: another daemon holds the socket; a file is unavailable.
 const TEMPORARY: i32 = 75;

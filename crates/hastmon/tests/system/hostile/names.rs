@@ -5,10 +5,10 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use super::{assert_undisturbed, history, log_lines, wait_line};
-use crate::support::lab::Lab;
-use crate::support::peer;
-use crate::support::plan::Plan;
-use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for};
 
 /// The standard lab, with an additional name in the `friends` of node a.
 fn lab_with_friend(name: &str) -> Option<Lab> {

@@ -7,11 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use super::{log_lines, wait_line};
-use crate::support::lab::Lab;
-use crate::support::peer::{self, Key, Session};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{assert_stays, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{self, Key, Session};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, wait_for};
 
 /// Long enough not to occur anywhere by chance.
 const SECRET: &str = "Xq7-hunter2-Zm4wPb9sKd";

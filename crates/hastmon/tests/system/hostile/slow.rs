@@ -16,11 +16,11 @@ use rustix::net::sockopt;
 use rustix::process::Signal;
 
 use super::{AT_ONCE, assert_undisturbed, closes_within, connect_from, history, log_lines, wait_line};
-use crate::support::lab::Lab;
-use crate::support::peer::{LegacyNode, Received, SECONDARY, STOPPED, encode, poll_of};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{LegacyNode, Received, SECONDARY, STOPPED, encode, poll_of};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 /// The environment variable that overrides the duration of a flood, in seconds.
 const SECONDS_VAR: &str = "HASTMON_SIEGE_SECONDS";
@@ -168,7 +168,7 @@ fn assert_withstands(what: &str, behaviour: ClientBehaviour) {
     };
     wait_for("a heartbeat after the siege", || received_since(end).next().is_some());
     let heartbeats: Vec<u64> = received_since(start - 2_500_000_000).collect();
-    let is_status = |event: &crate::support::events::Event| event.node == "a" && event.what == "status";
+    let is_status = |event: &hastmon_harness::events::Event| event.node == "a" && event.what == "status";
     let checks: Vec<u64> = lab.events().iter().filter(|event| is_status(event)).map(|event| event.at_ns).collect();
     let checks: Vec<u64> = checks.into_iter().filter(|at| *at >= start).collect();
     println!(
@@ -236,7 +236,7 @@ fn frozen_secondary_is_detected_by_timeout_although_its_kernel_responds() {
 
 #[test]
 fn primary_that_stalls_in_the_middle_of_a_heartbeat_times_out() {
-    use crate::support::peer::{RUN, Session};
+    use hastmon_harness::peer::{RUN, Session};
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.start("b");
     lab.role("b", "secondary");

@@ -17,12 +17,12 @@ use super::gateway::{FirstMessage, Gateway, read_message};
 use super::{
     AT_ONCE, MAX_CONNECTIONS, address, assert_undisturbed, closes_within, connect_from, history, log_lines, wait_line,
 };
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::peer::{PORT, encode, poll_of};
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{WAIT_TIMEOUT, assert_stays, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{PORT, encode, poll_of};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{WAIT_TIMEOUT, assert_stays, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECRET: &str = "secret \"of the laboratory alone\"\n";
@@ -75,7 +75,7 @@ fn wait_healthy(lab: &Lab) {
 
 /// A lab in which all nodes are behind NAT gateways and the resource runs on a.
 fn lab_behind_nat() -> (Lab, [Gateway; 3]) {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     let gateways = gateways(&lab, FIRST);
     lab.write_config(&one_resource(&lab, &[FIRST]));
     lab.start_all();
@@ -114,7 +114,7 @@ fn nodes_behind_nat_vote_become_steady_answer_queries_and_take_over() {
 
 #[test]
 fn node_whose_host_masquerades_its_connections_takes_over() {
-    let plan = Plan::new(&NODES).lease().set("lease", "5").set("stop_timeout", "3").in_resource(SECRET);
+    let plan = Plan::new(&NODES).set("lease", "5").set("stop_timeout", "3").in_resource(SECRET);
     let Some(lab) = plan.hosts() else { return };
     let x = lab.ip("x");
     let script = format!(
@@ -132,7 +132,7 @@ fn node_whose_host_masquerades_its_connections_takes_over() {
 
 #[test]
 fn node_is_accepted_from_a_nat_address_that_is_a_friend_of_another_resource() {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     let _gateways = gateways(&lab, FIRST);
     let other = format!("resource other {{\nfriends {}\nrole_on_start init\n", lab.ip("x"));
     let text = config(&lab, &[FIRST], &["res", "other"].map(str::to_owned));
@@ -144,7 +144,7 @@ fn node_is_accepted_from_a_nat_address_that_is_a_friend_of_another_resource() {
 
 #[test]
 fn both_paths_of_a_link_work_through_nat_and_either_may_fail() {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     let (first, second) = (gateways(&lab, FIRST), gateways(&lab, SECOND));
     lab.write_config(&one_resource(&lab, &[FIRST, SECOND]));
     lab.start_all();
@@ -206,7 +206,7 @@ fn tagged_hello(lab: &Lab, resource: &str) -> Vec<u8> {
 #[test]
 fn burst_of_tagged_hellos_above_the_unauthenticated_limit_is_answered() {
     let names: Vec<String> = (0..3 * MAX_WAITING).map(|number| format!("r{number}")).collect();
-    let lab = Plan::new(&NODES).lease().resources(names.clone()).in_resource(SECRET).loopback();
+    let lab = Plan::new(&NODES).resources(names.clone()).in_resource(SECRET).loopback();
     lab.start("a");
     // Suspend the daemon, so that it accepts all connections in one burst.
     process::freeze(lab.pid("a"));
@@ -255,7 +255,7 @@ fn unknown_client_without_a_valid_fresh_tag_gets_no_reply_and_has_no_effect() {
 
 #[test]
 fn node_with_wrong_or_no_secret_gets_no_reply_and_both_sides_log_addresses() {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     let [to_a, _to_b, _to_w] = gateways(&lab, FIRST);
     let text = one_resource(&lab, &[FIRST]);
     for (node, secret) in [("a", SECRET), ("b", "secret \"of another laboratory\"\n"), ("w", "")] {
@@ -285,7 +285,7 @@ fn node_with_wrong_or_no_secret_gets_no_reply_and_both_sides_log_addresses() {
 
 #[test]
 fn flood_of_unknown_clients_is_limited_and_blocks_no_known_node() {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     let _gateways = gateways(&lab, FIRST);
     let friend = address(&lab, 99);
     lab.write_config(&format!("friends {friend}\n{}", one_resource(&lab, &[FIRST])));
@@ -320,7 +320,7 @@ fn framed(list: &List) -> Vec<u8> {
 
 #[test]
 fn protocol_mismatch_is_logged_on_both_sides() {
-    let lab = Plan::new(&NODES).lease().loopback();
+    let lab = Plan::new(&NODES).loopback();
     lab.start("a");
     let hello = Hello { protocols: (2, 3), ..hello_of_b("res") };
     let mut call = connect_from(lab.ip("b"), lab.listen_address("a"));

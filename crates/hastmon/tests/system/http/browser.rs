@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use serde_json::{Value, json};
 
-use crate::support::time::{WAIT_TIMEOUT, wait_for};
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for};
 
 /// If this variable names a directory, the tests save screenshots there.
 const SCREENSHOTS_VAR: &str = "HASTMON_SCREENSHOTS";

@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::{address, configure, get, send, start, switch_over, three_nodes, wait_reply};
-use crate::support::hosts::are_skipped;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::hosts::are_skipped;
+use hastmon_harness::time::{wait_for, wait_some};
 
 #[test]
 fn only_the_primary_answers_200_and_only_with_a_quorum() {

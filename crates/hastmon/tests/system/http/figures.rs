@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::browser::Browser;
 use super::{address, config_with_http, switch_over, three_nodes, wait_reply};
-use crate::support::command::run;
-use crate::support::process::processor_time;
-use crate::support::time::{now_ns, pause, seconds};
+use hastmon_harness::command::run;
+use hastmon_harness::process::processor_time;
+use hastmon_harness::time::{now_ns, pause, seconds};
 
 /// The private and the total resident memory of a process.
 fn memory(pid: i32) -> String {

@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::browser::Browser;
 use super::{address, config_with_http, switch_over, three_nodes};
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::wait_for;
 
 #[test]
 fn page_on_the_witness_follows_a_failover_and_shows_names_as_text() {
@@ -57,7 +57,7 @@ fn page_on_the_witness_follows_a_failover_and_shows_names_as_text() {
 fn page_with_200_resources_puts_the_exception_first_and_works_by_keyboard() {
     let Some(mut browser) = Browser::new() else { return };
     // One node and rare heartbeats, so that the scripts leave processor time for the browser and for other tests.
-    let plan = Plan::new(&["a"]).lease().files().resources((0..200).map(|number| format!("site{number}")));
+    let plan = Plan::new(&["a"]).files().resources((0..200).map(|number| format!("site{number}")));
     let lab = plan.set("heartbeat_interval", "30").set("timeout", "60").set("stop_timeout", "30").loopback();
     lab.write_config(&config_with_http(&lab));
     lab.start("a");

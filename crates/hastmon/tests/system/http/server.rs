@@ -6,9 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use serde_json::Value;
 
 use super::{address, config_with_http, configure, get, send, start, three_nodes, wait_reply};
-use crate::support::lab::Lab;
-use crate::support::time::{WAIT_TIMEOUT, wait_for, wait_some};
-use crate::support::web::write_script;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some};
+use hastmon_harness::web::write_script;
 
 fn connect(lab: &Lab, node: &str, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address(lab, node)).unwrap();
@@ -79,7 +79,7 @@ fn assert_hidden(lab: &Lab, node: &str, output: &str) {
 
 #[test]
 fn failing_parts_are_served_by_name_only() {
-    if crate::support::hosts::are_skipped() {
+    if hastmon_harness::hosts::are_skipped() {
         return;
     }
     let lab = three_nodes().loopback();
@@ -137,7 +137,7 @@ fn silent_and_numerous_clients_do_not_keep_health_checks_out() {
 
     let silent: Vec<_> = ["", "GET /heal"].repeat(150).into_iter().map(|sent| connect(&lab, "a", sent)).collect();
     assert_eq!(get(&lab, "a", "/primary/res").status, 200);
-    assert!(crate::support::process::descriptors(lab.pid("a")).len() < 250);
+    assert!(hastmon_harness::process::descriptors(lab.pid("a")).len() < 250);
     assert_eq!(silent.last().unwrap().read(&mut [0]).unwrap(), 0, "an idle connection is closed");
     assert_eq!(lab.count("a", "down res"), 0);
 }

@@ -12,11 +12,11 @@ use std::time::Duration;
 use rustix::process::Signal;
 use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_setaffinity};
 
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, seconds};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, seconds};
 
 /// The environment variable for the duration of the load, and its default in seconds.
 const SECONDS_VAR: &str = "HASTMON_BUSY_SECONDS";
@@ -81,7 +81,7 @@ fn lateness_ms(lab: &Lab, node: &str) -> u64 {
 /// Runs a cluster under load and returns how often the resource was stopped or started, other than by a freeze.
 fn false_failovers(realtime: &str) -> usize {
     let span = std::env::var(SECONDS_VAR).map_or(DEFAULT_SECONDS, |text| text.parse().expect("a number of seconds"));
-    let plan = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "100ms").set("timeout", "300ms");
+    let plan = Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "100ms").set("timeout", "300ms");
     let Some(lab) = plan.set("realtime", realtime).hosts() else { return 0 };
     lab.allow_overlap();
     lab.run_standard();
@@ -117,7 +117,7 @@ fn false_failovers(realtime: &str) -> usize {
         late[0],
         late[1],
         late[2],
-        crate::support::events::overlaps(&lab.events()).len(),
+        hastmon_harness::events::overlaps(&lab.events()).len(),
     );
     if stops + ups > 0 {
         for node in ["a", "b", "w"] {

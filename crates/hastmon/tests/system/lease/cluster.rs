@@ -6,20 +6,20 @@ use hastmon_core::pause::PauseRecord;
 use hastmon_core::restriction::{Restriction, Scope};
 use serde_json::Value;
 
-use crate::support::lab::{self, Lab};
-use crate::support::plan::Plan;
-use crate::support::redis;
-use crate::support::released::{program_of, test_releases};
-use crate::support::replicated::{Writer, assert_stored};
-use crate::support::terminal::Terminal;
-use crate::support::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
+use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::plan::Plan;
+use hastmon_harness::redis;
+use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::replicated::{Writer, assert_stored};
+use hastmon_harness::terminal::Terminal;
+use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
 
 const SECRET: &str = "{ algorithm SHA256 secret \"k3Jx9QmT7vLp2WzR8nYb4HcD6sFg1AeU\" }";
 /// Longer than the lease of this plan. A failover takes less than twice as long.
 const BEYOND_LEASE: Duration = Duration::from_secs(7);
 
 fn plan() -> Plan {
-    let plan = Plan::new(&["a", "b", "w"]).lease().set("heartbeat_interval", "500ms").set("lease", "5");
+    let plan = Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "500ms").set("lease", "5");
     let plan = plan.set("stop_timeout", "5").set("role_on_start", "secondary");
     plan.on("w", "role_on_start watchdog\n")
 }
@@ -55,9 +55,9 @@ fn refused(lab: &Lab, node: &str, line: &str, why: &str) {
     assert!(output.code == 1 && output.stderr.contains(why), "{line}: {output:?}");
 }
 
-fn history(lab: &Lab, node: &str, more: &[&str]) -> crate::support::command::Output {
+fn history(lab: &Lab, node: &str, more: &[&str]) -> hastmon_harness::command::Output {
     let mut command = std::process::Command::new(lab::hastmonctl());
-    crate::support::command::run(
+    hastmon_harness::command::run(
         command.args(["history", "--cluster", "--node", node, "-c"]).arg(lab.config()).args(more),
     )
 }
@@ -103,7 +103,7 @@ fn witness_switches_over_drills_restarts_and_explains() {
     wait_until_ok(&lab);
     let mut drill = std::process::Command::new(lab::hastmonctl());
     let output =
-        crate::support::command::run(drill.args(["drill", "-y", "res", "--node", "w", "-c"]).arg(lab.config()));
+        hastmon_harness::command::run(drill.args(["drill", "-y", "res", "--node", "w", "-c"]).arg(lab.config()));
     assert_eq!((output.code, lab.running("a")), (0, 1), "{output:?}");
     assert!(lab.count("b", "start res") > 0);
     wait_until_ok(&lab);

@@ -11,10 +11,10 @@
 use std::collections::BTreeSet;
 
 use super::plan;
-use crate::support::events::overlaps;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::time::{pause, wait_for};
+use hastmon_harness::events::overlaps;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::{pause, wait_for};
 
 const ALL_CUTS_VAR: &str = "HASTMON_ALL_CUTS";
 

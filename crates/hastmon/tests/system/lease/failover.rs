@@ -6,9 +6,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::{cluster, epoch, plan, wait_field, wait_line};
-use crate::support::lab::Lab;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, pause, seconds, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, pause, seconds, wait_for};
 
 /// More than the 10 s after which a dead primary is replaced.
 const LONG_ENOUGH: Duration = Duration::from_secs(12);

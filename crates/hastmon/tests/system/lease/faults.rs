@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::{plan, wait_field, wait_line};
-use crate::support::events::overlaps;
-use crate::support::lab::Lab;
-use crate::support::time::{assert_stays, now_ns, wait_for};
+use hastmon_harness::events::overlaps;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::time::{assert_stays, now_ns, wait_for};
 
 /// More than the 10 s after which a dead primary is replaced.
 const LONG_ENOUGH: Duration = Duration::from_secs(12);
@@ -129,7 +129,7 @@ fn host_frozen_for_less_than_its_lease_keeps_running() {
     let Some(lab) = plan(&["a", "b", "w"]).set("lease", "20").hosts() else { return };
     lab.run_standard();
     lab.freeze("a");
-    crate::support::time::pause(Duration::from_secs(3));
+    hastmon_harness::time::pause(Duration::from_secs(3));
     lab.thaw("a");
     lab.wait_status("a", "primary", "run");
     wait_field(&lab, "a", "lease", "3 of 3 votes");

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{plan, wait_field, wait_line};
-use crate::support::lab::Lab;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for};
 use rustix::process::Signal;
 
 /// Tolerance in seconds for the event log's truncated times and for clock drift.
@@ -207,7 +207,7 @@ fn two_nodes_host_without_an_address_does_not_fence() {
     lab.set_fence_script("exit 1", "");
     lab.run_standard();
     assert_eq!(
-        crate::support::command::run(lab.hosts().command("a", "ip").args(["addr", "flush", "dev", "eth0"])).code,
+        hastmon_harness::command::run(lab.hosts().command("a", "ip").args(["addr", "flush", "dev", "eth0"])).code,
         0
     );
     wait_line(&lab, "a", &["[WARNING]", "not fencing b", "no interface has an address"]);

@@ -6,10 +6,11 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use super::{cluster, plan, wait_field, wait_line};
-use crate::support::command::run;
-use crate::support::hosts::are_skipped;
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::time::{assert_stays, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::hosts::are_skipped;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{assert_stays, wait_for};
 
 fn explain_text(lab: &Lab, node: &str) -> String {
     // Undo the line wrapping.

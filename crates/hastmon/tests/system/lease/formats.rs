@@ -12,9 +12,9 @@ use hastmon_testing::golden;
 use serde_json::Value;
 
 use super::plan;
-use crate::support::lab::Lab;
-use crate::support::process;
-use crate::support::time::wait_for;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process;
+use hastmon_harness::time::wait_for;
 
 const METRICS_PORT: u16 = 9458;
 

@@ -3,10 +3,10 @@
 use rustix::process::Signal;
 
 use super::{cluster, plan, wait_field, wait_line};
-use crate::support::events::overlaps;
-use crate::support::lab::Lab;
-use crate::support::process;
-use crate::support::time::{now_ns, wait_for};
+use hastmon_harness::events::overlaps;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, wait_for};
 
 fn worker(lab: &Lab, node: &str) -> i32 {
     lab.worker(node, "hastmon: res (primary)").unwrap()

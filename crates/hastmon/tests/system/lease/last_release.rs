@@ -7,11 +7,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use rustix::process::Signal;
 
 use super::{plan, wait_field};
-use crate::support::hosts;
-use crate::support::lab::Lab;
-use crate::support::process;
-use crate::support::released::{program_of, test_releases};
-use crate::support::time::{assert_stays, wait_for, wait_some};
+use hastmon_harness::hosts;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process;
+use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::time::{assert_stays, wait_for, wait_some};
 
 /// Longer than the lease of the plan: a service that still runs after this time has had its lease renewed.
 const BEYOND_LEASE: std::time::Duration = std::time::Duration::from_secs(7);

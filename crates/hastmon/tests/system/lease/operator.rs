@@ -4,9 +4,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::{cluster, epoch, plan, wait_field, wait_line};
-use crate::support::command::Output;
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::time::{assert_stays, now_ns, wait_for};
+use hastmon_harness::command::Output;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{assert_stays, now_ns, wait_for};
 
 fn switchover(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
     lab.ctl(node, &[&["switchover"], arguments].concat())

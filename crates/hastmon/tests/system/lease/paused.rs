@@ -4,9 +4,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::{cluster, plan, wait_field};
-use crate::support::command::run;
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::time::{assert_stays, pause, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{assert_stays, pause, wait_for};
 
 /// Longer than (lease 5 s + stop_timeout 5 s) x 1.01, after which votes that are not pinned have expired.
 const VOTES_FREE: Duration = Duration::from_secs(12);

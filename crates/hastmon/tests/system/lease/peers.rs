@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{cluster, plan, wait_field, wait_line};
-use crate::support::lab::Lab;
-use crate::support::peer::{complain, poll};
-use crate::support::time::{pause, wait_for};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::peer::{complain, poll};
+use hastmon_harness::time::{pause, wait_for};
 
 const KEY: &str = "\tkey {\n\t\talgorithm SHA256\n\t\tsecret \"one secret that is long enough\"\n\t}\n";
 

@@ -3,10 +3,10 @@
 use std::process::Command;
 
 use super::{plan, wait_field};
-use crate::support::command::run;
-use crate::support::lab::Lab;
-use crate::support::released::{program_of, test_releases};
-use crate::support::time::{assert_stays, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::time::{assert_stays, wait_for};
 
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(12);
 
@@ -109,7 +109,7 @@ fn upgrade_explains_how_to_replace_a_manually_started_old_daemon(release: &str) 
     start(&lab, "w", Some(release));
     lab.standard_roles();
     wait_runs_on(&lab, "a");
-    std::fs::copy(crate::support::lab::hastmon(), &new).unwrap();
+    std::fs::copy(hastmon_harness::programs::hastmon(), &new).unwrap();
     std::fs::rename(&new, &program).unwrap();
     let output = lab.ctl("a", &["upgrade"]);
     let steps = format!("kill {}     and wait until it has ended\n  {} ", lab.pid("a"), program.display());

@@ -6,9 +6,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::{epoch, plan, wait_field, wait_line};
-use crate::support::lab::Lab;
-use crate::support::process;
-use crate::support::time::{now_ns, pause, wait_for, wait_some};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::process;
+use hastmon_harness::time::{now_ns, pause, wait_for, wait_some};
 
 /// The process title of the status runner, which runs `status` for steady resources.
 const STATUS_RUNNER_TITLE: &str = "hastmon status";

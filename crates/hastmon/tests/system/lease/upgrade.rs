@@ -1,8 +1,8 @@
 //! Tests the upgrade from protocol 0 to the lease, node by node.
 
 use super::{wait_field, wait_line};
-use crate::support::plan::Plan;
-use crate::support::time::wait_for;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::time::wait_for;
 
 #[test]
 fn cluster_upgrades_to_the_lease_node_by_node_with_one_interruption() {
@@ -22,7 +22,7 @@ fn cluster_upgrades_to_the_lease_node_by_node_with_one_interruption() {
     lab.wait_status("b", "secondary", "stopped");
     // b and w form a quorum, but do not take over while they see the legacy primary.
     wait_field(&lab, "b", "standby", "would take over");
-    crate::support::time::assert_stays(std::time::Duration::from_secs(6), "it runs on a", || lab.running("a") == 1);
+    hastmon_harness::time::assert_stays(std::time::Duration::from_secs(6), "it runs on a", || lab.running("a") == 1);
     assert_eq!(lab.stop("a"), 0);
     lab.wait_status("b", "primary", "run");
     wait_line(&lab, "b", &["holds the lease"]);

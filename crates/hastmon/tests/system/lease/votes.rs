@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use rustix::process::Signal;
 
 use super::{cluster, epoch, plan, wait_field, wait_line};
-use crate::support::command::run;
-use crate::support::hosts;
-use crate::support::lab::Lab;
-use crate::support::plan::Plan;
-use crate::support::process;
-use crate::support::time::{assert_stays, now_ns, seconds, wait_for};
+use hastmon_harness::command::run;
+use hastmon_harness::hosts;
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::process;
+use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for};
 
 /// Tolerance in seconds for the event log's truncated times and for clock drift.
 const TOLERANCE_S: f64 = 0.05;

@@ -12,10 +12,11 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::command::{Output, run};
-use crate::support::lab::{Lab, hastmonctl};
-use crate::support::plan::Plan;
-use crate::support::time::{wait_for, wait_some};
+use hastmon_harness::command::{Output, run};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::plan::Plan;
+use hastmon_harness::programs::hastmonctl;
+use hastmon_harness::time::{wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECRET: &str = "secret \"of the laboratory alone\"";
@@ -48,7 +49,7 @@ fn edit(lab: &Lab, node: &str, old: &str, new: &str) {
 }
 
 fn prepare() -> Lab {
-    let lab = Plan::new(&["a", "b", "w", "v"]).lease().loopback();
+    let lab = Plan::new(&["a", "b", "w", "v"]).loopback();
     let nodes = NODES.map(|node| node_lines(&lab, node)).concat();
     let head = format!("{SECRET}\nremote_apply on\nattempts 5\nlease 5s\nkill_timeout 2s\nstop_timeout 60s\n");
     lab.write_config(&format!("{head}{nodes}{}include ./conf.d/*.conf\n", resource(&lab, "res")));
@@ -235,7 +236,7 @@ fn node_is_added_and_removed_without_an_interruption() {
 
 #[test]
 fn unprivileged_witness_with_its_own_secret_file_is_kept_current() {
-    if crate::support::hosts::are_skipped() {
+    if hastmon_harness::hosts::are_skipped() {
         return;
     }
     let lab = prepare();
@@ -268,7 +269,7 @@ fn unprivileged_witness_with_its_own_secret_file_is_kept_current() {
 
 #[test]
 fn control_group_may_read_and_change_nothing() {
-    if crate::support::hosts::are_skipped() {
+    if hastmon_harness::hosts::are_skipped() {
         return;
     }
     let lab = cluster();

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use super::{NODES, apply, cluster, ctl, edit, expect, path, prepare, start, start_under, text};
-use crate::support::time::wait_for;
+use hastmon_harness::time::wait_for;
 
 #[test]
 fn key_is_added_and_replaced_and_the_witness_cannot_apply() {

@@ -4,8 +4,8 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Child;
 
 use super::*;
-use crate::support::redis;
-use crate::support::replicated::{Writer, assert_stored};
+use hastmon_harness::redis;
+use hastmon_harness::replicated::{Writer, assert_stored};
 
 fn included(lab: &Lab, node: &str) -> PathBuf {
     path(lab, node).with_file_name("conf.d/more.conf")
@@ -117,7 +117,7 @@ fn redis_without_persistence_rolls_with_one_switchover_and_keeps_its_keys() {
 
 mod released {
     use super::*;
-    use crate::support::released::{program_of, test_releases};
+    use hastmon_harness::released::{program_of, test_releases};
 
     test_releases!(node_of_the_release_is_undone_by_another_and_takes_a_good_change: release_9fd4a59);
     fn node_of_the_release_is_undone_by_another_and_takes_a_good_change(release: &str) {

@@ -1,0 +1,502 @@
+//! A test host that boots. It has its own network, process table and /run, and an init that restarts its service as the
+//! systemd unit does. /var/lib and the configuration are on two disks, which lose unsynced data at a power loss.
+//!
+//! The disks are mounted only inside the host, so they go away with its last process.
+
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, PipeWriter, Read as _, Seek as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+use rustix::process::Signal;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use crate::cluster::groups::Groups;
+use crate::command::{Output, exit_code, run};
+use crate::hosts::Hosts;
+use crate::process;
+use crate::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
+use crate::waiting::{Repeater, now, within};
+
+/// The directory of hastmon's programs. Each host has a copy, so that memory pressure can take their code away.
+pub const PROGRAMS: &str = "/var/lib/bin";
+pub const CONFIG_DIRECTORY: &str = "/var/lib/config";
+/// The name, size in MB and mount point of each disk. With one disk, the servers' syncs would also save the
+/// configuration.
+const DISKS: [(&str, u32, &str); 2] = [("data", 1500, "/var/lib"), ("config", 16, CONFIG_DIRECTORY)];
+/// The images are in memory, so a barrier would only cost time, and discarded blocks give memory back.
+const MOUNT_OPTIONS: &str = "loop,nobarrier,discard,noinit_itable,X-mount.mkdir";
+/// How much longer a program start takes on a slow host.
+pub const START_DELAY: Duration = Duration::from_millis(800);
+/// A thawed host may run a service for this long, although another has taken over. See docs/limits.md.
+const THAW_GRACE: Duration = Duration::from_secs(10);
+/// At a shutdown, the processes get this long to end.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+const BOOTED: &str = "/run/booted-for-soak";
+
+/// The end of the boot script. The service starts when the input is closed.
+const SUPERVISOR: &str = r#"set +e; read -r _
+while :; do
+    $0 </dev/null; code=$?
+    echo "init: the service ended with $code"
+    case $code in 1|64|66|69|71|73|75|78) sleep 2 ;; *) sleep 0.1 ;; esac
+    while [ -e /run/no-restarts ]; do sleep 1; done
+done"#;
+
+/// The directory of PostgreSQL's programs.
+pub fn postgresql_bin() -> PathBuf {
+    let packaged = || Some(fs::read_dir("/usr/lib/postgresql").ok()?.flatten().map(|it| it.path()).max()?.join("bin"));
+    let bin = std::env::var_os("HASTMON_TEST_PG_BIN").map(PathBuf::from).or_else(packaged);
+    bin.expect("install PostgreSQL, or set HASTMON_TEST_PG_BIN to the directory of its programs")
+}
+
+/// The shortages that starve a host.
+#[derive(Clone, Copy, Debug)]
+pub enum Shortage {
+    ProgramStarts,
+    Processor,
+    Memory,
+}
+
+pub struct Machine {
+    pub name: &'static str,
+    pub groups: Groups,
+    hosts: Arc<Hosts>,
+    /// The host's /var/log.
+    logs: PathBuf,
+    /// The paths of the disk images begin with this.
+    images: String,
+    /// The process ID of init, or 0 while the host is off.
+    init: AtomicI32,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The parent of init.
+    outer: Option<Child>,
+    /// The processes that `freeze` has suspended.
+    frozen: Option<Vec<i32>>,
+    thawed: Option<Duration>,
+    /// The strace that delays program starts.
+    tracer: Option<Child>,
+    pressure: Option<Repeater>,
+    is_disconnected: bool,
+}
+
+impl Machine {
+    /// Creates a host that is off, with its logs and disk images below `directory`.
+    pub fn create(name: &'static str, hosts: &Arc<Hosts>, directory: &Path) -> Self {
+        let (logs, images) = (directory.join(name), format!("{}/disks/{name}", directory.display()));
+        fs::create_dir(&logs).unwrap();
+        for (disk, megabytes, _) in DISKS {
+            let options = "-q -b 4096 -m 0 -E lazy_journal_init=1";
+            shell(&format!("mkfs.ext4 {options} '{images}-{disk}' {megabytes}M"));
+        }
+        let groups = Groups::create(directory.file_name().unwrap().to_str().unwrap(), name);
+        Self { name, groups, hosts: Arc::clone(hosts), logs, images, init: AtomicI32::new(0), state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn init(&self) -> i32 {
+        self.init.load(Ordering::Relaxed)
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.init() != 0
+    }
+
+    /// Whether the host is on and not frozen.
+    pub fn is_running(&self) -> bool {
+        self.is_on() && self.state().frozen.is_none()
+    }
+
+    pub fn has_just_thawed(&self) -> bool {
+        self.state().thawed.is_some_and(|thawed| now() < thawed + THAW_GRACE)
+    }
+
+    // Power
+
+    /// Boots the host. Its `service`, a command line, waits for `start_service`.
+    pub fn boot(&self, service: &str, with_groups: bool) {
+        self.hosts.reset(self.name);
+        let mut script = format!("hostname {}\nmount -t tmpfs -o mode=755 none /run\n", self.name);
+        script += &format!("mount -t tmpfs none /dev/shm\nmount --bind '{}' /var/log\n", self.logs.display());
+        for (disk, _, at) in DISKS {
+            script += &format!("mount -o {MOUNT_OPTIONS} '{}-{disk}' {at}\n", self.images);
+        }
+        if with_groups && self.groups.has_version_2() {
+            script += "mount -t cgroup2 none /sys/fs/cgroup\n";
+        }
+        script += &format!("mkdir -m 1777 /run/postgresql /run/redis\n: >{BOOTED}\n{SUPERVISOR}");
+        let mut command = self.hosts.command(self.name, "unshare");
+        command.args(["--mount", "--uts", "--ipc", "--cgroup", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+        command.args(clean_environment()).args(["setsid", "sh", "-ec", &script, service]);
+        let (mut command, console) = (self.groups.wrap(command), self.open_console());
+        command.current_dir("/").stdin(Stdio::piped()).stdout(console.try_clone().unwrap()).stderr(console);
+        let mut outer = command.spawn().unwrap();
+        let init = wait_some("the host has booted", || {
+            let console = || fs::read_to_string(self.logs.join("console.log")).unwrap_or_default();
+            assert!(outer.try_wait().unwrap().is_none(), "{} does not boot: {}", self.name, console());
+            process::children(pid_of(&outer)).into_iter().find(|init| inside(*init, BOOTED).exists())
+        });
+        *self.state() = State { outer: Some(outer), ..State::default() };
+        self.init.store(init, Ordering::Relaxed);
+    }
+
+    /// A pipe whose lines go to console.log with their time, as they would go to the journal.
+    fn open_console(&self) -> PipeWriter {
+        let (reader, writer) = std::io::pipe().unwrap();
+        let mut log = File::options().append(true).create(true).open(self.logs.join("console.log")).unwrap();
+        std::thread::spawn(move || {
+            for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+                let _ = log.write_all(stamp(&String::from_utf8_lossy(&line)).as_bytes());
+            }
+        });
+        writer
+    }
+
+    pub fn start_service(&self) {
+        drop(self.state().outer.as_mut().unwrap().stdin.take());
+    }
+
+    /// Cuts the power. No further packet leaves the host, and no further block reaches its disks.
+    pub fn power_off(&self) {
+        self.freeze();
+        self.hosts.unplug(self.name);
+        for (_, _, at) in DISKS {
+            shell(&format!("xfs_io -x -c shutdown {}", self.path(at).display()));
+        }
+        self.destroy();
+        // The next boot would otherwise share the old mount, with its cache.
+        let images = format!("/{}-", self.name);
+        let cluster = self.logs.parent().unwrap().file_name().unwrap().to_str().unwrap();
+        wait_for("the disks are detached", || {
+            let devices = fs::read_dir("/sys/block").unwrap().flatten();
+            let mut files =
+                devices.filter_map(|device| fs::read_to_string(device.path().join("loop/backing_file")).ok());
+            !files.any(|file| file.contains(cluster) && file.contains(&images))
+        });
+    }
+
+    /// Keeps init from starting the service again, until the next boot.
+    pub fn disable_restarts(&self) {
+        self.save("/run/no-restarts", "");
+    }
+
+    /// Takes the steps of a shutdown that follow the stop of the service.
+    pub fn shut_down(&self) {
+        self.processes().into_iter().for_each(|pid| process::signal(pid, Signal::TERM));
+        pause(SHUTDOWN_GRACE);
+        self.sync();
+        self.power_off();
+    }
+
+    fn sync(&self) {
+        for (_, _, at) in DISKS {
+            rustix::fs::syncfs(File::open(self.path(at)).unwrap()).unwrap();
+        }
+    }
+
+    /// Copies the disk with the data and the state directory. A running host stands still meanwhile.
+    pub fn save_image(&self) {
+        if self.is_on() {
+            self.freeze();
+            self.sync();
+        }
+        shell(&format!("cp '{0}-data' '{0}-saved'", self.images));
+        self.mend();
+    }
+
+    /// Puts the saved image back, while the host is off.
+    pub fn restore_image(&self) {
+        fs::rename(format!("{}-saved", self.images), format!("{}-data", self.images)).unwrap();
+    }
+
+    /// Ends all processes. Never panics, because it also runs while a test is failing.
+    pub fn destroy(&self) {
+        process::signal(self.init.swap(0, Ordering::Relaxed), Signal::KILL);
+        self.end_shortages();
+        let outer = std::mem::take(&mut *self.state()).outer;
+        if let Some(mut outer) = outer {
+            within(WAIT_TIMEOUT, || !matches!(outer.try_wait(), Ok(None)));
+        }
+        self.groups.clear();
+    }
+
+    // Other faults
+
+    /// Suspends all processes. One that hastmon has suspended is left out, so that it stays suspended after the thaw.
+    pub fn freeze(&self) {
+        let mut frozen = self.state().frozen.replace(Vec::new()).unwrap_or_default();
+        let running = || {
+            let mut pids = self.processes();
+            pids.retain(|pid| process::stat(*pid).is_some_and(|stat| stat.state != 'T'));
+            frozen.extend(&pids);
+            pids
+        };
+        process::signal_all(running, Signal::STOP);
+        self.state().frozen = Some(frozen);
+    }
+
+    /// Takes the link down, which the host can detect.
+    pub fn unplug(&self) {
+        self.state().is_disconnected = true;
+        self.hosts.unplug(self.name);
+    }
+
+    /// Drops all traffic, and leaves the link up.
+    pub fn silence(&self) {
+        self.state().is_disconnected = true;
+        self.hosts.silence(self.name);
+    }
+
+    /// Returns false, with a notice, if this machine cannot cause the shortage.
+    pub fn starve(&self, shortage: Shortage) -> bool {
+        let is_possible = match shortage {
+            Shortage::ProgramStarts => {
+                self.delay_program_starts();
+                true
+            }
+            Shortage::Processor => self.groups.limit_processor(),
+            Shortage::Memory => {
+                let pressure = self.groups.limit_memory();
+                let is_possible = pressure.is_some();
+                let earlier = std::mem::replace(&mut self.state().pressure, pressure);
+                drop(earlier);
+                is_possible
+            }
+        };
+        if !is_possible {
+            hastmon_testing::skip(&format!(
+                "a starved host ({shortage:?}): no control group of version 1 or 2 has the controller"
+            ));
+        }
+        is_possible
+    }
+
+    fn delay_program_starts(&self) {
+        if self.state().tracer.is_some() {
+            return;
+        }
+        let pids = self.processes();
+        let mut command = Command::new("strace");
+        command.args(["-f", "-qq", "-tt", "-e", "signal=none", "-e", "trace=execve,execveat", "-e"]);
+        command.arg(format!("inject=execve,execveat:delay_exit={}", START_DELAY.as_micros()));
+        let log = File::options().append(true).create(true).open(self.logs.join("strace.log")).unwrap();
+        command.args(pids.iter().map(|pid| format!("-p{pid}"))).stdin(Stdio::null()).stderr(log);
+        self.state().tracer = Some(command.spawn().expect("strace is installed"));
+        let is_traced = |pid: &i32| {
+            !process::alive(*pid)
+                || !fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|text| text.contains("TracerPid:\t0\n"))
+        };
+        wait_for("strace has attached", || pids.iter().all(is_traced));
+    }
+
+    fn end_shortages(&self) {
+        let pressure = self.state().pressure.take();
+        drop(pressure);
+        self.groups.lift_limits();
+        let tracer = self.state().tracer.take();
+        if let Some(mut tracer) = tracer {
+            // The kernel then detaches the processes. strace itself would wait for each of them, even a frozen one.
+            let _ = tracer.kill();
+            let _ = tracer.wait();
+        }
+    }
+
+    /// Ends every fault of a host that is on.
+    pub fn mend(&self) {
+        self.end_shortages();
+        if std::mem::take(&mut self.state().is_disconnected) {
+            self.hosts.reconnect(self.name);
+        }
+        let mut state = self.state();
+        if let Some(frozen) = state.frozen.take() {
+            state.thawed = Some(now());
+            frozen.into_iter().for_each(|pid| process::signal(pid, Signal::CONT));
+        }
+    }
+
+    // Files and processes
+
+    /// The path by which the test reaches a file of the host. It leads nowhere while the host is off.
+    pub fn path(&self, file: &str) -> PathBuf {
+        inside(self.init(), file)
+    }
+
+    /// The text of a file; empty if there is none.
+    pub fn read(&self, file: &str) -> String {
+        String::from_utf8_lossy(&fs::read(self.path(file)).unwrap_or_default()).into_owned()
+    }
+
+    /// Writes a file as an editor does, with a sync.
+    pub fn save(&self, file: &str, text: &str) {
+        let mut file = File::create(self.path(file)).unwrap();
+        file.write_all(text.as_bytes()).unwrap();
+        file.sync_all().unwrap();
+    }
+
+    /// The kernel's table of routes, in which each address of the host is a line that ends with `-- ADDRESS`.
+    pub fn routes(&self) -> String {
+        fs::read_to_string(format!("/proc/{}/net/fib_trie", self.init())).unwrap_or_default()
+    }
+
+    pub fn processes(&self) -> Vec<i32> {
+        let table = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
+        let Some(own) = table(self.init()) else { return Vec::new() };
+        process::pids().into_iter().filter(|pid| table(*pid).as_ref() == Some(&own)).collect()
+    }
+
+    /// The processes whose title is `wanted`, sorted by title.
+    pub fn titled(&self, wanted: impl Fn(&str) -> bool) -> Vec<(String, i32)> {
+        let mut found: Vec<_> =
+            self.processes().into_iter().filter_map(|pid| Some((process::title(pid)?, pid))).collect();
+        found.retain(|(title, _)| wanted(title));
+        found.sort();
+        found
+    }
+
+    /// The process that the first line of a PID file names.
+    pub fn process_in(&self, file: &str) -> Option<i32> {
+        let ending = format!("\t{}", self.read(file).lines().next()?.trim());
+        self.processes().into_iter().find(|pid| {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+            process::alive(*pid) && status.lines().any(|line| line.starts_with("NSpid:") && line.ends_with(&ending))
+        })
+    }
+
+    // Commands
+
+    /// Starts a command that shares the host's shortages.
+    pub fn begin(&self, words: &[&str]) -> Job {
+        self.spawn(self.groups.wrap(self.entering(words)))
+    }
+
+    /// Runs a command outside the control groups, because joining one delays all forks on the machine. Returns the exit
+    /// code, or `None` if the command has not ended in time, and the output.
+    pub fn run(&self, words: &[&str], limit: Duration) -> (Option<i32>, String) {
+        let job = self.spawn(self.entering(words));
+        (job.wait(limit), job.output())
+    }
+
+    /// Like `run`, but keeps the two outputs apart, and panics if the command does not end.
+    pub fn output(&self, words: &[&str]) -> Output {
+        let errors = tempfile::tempfile().unwrap();
+        let job = self.spawn_with(self.entering(words), Some(&errors));
+        let code = job.wait(WAIT_TIMEOUT).unwrap_or_else(|| panic!("{words:?} on {} has not ended", self.name));
+        Output { code, stdout: job.output(), stderr: text_of(&errors) }
+    }
+
+    #[track_caller]
+    pub fn shell(&self, script: &str) -> String {
+        let job = self.begin(&["sh", "-ec", script]);
+        let (code, output) = (job.wait(WAIT_TIMEOUT), job.output());
+        assert_eq!(code, Some(0), "{script} on {}: {output}", self.name);
+        output
+    }
+
+    fn entering(&self, words: &[&str]) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["--target", &self.init().to_string(), "--mount", "--uts", "--ipc", "--net", "--cgroup"]);
+        command.args(clean_environment()).args(words);
+        command
+    }
+
+    fn spawn(&self, command: Command) -> Job {
+        self.spawn_with(command, None)
+    }
+
+    /// The error output goes to `errors`, or else to the job's output.
+    fn spawn_with(&self, mut command: Command, errors: Option<&File>) -> Job {
+        let table = File::open(format!("/proc/{}/ns/pid", self.init())).expect("the host is on");
+        let output = tempfile::tempfile().unwrap();
+        let errors = errors.unwrap_or(&output).try_clone().unwrap();
+        command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(errors);
+        let (sender, receiver) = mpsc::channel();
+        // The children of this thread are in the host's process table. A power loss ends only when they are reaped.
+        std::thread::spawn(move || {
+            move_into_link_name_space(table.as_fd(), Some(LinkNameSpaceType::ProcessID)).unwrap();
+            let mut child = command.spawn().unwrap();
+            let _ = sender.send(pid_of(&child));
+            let _ = sender.send(exit_code(child.wait().unwrap()));
+        });
+        Job { pid: receiver.recv().unwrap(), receiver, code: Cell::new(None), output }
+    }
+}
+
+/// A command in the background. It is killed when this value is dropped.
+pub struct Job {
+    pub pid: i32,
+    receiver: mpsc::Receiver<i32>,
+    code: Cell<Option<i32>>,
+    output: File,
+}
+
+impl Job {
+    /// The exit code, or `None` if the command still runs after `limit`.
+    pub fn wait(&self, limit: Duration) -> Option<i32> {
+        self.code.set(self.code.get().or_else(|| self.receiver.recv_timeout(limit).ok()));
+        self.code.get()
+    }
+
+    /// Returns false if the command has ended.
+    pub fn signal(&self, signal: Signal) -> bool {
+        let is_running = self.wait(Duration::ZERO).is_none();
+        if is_running {
+            process::signal(self.pid, signal);
+        }
+        is_running
+    }
+
+    pub fn output(&self) -> String {
+        text_of(&self.output)
+    }
+}
+
+fn text_of(mut file: &File) -> String {
+    let mut bytes = Vec::new();
+    file.rewind().unwrap();
+    file.read_to_end(&mut bytes).unwrap();
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+    }
+}
+
+/// The words before a command on a host. A shell makes its background jobs ignore SIGINT, which would be inherited.
+fn clean_environment() -> [String; 5] {
+    let path = format!("PATH={PROGRAMS}:{}:/usr/sbin:/usr/bin:/sbin:/bin", postgresql_bin().display());
+    ["env", "-i", "--default-signal", "LANG=C.UTF-8", &path].map(String::from)
+}
+
+/// A line of a log, with the time of day.
+pub fn stamp(text: &str) -> String {
+    format!("{} {}\n", jiff::Zoned::now().strftime("%T%.3f"), text.trim_end())
+}
+
+fn inside(init: i32, file: &str) -> PathBuf {
+    format!("/proc/{init}/root{file}").into()
+}
+
+fn pid_of(child: &Child) -> i32 {
+    i32::try_from(child.id()).unwrap()
+}
+
+/// Runs a script outside the hosts.
+#[track_caller]
+pub fn shell(script: &str) {
+    let output = run(Command::new("sh").args(["-ec", script]));
+    assert_eq!(output.code, 0, "{script}: {}", output.stderr);
+}

@@ -1,0 +1,58 @@
+//! The harness of the tests and benchmarks that run real daemons. It imports no crate of the product, so that a bug
+//! there is not repeated here.
+//!
+//! There are two rigs:
+//!
+//! - `lab`, for scripts: light nodes, with a resource that logs every hook. `plan` describes one, `events` checks that
+//!   the resource never ran twice, and `web` adds nginx and a floating address.
+//! - `cluster`, for data: hosts that boot and lose unsynced data, with real servers, their clients, and the list of
+//!   faults.
+//!
+//! | The rigs share | For |
+//! |---|---|
+//! | `hosts`, `process`, `slow_starts` | network namespaces whose links can be cut, and their processes |
+//! | `time`, `waiting`, `random` | waits that fail the test, waits that return a result, and seeded choices |
+//! | `programs`, `released` | the programs under test, and those of earlier releases |
+//! | `command`, `status`, `terminal`, `picture` | running commands, and reading what they print |
+//! | `peer`, `recorded` | an independent implementation of protocol 0, and the traffic of legacy nodes |
+//! | `cloud`, `webhook` | mocks of providers, and a receiver of alerts |
+//! | `tls_recipe` | the commands of docs/encryption.md |
+
+#![cfg(target_os = "linux")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "only tests run this"
+)]
+#![expect(missing_docs, reason = "only tests use this, and a comment must not just repeat a name")]
+
+pub mod applications;
+pub mod cloud;
+pub mod cluster;
+pub mod command;
+pub mod database;
+pub mod database_clients;
+pub mod events;
+pub mod hosts;
+pub mod lab;
+pub mod patroni;
+pub mod peer;
+pub mod picture;
+pub mod plan;
+pub mod process;
+pub mod programs;
+pub mod random;
+pub mod recorded;
+pub mod redis;
+pub mod released;
+pub mod replicated;
+pub mod slow_starts;
+pub mod status;
+pub mod terminal;
+pub mod time;
+pub mod tls_recipe;
+pub mod waiting;
+pub mod web;
+pub mod webhook;

@@ -1,0 +1,122 @@
+//! The programs of earlier releases, and an operator's orders that must survive an upgrade from them.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::command::Output;
+use crate::time::wait_for;
+
+/// Makes one test for each release from a function that takes the release's commit. A release is `latest`, or
+/// `release_COMMIT` for an earlier one, whose test is in a module `slow`. `.config/nextest.toml` builds the releases
+/// for the modules that are named `released` or `last_release`.
+#[macro_export]
+macro_rules! test_releases {
+    ($scenario:ident: $($release:ident),+) => {
+        mod $scenario {
+            use super::$scenario as scenario;
+            $($crate::test_releases!(@latest $release);)+
+            mod slow {
+                $($crate::test_releases!(@earlier $release);)+
+            }
+        }
+    };
+    (@latest latest) => {
+        #[test]
+        fn latest() {
+            $crate::released::run_with("latest", scenario);
+        }
+    };
+    (@latest $release:ident) => {};
+    (@earlier latest) => {};
+    (@earlier $release:ident) => {
+        #[test]
+        fn $release() {
+            $crate::released::run_with(stringify!($release), super::scenario);
+        }
+    };
+}
+pub use test_releases;
+
+/// Runs a scenario with a release that is named as for `test_releases!`.
+pub fn run_with(name: &str, scenario: fn(&str)) {
+    if std::env::var_os("HASTMON_TEST_RELEASED").is_none() {
+        return hastmon_testing::skip("no release was built; this needs tests/run and the whole git history");
+    }
+    let latest = hastmon_testing::releases::commits().pop().unwrap();
+    scenario(if name == "latest" { latest } else { name.strip_prefix("release_").unwrap() });
+}
+
+/// The path of a program of the release with this commit.
+pub fn program_of(release: &str, program: &str) -> PathBuf {
+    let directory =
+        std::env::var("HASTMON_TEST_RELEASED").expect("HASTMON_TEST_RELEASED: the output of tests/released");
+    let path = PathBuf::from(directory).join(release).join(program);
+    assert!(path.exists(), "{} is not there", path.display());
+    path
+}
+
+/// A `stop` of the extra resource `job`, and a `drain` of one node, in a cluster of a, b and w.
+pub struct Orders<C> {
+    /// Runs hastmonctl on a node.
+    ctl: C,
+    /// Each start of `job` creates this file.
+    started: PathBuf,
+}
+
+impl<C: Fn(&str, &[&str]) -> Output> Orders<C> {
+    /// Adds `job` to a configuration file. Call this before the daemons start.
+    pub fn new(config: &Path, ctl: C) -> Self {
+        let script = config.with_file_name("job");
+        let text = "#!/bin/sh\nruns=$0.$HASTMON_NODE\n\
+            case $1 in start) touch $runs $0.started ;; stop) rm -f $runs ;; status) test -e $runs ;; esac\n";
+        fs::write(&script, text).unwrap();
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+        let resource = format!("resource job {{ exec {} lease 5 stop_timeout 5 }}\n", script.display());
+        fs::write(config, fs::read_to_string(config).unwrap() + &resource).unwrap();
+        Self { ctl, started: script.with_extension("started") }
+    }
+
+    pub fn give(&self, drained: &str) {
+        self.wait_status("job", |status| status.contains("3 of 3 votes") || status.contains("held by"));
+        wait_for("job has started", || self.started.exists());
+        self.run(&["stop", "job"]);
+        self.run(&["drain", drained]);
+        self.wait_status("job", |status| status.contains("  stopped: ") && status.contains("  drained: "));
+        fs::remove_file(&self.started).unwrap();
+    }
+
+    pub fn assert_in_force(&self, database: &str, drained: &str) {
+        self.wait_status(database, |status| status.contains(&format!("  drained: {drained} by ")));
+        self.wait_status("job", |status| status.contains("  stopped: "));
+        assert!(!self.started.exists(), "the stopped resource was started");
+        // All nodes read the same file, so none may report a difference, whatever its release.
+        for node in ["a", "b", "w"] {
+            let status: Value =
+                serde_json::from_str(&(self.ctl)(node, &["status", "--json", database]).stdout).unwrap();
+            assert_eq!(status["resources"][0]["differences"], json!([]), "on {node}");
+        }
+    }
+
+    pub fn lift(&self, drained: &str) {
+        self.run(&["undrain", drained]);
+        self.run(&["start", "job"]);
+        assert!(self.started.exists());
+    }
+
+    #[track_caller]
+    fn run(&self, arguments: &[&str]) {
+        let output = (self.ctl)("w", arguments);
+        assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
+    }
+
+    #[track_caller]
+    fn wait_status(&self, resource: &str, is_expected: impl Fn(&str) -> bool) {
+        for node in ["a", "b", "w"] {
+            let what = format!("{node} shows the expected status of {resource}");
+            wait_for(&what, || is_expected(&(self.ctl)(node, &["status", resource]).stdout));
+        }
+    }
+}
