@@ -32,7 +32,7 @@ jobs:
       - name: Install the tools
         run: |
           rustup toolchain install --no-self-update --profile minimal "$RUSTUP_TOOLCHAIN"
-          sudo sh tests/tools musl-gcc:musl-tools rpmbuild:rpm
+          sudo sh tests/lib/tools musl-gcc:musl-tools rpmbuild:rpm
       - run: packaging/build --complete ${{ matrix.machine }}-unknown-linux-musl
       - name: Install the package, and fail a service over
         run: |

@@ -52,7 +52,7 @@ pub fn run_with(name: &str, scenario: fn(&str)) {
 /// The path of a program of the release with this commit.
 pub fn program_of(release: &str, program: &str) -> PathBuf {
     let directory =
-        std::env::var("HASTMON_TEST_RELEASED").expect("HASTMON_TEST_RELEASED: the output of tests/released");
+        std::env::var("HASTMON_TEST_RELEASED").expect("HASTMON_TEST_RELEASED: the output of tests/lib/released");
     let path = PathBuf::from(directory).join(release).join(program);
     assert!(path.exists(), "{} is not there", path.display());
     path

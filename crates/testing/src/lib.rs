@@ -1,4 +1,4 @@
-//! Records the tests that cannot run, in all crates. `tests/skip` does the same for scripts.
+//! Records the tests that cannot run, in all crates. `tests/lib/skip` does the same for scripts.
 
 pub mod golden;
 pub mod releases;
@@ -45,7 +45,7 @@ mod tests {
         }
         let mut test = Command::new(std::env::current_exe().unwrap());
         test.args(["--exact", NAME]).env(CHILD_VAR, "1");
-        let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/skip"));
+        let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lib/skip"));
         script.args([NAME, "why"]);
         for mut command in [test, script] {
             for (strict, passes) in [("", true), ("1", false)] {

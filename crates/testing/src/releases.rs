@@ -1,4 +1,4 @@
-//! Reads the list of releases. `tests/releasing` compares it with the git history.
+//! Reads the list of releases. `tests/lib/releasing` compares it with the git history.
 
 const LIST: &str = include_str!("../../../packaging/releases.txt");
 

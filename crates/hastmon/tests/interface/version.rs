@@ -1,4 +1,4 @@
-//! Tests the version line of the built programs. `tests/packages --failover` checks that the commit is right.
+//! Tests the version line of the built programs. `tests/booted/packages --failover` checks that the commit is right.
 
 use std::process::Command;
 

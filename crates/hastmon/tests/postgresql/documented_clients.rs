@@ -86,7 +86,7 @@ fn move_to(db: &Database, node: &str) {
 }
 
 #[test]
-#[ignore = "takes two minutes, and needs the clients that tests/long installs"]
+#[ignore = "takes two minutes, and needs the clients that tests/lib/long installs"]
 fn every_example_follows_a_switchover_and_a_power_loss() {
     let Some(db) = Database::with_pgbouncer("http 0.0.0.0:8459", "", &[]) else { return };
     add_redis(&db);

@@ -43,7 +43,7 @@ const TUTORIAL_PAGES: [&str; 13] = [
 
 /// The prefixes of commands that are not run here, each with the reason.
 const SKIPPED_COMMANDS: [(&str, &str); 1] =
-    [("hastmonctl upgrade", "it takes systemd: tests/packages runs it on hosts that have it")];
+    [("hastmonctl upgrade", "it takes systemd: tests/booted/packages runs it on hosts that have it")];
 
 /// Read-only commands, which are repeated until their output matches the page.
 const READ_ONLY_COMMANDS: [&str; 5] =

@@ -1,4 +1,4 @@
-//! Tests of `hardware_watchdog`, with a regular file as the device. tests/watchdog tests the behaviour of a real
+//! Tests of `hardware_watchdog`, with a regular file as the device. tests/booted/watchdog tests the behaviour of a real
 //! device.
 
 use std::fs;

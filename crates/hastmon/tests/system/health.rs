@@ -110,7 +110,7 @@ fn nginx_that_answers_500_on_one_host_moves_to_the_other() {
     assert_stays(LONG_ENOUGH, "it has moved once", || (starts(&site, primary), starts(&site, standby)) == (1, 1));
 }
 
-/// systemd is a mock here. tests/units has the same case with a real one.
+/// systemd is a mock here. tests/booted/units has the same case with a real one.
 #[test]
 fn check_waits_while_systemd_restarts_the_unit() {
     let checks = "check unit app\ncheck command /bin/ls /run/systemd/mock/ready interval 0.2";

@@ -372,7 +372,7 @@ fn cold_copy_laid_over_the_data_is_another_database() {
 }
 
 #[test]
-#[ignore = "waits for most of a minute; tests/long runs it"]
+#[ignore = "waits for most of a minute; tests/lib/long runs it"]
 fn tables_that_delay_a_failover_or_cannot_be_read_are_named() {
     let Some(mut cluster) = Cluster::new("tables_that_delay_a_failover_or_cannot_be_read_are_named", 1) else { return };
     cluster.nodes[A].install();

@@ -1,4 +1,4 @@
-//! Tests with a mock engine. tests/units runs container units under a real systemd.
+//! Tests with a mock engine. tests/booted/units runs container units under a real systemd.
 
 use super::super::mock_programs::{MockPrograms, engine};
 use super::*;

@@ -1,5 +1,5 @@
 //! Tests with a mock systemd, for cases that a real one does not show: hangs, no reply, ignored commands and packaged
-//! units. Everything else is tested on real systems by tests/units.
+//! units. Everything else is tested on real systems by tests/booted/units.
 
 use super::super::mock_programs::{MockPrograms, engine, why};
 use super::super::{Claims, Upkeep};
