@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cloud::{self, Cloud};
@@ -31,7 +32,7 @@ use crate::cluster::machine::{CONFIG_DIRECTORY, Job, Machine, PROGRAMS, postgres
 use crate::cluster::protocols::{Postgresql, REDIS_SOCKET, client_database, tcp};
 use crate::cluster::report::Check;
 use crate::cluster::settings::{Limits, Settings};
-use crate::cluster::site::{CLIENT_HOST, Site, WITNESS, address};
+use crate::cluster::site::{CLIENT_HOST, SHARED, Site, WITNESS, address};
 use crate::cluster::watch::Watch;
 use crate::command::Output;
 use crate::time::{WAIT_TIMEOUT, pause};
@@ -184,6 +185,50 @@ impl Cluster {
             configure_servers(member);
         }
         member.start_service();
+    }
+
+    /// Suspends hastmon on all data nodes, so that it repairs nothing.
+    pub fn suspend_hastmon(&self) {
+        let of_hastmon = |node: &Machine| node.titled(|title| faults::program(title).starts_with("hastmon"));
+        process::signal_all(|| self.site.nodes().flat_map(of_hastmon).map(|(_, pid)| pid).collect(), Signal::STOP);
+    }
+
+    /// States on the survivor of a pair that the other host is off, once `cluster` names the command for that.
+    pub fn take_over(&self, lost: &str, limit: Duration) -> Result<(), String> {
+        let survivor = self.site.nodes().find(|node| node.name != lost).unwrap().name;
+        let is_down = |resource: &&&str| **resource != SHARED && self.site.holder(resource).is_none();
+        for resource in self.settings.resources.iter().filter(is_down) {
+            let is_advised = within(limit, || {
+                pause(ASK_INTERVAL);
+                self.view(survivor).to_string().contains(&format!("--force primary {resource}"))
+            });
+            if !is_advised || self.order(survivor, &format!("role --force --yes primary {resource}")) != Some(0) {
+                return Err(format!("{survivor} cannot be made to take {resource} over: {}", self.summary()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the advice to bring back the files that were set aside, and moves the conflicting ones away, as
+    /// docs/directory.md says. Returns a note for each host on which it has acted.
+    pub fn recover_files(&self, view: &Value) -> Vec<String> {
+        let (problems, mut notes) = (view["problems"].to_string(), Vec::new());
+        for resource in self.settings.resources {
+            let words = format!("replica recover {resource}");
+            for node in
+                self.site.nodes().filter(|node| problems.contains(&format!("{}: hastmonctl {words}", node.name)))
+            {
+                let code = self.order(node.name, &words);
+                notes.push(format!("recovered on {} ({code:?})", node.name));
+                if code == Some(0) {
+                    let kept = format!("/var/lib/hastmon/files-{resource}/trees/*/set-aside/*");
+                    node.shell(&format!(
+                        "for old in {kept}; do [ ! -e $old ] || mv $old $(mktemp -dp /var/lib); done; sync -f /var/lib"
+                    ));
+                }
+            }
+        }
+        notes
     }
 
     pub fn daemon(&self, host: &str) -> Option<i32> {

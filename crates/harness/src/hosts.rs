@@ -87,14 +87,7 @@ impl Hosts {
     /// Runs a closure in a host's namespace. Sockets opened by it keep belonging to that host.
     pub fn inside<T: Send>(&self, node: &str, act: impl FnOnce() -> T + Send) -> T {
         let namespace = File::open(Path::new("/run/netns").join(self.namespace(node))).unwrap();
-        // A thread stays in the namespace that it has entered, so use a temporary thread.
-        std::thread::scope(|scope| {
-            let moved = scope.spawn(|| {
-                move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-                act()
-            });
-            moved.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        in_network(&namespace, act)
     }
 
     /// Gives each host an additional address in a second network with this subnet.
@@ -228,6 +221,18 @@ impl Drop for Hosts {
             remove(&self.namespace(node));
         }
     }
+}
+
+/// Runs a closure in the network namespace that a file refers to.
+pub(crate) fn in_network<T: Send>(namespace: &File, act: impl FnOnce() -> T + Send) -> T {
+    // A thread stays in the namespace that it has entered, so use a temporary thread.
+    std::thread::scope(|scope| {
+        let moved = scope.spawn(|| {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+            act()
+        });
+        moved.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Kills the processes in a namespace, then removes it. Never panics, because it also runs while a test is failing.

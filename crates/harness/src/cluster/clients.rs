@@ -59,6 +59,10 @@ impl Acks {
         self.0.lock().unwrap().push(ack);
     }
 
+    pub fn all(&self) -> Vec<Ack> {
+        self.0.lock().unwrap().clone()
+    }
+
     pub fn first(&self) -> Option<Ack> {
         self.0.lock().unwrap().first().copied()
     }

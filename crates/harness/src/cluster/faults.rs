@@ -92,6 +92,9 @@ pub const FAULTS: &[Fault] = &[
         "wiki" => {
             at.kill_titled(|title| program(title) == "python3" || title.starts_with(crate::cluster::wiki::WORKER_TITLE))
         }
+        "stack" => {
+            at.kill_titled(|title| program(title) == "python3" && title.contains(crate::cluster::stack::PROGRAM))
+        }
         "shop" => at.kill_titled(|title| program(title) == "mariadbd"),
         _ => at.kill_titled(|title| program(title).starts_with("nginx")),
     }),
@@ -108,6 +111,10 @@ pub const FAULTS: &[Fault] = &[
 /// This fault also replaces one that finds nothing to hit.
 pub const KILL_DAEMON: Fault =
     fault("kill-daemon", 6, Harm::Hastmon, MOMENT_MS, |at| at.kill(at.cluster.daemon(at.host.name)?, "daemon"));
+
+pub fn named(name: &str) -> &'static Fault {
+    FAULTS.iter().find(|fault| fault.name == name).expect(name)
+}
 
 pub struct Target<'a> {
     pub cluster: &'a Cluster,

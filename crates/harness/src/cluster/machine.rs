@@ -18,7 +18,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cluster::groups::Groups;
 use crate::command::{Output, exit_code, run};
-use crate::hosts::Hosts;
+use crate::hosts::{self, Hosts};
 use crate::process;
 use crate::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
 use crate::waiting::{Repeater, now, within};
@@ -348,6 +348,12 @@ impl Machine {
     /// The kernel's table of routes, in which each address of the host is a line that ends with `-- ADDRESS`.
     pub fn routes(&self) -> String {
         fs::read_to_string(format!("/proc/{}/net/fib_trie", self.init())).unwrap_or_default()
+    }
+
+    /// Runs a closure in the network of the host, unless the host is off.
+    pub fn in_network<T: Send>(&self, act: impl FnOnce() -> T + Send) -> Option<T> {
+        let network = File::open(format!("/proc/{}/ns/net", self.init())).ok()?;
+        Some(hosts::in_network(&network, act))
     }
 
     pub fn processes(&self) -> Vec<i32> {

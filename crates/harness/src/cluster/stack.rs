@@ -1,10 +1,52 @@
-//! The resource stack: a Compose stack on a mock engine.
+//! The resource stack: a Compose stack with one container and a replicated bind mount. The engine is the mock
+//! engine.sh, and the container runs stack.py.
+
+use std::{fs, io};
 
 use crate::cluster::machine::Machine;
 
-pub const LINES: &str = "compose /var/lib/stack";
+pub const LINES: &str = "directory /var/lib/stack\ncompose /var/lib/stack engine=docker";
 pub const PORT: u16 = 8082;
+/// The container stores each number as a file in this directory.
+pub const DATA: &str = "/var/lib/stack/data";
+/// The container's program.
+pub const PROGRAM: &str = "/var/lib/stack.py";
 
-pub fn mount(_member: &Machine) {}
+const COMPOSE_FILE: &str = "name: stack
+services:
+  web:
+    image: web:1
+    restart: always
+    ports: ['8082:8082']
+    volumes: ['./data:/data']
+";
 
-pub fn install(_node: &Machine) {}
+/// Installs and starts the engine on a host that has just booted. hastmon searches this directory first.
+pub fn mount(member: &Machine) {
+    member.shell("mount -t tmpfs -o mode=755 none /usr/local/sbin");
+    member.save("/usr/local/sbin/docker", include_str!("engine.sh"));
+    member.shell("cd /usr/local/sbin; chmod +x docker; ln -s docker docker-compose; docker boot");
+}
+
+/// Only the first node begins with the stack's files.
+pub fn install(node: &Machine) {
+    node.save(PROGRAM, include_str!("stack.py"));
+    node.shell("mkdir /var/lib/stack");
+    if node.name == "a" {
+        node.shell(&format!("mkdir {DATA}"));
+        node.save("/var/lib/stack/compose.yaml", COMPOSE_FILE);
+    }
+}
+
+/// The numbers in a node's files.
+pub fn stored(node: &Machine) -> io::Result<Vec<String>> {
+    let mut numbers = Vec::new();
+    for file in fs::read_dir(node.path(DATA))? {
+        let file = file?;
+        let name = file.file_name().to_string_lossy().into_owned();
+        if fs::read_to_string(file.path()).is_ok_and(|text| text.trim_end() == name) {
+            numbers.push(name);
+        }
+    }
+    Ok(numbers)
+}

@@ -6,13 +6,14 @@ A request is a line with a number, and its reply is +OK.
 import os
 import socket
 import sqlite3
+import threading
 from typing import TextIO
 
 NOBODY = 65534
 
 
 def open_database(mode: str) -> sqlite3.Connection:
-    database = sqlite3.connect(f"{mode}.db", timeout=5)
+    database = sqlite3.connect(f"{mode}.db", timeout=5, check_same_thread=False)
     database.executescript(f"""
         PRAGMA journal_mode = {mode}; PRAGMA synchronous = EXTRA; PRAGMA wal_autocheckpoint = 50;
         CREATE TABLE IF NOT EXISTS written (id INTEGER PRIMARY KEY, pad BLOB UNIQUE)""")
@@ -36,21 +37,26 @@ def store(number: int, databases: list[sqlite3.Connection]) -> None:
                 WHERE id IN (SELECT id FROM written WHERE pad > randomblob(4) LIMIT 3)""")
 
 
+def answer(client: socket.socket, databases: list[sqlite3.Connection], lock: threading.Lock, errors: TextIO) -> None:
+    client.settimeout(1)
+    try:
+        with client, client.makefile() as lines:
+            for line in lines:
+                with lock:
+                    store(int(line), databases)
+                client.sendall(b"+OK\r\n")
+    except sqlite3.Error as error:
+        print(error, file=errors, flush=True)
+    except OSError:
+        return
+
+
 def serve(errors: TextIO) -> None:
-    databases = [open_database("wal"), open_database("delete")]
+    databases, lock = [open_database("wal"), open_database("delete")], threading.Lock()
     listener = socket.create_server(("", 8081))
     while True:
         client, _ = listener.accept()
-        client.settimeout(1)
-        try:
-            with client, client.makefile() as lines:
-                for line in lines:
-                    store(int(line), databases)
-                    client.sendall(b"+OK\r\n")
-        except sqlite3.Error as error:
-            print(error, file=errors, flush=True)
-        except OSError:
-            continue
+        threading.Thread(target=answer, args=(client, databases, lock, errors), daemon=True).start()
 
 
 with open("/var/log/wiki-errors", "a") as log:

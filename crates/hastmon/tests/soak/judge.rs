@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::commands::{Order, Scene};
-use crate::operator::{Operator, take_over};
+use crate::operator::Operator;
 use hastmon_harness::cluster::clients::{Ack, Acks};
 use hastmon_harness::cluster::machine::{Job, Machine};
 use hastmon_harness::cluster::protocols::{Postgresql, Redis};
@@ -126,7 +126,7 @@ impl Judge<'_, '_> {
         primary.power_off();
         self.case.risks.push(off..now());
         if cluster.settings.is_pair() {
-            take_over(cluster, primary.name, limits.failover).map_err(|why| (Check::NoFailover, why))?;
+            cluster.take_over(primary.name, limits.failover).map_err(|why| (Check::NoFailover, why))?;
         }
         self.await_service(limits.failover, Check::NoFailover, &context)?;
         self.report.has_survived_power_loss = true;

@@ -8,10 +8,9 @@ use hastmon_core::rollout::LOCK_TIME;
 use serde_json::Value;
 
 use crate::commands::{MISTAKE, Order, Scene};
-use hastmon_harness::cluster::site::SHARED;
 use hastmon_harness::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
 use hastmon_harness::time::pause;
-use hastmon_harness::waiting::{now, within};
+use hastmon_harness::waiting::now;
 
 /// An earlier OK may only mean that the last fault has not been noticed yet.
 const NOTICE_TIME: Duration = Duration::from_millis(1500);
@@ -88,26 +87,10 @@ impl<'a> Operator<'a> {
                     cluster.order(self.host(scene), words);
                     self.notes.extend((!words.starts_with("explain")).then(|| format!("advised: {words}")));
                 }
-                self.review_files(cluster, &view);
+                self.notes.extend(cluster.recover_files(&view));
                 advised = now();
             }
             pause(ASK_INTERVAL);
-        }
-    }
-
-    /// Brings back the files that were set aside, and moves the conflicting ones away, as docs/directory.md says.
-    fn review_files(&mut self, cluster: &Cluster, view: &Value) {
-        let (problems, words) = (view["problems"].to_string(), "replica recover wiki");
-        for node in cluster.site.nodes().filter(|node| problems.contains(&format!("{}: hastmonctl {words}", node.name)))
-        {
-            let code = cluster.order(node.name, words);
-            self.notes.push(format!("recovered on {} ({code:?})", node.name));
-            if code == Some(0) {
-                let kept = "/var/lib/hastmon/files-wiki/trees/*/set-aside/*";
-                node.shell(&format!(
-                    "for old in {kept}; do [ ! -e $old ] || mv $old $(mktemp -dp /var/lib); done; sync -f /var/lib"
-                ));
-            }
         }
     }
 
@@ -179,22 +162,6 @@ pub(crate) fn follow_advice(scene: &mut Scene) {
             cluster.finish(&cluster.begin(host, words), ADVICE_PATIENCE);
         }
     }
-}
-
-/// States on the survivor of a pair that the other host is off, once `cluster` names the command for that.
-pub(crate) fn take_over(cluster: &Cluster, lost: &str, limit: Duration) -> Result<(), String> {
-    let survivor = cluster.site.nodes().find(|node| node.name != lost).unwrap().name;
-    let is_down = |resource: &&&str| **resource != SHARED && cluster.site.holder(resource).is_none();
-    for resource in cluster.settings.resources.iter().filter(is_down) {
-        let is_advised = within(limit, || {
-            pause(ASK_INTERVAL);
-            cluster.view(survivor).to_string().contains(&format!("--force primary {resource}"))
-        });
-        if !is_advised || cluster.order(survivor, &format!("role --force --yes primary {resource}")) != Some(0) {
-            return Err(format!("{survivor} cannot be made to take {resource} over: {}", cluster.summary()));
-        }
-    }
-    Ok(())
 }
 
 fn has_open_trial(cluster: &Cluster) -> bool {

@@ -222,8 +222,7 @@ fn start_with(members: &'static [&'static str], resources: &'static [&'static st
 
 /// Suspends hastmon on all hosts, so that it repairs nothing.
 fn suspend_hastmon(cluster: &Cluster, case: &mut Case) {
-    let of_hastmon = |node: &Machine| node.titled(|title| program(title).starts_with("hastmon"));
-    process::signal_all(|| cluster.site.nodes().flat_map(of_hastmon).map(|(_, pid)| pid).collect(), Signal::STOP);
+    cluster.suspend_hastmon();
     // The judge must not wait for the suspended daemons.
     case.command = Some(cluster.site.machine("a").begin(&["sleep", "600"]));
     case.limits = Limits { command: Duration::ZERO, service: SHORT, ..case.limits };

@@ -1,0 +1,150 @@
+//! A cluster with one kind of data, and the three promises that it must keep.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::settings::{Limits, Settings};
+use hastmon_harness::cluster::{ASK_INTERVAL, Cluster};
+use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_some};
+use hastmon_harness::waiting::{now, within};
+
+use crate::kinds::{Kind, Loss};
+use crate::writers::{Writers, overlap};
+
+/// A broken promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Breach {
+    LostWrite,
+    TwoWriters,
+    FalseOk,
+}
+
+pub(crate) type Verdict<T = ()> = Result<T, (Breach, String)>;
+
+pub(crate) struct Contract {
+    pub(crate) writers: Writers,
+    pub(crate) cluster: Cluster,
+    pub(crate) kind: &'static Kind,
+    /// The writes that were acknowledged in these periods may be lost.
+    risks: RefCell<Vec<Range<Duration>>>,
+    /// The beginning of the current step. The service moves at most once in a step.
+    step_began: Cell<Duration>,
+}
+
+impl Contract {
+    /// Returns `None` if tests that need root are skipped.
+    pub(crate) fn start(kind: &'static Kind, members: &'static [&'static str]) -> Option<Self> {
+        let cluster = Cluster::start(&Settings::new(members, kind.resources))?;
+        let writers = Writers::start(&cluster.site, kind);
+        Some(Self { writers, cluster, kind, risks: RefCell::default(), step_began: Cell::new(now()) })
+    }
+
+    pub(crate) fn resource(&self) -> &'static str {
+        self.kind.resources[0]
+    }
+
+    /// The primary and the standby.
+    pub(crate) fn roles(&self) -> (&Machine, &Machine) {
+        let site = &self.cluster.site;
+        let primary = wait_some("the resource runs", || site.holder(self.resource()));
+        (primary, site.nodes().find(|node| node.name != primary.name).unwrap())
+    }
+
+    pub(crate) fn begin_step(&self) {
+        self.step_began.set(now());
+    }
+
+    /// Waits until `node` acknowledges a write that is sent after this call. Returns when that was sent.
+    #[track_caller]
+    pub(crate) fn await_write_on(&self, node: &Machine) -> Duration {
+        let since = now();
+        let has_written = within(Limits::PATIENT.failover, || self.writers.first_on(node.name, since).is_some());
+        assert!(has_written, "{} accepts no write: {}", node.name, self.cluster.summary());
+        self.writers.first_on(node.name, since).unwrap().sent
+    }
+
+    /// Runs a fault, which returns when the service accepts writes again. With an asynchronous copy, it first waits
+    /// until the standby has all writes so far, so that only later ones may be lost. The speed of the machine then has
+    /// no effect on the result.
+    pub(crate) fn at_risk(&self, fault: impl FnOnce() -> Duration) {
+        let Loss::NotCopied(read) = self.kind.loss else {
+            fault();
+            return;
+        };
+        let (standby, began, mut lacking) = (self.roles().1, now(), Vec::new());
+        let has_arrived = within(WAIT_TIMEOUT, || {
+            lacking = self.missing(&read(standby).unwrap_or_default(), began).0;
+            lacking.is_empty()
+        });
+        assert!(has_arrived, "the standby {} lacks the writes {lacking:?}", standby.name);
+        let ended = fault();
+        self.risks.borrow_mut().push(began..ended);
+    }
+
+    /// The promised writes from before `until` that are not `stored`, and the number of other such writes.
+    fn missing(&self, stored: &[String], until: Duration) -> (Vec<u64>, usize) {
+        let stored: BTreeSet<u64> = stored.iter().map(|number| number.parse().unwrap()).collect();
+        let mut writes: Vec<_> = self.writers.all().iter().map(|write| (write.number, write.acked)).collect();
+        writes.extend(self.cluster.clients.of(self.resource()).all().iter().map(|ack| (ack.number, ack.acked)));
+        let (mut promised, mut allowed) = (Vec::new(), 0);
+        for (number, acked) in writes {
+            if acked >= until || stored.contains(&number) {
+                continue;
+            }
+            if self.risks.borrow().iter().any(|risk| risk.contains(&acked)) {
+                allowed += 1;
+            } else {
+                promised.push(number);
+            }
+        }
+        (promised, allowed)
+    }
+
+    /// Returns how many writes were lost so far within the kind's allowance.
+    pub(crate) fn check_writes(&self, primary: &Machine) -> Verdict<usize> {
+        let until = now();
+        let stored = (self.kind.read)(primary);
+        let stored = stored.map_err(|error| (Breach::LostWrite, format!("cannot read {}: {error}", primary.name)))?;
+        let (promised, allowed) = self.missing(&stored, until);
+        if promised.is_empty() {
+            return Ok(allowed);
+        }
+        Err((Breach::LostWrite, format!("{} lacks the acknowledged writes {promised:?}", primary.name)))
+    }
+
+    pub(crate) fn check_one_writer(&self) -> Verdict {
+        let mut writes = self.writers.all();
+        writes.retain(|write| write.acked > self.step_began.get());
+        if let Some(proof) = overlap(&writes) {
+            return Err((Breach::TwoWriters, format!("two nodes accepted writes: {proof:?}")));
+        }
+        match self.cluster.watch.take().sightings.into_iter().next() {
+            Some(sighting) => Err((Breach::TwoWriters, sighting.what)),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn says_ok(&self, node: &Machine) -> bool {
+        self.cluster.view(node.name)["level"] == "ok"
+    }
+
+    /// Waits for an OK. The client of the floating address must then be served within `limit`, in which it may first
+    /// have to give up a request.
+    #[track_caller]
+    pub(crate) fn check_ok(&self, limit: Duration) -> Verdict {
+        let is_ok = within(Limits::PATIENT.recovery, || {
+            self.cluster.recover_files(&self.cluster.view("a"));
+            pause(ASK_INTERVAL);
+            self.cluster.site.nodes().all(|node| self.says_ok(node))
+        });
+        assert!(is_ok, "the cluster does not recover: {}", self.cluster.summary());
+        let since = now();
+        if within(limit, || self.cluster.clients.unserved(since).is_empty()) {
+            return Ok(());
+        }
+        Err((Breach::FalseOk, "`cluster` says OK, but the client gets no answer".to_owned()))
+    }
+}

@@ -1,0 +1,62 @@
+//! One contract for every kind of data, with real daemons, servers and clients. Needs root and loop devices.
+//!
+//! Each kind passes the same sequence: write, switch over, kill the server, cut the primary off and reconnect it, cut
+//! its power and let it return. After each step:
+//!
+//! - The primary has every write that was promised.
+//! - One node at most has accepted writes at a time.
+//! - `cluster` says OK only if a client works.
+//!
+//! Then each of these checks must fail under a sabotage. To add a kind, add it to kinds.rs and give it a test here.
+//! `tests/run --test contract --no-capture` prints each step with its time and its lost writes.
+
+#![cfg(test)]
+#![cfg(target_os = "linux")]
+
+mod checks;
+mod kinds;
+mod sabotage;
+mod steps;
+mod writers;
+
+use checks::Contract;
+use kinds::Kind;
+
+const WITH_WITNESS: &[&str] = &["a", "b", "w"];
+const TWO_HOSTS: &[&str] = &["a", "b"];
+
+fn fulfil(kind: &'static Kind, members: &'static [&'static str]) {
+    let Some(contract) = Contract::start(kind, members) else { return };
+    steps::play(&contract);
+    sabotage::play(&contract);
+}
+
+#[test]
+fn postgresql() {
+    fulfil(&kinds::POSTGRESQL, WITH_WITNESS);
+}
+
+#[test]
+fn postgresql_on_two_hosts() {
+    fulfil(&kinds::POSTGRESQL, TWO_HOSTS);
+}
+
+#[test]
+fn mariadb() {
+    fulfil(&kinds::MARIADB, WITH_WITNESS);
+}
+
+#[test]
+fn redis() {
+    fulfil(&kinds::REDIS, WITH_WITNESS);
+}
+
+#[test]
+fn directory_with_sqlite() {
+    fulfil(&kinds::DIRECTORY, WITH_WITNESS);
+}
+
+#[test]
+fn compose() {
+    fulfil(&kinds::COMPOSE, WITH_WITNESS);
+}
