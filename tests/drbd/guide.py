@@ -28,7 +28,7 @@ READ_ONLY = r"hastmonctl (cluster|status|explain|check)|mariadb-admin .* ping|sy
 
 
 def fits(shown, output):
-    return subprocess.run(["bash", "-c", '. "$0"; fits "$1" "$2"', HERE / "../pages.sh", shown, output], check=False).returncode == 0
+    return subprocess.run(["bash", "-c", '. "$0"; fits "$1" "$2"', HERE / "../booted/pages.sh", shown, output], check=False).returncode == 0
 
 
 def type_in(node, command, shown):

@@ -10,7 +10,6 @@ use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
 use hastmon_harness::applications::ADDRESS_LINE;
 use hastmon_harness::database::Database;
-use hastmon_harness::patroni;
 use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 const NODES: [&str; 3] = ["a", "b", "w"];

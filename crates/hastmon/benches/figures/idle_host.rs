@@ -14,8 +14,6 @@ use crate::redis;
 use hastmon_harness::database::Database;
 use hastmon_harness::database_clients::Clients;
 use hastmon_harness::hosts::Hosts;
-use hastmon_harness::redis::call;
-use hastmon_harness::replicated::Replicated;
 use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
 /// The shortest observation. It includes the work that is done once a minute, such as autovacuum.
@@ -43,13 +41,8 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
             Figure { name: "idle host, Redis standby: memory", unit: "MB", goal: None },
             Figure { name: "idle host, Redis witness: memory", unit: "MB", goal: None },
         ],
-        measure: |options: &ManyOptions| {
-            let cluster = redis::start_hastmon("");
-            idle_redis(&cluster, cluster.wait_in_sync(), options.watch)
-        },
-        peer: Some((Peer::Sentinel, |options: &ManyOptions| {
-            idle_redis(&redis::start_sentinel(""), "a", options.watch)
-        })),
+        measure: |options: &ManyOptions| redis::idle_with_hastmon(options.watch),
+        peer: Some((Peer::Sentinel, |options: &ManyOptions| redis::idle_with_sentinel(options.watch))),
     },
 ];
 
@@ -68,14 +61,8 @@ fn idle_postgresql(manager: &Manager, watch: Duration) -> Vec<f64> {
     figures
 }
 
-fn idle_redis(cluster: &Replicated, primary: &str, watch: Duration) -> Vec<f64> {
-    let figures = observe(cluster.lab.hosts(), [primary, cluster.other(primary), "w"], watch);
-    assert!(call(cluster, primary, "INFO").contains("state=online"), "{primary} has lost its replica");
-    figures
-}
-
 /// Returns each node's percentage of one processor, and then each node's memory.
-fn observe(hosts: &Hosts, nodes: [&str; 3], watch: Duration) -> Vec<f64> {
+pub(crate) fn observe(hosts: &Hosts, nodes: [&str; 3], watch: Duration) -> Vec<f64> {
     let groups = nodes.map(|node| Group::gather(hosts, node));
     pause(SETTLE_TIME);
     let (began, before) = (now_ns(), groups.each_ref().map(Group::used_seconds));

@@ -9,7 +9,6 @@ use rustix::process::Signal;
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
 use hastmon_harness::database::{Database, Disk};
-use hastmon_harness::patroni;
 use hastmon_harness::process;
 use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 

@@ -87,3 +87,18 @@ fn time_without_writes(cluster: &Replicated, primary: &str, fault: Fault) -> Vec
     writer.wait_writes(cluster.other(primary));
     vec![seconds(writer.acknowledged().windows(2).map(|pair| pair[1].at_ns - pair[0].at_ns).max().unwrap())]
 }
+
+pub(crate) fn idle_with_hastmon(watch: std::time::Duration) -> Vec<f64> {
+    let cluster = start_hastmon("");
+    idle(&cluster, cluster.wait_in_sync(), watch)
+}
+
+pub(crate) fn idle_with_sentinel(watch: std::time::Duration) -> Vec<f64> {
+    idle(&start_sentinel(""), "a", watch)
+}
+
+fn idle(cluster: &Replicated, primary: &str, watch: std::time::Duration) -> Vec<f64> {
+    let figures = crate::idle_host::observe(cluster.lab.hosts(), [primary, cluster.other(primary), "w"], watch);
+    assert!(redis::call(cluster, primary, "INFO").contains("state=online"), "{primary} has lost its replica");
+    figures
+}

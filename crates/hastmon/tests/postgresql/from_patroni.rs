@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{TWO_COPIES, assert_safe, patroni};
+use crate::{TWO_COPIES, assert_safe};
 use hastmon_harness::command::run;
 use hastmon_harness::database::{Database, address};
 use hastmon_harness::time::{now_ns, pause, wait_for};

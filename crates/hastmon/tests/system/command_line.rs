@@ -8,9 +8,10 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use hastmon_harness::command::{Output, run};
-use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
+use hastmon_harness::programs;
 use hastmon_harness::time::{wait_for, wait_some};
 
 const USAGE: i32 = 64;
@@ -20,11 +21,11 @@ const TEMPORARY: i32 = 75;
 const CONFIG: i32 = 78;
 
 fn hastmon(arguments: &[&str]) -> Output {
-    run(Command::new(lab::hastmon()).args(arguments))
+    run(Command::new(programs::hastmon()).args(arguments))
 }
 
 fn hastmonctl(arguments: &[&str]) -> Output {
-    run(Command::new(lab::hastmonctl()).args(arguments))
+    run(Command::new(programs::hastmonctl()).args(arguments))
 }
 
 /// Runs the daemon in the foreground, expecting it to exit at once.
@@ -249,7 +250,7 @@ fn hastmonctl_names_the_control_socket_that_it_tried() {
 
 /// Runs `hastmonctl history`. The node is given first, because after this subcommand -n means a count.
 fn history(lab: &Lab, node: &str, arguments: &[&str]) -> Output {
-    run(Command::new(lab::hastmonctl()).args(["-n", node, "history", "-c"]).arg(lab.config()).args(arguments))
+    run(Command::new(programs::hastmonctl()).args(["-n", node, "history", "-c"]).arg(lab.config()).args(arguments))
 }
 
 #[test]

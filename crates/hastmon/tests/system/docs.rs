@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use hastmon_harness::command::{Output, run};
 use hastmon_harness::hosts::Hosts;
-use hastmon_harness::lab::{self};
+use hastmon_harness::programs::{hastmon, hastmonctl};
 use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause};
 
 /// The pages with commands, in the order in which an administrator follows them.
@@ -105,7 +105,7 @@ impl DocHosts {
             fs::set_permissions(program, fs::Permissions::from_mode(0o755)).unwrap();
         }
         symlink(root().join("examples"), path("doc/hastmon/examples")).unwrap();
-        for program in [lab::hastmon(), lab::hastmonctl()] {
+        for program in [hastmon(), hastmonctl()] {
             symlink(&program, path("local/sbin").join(program.file_name().unwrap())).unwrap();
         }
     }
@@ -289,7 +289,7 @@ fn documentation_names_only_existing_commands_and_options() {
         for span in text.replace("```", "").split('`').skip(1).step_by(2) {
             let Some(rest) = span.strip_prefix("hastmonctl ").filter(|rest| !rest.starts_with('-')) else { continue };
             let (subcommand, options) = rest.split_once(' ').unwrap_or((rest, ""));
-            let help = run(Command::new(lab::hastmonctl()).args([subcommand, "--help"]));
+            let help = run(Command::new(hastmonctl()).args([subcommand, "--help"]));
             let is_there =
                 |option: &str| help.stdout.split([' ', ',', '\n', '=', '[', ']', '|']).any(|word| word == option);
             let unknown = options.split_whitespace().any(|word| word.starts_with('-') && !is_there(word));

@@ -10,9 +10,10 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use hastmon_harness::command::{Output, run};
-use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
+use hastmon_harness::programs::{hastmon, hastmonctl};
 use hastmon_harness::time::wait_for;
 
 const REFUSED: i32 = 1;
@@ -117,8 +118,7 @@ fn json_status_matches_its_schema_in_every_role() {
 
 /// Runs `status` on a terminal created by `script`.
 fn on_terminal(lab: &Lab, node: &str, environment: &str) -> String {
-    let command =
-        format!("{environment} {} status -c {} -n {node}", lab::hastmonctl().display(), lab.config().display());
+    let command = format!("{environment} {} status -c {} -n {node}", hastmonctl().display(), lab.config().display());
     let output = run(Command::new("script").args(["-qec", &command, "/dev/null"]));
     assert_eq!(output.code, 0, "{output:?}");
     output.stdout.replace('\r', "")
@@ -129,7 +129,7 @@ fn setting_an_isolated_node_to_primary_reports_what_it_waits_for() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.start("a");
     wait_for("it is up", || lab.ctl("a", &["status"]).code == 0);
-    let line = format!("{} role primary res -c {} -n a", lab::hastmonctl().display(), lab.config().display());
+    let line = format!("{} role primary res -c {} -n a", hastmonctl().display(), lab.config().display());
     let output = run(Command::new("script").args(["-qec", &line, "/dev/null"]));
     assert_eq!(output.code, 0, "{output:?}");
     for part in ["[res] not started yet: waiting for votes: 1 of 3 nodes", "hastmonctl explain res"] {
@@ -482,7 +482,7 @@ fn start_by_hand(lab: &Lab, program: &Path) {
 /// Runs the resource on `a` under a manually started copy of the daemon, and returns the path of that copy.
 fn run_by_hand(lab: &Lab) -> std::path::PathBuf {
     let program = lab.dir().join("hastmon");
-    fs::copy(lab::hastmon(), &program).unwrap();
+    fs::copy(hastmon(), &program).unwrap();
     start_by_hand(lab, &program);
     lab.start("b");
     lab.start("w");
@@ -493,7 +493,7 @@ fn run_by_hand(lab: &Lab) -> std::path::PathBuf {
 
 fn install_another(program: &Path) {
     let new = program.with_file_name("new");
-    fs::copy(lab::hastmon(), &new).unwrap();
+    fs::copy(hastmon(), &new).unwrap();
     fs::rename(&new, program).unwrap();
 }
 
@@ -541,7 +541,7 @@ fn upgrade_without_a_service_manager_keeps_the_resource_running() {
 #[test]
 fn status_waits_for_the_replacement_of_a_killed_daemon() {
     let lab = plan(&["a", "b", "w"]).loopback();
-    start_by_hand(&lab, &lab::hastmon());
+    start_by_hand(&lab, &hastmon());
     // The first restarts are immediate, usually before `status` can ask. Later restarts are delayed.
     let is_waited_for = |_| {
         wait_for("the process is there that starts it again", || {
@@ -570,7 +570,7 @@ fn bash_completes_commands_options_resources_and_nodes() {
         let words: Vec<&str> = line.split(' ').collect();
         let script = format!(
             "PATH={}:$PATH; source <(hastmonctl completion bash); COMP_WORDS=({}); COMP_CWORD={}; _hastmonctl; echo ${{COMPREPLY[*]}}",
-            lab::hastmonctl().parent().unwrap().display(),
+            hastmonctl().parent().unwrap().display(),
             words.iter().map(|word| format!("'{word}' ")).collect::<String>(),
             words.len() - 1
         );
@@ -605,7 +605,7 @@ fn bash_completes_commands_options_resources_and_nodes() {
 
 #[test]
 fn one_screen_of_help_and_every_completion_list_every_command() {
-    let help = run(Command::new(lab::hastmonctl()).arg("-h")).stdout;
+    let help = run(Command::new(hastmonctl()).arg("-h")).stdout;
     assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
     let mut parser = <hastmon_ctl::cli::CtlArgs as clap::CommandFactory>::command();
     parser.build();
@@ -621,7 +621,7 @@ fn one_screen_of_help_and_every_completion_list_every_command() {
     }
     assert!(commands.contains(&"explain") && !commands.contains(&"complete-names"), "{commands:?}");
     for shell in ["bash", "zsh", "fish"] {
-        let text = run(Command::new(lab::hastmonctl()).args(["completion", shell])).stdout;
+        let text = run(Command::new(hastmonctl()).args(["completion", shell])).stdout;
         let list = text.lines().find(|line| line.contains("role switchover cluster")).unwrap();
         for command in &commands {
             assert!(

@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use hastmon_harness::slow_starts::StalledStarts;
 use rustix::process::Signal;
-use slow_starts::StalledStarts;
 
 use hastmon_harness::command::run;
 use hastmon_harness::process;

@@ -6,9 +6,10 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use hastmon_harness::command::run;
-use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
+use hastmon_harness::programs::hastmonctl;
 use hastmon_harness::terminal::Terminal;
 use hastmon_harness::time::wait_for;
 
@@ -27,7 +28,7 @@ fn cluster() -> Lab {
 }
 
 fn command(lab: &Lab, node: &str) -> Command {
-    let mut command = Command::new(lab::hastmonctl());
+    let mut command = Command::new(hastmonctl());
     command.args(["watch", "-n", node, "-c"]).arg(lab.config()).arg("-s").arg(lab.state_dir(node));
     command
 }
@@ -175,7 +176,7 @@ fn ctrl_z_suspends_watch_and_fg_resumes_it() {
     let words: Vec<_> = words.get_args().map(|word| word.to_str().unwrap()).collect();
     let script = format!(
         "set -m; {} {}; echo stopped $?; read line; fg; echo over $?; read line",
-        lab::hastmonctl().display(),
+        hastmonctl().display(),
         words.join(" ")
     );
     let mut shell = Command::new("bash");
@@ -216,7 +217,7 @@ fn watch_reports_a_missing_history_and_honours_no_color() {
     // The other nodes are not running, so a gets no quorum.
     lab.role("a", "primary");
     for (no_color, is_coloured) in [("", true), ("1", false)] {
-        let mut command = Command::new(lab::hastmonctl());
+        let mut command = Command::new(hastmonctl());
         command.args(["watch", "-s", "/nonexistent", "-n", "a", "-c"]).arg(lab.config()).env("NO_COLOR", no_color);
         let terminal = Terminal::run(&command, 80, 24);
         terminal.wait_text("0 of 1 resource is known to run; hastmon does not run on b, w");

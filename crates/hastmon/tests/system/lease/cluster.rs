@@ -6,8 +6,9 @@ use hastmon_core::pause::PauseRecord;
 use hastmon_core::restriction::{Restriction, Scope};
 use serde_json::Value;
 
-use hastmon_harness::lab::{self, Lab};
+use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
+use hastmon_harness::programs::hastmonctl;
 use hastmon_harness::redis;
 use hastmon_harness::released::{program_of, test_releases};
 use hastmon_harness::replicated::{Writer, assert_stored};
@@ -56,7 +57,7 @@ fn refused(lab: &Lab, node: &str, line: &str, why: &str) {
 }
 
 fn history(lab: &Lab, node: &str, more: &[&str]) -> hastmon_harness::command::Output {
-    let mut command = std::process::Command::new(lab::hastmonctl());
+    let mut command = std::process::Command::new(hastmonctl());
     hastmon_harness::command::run(
         command.args(["history", "--cluster", "--node", node, "-c"]).arg(lab.config()).args(more),
     )
@@ -67,7 +68,7 @@ fn witness_shows_the_cluster_and_tells_the_story_of_a_failover() {
     let lab = running(plan().set("key", SECRET));
     let text = ok(&lab, "w", "cluster");
     assert!(text.starts_with("OK: 1 resource running, 3 nodes up\n") && text.contains("healthy  b in "), "{text}");
-    let mut watch = std::process::Command::new(lab::hastmonctl());
+    let mut watch = std::process::Command::new(hastmonctl());
     let mut terminal = Terminal::run(watch.args(["watch", "-n", "w", "-c"]).arg(lab.config()), 80, 24);
     terminal.wait_text("c cluster");
     terminal.press("c");
@@ -101,7 +102,7 @@ fn witness_switches_over_drills_restarts_and_explains() {
     assert_eq!(ok(&lab, "w", "restart res"), "res: restarted on a\n");
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res"), lab.running("a")), (2, 0, 1));
     wait_until_ok(&lab);
-    let mut drill = std::process::Command::new(lab::hastmonctl());
+    let mut drill = std::process::Command::new(hastmonctl());
     let output =
         hastmon_harness::command::run(drill.args(["drill", "-y", "res", "--node", "w", "-c"]).arg(lab.config()));
     assert_eq!((output.code, lab.running("a")), (0, 1), "{output:?}");
@@ -139,7 +140,7 @@ fn command_right_after_a_change_of_role_waits_for_the_peers() {
     lab.role("b", "init");
     ["a", "w"].into_iter().for_each(|node| lab.freeze(node));
     lab.role("b", "secondary");
-    let mut start = std::process::Command::new(lab::hastmonctl());
+    let mut start = std::process::Command::new(hastmonctl());
     let mut start = start.args(["start", "res", "-n", "b", "-c"]).arg(lab.config()).spawn().unwrap();
     assert_stays(Duration::from_millis(500), "the command waits", || start.try_wait().unwrap().is_none());
     ["a", "w"].into_iter().for_each(|node| lab.thaw(node));
@@ -187,7 +188,7 @@ fn node_that_still_runs_a_resource_is_not_shown_as_drained() {
 fn role_primary_says_why_nothing_starts() {
     let lab = running(plan().set("key", SECRET));
     ok(&lab, "w", "stop res");
-    let mut role = std::process::Command::new(lab::hastmonctl());
+    let mut role = std::process::Command::new(hastmonctl());
     role.args(["role", "primary", "res", "-n", "b", "-c"]).arg(lab.config());
     Terminal::run(&role, 200, 24).wait_text("not started yet: ");
 }
