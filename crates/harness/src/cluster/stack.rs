@@ -25,7 +25,7 @@ services:
 pub fn mount(member: &Machine) {
     member.shell("mount -t tmpfs -o mode=755 none /usr/local/sbin");
     member.save("/usr/local/sbin/docker", include_str!("engine.sh"));
-    member.shell("cd /usr/local/sbin; chmod +x docker; ln -s docker docker-compose; docker boot");
+    member.shell("cd /usr/local/sbin; chmod +x docker; ln -s docker docker-compose; ./docker boot");
 }
 
 /// Only the first node begins with the stack's files.
