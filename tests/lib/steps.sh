@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# The functions that the release check and the extended steps share. The caller defines a function step_NAME for each of its steps.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM} HASTMON_TEST_SEED=${HASTMON_TEST_SEED:-$RANDOM} HASTMON_TEST_STRICT=1
+built=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+musl=$(uname -m)-unknown-linux-musl
+
+# The scripts and the Rust tests run the programs of the package.
+export HASTMON_BIN=$built/$musl/release
+export HASTMON_TEST_PROGRAMS=$HASTMON_BIN
+
+build_package() {
+    sh tests/lib/tools dpkg-deb:dpkg rpmbuild:rpm
+    rm -rf target/packages
+    packaging/build "$musl"
+    for program in hastmon hastmonctl; do
+        # The wording and the exit code of ldd depend on its version.
+        { ldd "$HASTMON_BIN/$program" 2>&1 || :; } | grep -E "statically linked|not a dynamic executable"
+    done
+}
+
+# The simulator and the models share one optimised build.
+optimised() { cargo "$1" --locked --profile simulation -p hastmon-simulator -p hastmon-core --features hastmon-simulator/mutations "${@:2}"; }
+build_searches() { optimised build --bin hastmon-simulator --test model_check --test in_sync_model --test only_copy_model; }
+models() { optimised test "$@" -- --ignored --test-threads=1; }
+
+simulate() { # HOURS OPTION...
+    local command=("$built/simulation/hastmon-simulator" --seed $((RANDOM << 15 | RANDOM)) --hours "$@")
+    echo "${command[*]##*/}"
+    "${command[@]}"
+}
+# shellcheck disable=SC2034 # The callers use it.
+simulator_modes=("" --replicated "--pair --replicated" --pair "--replicated --operations" "--replicated --recoveries" --operations --fair --mixed
+    --slow-starts --proxy "--replicated --slow-starts" "--replicated --unloadable" "--fair --operations" "--fair --replicated --operations")
+
+# crates/hastmon/tests/soak/main.rs lists the settings, and explains how to replay a round.
+soak() { # SETTING...
+    echo "HASTMON_TEST_SEED=$HASTMON_TEST_SEED $*"
+    env "$@" tests/run --test soak --run-ignored only --no-capture rounds::extended::
+}
+
+clock() { printf '%3d:%02d' $(($1 / 60)) $(($1 % 60)); }
+
+# Runs the named steps, or else all, one at a time. A step ends at its first failure, and the next one still runs.
+run_steps() { # ALL_STEPS [STEP...]
+    local all=$1 step began code summary='' failed=''
+    shift
+    # shellcheck disable=SC2086 # A list of words.
+    [ $# -gt 0 ] || set -- $all
+    for step; do
+        [[ " $all " == *" $step "* ]] || { echo "There is no step $step. The steps are: $all" >&2 && exit 64; }
+    done
+    echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED HASTMON_TEST_SEED=$HASTMON_TEST_SEED"
+    # Bash would ignore -e within a step that stood in a condition.
+    set +e
+    for step; do
+        printf '\n== %s (after %s min)\n' "$step" "$(clock $SECONDS)"
+        began=$SECONDS
+        (set -e && "step_$step")
+        code=$?
+        [ $code = 0 ] || failed+=" $step"
+        summary+="$(clock $((SECONDS - began))) min  $step$([ $code = 0 ] || echo ': FAILED')"$'\n'
+    done
+    printf '\n%s%s min  in all\n' "$summary" "$(clock $SECONDS)"
+    [ -z "$failed" ] || { echo "FAILED:$failed" && exit 1; }
+    echo "All steps have passed."
+}
