@@ -1,83 +1,30 @@
-//! Tests of failover with protocol 0. Each lab checks at its end that the resource never ran on two nodes at once.
+//! Tests of where the resource runs when nodes start, return or run it unasked. `lease::failover` tests the deaths of
+//! processes and hosts.
 
 use std::time::Duration;
 
-use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
-use hastmon_harness::time::{assert_stays, now_ns, wait_for};
+use hastmon_harness::time::{assert_stays, wait_for};
 
-/// More than the 3 s after which silence or three complaints would have had an effect.
-const LONG_ENOUGH: Duration = Duration::from_secs(6);
+/// Longer than the lease of the plan.
+const BEYOND_LEASE: Duration = Duration::from_secs(6);
 
-fn cluster() -> Lab {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
-    lab.run_standard();
-    lab
-}
-
-#[test]
-fn resource_runs_only_on_the_primary() {
-    let lab = cluster();
-    assert_eq!((lab.running("a"), lab.running("b"), lab.running("w")), (1, 0, 0));
-    assert_stays(LONG_ENOUGH, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
-    assert_eq!((lab.count("a", "start res"), lab.count("w", "complain res")), (1, 0));
+fn plan(nodes: &[&str]) -> Plan {
+    Plan::new(nodes).set("lease", "5").set("stop_timeout", "5")
 }
 
 #[test]
 fn two_nodes_form_a_cluster() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.run_standard();
-    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
+    assert_stays(BEYOND_LEASE, "it runs on a", || lab.running("a") == 1);
     assert_eq!(lab.count("a", "start res"), 1);
 }
 
 #[test]
-fn dead_resource_is_restarted_on_the_same_node() {
-    let lab = cluster();
-    for times in 2..4 {
-        lab.kill_service("a", "res");
-        lab.wait_call("a", "up res", times);
-        lab.wait_status("a", "primary", "run");
-    }
-    assert_eq!((lab.count("b", "start res"), lab.res("b").role.as_str()), (0, "secondary"));
-}
-
-#[test]
-fn killing_the_primarys_daemon_stops_the_resource_and_fails_over() {
-    let lab = cluster();
-    lab.kill("a");
-    lab.wait_call("a", "down res", 1);
-    wait_for("nothing is left on a", || lab.all_processes("a").is_empty());
-    lab.wait_status("b", "primary", "run");
-    assert_eq!(lab.running("b"), 1);
-    wait_for("b sees that a is away", || lab.res("b").remotes[0].1.as_deref() == Some("disconnected"));
-    wait_for("w sees that b runs it", || {
-        let states: Vec<_> = lab.res("w").remotes.into_iter().filter_map(|(_, state)| state).collect();
-        states == ["unknown/unknown", "primary/run"] && lab.res("w").state.as_deref() == Some("run")
-    });
-}
-
-#[test]
-fn secondary_takes_over_after_the_primary_loses_power() {
-    let lab = cluster();
-    lab.power_off("a");
-    lab.wait_status("b", "primary", "run");
-    assert!(lab.res("b").complaints > 3, "{:?}", lab.res("b"));
-    assert_eq!(lab.count("b", "role res secondary primary"), 1);
-}
-
-#[test]
-fn terminated_daemon_stops_its_resource_and_the_secondary_takes_over() {
-    let lab = cluster();
-    assert_eq!(lab.stop("a"), 0);
-    assert_eq!((lab.running("a"), lab.count("a", "down res")), (0, 1));
-    lab.wait_status("b", "primary", "run");
-}
-
-#[test]
 fn returning_node_becomes_secondary() {
-    let lab = Plan::new(&["a", "b", "w"]).set("role_on_start", "secondary").loopback();
+    let lab = plan(&["a", "b", "w"]).set("role_on_start", "secondary").loopback();
     lab.start_all();
     lab.role("w", "watchdog");
     lab.role("a", "primary");
@@ -91,68 +38,9 @@ fn returning_node_becomes_secondary() {
 }
 
 #[test]
-fn primary_without_any_contact_stops_and_becomes_secondary() {
-    let lab = cluster();
-    lab.stop("b");
-    lab.stop("w");
-    lab.wait_stopped("a");
-    lab.wait_status("a", "secondary", "stopped");
-    lab.wait_call("a", "role res primary secondary", 1);
-}
-
-#[test]
-fn primary_polled_by_a_witness_continues_without_its_secondary() {
-    let lab = cluster();
-    lab.stop("b");
-    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.res("a").role == "primary");
-}
-
-#[test]
-fn primary_with_its_secondary_continues_without_a_witness() {
-    let lab = cluster();
-    lab.stop("w");
-    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.res("a").role == "primary");
-}
-
-#[test]
-fn no_node_takes_over_without_a_witness() {
-    let lab = cluster();
-    lab.stop("w");
-    lab.power_off("a");
-    assert_stays(LONG_ENOUGH, "b is secondary", || lab.res("b").role == "secondary");
-    assert_eq!(lab.count("b", "start res"), 0);
-}
-
-#[test]
-fn primary_with_the_lower_priority_number_stays() {
-    let lab = cluster();
-    let service = lab.services("a");
-    lab.role("b", "primary");
-    lab.wait_call("b", "role res primary secondary", 1);
-    lab.wait_status("b", "secondary", "stopped");
-    assert_eq!((lab.services("a"), lab.count("b", "up res")), (service, 0));
-    assert_eq!(lab.res("a").role, "primary");
-}
-
-#[test]
-fn preferred_node_gets_the_resource_back_when_set_to_primary() {
-    let lab = cluster();
-    lab.power_off("a");
-    lab.wait_status("b", "primary", "run");
-    lab.start("a");
-    lab.role("a", "secondary");
-    lab.wait_status("a", "secondary", "stopped");
-    let back = now_ns();
-    lab.role("a", "primary");
-    lab.wait_status("a", "primary", "run");
-    lab.wait_after(back, "b", "down res");
-    lab.wait_status("b", "secondary", "stopped");
-    assert_eq!((lab.running("a"), lab.running("b")), (1, 0));
-}
-
-#[test]
 fn resource_running_on_a_secondary_is_stopped() {
-    let lab = cluster();
+    let lab = plan(&["a", "b", "w"]).loopback();
+    lab.run_standard();
     lab.allow_overlap();
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
@@ -160,17 +48,4 @@ fn resource_running_on_a_secondary_is_stopped() {
     lab.wait_call("b", "down res", 1);
     lab.wait_status("b", "secondary", "stopped");
     lab.wait_status("a", "primary", "run");
-}
-
-#[test]
-fn only_one_of_two_secondaries_takes_over() {
-    let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
-    lab.run_standard();
-    lab.role("c", "init");
-    lab.power_off("a");
-    lab.wait_status("b", "primary", "run");
-    lab.role("c", "secondary");
-    wait_for("c is connected", || lab.res("c").remotes.iter().any(|(_, state)| state.as_deref() == Some("connected")));
-    lab.power_off("b");
-    lab.wait_status("c", "primary", "run");
 }

@@ -1,73 +1,17 @@
-//! Tests of `hastmonctl role` and `status`. Their output must match that of a legacy node line by line.
+//! Tests of `hastmonctl role` and `status`.
 
-use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::recorded;
-use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause, wait_for};
+use hastmon_harness::time::wait_for;
 
-/// Waits until a command prints exactly this text. On timeout, panics with the actual output.
-#[track_caller]
-fn wait_prints(lab: &Lab, node: &str, arguments: &[&str], expected: &str) {
-    let start = now_ns();
-    loop {
-        let printed = lab.ctl(node, arguments).stdout;
-        if printed == expected {
-            return;
-        }
-        let late = u128::from(now_ns() - start) > WAIT_TIMEOUT.as_nanos();
-        assert!(!late, "{arguments:?} on {node} prints\n{printed}and not\n{expected}");
-        pause(std::time::Duration::from_millis(50));
-    }
-}
-
-/// The one line that a legacy node does not print.
-const UNPROTECTED: &str = "  protection: none: legacy peers are allowed (--legacy-peers), two primaries are possible\n";
-
-/// The recorded output of a legacy node, adapted to this lab's addresses, paths and pids, with no complaints and with
-/// the protection line added.
-fn as_recorded(lab: &Lab, node: &str, command: &str, worker: &str) -> String {
-    let recording = recorded::load("nokey.json");
-    let mut text = recorded::printed(&recording, node, command);
-    for name in ["a", "b", "w"] {
-        text = text.replace(recording["hosts"][name].as_str().unwrap(), &lab.ip(name).to_string());
-    }
-    text = text.replace("/lab/res.sh", &lab.script(node).display().to_string());
-    text = text.replace("complaints: 3 for", "complaints: 0 for");
-    let line = |line: &str| match line.split_once("workerpid: ") {
-        Some((indent, _)) => format!("{indent}workerpid: {}", lab.worker(node, worker).expect("a worker")),
-        None => line.to_owned(),
-    };
-    let more = |text: &str| if text.starts_with("  heartbeat: ") { UNPROTECTED } else { "" };
-    text.lines().map(|text| line(text) + "\n" + more(text)).collect()
-}
-
-/// The cluster of the recording: primary a, secondary b, witness w, and a complaint threshold of 1.
-fn recorded_cluster() -> Lab {
-    let lab = Plan::new(&["a", "b", "w"]).set("complaint_count", "1").loopback();
-    lab.start_all();
-    lab.role("b", "secondary");
-    lab.role("a", "primary");
-    lab.wait_status("a", "primary", "run");
-    wait_for("a is connected to b", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
-    lab.role("w", "watchdog");
-    lab
-}
-
-#[test]
-fn status_prints_the_same_as_a_legacy_node() {
-    let lab = recorded_cluster();
-    let command = "hastmonctl status";
-    wait_prints(&lab, "a", &["status"], &as_recorded(&lab, "a", command, "hastmon: res (primary)"));
-    wait_prints(&lab, "b", &["status"], &as_recorded(&lab, "b", command, "hastmon: res (secondary)"));
-    wait_prints(&lab, "w", &["status"], &as_recorded(&lab, "w", command, "hastmon: res (watchdog)"));
-    let twice = as_recorded(&lab, "a", "hastmonctl status res res", "hastmon: res (primary)");
-    wait_prints(&lab, "a", &["status", "res", "res"], &twice);
-    wait_prints(&lab, "a", &["status", "all"], &as_recorded(&lab, "a", command, "hastmon: res (primary)"));
+/// No test here waits for a failover, so the lease can be long enough for any busy machine.
+fn plan(nodes: &[&str]) -> Plan {
+    Plan::new(nodes).set("lease", "60")
 }
 
 #[test]
 fn unknown_resource_is_reported_with_exit_code_1() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.start("a");
     let expected = recorded::printed(&recorded::load("nokey.json"), "a", "hastmonctl status nosuch");
     let output = lab.ctl("a", &["status", "nosuch"]);
@@ -80,7 +24,7 @@ fn unknown_resource_is_reported_with_exit_code_1() {
 
 #[test]
 fn unknown_name_is_an_error_but_the_other_names_are_processed() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.start("a");
     let output = lab.ctl("a", &["role", "secondary", "nosuch", "res"]);
     let message = "[WARNING] [nosuch] Received error 1 from hastmon.\n\
@@ -92,14 +36,16 @@ fn unknown_name_is_an_error_but_the_other_names_are_processed() {
 
 #[test]
 fn resource_in_init_has_no_worker_and_no_state() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan(&["a", "b", "w"]).loopback();
     lab.start("a");
     let expected = format!(
-        "res:\n  role: init\n  exec: {}\n  remote:\n    {}\n  complaints: 0 for last 60 sec (threshold 3)\n  heartbeat: 1 sec\n{UNPROTECTED}\n",
+        "res:\n  role: init\n  exec: {}\n  remote:\n    {}\n  complaints: 0 for last 60 sec (threshold 3)\n  heartbeat: 1 sec\n  epoch: 0\n",
         lab.script("a").display(),
         lab.address("b")
     );
-    assert_eq!(lab.ctl("a", &["status"]).stdout, expected);
+    let printed = lab.ctl("a", &["status"]).stdout;
+    assert!(printed.starts_with(&expected), "{printed}");
+    assert_eq!(lab.res("a").field("protection"), "lease");
     assert!(lab.workers("a").is_empty());
     assert!(lab.events().is_empty());
 }
@@ -107,7 +53,7 @@ fn resource_in_init_has_no_worker_and_no_state() {
 #[test]
 fn role_is_set_silently_for_all_or_some_resources() {
     let names = ["one", "two", "three"].map(str::to_owned);
-    let lab = Plan::new(&["a", "b"]).resources(names).loopback();
+    let lab = plan(&["a", "b"]).resources(names).loopback();
     lab.start("a");
     let roles = || -> Vec<String> { lab.status("a").into_iter().map(|block| block.role).collect() };
     lab.role("a", "secondary");
@@ -121,8 +67,7 @@ fn role_is_set_silently_for_all_or_some_resources() {
 
 #[test]
 fn role_on_start_comes_from_the_innermost_section() {
-    let lab =
-        Plan::new(&["a", "b", "w"]).set("role_on_start", "secondary").on("w", "role_on_start watchdog").loopback();
+    let lab = plan(&["a", "b", "w"]).set("role_on_start", "secondary").on("w", "role_on_start watchdog").loopback();
     let config = lab.standard_config();
     let of_a = format!("\t\tpriority 0\n\t}}\n\ton b {{\n\t\texec {}", lab.script("b").display());
     assert!(config.contains(&of_a), "the test knows the configuration's form:\n{config}");
@@ -135,7 +80,7 @@ fn role_on_start_comes_from_the_innermost_section() {
 
 #[test]
 fn role_hook_runs_first_and_gets_the_old_and_new_role() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan(&["a", "b", "w"]).loopback();
     lab.run_standard();
     for (node, role) in [("a", "primary"), ("b", "secondary"), ("w", "watchdog")] {
         // A witness shows its role without waiting for the hook.
@@ -148,22 +93,29 @@ fn role_hook_runs_first_and_gets_the_old_and_new_role() {
 
 #[test]
 fn setting_the_same_role_again_changes_nothing() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.run_standard();
-    let before = (lab.res("a"), lab.services("a"));
+    let snapshot = || {
+        let mut block = lab.res("a");
+        // The other lines about the lease contain times.
+        block.lease.retain(|name, _| name == "epoch");
+        (block, lab.services("a"))
+    };
+    let before = snapshot();
     lab.role("a", "primary");
     lab.role("b", "secondary");
     let calls = lab.count("a", "status res");
     lab.wait_call("a", "status res", calls + 2);
-    assert_eq!((lab.res("a"), lab.services("a")), before);
+    assert_eq!(snapshot(), before);
     assert_eq!(lab.calls("a").iter().filter(|call| call.starts_with("role")).count(), 1);
     assert_eq!(lab.calls("b").iter().filter(|call| call.starts_with("role")).count(), 1);
 }
 
 #[test]
 fn every_role_can_follow_every_other() {
-    let lab = Plan::new(&["a", "b"]).set("complaint_count", "100").loopback();
-    lab.start("a");
+    let lab = plan(&["a", "b"]).set("auto_takeover", "off").loopback();
+    // Node b stays in the role init, and only votes.
+    lab.start_all();
     // This sequence makes each of the twelve possible role changes once.
     let sequence = [
         "primary",

@@ -19,6 +19,10 @@ const SECRET: &str = "s3cret";
 /// More than the 3 s after which complaints would have had an effect.
 const LONG_ENOUGH: Duration = Duration::from_secs(5);
 
+fn plan() -> Plan {
+    Plan::new(&["a", "b", "w"]).legacy()
+}
+
 fn key_plan(plan: Plan, algorithm: &str) -> Plan {
     plan.set("key", &format!("{{ algorithm {algorithm} secret {SECRET} }}"))
 }
@@ -59,7 +63,7 @@ fn our_primary(plan: Plan) -> Lab {
 
 #[test]
 fn primary_greets_a_legacy_secondary_with_the_recorded_bytes() {
-    let lab = our_primary(Plan::new(&["a", "b", "w"]));
+    let lab = our_primary(plan());
     let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, None);
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
@@ -82,7 +86,7 @@ fn primary_greets_a_legacy_secondary_with_the_recorded_bytes() {
 
 #[test]
 fn primary_sends_a_heartbeat_at_every_interval() {
-    let lab = our_primary(Plan::new(&["a", "b", "w"]));
+    let lab = our_primary(plan());
     let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, None);
     lab.role("a", "primary");
     wait_for("six heartbeats", || b.received_matching(Received::is_heartbeat).len() >= 6);
@@ -93,7 +97,7 @@ fn primary_sends_a_heartbeat_at_every_interval() {
 
 #[test]
 fn primary_does_not_start_while_a_legacy_node_runs_the_resource() {
-    let lab = our_primary(Plan::new(&["a", "b", "w"]));
+    let lab = our_primary(plan());
     let b = LegacyNode::listen(lab.ip("b"), SECONDARY, RUN, 1, None);
     lab.role("a", "primary");
     wait_for("a is connected", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
@@ -105,7 +109,7 @@ fn primary_does_not_start_while_a_legacy_node_runs_the_resource() {
 
 #[test]
 fn primary_yields_to_a_legacy_primary_of_higher_priority() {
-    let lab = our_primary(Plan::new(&["a", "b", "w"]).priority("a", 5).priority("b", 3));
+    let lab = our_primary(plan().priority("a", 5).priority("b", 3));
     let _b = LegacyNode::listen(lab.ip("b"), PRIMARY, RUN, 3, None);
     lab.role("a", "secondary");
     lab.wait_status("a", "secondary", "stopped");
@@ -118,7 +122,7 @@ fn primary_yields_to_a_legacy_primary_of_higher_priority() {
 
 #[test]
 fn secondary_serves_a_legacy_primary_with_the_recorded_replies() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     lab.start("b");
     lab.role("b", "secondary");
     lab.wait_status("b", "secondary", "stopped");
@@ -140,7 +144,7 @@ fn secondary_serves_a_legacy_primary_with_the_recorded_replies() {
 
 #[test]
 fn secondary_drops_a_primary_that_is_silent_for_two_heartbeats() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     lab.start("b");
     lab.role("b", "secondary");
     let mut session = Session::open(lab.ip("a"), lab.listen_address("b"), "res", 0, None).unwrap();
@@ -151,7 +155,7 @@ fn secondary_drops_a_primary_that_is_silent_for_two_heartbeats() {
 
 #[test]
 fn secondary_drops_its_current_primary_for_a_new_one() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     lab.start("b");
     lab.role("b", "secondary");
     let mut old = Session::open(lab.ip("a"), lab.listen_address("b"), "res", 0, None).unwrap();
@@ -164,7 +168,7 @@ fn secondary_drops_its_current_primary_for_a_new_one() {
 
 #[test]
 fn secondary_takes_over_when_legacy_complaints_exceed_complaint_count() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     lab.start("b");
     lab.role("b", "secondary");
     let complain = |times: u32| {
@@ -190,7 +194,7 @@ fn secondary_takes_over_when_legacy_complaints_exceed_complaint_count() {
 
 #[test]
 fn complaints_from_unknown_addresses_do_not_count() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     lab.start("b");
     lab.role("b", "secondary");
     (0..6).for_each(|_| peer::complain(lab.ip("x"), lab.listen_address("b"), "res", None));
@@ -201,7 +205,7 @@ fn complaints_from_unknown_addresses_do_not_count() {
 
 #[test]
 fn witness_polls_legacy_nodes_and_complains_with_the_recorded_bytes() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     let a = LegacyNode::listen(lab.ip("a"), PRIMARY, RUN, 0, None);
     let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, None);
     lab.start("w");
@@ -234,7 +238,7 @@ fn witness_polls_legacy_nodes_and_complains_with_the_recorded_bytes() {
 fn primary_signs_for_a_legacy_node_and_secondary_verifies_its_signature() {
     for algorithm in ALGORITHMS {
         let key = Key::new(algorithm, SECRET);
-        let lab = our_primary(key_plan(Plan::new(&["a", "b", "w"]), algorithm));
+        let lab = our_primary(key_plan(plan(), algorithm));
         let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, Some(key.clone()));
         lab.role("a", "primary");
         let names = |message: &Received| message.fields.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
@@ -258,7 +262,7 @@ fn primary_signs_for_a_legacy_node_and_secondary_verifies_its_signature() {
 fn witness_signs_its_polls_and_complaints() {
     for algorithm in ALGORITHMS {
         let key = Key::new(algorithm, SECRET);
-        let lab = key_plan(Plan::new(&["a", "b", "w"]), algorithm).loopback();
+        let lab = key_plan(plan(), algorithm).loopback();
         let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, Some(key));
         lab.start("w");
         lab.role("w", "watchdog");
@@ -279,7 +283,7 @@ fn is_granted(answers: &[Vec<u8>]) -> bool {
 
 #[test]
 fn with_a_key_only_freshly_signed_requests_are_served() {
-    let lab = key_plan(Plan::new(&["a", "b", "w"]), "SHA256").loopback();
+    let lab = key_plan(plan(), "SHA256").loopback();
     lab.start("a");
     lab.role("a", "secondary");
     let (right, wrong) = (Key::new("SHA256", SECRET), Key::new("SHA256", "another"));
@@ -310,7 +314,7 @@ fn not_signed() -> Vec<u8> {
 
 #[test]
 fn fault_12_unsigned_friend_cannot_set_a_role_over_the_network() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     lab.start("a");
     for friend in ["w", "b"] {
         let answer = peer::set_role(lab.ip(friend), lab.listen_address("a"), PRIMARY, None);
@@ -323,7 +327,7 @@ fn fault_12_unsigned_friend_cannot_set_a_role_over_the_network() {
 
 #[test]
 fn signed_request_can_set_a_role_over_the_network() {
-    let lab = key_plan(Plan::new(&["a", "b", "w"]), "SHA1").loopback();
+    let lab = key_plan(plan(), "SHA1").loopback();
     lab.start("a");
     let key = Key::new("SHA1", SECRET);
     let (w, a) = (lab.ip("w"), lab.listen_address("a"));
@@ -339,7 +343,7 @@ fn signed_request_can_set_a_role_over_the_network() {
 
 /// A lab with the configuration recorded in `errors.json`: priorities 5 and 7.
 fn recorded_errors_lab(complaint_count: &str) -> Lab {
-    let plan = Plan::new(&["a", "b", "w"]).priority("a", 5).priority("b", 7);
+    let plan = plan().priority("a", 5).priority("b", 7);
     let lab = plan.set("complaint_count", complaint_count).loopback();
     lab.start("a");
     lab
@@ -399,7 +403,7 @@ fn primary_yields_to_an_equal_or_lower_number_and_replies_as_recorded() {
 
 #[test]
 fn network_poll_shows_the_same_as_the_control_socket() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan().loopback();
     lab.run_standard();
     let answer = peer::poll(lab.ip("w"), lab.listen_address("a"), "res", None).unwrap();
     let recording = recorded::load("nokey.json");
