@@ -10,17 +10,19 @@ use rustix::process::Signal;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
+use hastmon_harness::status::StatusBlock;
 use hastmon_harness::time::{wait_for, wait_some};
 
 /// A worker's title in these tests.
 const PRIMARY: &str = "hastmon: res (primary)";
 
-/// A single node with five heartbeats per second.
+/// A single node with five heartbeats per second, and a lease that is long enough for a busy machine. Without
+/// `auto_takeover off`, the node would take the resource back after it is made secondary.
 fn alone() -> Plan {
-    Plan::new(&["a"]).set("heartbeat_interval", "200ms")
+    Plan::new(&["a"]).set("heartbeat_interval", "200ms").set("lease", "60").set("auto_takeover", "off")
 }
 
-/// Two nodes, of which the first runs the resource.
+/// Two nodes, of which the first runs the resource. The default lease follows `complaint_count`.
 fn pair() -> Plan {
     Plan::new(&["a", "b"]).set("heartbeat_interval", "200ms").set("complaint_count", "300")
 }
@@ -93,15 +95,17 @@ fn script_that_cannot_be_started_is_reported_with_reason_and_hint() {
     replace(&path("empty"), "", 0o755);
     start_primary(&lab);
 
-    // The resource was never seen running, so the node gives up in favour of another. It cannot confirm that the
-    // resource is stopped.
-    let gave_up = || lab.status("a").iter().filter(|block| block.role == "secondary").count() == names.len();
-    wait_for("all have given up", gave_up);
-    let failed = || lab.status("a").iter().all(|block| block.state.as_deref() == Some("failed"));
-    wait_for("all are failed", failed);
     for (name, why) in cases {
         let line = format!("[WARNING] [{name}] start: could not be started: {}: {why}", path(name).display());
         wait_logged(&lab, "a", &line);
+    }
+    assert!(lab.status("a").iter().all(|block| block.role == "primary"), "no other node could take over");
+
+    // The node cannot confirm that the resources are stopped.
+    lab.role("a", "secondary");
+    let is_failed = |block: &StatusBlock| block.role == "secondary" && block.state.as_deref() == Some("failed");
+    wait_for("all are failed", || lab.status("a").iter().filter(|block| is_failed(block)).count() == names.len());
+    for name in names {
         wait_logged(&lab, "a", &format!("[ERROR] [{name}] stop failed: the resource MAY STILL RUN on this node"));
     }
     assert!(lab.is_up("a"));
@@ -116,8 +120,18 @@ fn script_that_cannot_be_started_is_reported_with_reason_and_hint() {
 }
 
 #[test]
+fn primary_that_never_could_start_its_script_gives_up_for_a_standby() {
+    let lab = Plan::new(&["a", "b", "w"]).set("lease", "5").set("attempts", "2").loopback();
+    fs::remove_file(lab.script("a")).unwrap();
+    lab.start_all();
+    lab.standard_roles();
+    lab.wait_status("b", "primary", "run");
+    wait_for("a has given up", || lab.res("a").role == "secondary");
+}
+
+#[test]
 fn script_that_vanishes_does_not_affect_the_running_service() {
-    let lab = Plan::new(&["a", "b", "w"]).set("attempts", "2").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).set("lease", "5").set("attempts", "2").loopback();
     lab.run_standard();
     let (service, script) = (lab.services("a"), fs::read_to_string(lab.script("a")).unwrap());
     fs::remove_file(lab.script("a")).unwrap();
@@ -178,8 +192,10 @@ fn replacing_a_running_script_affects_only_the_next_hook_run() {
 fn every_hook_that_ignores_sigterm_is_killed_at_its_timeout_and_logged() {
     let limits = "start_timeout 1\nstop_timeout 1\nstatus_timeout 1\nhook_timeout 1";
     let events = ["role", "start", "connect", "status", "stop"];
+    // A node whose `status` hangs would leave that resource to a standby that can take over.
+    let plan = pair().set("auto_takeover", "off").set("attempts", "1000");
     // For each resource, the hook with the same name hangs.
-    let lab = pair().set("attempts", "1000").in_resource(limits).resources(events.map(str::to_owned)).loopback();
+    let lab = plan.in_resource(limits).resources(events.map(str::to_owned)).loopback();
     for event in events {
         lab.before_hook("a", event, "[ $name = $event ] && { trap '' TERM; log hung; while :; do sleep 0.05; done; }");
     }
@@ -385,33 +401,6 @@ fn children_holding_hook_output_do_not_exhaust_the_descriptors() {
 // Scripts that print output
 
 #[test]
-fn huge_output_does_not_delay_heartbeats_or_grow_memory_or_the_log() {
-    // A heartbeat counts as missed after two seconds, but the hook itself may take long.
-    let lab = pair().set("heartbeat_interval", "1").in_resource("status_timeout 60").loopback();
-    lab.run_standard();
-    let worker = lab.worker("a", PRIMARY).unwrap();
-    let memory = || -> u64 {
-        let status = fs::read_to_string(format!("/proc/{worker}/status")).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        line.trim().trim_end_matches(" kB").parse().unwrap()
-    };
-    let before = memory();
-    // Half of the output is in short lines and half in one long line. Only one run prints it.
-    let flood = "[ -e $dir/told ] && exit 0; : >$dir/told; yes 'all work and no play' | head -c 50000000; \
-                 head -c 50000000 /dev/zero | tr '\\0' x; log end status";
-    lab.before_hook("a", "status", flood);
-    lab.wait_call("a", "end status", 1);
-    wait_logged(&lab, "a", "[WARNING] [res] status: has printed 100 lines; what follows is not logged");
-    wait_logged(&lab, "a", "[WARNING] [res] status: 2380853 more lines were not logged");
-    let (grown, log_size) = (memory() - before, lab.log_text("a").len());
-    assert!(grown < 4096, "its memory has grown by {grown} KiB");
-    assert!(log_size < 64 << 10, "the log has grown to {log_size} bytes");
-    lab.wait_status("a", "primary", "run");
-    assert!(!lab.log_text("b").contains("lost"), "no heartbeat was missed: {}", lab.log_text("b"));
-    assert_eq!((lab.count("a", "start res"), lab.worker("a", PRIMARY)), (1, Some(worker)));
-}
-
-#[test]
 fn binary_output_is_logged_as_escaped_text() {
     let lab = alone().loopback();
     lab.before_hook("a", "start", "printf 'a\\000b\\033[31mred\\r\\377\\376\\nsecond\\n'; printf '\\342\\200\\256evil\\n'; head -c 5000 /dev/urandom");
@@ -545,6 +534,7 @@ fn hook_has_the_daemons_environment_plus_its_own_variables() {
     let mut expected = vec![
         "GREETING",
         "HASTMON_CALL",
+        "HASTMON_EPOCH",
         "HASTMON_EVENT",
         "HASTMON_NODE",
         "HASTMON_REASON",
@@ -576,4 +566,42 @@ fn hook_has_no_ignored_or_blocked_signals_however_the_daemon_started() {
     assert!(!lab.log_text("a").contains("cannot be seen"), "{}", lab.log_text("a"));
     assert_eq!(lab.stop("a"), 0);
     assert_eq!(lab.running("a"), 0);
+}
+
+mod heavy {
+    use super::*;
+
+    /// The most memory that a process has used, in KiB.
+    fn peak_memory(pid: i32) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        line.trim().trim_end_matches(" kB").parse().unwrap()
+    }
+
+    #[test]
+    fn huge_output_does_not_delay_heartbeats_or_grow_memory_or_the_log() {
+        // A heartbeat counts as missed after two seconds, but the hook itself may take long.
+        let lab = pair().set("heartbeat_interval", "1").in_resource("status_timeout 60").loopback();
+        lab.run_standard();
+        let worker = lab.worker("a", PRIMARY).unwrap();
+        let runner = wait_some("the resource is steady", || lab.worker("a", "hastmon status"));
+        let before = [worker, runner].map(|pid| (pid, peak_memory(pid)));
+        // Half of the output is in short lines and half in one long line. Only one run prints all of it: the status
+        // runner kills a slow run, and the worker repeats it.
+        let flood = "[ -e $dir/told ] && exit 0; yes 'all work and no play' | head -c 50000000; \
+                     head -c 50000000 /dev/zero | tr '\\0' x; : >$dir/told; log end status";
+        lab.before_hook("a", "status", flood);
+        lab.wait_call("a", "end status", 1);
+        wait_logged(&lab, "a", "[WARNING] [res] status: has printed 100 lines; what follows is not logged");
+        wait_logged(&lab, "a", "[WARNING] [res] status: 2380853 more lines were not logged");
+        for (pid, before) in before {
+            let grown = peak_memory(pid).saturating_sub(before);
+            assert!(grown < 4096, "the memory of {:?} has grown by {grown} KiB", process::title(pid));
+        }
+        let log_size = lab.log_text("a").len();
+        assert!(log_size < 64 << 10, "the log has grown to {log_size} bytes");
+        lab.wait_status("a", "primary", "run");
+        assert!(!lab.log_text("b").contains("lost"), "no heartbeat was missed: {}", lab.log_text("b"));
+        assert_eq!((lab.count("a", "start res"), lab.worker("a", PRIMARY)), (1, Some(worker)));
+    }
 }
