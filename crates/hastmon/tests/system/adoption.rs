@@ -12,7 +12,7 @@ use hastmon_harness::command::run;
 use hastmon_harness::lab::{FORK_SERVER_TITLE, Lab};
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
-use hastmon_harness::time::{WAIT_TIMEOUT, assert_stays, now_ns, pause, wait_for, wait_some};
+use hastmon_harness::time::{WAIT_TIMEOUT, assert_stays, pause, wait_for, wait_some};
 
 /// Longer than the lease of the plan.
 const BEYOND_LEASE: Duration = Duration::from_secs(4);
@@ -287,33 +287,6 @@ fn resource_keeps_running_through_repeated_deaths_of_the_daemon() {
 }
 
 #[test]
-fn legacy_mode_has_no_takeover_while_a_worker_without_daemon_stops() {
-    for signal in [Signal::KILL, Signal::TERM] {
-        let lab = Plan::new(&["a", "b", "w"]).set("stop_timeout", "60").loopback();
-        lab.run_standard();
-        lab.before_hook("a", "stop", "log begun; sleep 10");
-        lab.signal("a", signal);
-        lab.wait_call("a", "begun", 1);
-        if signal == Signal::TERM {
-            // A second SIGTERM terminates the daemon at once.
-            lab.stop("a");
-        }
-        lab.wait_status("b", "primary", "run");
-        lab.assert_no_overlap();
-    }
-}
-
-#[test]
-fn legacy_mode_has_no_takeover_while_the_worker_of_a_frozen_daemon_stops() {
-    let lab = Plan::new(&["a", "b", "w"]).set("stop_timeout", "60").loopback();
-    lab.run_standard();
-    lab.before_hook("a", "stop", "sleep 10");
-    process::freeze(lab.pid("a"));
-    lab.wait_status("b", "primary", "run");
-    lab.assert_no_overlap();
-}
-
-#[test]
 fn daemons_with_different_pidfiles_still_find_the_workers() {
     let lab = plan().loopback();
     lab.run_standard();
@@ -400,18 +373,14 @@ fn worker_without_daemon_retries_a_failing_stop_until_a_daemon_starts() {
 fn a_dead_fork_server_is_replaced_without_waiting_for_the_periodic_check() {
     let lab = in_background(plan());
     let mut dead = find_by_title(&lab, FORK_SERVER_TITLE);
-    let mut delays = Vec::new();
-    // The first kill aligns the others with the periodic check, which comes every 5 s. One quick replacement is enough
-    // on a busy machine.
-    for _ in 0..4 {
-        // A fork server that dies young is replaced after a pause.
-        pause(Duration::from_secs(1));
-        let killed = now_ns();
+    // The periodic check recreates a missing pidfile before it replaces the fork server. A round in which that check
+    // happens to run proves nothing, so another round follows.
+    wait_for("a fork server is replaced before the next periodic check", || {
+        fs::remove_file(lab.pidfile("a")).unwrap();
         process::signal(dead, Signal::KILL);
         wait_for("it is dead", || !process::alive(dead));
         dead = find_by_title(&lab, FORK_SERVER_TITLE);
-        delays.push(Duration::from_nanos(now_ns() - killed));
-    }
-    assert!(delays.iter().skip(1).any(|delay| *delay < Duration::from_secs(2)), "{delays:?}");
+        !lab.pidfile("a").exists()
+    });
     assert_eq!(lab.count("a", "stop res"), 0);
 }

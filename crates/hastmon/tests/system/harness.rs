@@ -11,7 +11,7 @@ use hastmon_harness::peer::{self, Key, LegacyNode, PORT, RUN, SECONDARY, STOPPED
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
 use hastmon_harness::recorded;
-use hastmon_harness::time::{assert_stays, now_ns, wait_for};
+use hastmon_harness::time::{WAIT_TIMEOUT, assert_stays, now_ns, wait_for};
 
 const RECORDINGS: [&str; 5] = ["nokey.json", "key-MD5.json", "key-SHA1.json", "key-SHA256.json", "key-RIPEMD160.json"];
 
@@ -195,22 +195,24 @@ fn links_can_be_cut_in_one_or_both_directions_and_healed() {
         (node.to_owned(), hosts.inside(node, || UdpSocket::bind(address).unwrap()))
     };
     let sockets: BTreeMap<String, UdpSocket> = ["a", "b", "w"].map(bind_socket).into();
-    let delivers = |from: &str, to: &str| {
+    let arrives_within = |span: Duration, from: &str, to: &str| {
         let payload = now_ns().to_le_bytes();
-        sockets[to].set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+        sockets[to].set_read_timeout(Some(span)).unwrap();
         let _ = sockets[from].send_to(&payload, (lab.ip(to), PORT));
         let mut received = [0; 8];
         sockets[to].recv(&mut received).is_ok() && received == payload
     };
+    let delivers = |from: &str, to: &str| arrives_within(WAIT_TIMEOUT, from, to);
+    let drops = |from: &str, to: &str| !arrives_within(Duration::from_millis(300), from, to);
     assert!(delivers("a", "b") && delivers("b", "w"));
     hosts.cut("a", "b");
-    assert!(!delivers("a", "b") && !delivers("b", "a") && delivers("a", "w"));
+    assert!(drops("a", "b") && drops("b", "a") && delivers("a", "w"));
     hosts.heal();
     hosts.cut_one_way("a", "b");
-    assert!(!delivers("a", "b") && delivers("b", "a"));
+    assert!(drops("a", "b") && delivers("b", "a"));
     hosts.heal();
     hosts.isolate("w");
-    assert!(!delivers("w", "a") && !delivers("a", "w") && delivers("a", "b"));
+    assert!(drops("w", "a") && drops("a", "w") && delivers("a", "b"));
     hosts.heal();
     assert!(delivers("w", "a"));
 }
@@ -227,11 +229,11 @@ fn powered_off_host_has_no_processes() {
 }
 
 #[test]
+#[should_panic(expected = "it is no longer so that fewer than three checks have run")]
 fn assert_stays_checks_its_condition_repeatedly() {
     let mut checks = 0;
-    assert_stays(Duration::from_millis(50), "one is one", || {
+    assert_stays(WAIT_TIMEOUT, "fewer than three checks have run", || {
         checks += 1;
-        true
+        checks < 3
     });
-    assert!(checks > 1, "{checks} looks");
 }
