@@ -353,15 +353,21 @@ fn debug_option_is_accepted_by_every_command() {
 
 #[test]
 fn reloading_an_invalid_configuration_changes_nothing() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = Plan::new(&["a", "b"]).set("lease", "1h").loopback();
     lab.run_standard();
-    let before = lab.res("a");
+    // The other lines about the lease contain times.
+    let status = || {
+        let mut block = lab.res("a");
+        block.lease.retain(|name, _| name == "epoch");
+        block
+    };
+    let before = status();
     let config = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&(config.clone() + "\nnonsense here\n"));
     lab.signal("a", Signal::HUP);
     wait_for("the log says where the error is", || lab.log_text("a").contains(&lab.config().display().to_string()));
     lab.write_config(&config);
     assert!(lab.is_up("a"));
-    assert_eq!(lab.res("a"), before);
+    assert_eq!(status(), before);
     assert_eq!((lab.count("a", "stop res"), lab.count("a", "start res")), (0, 1));
 }

@@ -18,30 +18,27 @@ use hastmon_harness::time::{wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
-/// Two nodes with five heartbeats per second and no witness.
-fn pair() -> Plan {
-    Plan::new(&["a", "b"]).set("heartbeat_interval", "200ms").set("complaint_count", "100")
+/// These nodes, with a lease that outlasts every fault of these tests.
+fn plan(nodes: &[&str]) -> Plan {
+    Plan::new(nodes).set("lease", "1h").set("stop_timeout", "30")
 }
 
-/// Three nodes, with a takeover after four complaints. The heartbeat is one second, so that a busy machine is not
-/// mistaken for a dead one.
+/// Two nodes with five heartbeats per second and no witness.
+fn pair() -> Plan {
+    plan(&["a", "b"]).set("heartbeat_interval", "200ms")
+}
+
+/// Three nodes. The heartbeat is one second, so that a busy machine is not mistaken for a dead one.
 fn trio() -> Plan {
-    Plan::new(&["a", "b", "w"]).set("timeout", "1")
+    Plan::new(&["a", "b", "w"]).set("lease", "5").set("stop_timeout", "5")
 }
 
 fn alone() -> Plan {
-    Plan::new(&["a"]).set("heartbeat_interval", "200ms")
+    plan(&["a"]).set("heartbeat_interval", "200ms")
 }
 
-fn wait_logged(lab: &Lab, node: &str, text: &str) {
+pub(crate) fn wait_logged(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("'{text}' is logged"), || lab.log_text(node).contains(text));
-}
-
-/// Waits until the witness has complained often enough for a takeover, and checks that none happens.
-fn wait_ignored_complaints(lab: &Lab) {
-    wait_for("the watchdog complains", || lab.res("w").complaints > 4);
-    wait_logged(lab, "b", "a takeover needs more than 3; staying secondary: a primary is connected");
-    assert_eq!(lab.res("b").role, "secondary");
 }
 
 fn times_logged(lab: &Lab, node: &str, text: &str) -> usize {
@@ -58,12 +55,12 @@ fn no_limit(pid: i32, resource: Resource) {
     prlimit(Pid::from_raw(pid), resource, getrlimit(resource)).unwrap();
 }
 
-fn worker(lab: &Lab) -> i32 {
+pub(crate) fn worker(lab: &Lab) -> i32 {
     wait_some("there is a worker", || lab.worker("a", PRIMARY))
 }
 
 /// Asserts that the resource was started once and never stopped.
-fn assert_undisturbed(lab: &Lab, service: &[(String, i32)]) {
+pub(crate) fn assert_undisturbed(lab: &Lab, service: &[(String, i32)]) {
     assert_eq!(lab.services("a"), service);
     assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
     assert_eq!(lab.res("a").role, "primary");
@@ -80,9 +77,15 @@ fn daemon_without_descriptors_keeps_its_service_and_accepts_again_later() {
     lab.run_standard();
     let service = lab.services("a");
     limit(lab.pid("a"), Resource::Nofile, NO_DESCRIPTOR);
+    // Open connections need no descriptor, but a restarted witness must connect again.
+    assert_eq!(lab.stop("w"), 0);
+    lab.start("w");
+    lab.role("w", "watchdog");
     wait_logged(&lab, "a", "[WARNING] cannot accept connections on the network: Too many open files (os error 24)");
     // The witness gets no reply, but the secondary stays connected to the primary.
-    wait_ignored_complaints(&lab);
+    wait_for("the watchdog complains", || lab.res("w").complaints > 4);
+    wait_logged(&lab, "b", "staying secondary: a primary is connected");
+    assert_eq!(lab.res("b").role, "secondary");
     // A reload fails in this state, and the configuration stays unchanged.
     lab.signal("a", Signal::HUP);
     wait_logged(
@@ -110,7 +113,7 @@ fn daemon_without_descriptors_restarts_its_worker_when_it_can() {
         "a",
         "[WARNING] [res] cannot start a worker process, trying again: Too many open files (os error 24)",
     );
-    wait_logged(&lab, "b", "lost");
+    lab.wait_call("b", "disconnect res", 1);
     no_limit(lab.pid("a"), Resource::Nofile);
     wait_for("there is a new worker", || lab.worker("a", PRIMARY).is_some_and(|new| new != old));
     lab.wait_status("a", "primary", "run");
@@ -251,8 +254,9 @@ fn worker_and_daemon_recover_from_a_process_limit() {
 // Memory
 
 /// Makes the daemon and its workers allocate some memory in advance, so that their first request to the system is for a
-/// new process. A Rust process aborts if its own allocation fails.
-const PREALLOCATE_MEMORY: [&str; 2] = ["env", "MALLOC_TOP_PAD_=8388608"];
+/// new process. A Rust process aborts if its own allocation fails. Unless this variable is set, the daemon sets it for
+/// its workers so that they keep no reserve.
+const PREALLOCATE_MEMORY: [&str; 2] = ["env", "GLIBC_TUNABLES=glibc.malloc.top_pad=8388608"];
 
 /// Prevents a process from getting more memory from the system, even after it has freed some.
 fn limit_memory(pid: i32) {
@@ -461,7 +465,7 @@ fn read_only_file_system_is_an_error_only_at_startup() {
 
 // Clocks
 
-const YEAR_S: i64 = 365 * 24 * 3600;
+pub(crate) const YEAR_S: i64 = 365 * 24 * 3600;
 
 /// Builds the preload library that shifts a process's time of day. It uses the C compiler that also links the tests.
 fn build_clock(lab: &Lab) -> String {
@@ -472,14 +476,14 @@ fn build_clock(lab: &Lab) -> String {
     library
 }
 
-fn set_clock(lab: &Lab, node: &str, seconds: i64) {
+pub(crate) fn set_clock(lab: &Lab, node: &str, seconds: i64) {
     let path = lab.node_dir(node).join("shift");
     fs::write(path.with_extension("new"), format!("{seconds}\n")).unwrap();
     fs::rename(path.with_extension("new"), path).unwrap();
 }
 
 /// Starts all daemons with separately adjustable clocks and sets their standard roles.
-fn run_with_clocks(lab: &Lab) {
+pub(crate) fn run_with_clocks(lab: &Lab) {
     let library = format!("LD_PRELOAD={}", build_clock(lab));
     for node in lab.nodes() {
         let shift = format!("SHIFT={}", lab.node_dir(node).join("shift").display());
@@ -492,8 +496,9 @@ fn run_with_clocks(lab: &Lab) {
 }
 
 #[test]
-fn only_signatures_depend_on_the_time_of_day() {
-    let lab = trio().in_resource("status_timeout 2").loopback();
+fn lease_timeouts_and_connections_with_a_key_ignore_the_time_of_day() {
+    let key = "key { algorithm SHA256 secret of-sixteen-bytes-or-more }";
+    let lab = trio().in_resource("status_timeout 2").in_resource(key).loopback();
     run_with_clocks(&lab);
     let (service, before, complaints) = (lab.services("a"), lab.log_text("w").len(), lab.res("w").complaints);
     for shift in [YEAR_S, -YEAR_S] {
@@ -521,36 +526,6 @@ fn only_signatures_depend_on_the_time_of_day() {
 fn assert_undisturbed_but_started_again(lab: &Lab, service: &[(String, i32)]) {
     assert_eq!(lab.services("a"), service);
     assert_eq!((lab.count("a", "up res"), lab.count("a", "stop res")), (1, 0));
-}
-
-#[test]
-fn wrong_clock_with_a_key_is_named_as_the_cause_and_open_connections_stay() {
-    let lab = trio().in_resource("key { algorithm SHA256 secret of-sixteen-bytes-or-more }").loopback();
-    run_with_clocks(&lab);
-    let service = lab.services("a");
-    for shift in [YEAR_S, -YEAR_S] {
-        set_clock(&lab, "a", shift);
-        let how = if shift > 0 { "s old, 10 s are allowed" } else { "s in the future, 10 s are allowed" };
-        wait_logged(&lab, "a", &format!("{how}: set the clocks of both nodes."));
-        wait_logged(&lab, "w", "it does not accept our signature (error 5): are key and clock the same on both nodes?");
-        wait_ignored_complaints(&lab);
-        set_clock(&lab, "a", 0);
-        lab.wait_status("w", "watchdog", "run");
-    }
-    assert_undisturbed(&lab, &service);
-    assert!(!lab.log_text("b").contains("lost"), "{}", lab.log_text("b"));
-
-    // A new connection needs the correct time, so after the worker is killed the node cannot connect until the clock is
-    // fixed.
-    set_clock(&lab, "a", YEAR_S);
-    process::signal(worker(&lab), Signal::KILL);
-    wait_logged(&lab, "a", "s in the future, 10 s are allowed: set the clocks of both nodes.");
-    set_clock(&lab, "a", 0);
-    wait_for("it is connected again", || {
-        lab.res("a").remotes.first().is_some_and(|r| r.1.as_deref() == Some("connected"))
-    });
-    lab.wait_status("w", "watchdog", "run");
-    lab.assert_no_overlap();
 }
 
 #[test]

@@ -19,11 +19,9 @@ fn policy(pid: i32) -> Option<u32> {
 /// A single-node lab, and the pid of a `status` hook that is still running.
 fn running(realtime: &str) -> (Lab, i32) {
     let lab = Plan::new(&["a"]).set("realtime", realtime).in_resource("status_timeout 60").loopback();
-    lab.before_hook(
-        "a",
-        "status",
-        "echo $$ >$dir/hook.new; mv $dir/hook.new $dir/hook; while [ ! -e $dir/seen ]; do sleep 0.1; done",
-    );
+    // The node asks for the lease only after its first `status`, so the hook hangs only once the resource runs.
+    let hang = "echo $$ >$dir/hook.new; mv $dir/hook.new $dir/hook; while [ ! -e $dir/seen ]; do sleep 0.1; done";
+    lab.before_hook("a", "status", &format!("if alive; then {hang}; fi"));
     lab.start_all();
     lab.role("a", "primary");
     let hook =
@@ -47,7 +45,7 @@ fn daemon_and_worker_are_realtime_but_hooks_are_not() {
     assert_eq!(policy(hook), Some(OTHER));
     // Hooks otherwise work as they do without realtime scheduling.
     fs::write(lab.node_dir("a").join("seen"), "").unwrap();
-    lab.wait_runs("a");
+    lab.wait_status("a", "primary", "run");
     lab.clear_before("a", "status");
     let config = fs::read_to_string(lab.config()).unwrap();
     lab.write_config(&config.replace("realtime on", "realtime off"));
@@ -67,5 +65,5 @@ fn no_process_is_realtime_with_realtime_off() {
         assert_eq!(policy(pid), Some(OTHER), "{pid}");
     }
     fs::write(lab.node_dir("a").join("seen"), "").unwrap();
-    lab.wait_runs("a");
+    lab.wait_status("a", "primary", "run");
 }

@@ -9,7 +9,7 @@ use hastmon_harness::time::{WAIT_TIMEOUT, wait_some};
 
 #[test]
 fn service_manager_is_notified_and_its_variables_are_hidden_from_scripts() {
-    let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").loopback();
+    let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").set("lease", "1h").loopback();
     lab.before_hook("a", "status", "env >$dir/environment.new && mv $dir/environment.new $dir/environment");
     let path = lab.dir().join("manager");
     let manager = UnixDatagram::bind(&path).unwrap();

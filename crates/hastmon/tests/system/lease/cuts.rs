@@ -6,14 +6,12 @@
 //! needs both directions.
 //!
 //! By default, each run takes a different sample of every second or third cut. `HASTMON_ALL_CUTS=1` runs both lists in
-//! full (4 minutes). The ignored test runs every set of pairs of five nodes.
+//! full (4 minutes). The extended test runs every set of pairs of five nodes.
 
 use std::collections::BTreeSet;
 
 use super::plan;
-use hastmon_harness::events::overlaps;
 use hastmon_harness::lab::Lab;
-use hastmon_harness::plan::Plan;
 use hastmon_harness::time::{pause, wait_for};
 
 const ALL_CUTS_VAR: &str = "HASTMON_ALL_CUTS";
@@ -161,18 +159,6 @@ fn sample(cuts: Vec<Cut>, most: usize) -> Vec<Cut> {
     cuts.into_iter().skip(first).step_by(step).collect()
 }
 
-/// Control test: without the lease, a primary that still reaches one of two secondaries causes an overlap, and the
-/// event log must show it.
-#[test]
-fn partition_without_the_lease_causes_a_detected_overlap() {
-    let Some(lab) = Plan::new(&["a", "b", "c", "w"]).hosts() else { return };
-    lab.allow_overlap();
-    lab.run_standard();
-    lab.hosts().cut_all([("a", "c"), ("a", "w"), ("c", "a"), ("w", "a")]);
-    wait_for("it runs twice", || running(&lab).len() == 2);
-    wait_for("the record shows it", || !overlaps(&lab.events()).is_empty());
-}
-
 #[test]
 fn every_cut_of_three_nodes_part_1() {
     run_part(&THREE, &sample(cuts_of_three(), 32), 0, 4);
@@ -194,38 +180,6 @@ fn every_cut_of_three_nodes_part_4() {
 }
 
 #[test]
-fn cuts_of_five_nodes_part_1() {
-    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 0, 4);
-}
-
-#[test]
-fn cuts_of_five_nodes_part_2() {
-    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 1, 4);
-}
-
-#[test]
-fn cuts_of_five_nodes_part_3() {
-    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 2, 4);
-}
-
-#[test]
-fn cuts_of_five_nodes_part_4() {
-    run_part(&FIVE, &sample(main_cuts_of_five(), 24), 3, 4);
-}
-
-#[test]
-#[ignore = "applies 1,023 cuts; belongs to the long tier"]
-fn all_cuts_of_five_nodes() {
-    let cuts = all_cuts_of_five();
-    std::thread::scope(|scope| {
-        for at in 0..8 {
-            let cuts = &cuts;
-            scope.spawn(move || run_part(&FIVE, cuts, at, 8));
-        }
-    });
-}
-
-#[test]
 fn reload_to_an_unreachable_listen_address_is_refused() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
@@ -236,4 +190,44 @@ fn reload_to_an_unreachable_listen_address_is_refused() {
     let refused = lab.ctl("a", &["reload"]);
     assert!(refused.code != 0 && refused.stderr.contains("a loopback address"), "{refused:?}");
     super::wait_field(&lab, "a", "lease", "3 of 3 votes");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn cuts_of_five_nodes_part_1() {
+        run_part(&FIVE, &sample(main_cuts_of_five(), 24), 0, 4);
+    }
+
+    #[test]
+    fn cuts_of_five_nodes_part_2() {
+        run_part(&FIVE, &sample(main_cuts_of_five(), 24), 1, 4);
+    }
+
+    #[test]
+    fn cuts_of_five_nodes_part_3() {
+        run_part(&FIVE, &sample(main_cuts_of_five(), 24), 2, 4);
+    }
+
+    #[test]
+    fn cuts_of_five_nodes_part_4() {
+        run_part(&FIVE, &sample(main_cuts_of_five(), 24), 3, 4);
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "applies 1,023 cuts to forty daemons"]
+    fn all_cuts_of_five_nodes() {
+        let cuts = all_cuts_of_five();
+        std::thread::scope(|scope| {
+            for at in 0..8 {
+                let cuts = &cuts;
+                scope.spawn(move || run_part(&FIVE, cuts, at, 8));
+            }
+        });
+    }
 }

@@ -7,7 +7,7 @@ use hastmon_harness::time::wait_for;
 #[test]
 fn cluster_upgrades_to_the_lease_node_by_node_with_one_interruption() {
     // While one voter is missing, voters without a record wait for a lease plus a stop budget.
-    let lab = Plan::new(&["a", "b", "w"]).set("lease", "3s").loopback();
+    let lab = Plan::new(&["a", "b", "w"]).legacy().set("lease", "3s").loopback();
     lab.run_standard();
     for (node, role) in [("w", "watchdog"), ("b", "secondary")] {
         assert_eq!(lab.stop(node), 0);
