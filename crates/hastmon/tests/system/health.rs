@@ -1,7 +1,4 @@
 //! Tests of `check` and `require` with real nginx and HAProxy, a floating address and a client.
-//!
-//! One test saturates the processors and runs only on request, as root: `HASTMON_BUSY_SECONDS=600 cargo test -p hastmon
-//! --test system health::busy -- --ignored --nocapture`. Set HASTMON_TEST_PROGRAMS=DIR to test a release build.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +12,7 @@ use hastmon_harness::command::run;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
 use hastmon_harness::programs::hastmonctl;
-use hastmon_harness::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some, wait_some_within};
+use hastmon_harness::time::{assert_stays, now_ns, pause, seconds, wait_for, wait_some};
 use hastmon_harness::web::{FLOATING, Site, UPLINK, write_script};
 
 const URL: &str = "http://127.0.0.1/health";
@@ -88,12 +85,10 @@ fn assert_moves_to(site: &Site, to: &str, from: &str) {
 
 #[test]
 fn hung_nginx_is_killed_without_waiting_for_the_stop_timeout() {
-    let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nstop_timeout 60")) else { return };
+    let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nstop_timeout 1h")) else { return };
     let hung = site.hang_nginx(primary);
-    // An ordinary stop would kill it after 40 s.
-    wait_some_within(Duration::from_secs(35), "nginx is killed", || {
-        (!hung.iter().any(|pid| process::alive(*pid))).then_some(())
-    });
+    // An ordinary stop would kill it only after most of that hour.
+    wait_for("nginx is killed", || !hung.iter().any(|pid| process::alive(*pid)));
     assert_moves_to(&site, standby, primary);
     site.lab.wait_status(primary, "secondary", "stopped");
     assert_eq!((starts(&site, primary), starts(&site, standby)), (1, 1));
@@ -327,28 +322,34 @@ fn all_reports_show_the_failure_and_none_shows_the_password() {
     assert_eq!((starts(&site, primary), starts(&site, standby)), (1, 0), "the failure is only reported");
 }
 
-#[test]
-#[ignore = "keeps the whole machine busy, see above"]
-fn busy_processors_cause_no_failover() {
-    let span: u32 = std::env::var("HASTMON_BUSY_SECONDS").map_or(60, |text| text.parse().expect("a number of seconds"));
-    let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nrequire link {UPLINK}")) else { return };
-    let (start, loops) = (now_ns(), 4 * std::thread::available_parallelism().unwrap().get());
-    for _ in 0..loops {
-        site.spawn("w", Path::new("timeout"), &[&span.to_string(), "sh", "-c", "while :; do :; done"]);
+mod extended {
+    use super::*;
+
+    /// `HASTMON_BUSY_SECONDS` sets the duration of the load, and `HASTMON_TEST_PROGRAMS=DIR` selects a release build.
+    #[test]
+    #[ignore = "keeps the whole machine busy"]
+    fn busy_processors_cause_no_failover() {
+        let span: u32 =
+            std::env::var("HASTMON_BUSY_SECONDS").map_or(60, |text| text.parse().expect("a number of seconds"));
+        let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nrequire link {UPLINK}")) else { return };
+        let (start, loops) = (now_ns(), 4 * std::thread::available_parallelism().unwrap().get());
+        for _ in 0..loops {
+            site.spawn("w", Path::new("timeout"), &[&span.to_string(), "sh", "-c", "while :; do :; done"]);
+        }
+        let (mut requests, mut unanswered) = (0, 0);
+        while seconds(now_ns() - start) < f64::from(span) {
+            requests += 1;
+            unanswered += u32::from(site.server().as_deref() != Some(primary));
+            assert_eq!((starts(&site, primary), starts(&site, standby)), (1, 0), "nginx was restarted or moved");
+            pause(Duration::from_secs(1));
+        }
+        println!(
+            "{span} s with {loops} busy loops, load average {}: {unanswered} of {requests} requests unanswered, {} failed attempts",
+            fs::read_to_string("/proc/loadavg").unwrap().split(' ').next().unwrap(),
+            probe_metric(&site, primary, "hastmon_probe_failures_total", URL).expect("the check runs"),
+        );
+        assert_undisturbed(&site, primary, standby);
+        site.break_nginx(primary);
+        assert_moves_to(&site, standby, primary);
     }
-    let (mut requests, mut unanswered) = (0, 0);
-    while seconds(now_ns() - start) < f64::from(span) {
-        requests += 1;
-        unanswered += u32::from(site.server().as_deref() != Some(primary));
-        assert_eq!((starts(&site, primary), starts(&site, standby)), (1, 0), "nginx was restarted or moved");
-        pause(Duration::from_secs(1));
-    }
-    println!(
-        "{span} s with {loops} busy loops, load average {}: {unanswered} of {requests} requests unanswered, {} failed attempts",
-        fs::read_to_string("/proc/loadavg").unwrap().split(' ').next().unwrap(),
-        probe_metric(&site, primary, "hastmon_probe_failures_total", URL).expect("the check runs"),
-    );
-    assert_undisturbed(&site, primary, standby);
-    site.break_nginx(primary);
-    assert_moves_to(&site, standby, primary);
 }

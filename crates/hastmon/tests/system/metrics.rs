@@ -11,7 +11,7 @@ use std::time::Duration;
 use hastmon_harness::command::run;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
-use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some_within};
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some, wait_some_within};
 
 const PORT: u16 = 9458;
 
@@ -70,8 +70,10 @@ fn metrics_match_status_and_follow_a_failover() {
     is("a", "hastmon_voters{resource=\"res\"}", 3.0);
     is("b", "hastmon_role{resource=\"res\",role=\"secondary\"}", 1.0);
     is("b", "hastmon_lease_remaining_seconds{resource=\"res\"}", 0.0);
-    let left = value(&scrape(&lab, "a"), "hastmon_lease_remaining_seconds{resource=\"res\"}").unwrap();
-    assert!((0.1..=3.0).contains(&left), "{left}");
+    let left = wait_some("a has time left", || {
+        value(&scrape(&lab, "a"), "hastmon_lease_remaining_seconds{resource=\"res\"}").filter(|left| *left >= 0.1)
+    });
+    assert!(left <= 3.0, "{left} s is more than the lease");
     let statuses = "hastmon_hook_duration_seconds_count{resource=\"res\",hook=\"status\"}";
     let before = value(&scrape(&lab, "a"), statuses).unwrap();
     wait_for("every status counts", || value(&scrape(&lab, "a"), statuses).unwrap() >= before + 2.0);
@@ -100,40 +102,8 @@ fn ipv6_wildcard_address_also_serves_ipv4_regardless_of_system_default() {
 }
 
 #[test]
-fn unknown_clients_are_counted_and_a_flood_of_collectors_is_harmless() {
-    let lab = with_metrics(Plan::new(&["a"]));
-    lab.start("a");
-    lab.role("a", "primary");
-    lab.wait_status("a", "primary", "run");
-    for _ in 0..50 {
-        drop(TcpStream::connect(lab.listen_address("a")).unwrap());
-    }
-    let refused = "hastmon_refused_callers_total{reason=\"stranger\"}";
-    // Repeated refusals are logged and counted only after a minute.
-    let all = || (value(&scrape(&lab, "a"), refused) == Some(50.0)).then_some(());
-    wait_some_within(Duration::from_secs(180), "all are counted", all);
-    // Open more idle connections than the endpoint serves at once.
-    let address = SocketAddrV4::new(lab.ip("a"), PORT);
-    let idle: Vec<_> = (0..20).map(|_| TcpStream::connect(address).unwrap()).collect();
-    assert_eq!(lab.res("a").role, "primary");
-    wait_for("the idle are sent away", || {
-        let mut stream = TcpStream::connect(address).unwrap();
-        let mut answer = String::new();
-        let asked = stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n");
-        asked.is_ok() && stream.read_to_string(&mut answer).is_ok() && answer.contains("hastmon_build_info")
-    });
-    drop(idle);
-    let mut halved = TcpStream::connect(address).unwrap();
-    halved.write_all(b"GET /met").unwrap();
-    halved.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(halved.read(&mut [0; 10]).unwrap_or(0), 0);
-    assert!(http_request(&lab, "a", "GET / HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 404 "));
-    assert!(http_request(&lab, "a", "POST /metrics HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 405 "));
-}
-
-#[test]
 fn reload_opens_and_closes_the_endpoint_and_a_busy_address_stops_nothing() {
-    let lab = Plan::new(&["a"]).loopback();
+    let lab = Plan::new(&["a"]).set("lease", "1h").loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
@@ -187,7 +157,7 @@ fn every_metric_and_label_in_the_examples_exists_in_a_scrape() {
     replicated.start("a");
     // One metric has samples only while a standby has a problem. In this cluster, b does not run.
     replicated.role("a", "secondary");
-    let text = hastmon_harness::time::wait_some("b is not ready", || {
+    let text = wait_some("b is not ready", || {
         Some(scrape(&lab, "a") + &scrape(&replicated, "a")).filter(|text| text.contains("\nhastmon_standby_problem{"))
     });
     let samples: BTreeSet<&str> =
@@ -244,4 +214,40 @@ fn promtool_accepts_the_rules_and_the_exposition() {
     }
     let (code, report) = promtool(&["check", "metrics"], Some("# TYPE x counter\nx 1\n")).unwrap();
     assert_ne!(code, 0, "it would find something: {report}");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn unknown_clients_are_counted_and_a_flood_of_collectors_is_harmless() {
+        let lab = with_metrics(Plan::new(&["a"]).set("lease", "1h"));
+        lab.start("a");
+        lab.role("a", "primary");
+        lab.wait_status("a", "primary", "run");
+        for _ in 0..50 {
+            drop(TcpStream::connect(lab.listen_address("a")).unwrap());
+        }
+        let refused = "hastmon_refused_callers_total{reason=\"stranger\"}";
+        // Repeated refusals are logged and counted only after a minute.
+        let all = || (value(&scrape(&lab, "a"), refused) == Some(50.0)).then_some(());
+        wait_some_within(Duration::from_secs(180), "all are counted", all);
+        // Open more idle connections than the endpoint serves at once.
+        let address = SocketAddrV4::new(lab.ip("a"), PORT);
+        let idle: Vec<_> = (0..20).map(|_| TcpStream::connect(address).unwrap()).collect();
+        assert_eq!(lab.res("a").role, "primary");
+        wait_for("the idle are sent away", || {
+            let mut stream = TcpStream::connect(address).unwrap();
+            let mut answer = String::new();
+            let asked = stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n");
+            asked.is_ok() && stream.read_to_string(&mut answer).is_ok() && answer.contains("hastmon_build_info")
+        });
+        drop(idle);
+        let mut halved = TcpStream::connect(address).unwrap();
+        halved.write_all(b"GET /met").unwrap();
+        halved.shutdown(Shutdown::Write).unwrap();
+        assert_eq!(halved.read(&mut [0; 10]).unwrap_or(0), 0);
+        assert!(http_request(&lab, "a", "GET / HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 404 "));
+        assert!(http_request(&lab, "a", "POST /metrics HTTP/1.1\r\n\r\n").0.starts_with("HTTP/1.1 405 "));
+    }
 }

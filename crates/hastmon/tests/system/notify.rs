@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
-use hastmon_harness::time::{now_ns, seconds, wait_for};
+use hastmon_harness::time::wait_for;
 
 /// Configures a notify script for all nodes. It runs in the lab's directory.
 fn script(lab: &Lab, body: &str) -> PathBuf {
@@ -97,23 +97,23 @@ fn hanging_or_failing_notify_script_blocks_nothing() {
     let path = script(&lab, "echo >>hung-$HASTMON_NODE; exec sleep 1000");
     lab.run_standard();
     wait_for("the script of b hangs", || lab.dir().join("hung-b").exists());
-    let began = now_ns();
     lab.power_off("a");
     lab.wait_status("b", "primary", "run");
-    assert!(seconds(now_ns() - began) < 20.0, "well before the script is ended");
+    let killed = "terminated because it ran longer than its limit of 30s";
+    assert!(!lab.log_text("b").contains(killed), "b takes over while its first script still hangs");
     // Replace the script, so that it fails for the next event.
     fs::write(&path, "#!/bin/sh\necho no mail server >&2\nexit 3\n").unwrap();
     let failed = format!("[WARNING] [res] notify {}: exit code 3: no mail server", path.display());
     wait_for("the failure and the kill are logged", || {
         let log = lab.log_text("b");
-        log.contains(&failed) && log.contains("terminated because it ran longer than its limit of 30s")
+        log.contains(&failed) && log.contains(killed)
     });
     assert_eq!(lab.res("b").role, "primary");
 }
 
 #[test]
 fn notify_script_added_by_a_reload_is_used_without_a_worker_restart() {
-    let lab = Plan::new(&["a"]).loopback();
+    let lab = Plan::new(&["a"]).set("lease", "1h").loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");

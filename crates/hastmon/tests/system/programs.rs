@@ -13,7 +13,7 @@ use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process::{alive, pids, signal};
 use hastmon_harness::programs::{hastmon, hastmonctl};
-use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some};
+use hastmon_harness::time::{pause, wait_for, wait_some};
 
 /// A resource that consists of one program.
 struct Program {
@@ -281,24 +281,27 @@ fn check_warns_of_a_container_that_outlives_its_client() {
     assert!(checked.contains(&format!("web: {line}: the container keeps running when docker is killed")), "{checked}");
 }
 
-/// Three nodes on this host, with one resource whose program runs on one of the first two.
+const NODES: [&str; 3] = ["a", "b", "w"];
+
+/// Nodes on this host, with one resource whose program runs on `a` or `b`.
 struct Cluster {
     lab: Lab,
     program: Program,
 }
 
 impl Cluster {
-    fn start(name: &str, script: &str, heartbeat: &str) -> Self {
-        let cluster = Self::new(name, script, heartbeat);
+    fn start(name: &str, script: &str) -> Self {
+        let cluster = Self::new(&NODES, name, script, "1s");
         cluster.lab.start_all();
         cluster
     }
 
-    fn new(name: &str, script: &str, heartbeat: &str) -> Self {
-        let lab = Plan::new(&["a", "b", "w"]).loopback();
+    fn new(nodes: &[&str], name: &str, script: &str, heartbeat: &str) -> Self {
+        let lab = Plan::new(nodes).loopback();
         let program = Program::new(name, script);
         let mut text = format!("secret \"of the laboratory alone\"\nheartbeat_interval {heartbeat}\n");
-        for (keyword, node) in [("node", "a"), ("node", "b"), ("witness", "w")] {
+        for node in lab.nodes() {
+            let keyword = if node == "w" { "witness" } else { "node" };
             let (ip, control) = (lab.ip(node), lab.control_socket(node));
             text += &format!("{keyword} {node} {ip}\non {node} {{ control {}\nlisten {ip} }}\n", control.display());
         }
@@ -324,7 +327,7 @@ impl Cluster {
 
 #[test]
 fn program_outlives_its_worker_and_moves_with_its_resource() {
-    let cluster = Cluster::start("moves", "while echo alive; do sleep 0.1; done", "1s");
+    let cluster = Cluster::start("moves", "while echo alive; do sleep 0.1; done");
     let (lab, name) = (&cluster.lab, &cluster.program.name);
     let (first, before) = cluster.first();
     let other = if first == "a" { "b" } else { "a" };
@@ -345,7 +348,7 @@ fn program_outlives_its_worker_and_moves_with_its_resource() {
 
 #[test]
 fn program_without_record_is_not_started_twice_and_stops_on_switchover() {
-    let cluster = Cluster::start("emptied", "while echo alive; do sleep 0.1; done", "1s");
+    let cluster = Cluster::start("emptied", "while echo alive; do sleep 0.1; done");
     let (lab, name) = (&cluster.lab, &cluster.program.name);
     let (first, before) = cluster.first();
     let other = if first == "a" { "b" } else { "a" };
@@ -363,32 +366,31 @@ fn program_without_record_is_not_started_twice_and_stops_on_switchover() {
 
 #[test]
 fn killed_program_is_restarted_at_once_regardless_of_the_heartbeat() {
-    let cluster = Cluster::start("killed", "echo begun; exec sleep 1000", "10s");
-    let (node, _) = cluster.first();
-    let mut times: Vec<u64> = (0..4)
-        .map(|_| {
-            wait_for("it is seen to run", || cluster.is_seen_to_run(node));
-            let before = cluster.runs(node).unwrap();
-            let killed = now_ns();
-            signal(before, Signal::KILL);
-            while cluster.runs(node).is_none_or(|now| now == before) {
-                assert!(now_ns() - killed < 60_000_000_000, "it does not run again");
-                pause(Duration::from_millis(5));
-            }
-            now_ns() - killed
-        })
-        .collect();
-    times.sort_unstable();
-    println!("from kill -9 to the next process: {:?} s", times.iter().map(|time| seconds(*time)).collect::<Vec<_>>());
-    // Polling at each heartbeat would take 5 s on average.
-    assert!(seconds(times[2]) < 2.0, "{times:?}");
-    let log = cluster.lab.log_text(node);
+    let cluster = Cluster::new(&["a"], "killed", "echo begun; exec sleep 1000", "60s");
+    cluster.lab.start("a");
+    cluster.lab.role("a", "primary");
+    wait_for("it is seen to run", || cluster.is_seen_to_run("a"));
+    // Polling at each heartbeat would find only one exit during a wait.
+    let mut killed = Vec::new();
+    wait_for("it has been restarted four times", || {
+        let Some(pid) = cluster.runs("a").filter(|pid| !killed.contains(pid)) else { return false };
+        if killed.len() == 4 {
+            return true;
+        }
+        // The state may be that of the previous process, unless it is read after the pid.
+        if cluster.is_seen_to_run("a") {
+            signal(pid, Signal::KILL);
+            killed.push(pid);
+        }
+        false
+    });
+    let log = cluster.lab.log_text("a");
     assert!(log.contains("/bin/sh exited; last output: begun; full log: /var/log/hastmon/"), "{log}");
 }
 
 #[test]
 fn program_survives_a_full_log_disk_and_all_nodes_report_it() {
-    let cluster = Cluster::new("full", "while echo alive; do sleep 0.1; done", "1s");
+    let cluster = Cluster::new(&NODES, "full", "while echo alive; do sleep 0.1; done", "1s");
     let (lab, name) = (&cluster.lab, &cluster.program.name);
     let small = "mount -t tmpfs -o size=1m none /var/log && exec \"$@\"";
     let wrapper = ["unshare", "--mount", "--propagation", "private", "sh", "-c", small, "sh"];
@@ -420,7 +422,7 @@ fn program_survives_a_full_log_disk_and_all_nodes_report_it() {
 
 #[test]
 fn pidfile_detects_the_services_death_without_running_status() {
-    let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").loopback();
+    let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").set("lease", "1h").loopback();
     let exec = format!("exec {}\n", lab.script("a").display());
     let pidfile = format!("{exec}\t\tpidfile {}\n", lab.node_dir("a").join("run/res").display());
     lab.write_config(&lab.standard_config().replace(&exec, &pidfile));
@@ -429,16 +431,22 @@ fn pidfile_detects_the_services_death_without_running_status() {
     lab.wait_runs("a");
     lab.wait_status("a", "primary", "run");
     let calls = || lab.count("a", "status res");
-    let before = wait_some("it is watched", || {
+    // The periodic `status` runs once a minute, so it would find only one death during a wait.
+    let (first_calls, mut deaths) = (calls(), 0);
+    wait_for("the service is watched again after each of three deaths", || {
         let before = calls();
         // Five heartbeats.
         pause(Duration::from_secs(1));
-        (calls() == before).then_some(before)
+        if calls() != before || lab.running("a") == 0 {
+            return false;
+        }
+        if deaths == 3 {
+            return true;
+        }
+        lab.kill_service("a", "res");
+        deaths += 1;
+        false
     });
-    let killed = now_ns();
-    lab.kill_service("a", "res");
-    lab.wait_runs("a");
-    // Without the pidfile, the death would be detected only a minute after the last check.
-    assert!(seconds(now_ns() - killed) < 20.0);
-    assert!(calls() > before);
+    assert!(calls() >= first_calls + deaths, "`status` confirms each death");
+    assert_eq!(lab.count("a", "up res"), deaths + 1);
 }
