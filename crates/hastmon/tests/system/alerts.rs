@@ -67,21 +67,29 @@ fn loss_of_the_usual_sender_reaches_mail_ntfy_and_chat_despite_failed_deliveries
     assert!(shown.contains("alert_failed") && !shown.contains("S3cret"), "{shown}");
 }
 
-#[test]
-#[ignore = "waits up to 90 s for the periodic check of a standby"]
-fn notify_script_learns_that_the_standby_has_lost_its_program() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
-    let [program, script, told] = ["sleep", "notify", "told"].map(|name| lab.dir().join(name));
-    fs::copy("/bin/sleep", &program).unwrap();
-    write_script(&script, &format!("echo \"$HASTMON_EVENT $HASTMON_TEXT\" >>{}", told.display()));
-    start_cluster(
-        &lab,
-        &format!("notify {}\nresource lost {{\nprocess {} 600\n}}\n", script.display(), program.display()),
-    );
-    fs::remove_file(&program).unwrap();
-    let event = wait_some_within(WAIT_TIMEOUT * 3, "the script is called", || {
-        fs::read_to_string(&told).ok()?.lines().find(|line| line.starts_with("standby_not_ready")).map(str::to_owned)
-    });
-    assert!(event.contains(program.to_str().unwrap()), "{event}");
-    lab.nodes().for_each(|node| _ = lab.stop(node));
+mod slow {
+    use super::*;
+
+    /// The periodic check of a standby takes up to 90 s to find it.
+    #[test]
+    fn notify_script_learns_that_the_standby_has_lost_its_program() {
+        let lab = Plan::new(&["a", "b", "w"]).loopback();
+        let [program, script, told] = ["sleep", "notify", "told"].map(|name| lab.dir().join(name));
+        fs::copy("/bin/sleep", &program).unwrap();
+        write_script(&script, &format!("echo \"$HASTMON_EVENT $HASTMON_TEXT\" >>{}", told.display()));
+        start_cluster(
+            &lab,
+            &format!("notify {}\nresource lost {{\nprocess {} 600\n}}\n", script.display(), program.display()),
+        );
+        fs::remove_file(&program).unwrap();
+        let event = wait_some_within(WAIT_TIMEOUT * 3, "the script is called", || {
+            fs::read_to_string(&told)
+                .ok()?
+                .lines()
+                .find(|line| line.starts_with("standby_not_ready"))
+                .map(str::to_owned)
+        });
+        assert!(event.contains(program.to_str().unwrap()), "{event}");
+        lab.nodes().for_each(|node| _ = lab.stop(node));
+    }
 }

@@ -243,27 +243,6 @@ fn metrics_that_cannot_be_served_get_a_warning() {
     }
 }
 
-/// It compares processor time, which a busy machine does not stretch, and leaves linear growth a factor of 2.5.
-#[test]
-fn eight_times_as_many_resources_do_not_cost_sixty_four_times_as_much() {
-    let files = Files::new();
-    let cost = |count: usize| {
-        let [a, b, w] = USUAL;
-        let resource = |number| {
-            format!("resource r{number} {{\nexec /bin/true\non a {{ {a} }}\non b {{ {b} }}\non w {{ {w} }}\n}}\n")
-        };
-        let path = files.0.path().join("many.conf");
-        let control = format!("control {}/ctl\n", files.0.path().display());
-        fs::write(&path, (0..count).map(resource).chain([control]).collect::<String>()).unwrap();
-        let script = "TIMEFORMAT='%U %S'; time \"$0\" check -n a -c \"$1\" | grep -c '^r[0-9]*:'";
-        let output = run(Command::new("bash").env("LC_ALL", "C").args(["-c", script]).arg(hastmonctl()).arg(path));
-        assert_eq!(output.stdout.trim(), count.to_string(), "{output:?}");
-        output.stderr.split_whitespace().map(|seconds| seconds.parse::<f64>().unwrap()).sum::<f64>()
-    };
-    let (few, many) = (cost(500), cost(4000));
-    assert!(many < 20.0 * few, "{few} s and {many} s");
-}
-
 #[test]
 fn check_finds_an_example_or_truncated_secret() {
     let files = Files::new();
@@ -299,4 +278,36 @@ fn check_reports_an_agent_that_advises_a_longer_timeout() {
         "meta-data\nvalidate-all\n",
         "each question takes an agent its time"
     );
+}
+
+mod slow {
+    use super::*;
+
+    mod heavy {
+        use super::*;
+
+        /// It compares processor time, which a busy machine does not stretch, and leaves linear growth a factor of 2.5.
+        #[test]
+        fn eight_times_as_many_resources_do_not_cost_sixty_four_times_as_much() {
+            let files = Files::new();
+            let cost = |count: usize| {
+                let [a, b, w] = USUAL;
+                let resource = |number| {
+                    format!(
+                        "resource r{number} {{\nexec /bin/true\non a {{ {a} }}\non b {{ {b} }}\non w {{ {w} }}\n}}\n"
+                    )
+                };
+                let path = files.0.path().join("many.conf");
+                let control = format!("control {}/ctl\n", files.0.path().display());
+                fs::write(&path, (0..count).map(resource).chain([control]).collect::<String>()).unwrap();
+                let script = "TIMEFORMAT='%U %S'; time \"$0\" check -n a -c \"$1\" | grep -c '^r[0-9]*:'";
+                let output =
+                    run(Command::new("bash").env("LC_ALL", "C").args(["-c", script]).arg(hastmonctl()).arg(path));
+                assert_eq!(output.stdout.trim(), count.to_string(), "{output:?}");
+                output.stderr.split_whitespace().map(|seconds| seconds.parse::<f64>().unwrap()).sum::<f64>()
+            };
+            let (few, many) = (cost(500), cost(4000));
+            assert!(many < 20.0 * few, "{few} s and {many} s");
+        }
+    }
 }

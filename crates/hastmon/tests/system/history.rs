@@ -174,28 +174,6 @@ fn full_disk_is_logged_once_and_the_history_resumes_when_there_is_space() {
 }
 
 #[test]
-fn history_respects_its_size_limit_and_can_be_disabled() {
-    let lab = Plan::new(&["a", "b"]).set("history", "64k").on("b", "history 0\n").loopback();
-    lab.start_all();
-    for _ in 0..150 {
-        lab.role("a", "secondary");
-        lab.role("a", "init");
-        lab.role("b", "secondary");
-        lab.role("b", "init");
-    }
-    let size = |node: &str| {
-        let files = fs::read_dir(lab.state_dir(node)).unwrap().map(Result::unwrap);
-        let of_history = files.filter(|file| file.file_name().to_string_lossy().starts_with("history."));
-        of_history.map(|file| file.metadata().unwrap().len()).sum::<u64>()
-    };
-    wait_for("the oldest events are gone", || !events(&lab, "a").iter().any(|event| event["kind"] == "daemon_started"));
-    assert!((32 << 10..=64 << 10).contains(&size("a")), "{}", size("a"));
-    assert_eq!((size("b"), lab.ctl_history("b", &[])), (0, String::new()));
-    lab.signal("a", Signal::TERM);
-    wait_for("it has ended", || !lab.is_up("a"));
-}
-
-#[test]
 fn reload_changes_the_history_size() {
     let lab = Plan::new(&["a"]).loopback();
     lab.start("a");
@@ -227,4 +205,36 @@ fn invalid_time_and_missing_directory_are_reported() {
     let output = history(&["-s", "/nonexistent/state"]);
     assert_eq!(output.code, 66);
     assert!(output.stderr.contains("Cannot read the history in /nonexistent/state: No such file"), "{}", output.stderr);
+}
+
+mod slow {
+    use super::*;
+
+    mod heavy {
+        use super::*;
+
+        #[test]
+        fn history_respects_its_size_limit_and_can_be_disabled() {
+            let lab = Plan::new(&["a", "b"]).set("history", "64k").on("b", "history 0\n").loopback();
+            lab.start_all();
+            for _ in 0..150 {
+                lab.role("a", "secondary");
+                lab.role("a", "init");
+                lab.role("b", "secondary");
+                lab.role("b", "init");
+            }
+            let size = |node: &str| {
+                let files = fs::read_dir(lab.state_dir(node)).unwrap().map(Result::unwrap);
+                let of_history = files.filter(|file| file.file_name().to_string_lossy().starts_with("history."));
+                of_history.map(|file| file.metadata().unwrap().len()).sum::<u64>()
+            };
+            wait_for("the oldest events are gone", || {
+                !events(&lab, "a").iter().any(|event| event["kind"] == "daemon_started")
+            });
+            assert!((32 << 10..=64 << 10).contains(&size("a")), "{}", size("a"));
+            assert_eq!((size("b"), lab.ctl_history("b", &[])), (0, String::new()));
+            lab.signal("a", Signal::TERM);
+            wait_for("it has ended", || !lab.is_up("a"));
+        }
+    }
 }

@@ -2,7 +2,6 @@
 
 mod browser;
 mod endpoints;
-mod figures;
 mod page;
 mod server;
 

@@ -132,16 +132,6 @@ fn old_addresses_can_be_removed_after_names_resolve_to_new_ones() {
     lose_old_addresses(1, false);
 }
 
-#[test]
-fn old_addresses_can_be_removed_with_many_steady_resources() {
-    lose_old_addresses(33, false);
-}
-
-#[test]
-fn old_addresses_can_be_removed_with_many_resources_that_are_not_steady() {
-    lose_old_addresses(33, true);
-}
-
 fn lose_old_addresses(resources: usize, are_awake: bool) {
     let Some(lab) = Plan::new(&NODES).private_dns().and_then(Plan::hosts) else { return };
     write_config(&lab);
@@ -226,4 +216,22 @@ fn restart_does_not_wait_to_resolve_the_listen_name() {
     lab.start("a");
     assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
     assert_eq!(lab.count("a", "stop res"), 0);
+}
+
+mod slow {
+    use super::*;
+
+    mod heavy {
+        use super::*;
+
+        #[test]
+        fn old_addresses_can_be_removed_with_many_steady_resources() {
+            lose_old_addresses(33, false);
+        }
+
+        #[test]
+        fn old_addresses_can_be_removed_with_many_resources_that_are_not_steady() {
+            lose_old_addresses(33, true);
+        }
+    }
 }

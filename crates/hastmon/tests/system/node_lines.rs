@@ -67,25 +67,6 @@ fn service_starts_by_itself_and_again_after_total_power_loss() {
 }
 
 #[test]
-fn killed_daemon_is_restarted_within_the_default_lease() {
-    let lab = cluster();
-    lab.write_config(&node_lines_config(&lab, &NODES).replace(LONG_LEASE, ""));
-    lab.start_all();
-    let node = &runs_on(&lab);
-    let wait_for_votes = || wait_for("all nodes vote", || lab.res(node).field("lease").contains("3 of 3 votes"));
-    lab.wait_status(node, "primary", "run");
-    wait_for_votes();
-    let (worker, service) = (lab.res(node).worker.unwrap(), lab.services(node));
-    for _ in 0..3 {
-        lab.kill(node);
-        lab.start(node);
-        wait_for_votes();
-    }
-    assert_stays(BEYOND_DEFAULT_LEASE, "the same service runs", || lab.services(node) == service);
-    assert_eq!((lab.res(node).worker, lab.count(node, "stop res")), (Some(worker), 0));
-}
-
-#[test]
 fn losing_any_host_causes_at_most_a_takeover() {
     let lab = cluster();
     lab.start_all();
@@ -245,4 +226,27 @@ fn setup_writes_the_configuration_once_and_explains_what_two_hosts_lack() {
     assert_eq!(fs::read_to_string(&file).unwrap(), text);
     let check = run(Command::new(hastmonctl()).args(["check", "-n", "b", "-c"]).arg(&file));
     assert!(!check.stdout.contains("no key"), "{}", check.stdout);
+}
+
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn killed_daemon_is_restarted_within_the_default_lease() {
+        let lab = cluster();
+        lab.write_config(&node_lines_config(&lab, &NODES).replace(LONG_LEASE, ""));
+        lab.start_all();
+        let node = &runs_on(&lab);
+        let wait_for_votes = || wait_for("all nodes vote", || lab.res(node).field("lease").contains("3 of 3 votes"));
+        lab.wait_status(node, "primary", "run");
+        wait_for_votes();
+        let (worker, service) = (lab.res(node).worker.unwrap(), lab.services(node));
+        for _ in 0..3 {
+            lab.kill(node);
+            lab.start(node);
+            wait_for_votes();
+        }
+        assert_stays(BEYOND_DEFAULT_LEASE, "the same service runs", || lab.services(node) == service);
+        assert_eq!((lab.res(node).worker, lab.count(node, "stop res")), (Some(worker), 0));
+    }
 }

@@ -73,18 +73,6 @@ fn at_most_max_hooks_resources_start_at_once_in_order_of_weight() {
 }
 
 #[test]
-fn failover_of_all_resources_uses_the_start_queue_and_completes() {
-    let lab = cluster(0.3);
-    wait_for("all run", || lab.running("a") == RESOURCE_COUNT);
-    lab.role("w", "watchdog");
-    wait_for("w sees them run", || lab.status("w").iter().all(|block| block.state.as_deref() == Some("run")));
-    lab.signal("a", Signal::KILL);
-    wait_for("all run on b", || lab.running("b") == RESOURCE_COUNT);
-    assert_eq!(start_order(&lab, "b").len(), RESOURCE_COUNT);
-    assert!(fs::read_to_string(lab.log_path("b")).unwrap().contains("queued to start:"));
-}
-
-#[test]
 fn resource_queued_on_its_primary_is_not_taken_over() {
     // Two at a time, the starts take at least twelve seconds. That is longer than the lease and enough for many
     // complaints.
@@ -114,4 +102,20 @@ fn reload_changes_the_number_of_start_slots_and_the_order() {
     lab.wait_call("a", "start r2", 1);
     assert_eq!(lab.count("a", "start r1"), 0);
     assert_eq!(kept(), before);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn failover_of_all_resources_uses_the_start_queue_and_completes() {
+        let lab = cluster(0.3);
+        wait_for("all run", || lab.running("a") == RESOURCE_COUNT);
+        lab.role("w", "watchdog");
+        wait_for("w sees them run", || lab.status("w").iter().all(|block| block.state.as_deref() == Some("run")));
+        lab.signal("a", Signal::KILL);
+        wait_for("all run on b", || lab.running("b") == RESOURCE_COUNT);
+        assert_eq!(start_order(&lab, "b").len(), RESOURCE_COUNT);
+        assert!(fs::read_to_string(lab.log_path("b")).unwrap().contains("queued to start:"));
+    }
 }

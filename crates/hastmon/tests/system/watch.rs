@@ -240,21 +240,25 @@ fn watch_without_a_terminal_is_a_usage_error() {
     assert!(!terminal.bytes().contains('\u{1b}'));
 }
 
-/// Generates docs/watch.svg: `cargo test -p hastmon --test system watch::picture -- --ignored`.
-#[test]
-#[ignore = "it draws a picture for the documentation, after a real failover"]
-fn picture() {
-    let lab = plan().resources(["web".to_owned(), "storage".to_owned()]).loopback();
-    lab.run_standard();
-    let terminal = watch(&lab, "b");
-    wait_row(&terminal, &["storage", "secondary", "stopped", "a"]);
-    lab.power_off("a");
-    for resource in ["web", "storage"] {
-        wait_row(&terminal, &[resource, "primary", "run", "b"]);
+mod extended {
+    use super::*;
+
+    /// Generates docs/watch.svg: `cargo test -p hastmon --test system watch::extended::picture -- --ignored`.
+    #[test]
+    #[ignore = "it draws a picture for the documentation, after a real failover"]
+    fn picture() {
+        let lab = plan().resources(["web".to_owned(), "storage".to_owned()]).loopback();
+        lab.run_standard();
+        let terminal = watch(&lab, "b");
+        wait_row(&terminal, &["storage", "secondary", "stopped", "a"]);
+        lab.power_off("a");
+        for resource in ["web", "storage"] {
+            wait_row(&terminal, &[resource, "primary", "run", "b"]);
+        }
+        wait_row(&terminal, &["a", "-", "-", "not", "connected"]);
+        terminal.wait_text("[web] state changed from starting to run");
+        println!("{}", terminal.wait_text("[storage] state changed from starting to run"));
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/watch.svg");
+        std::fs::write(file, terminal.picture()).unwrap();
     }
-    wait_row(&terminal, &["a", "-", "-", "not", "connected"]);
-    terminal.wait_text("[web] state changed from starting to run");
-    println!("{}", terminal.wait_text("[storage] state changed from starting to run"));
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/watch.svg");
-    std::fs::write(file, terminal.picture()).unwrap();
 }

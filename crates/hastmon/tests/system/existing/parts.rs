@@ -44,20 +44,6 @@ fn all_256_addresses_move_with_the_interface_and_label_of_each_node() {
 }
 
 #[test]
-#[ignore = "waits out the minute in which a new address is announced anyway"]
-fn address_is_announced_again_when_the_hardware_address_changes() {
-    let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
-    configure(&lab, "", "bond", "address 10.77.0.153/24\nlease 20");
-    run_on_a(&lab);
-    pause(Duration::from_secs(65));
-    shell(&lab, "b", "ip neigh replace 10.77.0.153 lladdr 02:00:00:00:00:01 dev eth0 nud stale");
-    let known = || shell(&lab, "b", "ip neigh show 10.77.0.153");
-    assert_stays(Duration::from_secs(3), "nothing is announced", || known().contains("02:00:00:00:00:01"));
-    shell(&lab, "a", "ip link set eth0 address 02:00:00:00:00:02");
-    wait_for("the neighbour learns it", || known().contains("02:00:00:00:00:02"));
-}
-
-#[test]
 fn process_runs_with_its_user_directory_and_environment() {
     let Some(lab) = Plan::new(&["a"]).hosts() else { return };
     let output = tempfile::NamedTempFile::new().unwrap();
@@ -108,4 +94,22 @@ fn agent_is_monitored_at_its_own_interval_and_at_once_after_a_start() {
     });
     std::fs::remove_file(lab.dir().join("runs")).unwrap();
     wait_for("the failure is found", || calls("start") == 3);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn address_is_announced_again_when_the_hardware_address_changes() {
+        let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
+        configure(&lab, "", "bond", "address 10.77.0.153/24\nlease 20");
+        run_on_a(&lab);
+        // A new address is announced repeatedly during its first minute.
+        pause(Duration::from_secs(65));
+        shell(&lab, "b", "ip neigh replace 10.77.0.153 lladdr 02:00:00:00:00:01 dev eth0 nud stale");
+        let known = || shell(&lab, "b", "ip neigh show 10.77.0.153");
+        assert_stays(Duration::from_secs(3), "nothing is announced", || known().contains("02:00:00:00:00:01"));
+        shell(&lab, "a", "ip link set eth0 address 02:00:00:00:00:02");
+        wait_for("the neighbour learns it", || known().contains("02:00:00:00:00:02"));
+    }
 }

@@ -53,26 +53,30 @@ fn page_on_the_witness_follows_a_failover_and_shows_names_as_text() {
     browser.wait_text("#contact", "Live");
 }
 
-#[test]
-fn page_with_200_resources_puts_the_exception_first_and_works_by_keyboard() {
-    let Some(mut browser) = Browser::new() else { return };
-    // One node and rare heartbeats, so that the scripts leave processor time for the browser and for other tests.
-    let plan = Plan::new(&["a"]).files().resources((0..200).map(|number| format!("site{number}")));
-    let lab = plan.set("heartbeat_interval", "30").set("timeout", "60").set("stop_timeout", "30").loopback();
-    lab.write_config(&config_with_http(&lab));
-    lab.start("a");
-    lab.role("a", "primary");
-    (1..=200).for_each(|count| wait_for("another resource runs", || lab.running("a") >= count));
-    browser.open(&format!("http://{}/", address(&lab, "a")));
-    browser.wait_text(".totals", "200 running");
-    lab.ctl("a", &["pause", "site150"]);
-    browser.wait_text(".resource", "site150 Paused");
-    browser.wait_text(".bars", "site0");
-    browser.check_layout("many", 1920, "light");
+mod slow {
+    use super::*;
 
-    browser.type_in("#resources .more", "\r");
-    assert_eq!(browser.count(".resource"), 200);
-    assert_eq!(browser.evaluate("document.activeElement.innerText"), "Show fewer");
-    browser.type_in("#filter", "site19");
-    assert_eq!(browser.count(".resource"), 11);
+    #[test]
+    fn page_with_200_resources_puts_the_exception_first_and_works_by_keyboard() {
+        let Some(mut browser) = Browser::new() else { return };
+        // One node and rare heartbeats, so that the scripts leave processor time for the browser and for other tests.
+        let plan = Plan::new(&["a"]).files().resources((0..200).map(|number| format!("site{number}")));
+        let lab = plan.set("heartbeat_interval", "30").set("timeout", "60").set("stop_timeout", "30").loopback();
+        lab.write_config(&config_with_http(&lab));
+        lab.start("a");
+        lab.role("a", "primary");
+        (1..=200).for_each(|count| wait_for("another resource runs", || lab.running("a") >= count));
+        browser.open(&format!("http://{}/", address(&lab, "a")));
+        browser.wait_text(".totals", "200 running");
+        lab.ctl("a", &["pause", "site150"]);
+        browser.wait_text(".resource", "site150 Paused");
+        browser.wait_text(".bars", "site0");
+        browser.check_layout("many", 1920, "light");
+
+        browser.type_in("#resources .more", "\r");
+        assert_eq!(browser.count(".resource"), 200);
+        assert_eq!(browser.evaluate("document.activeElement.innerText"), "Show fewer");
+        browser.type_in("#filter", "site19");
+        assert_eq!(browser.count(".resource"), 11);
+    }
 }

@@ -1,8 +1,7 @@
 //! Tests that a busy machine is not mistaken for a dead one. The nodes use short heartbeats while stress-ng loads every
 //! core and the disk.
 //!
-//! Run as root to print the results: `HASTMON_BUSY_SECONDS=600 cargo test -p hastmon --test system lease::busy --
-//! --ignored --nocapture --test-threads 1`. Set HASTMON_TEST_PROGRAMS=DIR to test a release build.
+//! `HASTMON_BUSY_SECONDS` sets the duration of the load, and `HASTMON_TEST_PROGRAMS=DIR` selects a release build.
 
 use std::ops::Range;
 use std::process::{Child, Command, Stdio};
@@ -79,14 +78,14 @@ fn lateness_ms(lab: &Lab, node: &str) -> u64 {
 }
 
 /// Runs a cluster under load and returns how often the resource was stopped or started, other than by a freeze.
-fn false_failovers(realtime: &str) -> usize {
+fn false_failovers() -> usize {
     let span = std::env::var(SECONDS_VAR).map_or(DEFAULT_SECONDS, |text| text.parse().expect("a number of seconds"));
     let plan = Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "100ms").set("timeout", "300ms");
-    let Some(lab) = plan.set("realtime", realtime).hosts() else { return 0 };
+    let Some(lab) = plan.set("realtime", "on").hosts() else { return 0 };
     lab.allow_overlap();
     lab.run_standard();
     pause(Duration::from_secs(2));
-    assert!(realtime == "off" || !lab.log_text("a").contains("no realtime scheduling"), "{}", lab.log_text("a"));
+    assert!(!lab.log_text("a").contains("no realtime scheduling"), "{}", lab.log_text("a"));
     let quiet = lab.events().len();
     let epoch = super::epoch(&lab, "a");
     let stress = Stress::begin(&lab);
@@ -106,7 +105,7 @@ fn false_failovers(realtime: &str) -> usize {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap();
     let (stops, ups) = (count("a", "stop") + count("b", "stop"), count("a", "up") + count("b", "up"));
     println!(
-        "realtime {realtime}, {:.0} s, load average {}: stops {stops}, starts {ups}, role changes {}, new epochs {}, complaints of w {}, \
+        "{:.0} s, load average {}: stops {stops}, starts {ups}, role changes {}, new epochs {}, complaints of w {}, \
          calls of status on a {}, late by at most (ms) a {} b {} w {}, the machine {freeze_ms}, ran twice: {}",
         seconds(now_ns() - start),
         load.split(' ').next().unwrap_or(""),
@@ -134,14 +133,12 @@ fn false_failovers(realtime: &str) -> usize {
     unexplained
 }
 
-#[test]
-#[ignore = "keeps the whole machine busy, see above"]
-fn realtime_prevents_false_failovers_on_a_busy_machine() {
-    assert_eq!(false_failovers("on"), 0);
-}
+mod extended {
+    use super::*;
 
-#[test]
-#[ignore = "keeps the whole machine busy, see above"]
-fn false_failovers_without_realtime_for_comparison() {
-    false_failovers("off");
+    #[test]
+    #[ignore = "needs stress-ng, and keeps the whole machine busy"]
+    fn realtime_prevents_false_failovers_on_a_busy_machine() {
+        assert_eq!(false_failovers(), 0);
+    }
 }

@@ -216,27 +216,31 @@ fn exactly_one_of_two_secondaries_takes_over() {
     assert_stays(LONG_ENOUGH, "one runs it", || lab.running("b") + lab.running("c") == 1);
 }
 
-#[test]
-fn failover_works_with_subsecond_heartbeats() {
-    for heartbeat in ["100ms", "25ms"] {
-        // The lease and the stop budget are long enough for a busy machine.
-        let lab = plan(&["a", "b", "w"])
-            .set("heartbeat_interval", heartbeat)
-            .set("timeout", "1")
-            .set("complaint_interval", "5")
-            .set("lease", "2")
-            .set("stop_timeout", "2")
-            .loopback();
-        lab.run_standard();
-        wait_field(&lab, "b", "standby", "would take over in about 4.0 s");
-        lab.power_off("a");
-        lab.wait_status("b", "primary", "run");
-        lab.start("a");
-        lab.role("a", "secondary");
-        lab.wait_status("a", "secondary", "stopped");
-        let start = now_ns();
-        lab.kill("b");
-        lab.wait_after(start, "b", "down res");
-        lab.wait_status("a", "primary", "run");
+mod heavy {
+    use super::*;
+
+    #[test]
+    fn failover_works_with_subsecond_heartbeats() {
+        for heartbeat in ["100ms", "25ms"] {
+            // The lease and the stop budget are long enough for a busy machine.
+            let lab = plan(&["a", "b", "w"])
+                .set("heartbeat_interval", heartbeat)
+                .set("timeout", "1")
+                .set("complaint_interval", "5")
+                .set("lease", "2")
+                .set("stop_timeout", "2")
+                .loopback();
+            lab.run_standard();
+            wait_field(&lab, "b", "standby", "would take over in about 4.0 s");
+            lab.power_off("a");
+            lab.wait_status("b", "primary", "run");
+            lab.start("a");
+            lab.role("a", "secondary");
+            lab.wait_status("a", "secondary", "stopped");
+            let start = now_ns();
+            lab.kill("b");
+            lab.wait_after(start, "b", "down res");
+            lab.wait_status("a", "primary", "run");
+        }
     }
 }
