@@ -16,7 +16,7 @@ use hastmon_core::node::StatusProbe;
 use hastmon_core::time::Instant;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, log, title};
-use hastmon_host::script::output::HookOutput;
+use hastmon_host::script::output::{HookOutput, READ_AFTER};
 use hastmon_host::script::{exit_of, prepare, why_not_started};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait};
 use serde::{Deserialize, Serialize};
@@ -217,6 +217,11 @@ impl StatusRunner {
 
     /// Collects the results of finished runs.
     fn reap(&mut self) {
+        // A script that has filled its pipe cannot finish.
+        let now = clock::now();
+        for run in self.running.values().filter(|run| now.since(run.began) >= READ_AFTER) {
+            run.output.read_pending();
+        }
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             let Some(StatusRun { id, began, output }) = self.running.remove(&pid) else { continue };
             let tail = output.tail();

@@ -568,6 +568,15 @@ fn hook_has_no_ignored_or_blocked_signals_however_the_daemon_started() {
     assert_eq!(lab.running("a"), 0);
 }
 
+#[test]
+fn steady_status_may_print_more_than_a_pipe_holds() {
+    let lab = pair().in_resource("status_timeout 60").loopback();
+    lab.run_standard();
+    let runner = wait_some("the resource is steady", || lab.worker("a", "hastmon status"));
+    lab.before_hook("a", "status", "yes | head -c 100000; log \"ended under $PPID\"");
+    lab.wait_call("a", &format!("ended under {runner}"), 1);
+}
+
 mod heavy {
     use super::*;
 

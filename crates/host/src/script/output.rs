@@ -19,14 +19,14 @@ const MAX_LINES: u64 = 100;
 const MAX_LINE: usize = 1024;
 /// The size of one read.
 const CHUNK: usize = 1024;
-/// The maximum number of chunks read when a run ends, before its result is reported. This is the capacity of a pipe.
-const LAST_CHUNKS: usize = 64;
+/// The maximum number of chunks read in one go, such as when a run ends. This is the capacity of a pipe.
+const PIPE_CHUNKS: usize = 64;
 /// The number of last lines returned with the result. They usually say why it failed.
 const TAIL_LINES: usize = 10;
 /// The maximum number of bytes of each returned line.
 const TAIL_LINE: usize = 512;
 /// Output is first read after this time, or when the run ends. Most runs end sooner and need no extra read.
-const READ_AFTER: Duration = Duration::from_millis(20);
+pub const READ_AFTER: Duration = Duration::from_millis(20);
 
 /// The output of a hook.
 #[derive(Debug)]
@@ -112,14 +112,19 @@ impl HookOutput {
         }
     }
 
-    /// Reads the pending output, and returns its last lines.
-    pub fn tail(&self) -> Vec<String> {
-        for _ in 0..LAST_CHUNKS {
+    /// Reads and logs as much output as the pipe can hold, without waiting for more.
+    pub fn read_pending(&self) {
+        for _ in 0..PIPE_CHUNKS {
             // Read directly, because the runtime may not have noticed the data yet.
             if !self.read(|chunk| Ok(rustix::io::read(&self.reader, chunk)?)) {
                 break;
             }
         }
+    }
+
+    /// Reads the pending output, and returns its last lines.
+    pub fn tail(&self) -> Vec<String> {
+        self.read_pending();
         self.lines.borrow().tail()
     }
 }
