@@ -10,6 +10,11 @@ use hastmon_harness::time::{seconds, wait_for, wait_some};
 /// Entries that the lab's script and the tests add to the event log, besides the hook runs.
 const TEST_ENTRIES: [&str; 6] = ["up", "down", "died", "end", "terminated", "hung"];
 
+/// A plan in which no lease expires.
+fn plan(nodes: &[&str]) -> Plan {
+    Plan::new(nodes).set("lease", "3600").set("stop_timeout", "5")
+}
+
 fn read(lab: &Lab, node: &str, name: &str) -> Option<String> {
     fs::read_to_string(lab.node_dir(node).join(name)).ok().filter(|text| !text.is_empty())
 }
@@ -21,7 +26,8 @@ fn number(lab: &Lab, node: &str, name: &str) -> i32 {
 
 #[test]
 fn all_seven_hooks_run_with_their_arguments() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    // A takeover would end the role secondary before the first complaint.
+    let lab = plan(&["a", "b", "w"]).set("auto_takeover", "off").loopback();
     lab.run_standard();
     lab.role("a", "init");
     for call in ["role res init primary", "connect res", "status res", "start res", "stop res", "role res primary init"]
@@ -32,6 +38,7 @@ fn all_seven_hooks_run_with_their_arguments() {
     for call in ["role res init secondary", "connect res", "status res", "disconnect res", "complain res"] {
         lab.wait_call("b", call, 1);
     }
+    lab.role("b", "primary");
     lab.wait_call("b", "role res secondary primary", 1);
     lab.wait_runs("b");
     let other = |call: &String| matches!(call.split(' ').next(), Some("start" | "stop" | "status" | "connect"));
@@ -40,7 +47,7 @@ fn all_seven_hooks_run_with_their_arguments() {
 
 #[test]
 fn hook_environment_describes_the_event() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     for event in ["start", "role", "status"] {
         lab.before_hook("a", event, "env >$dir/env.$event.new; mv $dir/env.$event.new $dir/env.$event");
     }
@@ -57,7 +64,7 @@ fn hook_environment_describes_the_event() {
 
 #[test]
 fn every_status_call_gets_the_same_node_name_on_a_host_with_a_domain() {
-    let lab = Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "250ms").set("lease", "5").loopback();
+    let lab = plan(&["a", "b", "w"]).set("heartbeat_interval", "250ms").loopback();
     lab.before_hook("a", "status", "echo $HASTMON_NODE >>$dir/names");
     lab.start_under("a", &["sh", "-c", "shift 2; exec \"$0\" -n a.example \"$@\""]);
     ["b", "w"].into_iter().for_each(|node| lab.start(node));
@@ -69,7 +76,7 @@ fn every_status_call_gets_the_same_node_name_on_a_host_with_a_domain() {
 
 #[test]
 fn hook_has_no_extra_descriptors_no_blocked_signals_and_its_own_group() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     // Write the file first, because a shell keeps its own output open under another number during a redirection.
     let write_pid = "echo $$ >$dir/hook.new; mv $dir/hook.new $dir/hook";
     lab.before_hook("a", "start", &format!("{write_pid}; while [ ! -e $dir/seen ]; do sleep 0.1; done"));
@@ -106,7 +113,7 @@ fn hook_has_no_extra_descriptors_no_blocked_signals_and_its_own_group() {
 
 #[test]
 fn hooks_of_a_resource_run_one_at_a_time() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan(&["a", "b", "w"]).loopback();
     for event in ["role", "connect", "status", "start"] {
         lab.before_hook("a", event, "trap 'log end $event' EXIT; sleep 0.3");
     }
@@ -121,7 +128,7 @@ fn hooks_of_a_resource_run_one_at_a_time() {
 
 #[test]
 fn hanging_start_is_killed_with_its_process_group_and_retried() {
-    let lab = Plan::new(&["a", "b"]).in_resource("start_timeout 1").loopback();
+    let lab = plan(&["a", "b"]).in_resource("start_timeout 1").loopback();
     // The hook ignores SIGTERM and has a child that must be killed with it.
     let hang = "trap 'log terminated' TERM; (trap '' TERM; sleep 1000) & echo $! >$dir/child; echo $$ >$dir/parent; \
                 while :; do sleep 0.2; done";
@@ -135,15 +142,16 @@ fn hanging_start_is_killed_with_its_process_group_and_retried() {
     wait_for("the hook is killed", || !process::alive(parent));
     wait_for("its child is killed with it", || !process::alive(child));
     lab.wait_status("a", "primary", "run");
-    let events = lab.events();
-    let at = |call: &str| events.iter().find(|event| event.node == "a" && event.call() == call).unwrap().at_ns;
-    let took = at("terminated") - at("start res");
+    let events: Vec<_> = lab.events().into_iter().filter(|event| event.node == "a").collect();
+    let at = |call: &str| events.iter().position(|event| event.call() == call).unwrap();
+    // Count from the previous hook, because `start` may log its call long after its limit has begun.
+    let took = events[at("terminated")].at_ns - events[at("start res") - 1].at_ns;
     assert!(took >= 900_000_000, "ended after {:.2} s, with a limit of 1 s", seconds(took));
 }
 
 #[test]
 fn hook_that_times_out_gets_sigterm_before_sigkill() {
-    let lab = Plan::new(&["a", "b"]).in_resource("start_timeout 1").loopback();
+    let lab = plan(&["a", "b"]).in_resource("start_timeout 1").loopback();
     lab.before_hook("a", "start", "trap 'log terminated; exit 1' TERM; sleep 1000 & wait");
     lab.start_all();
     lab.role("b", "secondary");
@@ -155,7 +163,7 @@ fn hook_that_times_out_gets_sigterm_before_sigkill() {
 
 #[test]
 fn hook_output_is_logged_line_by_line() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.before_hook(
         "a",
         "start",
@@ -172,15 +180,15 @@ fn hook_output_is_logged_line_by_line() {
 
 #[test]
 fn nonzero_exit_code_is_logged() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.before_hook("a", "connect", "exit 37");
     lab.run_standard();
-    wait_for("the exit is logged", || lab.log_text("a").contains("37"));
+    wait_for("the exit is logged", || lab.log_text("a").contains("connect: exit code 37"));
 }
 
 #[test]
 fn stop_does_not_wait_for_a_hanging_status() {
-    let lab = Plan::new(&["a", "b"]).in_resource("status_timeout 600").loopback();
+    let lab = plan(&["a", "b"]).in_resource("status_timeout 600").loopback();
     lab.run_standard();
     lab.before_hook("a", "status", "echo $$ >$dir/hanging; log hung; sleep 1000");
     lab.wait_call("a", "hung", 1);
@@ -192,7 +200,7 @@ fn stop_does_not_wait_for_a_hanging_status() {
 
 #[test]
 fn status_timeout_makes_the_state_unknown() {
-    let lab = Plan::new(&["a", "b"]).in_resource("status_timeout 1").loopback();
+    let lab = plan(&["a", "b"]).in_resource("status_timeout 1").loopback();
     lab.before_hook("b", "status", "sleep 1000");
     lab.start("b");
     lab.role("b", "secondary");
@@ -203,7 +211,7 @@ fn status_timeout_makes_the_state_unknown() {
 
 #[test]
 fn unexpected_status_exit_code_makes_the_state_unknown() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.before_hook("b", "status", "exit 3");
     lab.start("b");
     lab.role("b", "secondary");
@@ -213,7 +221,7 @@ fn unexpected_status_exit_code_makes_the_state_unknown() {
 
 #[test]
 fn hanging_stop_marks_the_resource_failed_and_is_retried() {
-    let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 1").loopback();
+    let lab = plan(&["a", "b"]).in_resource("stop_timeout 1").loopback();
     lab.before_hook("b", "status", "exit 0");
     lab.before_hook("b", "stop", "sleep 1000");
     lab.start("b");
@@ -227,7 +235,7 @@ fn hanging_stop_marks_the_resource_failed_and_is_retried() {
 
 #[test]
 fn primary_whose_starts_fail_gives_up_and_holds_off() {
-    let lab = Plan::new(&["a", "b", "w"]).set("attempts", "2").loopback();
+    let lab = plan(&["a", "b", "w"]).set("attempts", "2").loopback();
     lab.before_hook("a", "start", "exit 1");
     lab.start_all();
     lab.standard_roles();
@@ -244,7 +252,7 @@ fn primary_whose_starts_fail_gives_up_and_holds_off() {
 
 #[test]
 fn successful_start_resets_the_attempt_count() {
-    let lab = Plan::new(&["a", "b"]).set("attempts", "3").loopback();
+    let lab = plan(&["a", "b"]).set("attempts", "3").loopback();
     lab.before_hook("a", "start", "[ -e $dir/tried ] || { : >$dir/tried; exit 1; }");
     lab.start_all();
     lab.role("b", "secondary");
@@ -256,7 +264,7 @@ fn successful_start_resets_the_attempt_count() {
 
 #[test]
 fn event_log_contains_only_known_entries() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let events = ["start", "stop", "status", "connect", "disconnect", "complain", "role"];
     for event in lab.events() {

@@ -14,31 +14,28 @@ use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some};
 
 const PRIMARY: &str = "hastmon: res (primary)";
 
-/// Two nodes with five heartbeats per second and no witness.
+/// A plan with five heartbeats per second, in which no lease expires and roles change only on command.
+fn plan(nodes: &[&str]) -> Plan {
+    Plan::new(nodes)
+        .set("heartbeat_interval", "200ms")
+        .set("lease", "3600")
+        .set("stop_timeout", "5")
+        .set("auto_takeover", "off")
+}
+
 fn pair() -> Plan {
-    Plan::new(&["a", "b"]).set("heartbeat_interval", "200ms").set("complaint_count", "300")
-}
-
-/// Two nodes and a witness, with five heartbeats per second.
-fn trio() -> Plan {
-    Plan::new(&["a", "b", "w"]).set("heartbeat_interval", "200ms")
-}
-
-/// Three nodes, with a takeover after four complaints. The heartbeat is one second, so that a busy machine is not
-/// mistaken for a dead one.
-fn slow_trio() -> Plan {
-    Plan::new(&["a", "b", "w"]).set("timeout", "1")
+    plan(&["a", "b"])
 }
 
 fn alone() -> Plan {
-    Plan::new(&["a"]).set("heartbeat_interval", "200ms")
+    plan(&["a"])
 }
 
-fn wait_logged(lab: &Lab, node: &str, text: &str) {
+pub(crate) fn wait_logged(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("'{text}' is logged"), || lab.log_text(node).contains(text));
 }
 
-fn worker(lab: &Lab) -> i32 {
+pub(crate) fn worker(lab: &Lab) -> i32 {
     wait_some("there is a worker", || lab.worker("a", PRIMARY))
 }
 
@@ -48,96 +45,58 @@ fn number(lab: &Lab, name: &str) -> i32 {
     wait_some(&format!("{name} is written"), || fs::read_to_string(&path).ok()?.trim().parse().ok())
 }
 
-/// Makes a node's hooks slow, and has each log any other hook that runs at the same time. A killed hook takes a moment
-/// to disappear, so the check is made twice.
-fn detect_concurrent_hooks(lab: &Lab, node: &str) {
-    fs::create_dir_all(lab.node_dir(node).join("calls")).unwrap();
-    // An exited process has no `exe` link, even before it is reaped.
-    let watch = "for other in $dir/calls/*; do pid=${other##*/}; pid=${pid%.*}; [ -e \"/proc/$pid/exe\" ] || continue; sleep 0.1; \
-                 [ -e \"/proc/$pid/exe\" ] && log beside \"${other##*/}\"; done; \
-                 : >$dir/calls/$$.$event; trap 'rm -f $dir/calls/$$.$event' EXIT; ";
-    for event in ["start", "stop", "status", "role", "connect", "disconnect"] {
-        let takes = if matches!(event, "start" | "stop") { "sleep 0.3" } else { "sleep 0.02" };
-        lab.before_hook(node, event, &format!("{watch}{takes}"));
-    }
-}
-
-fn assert_no_concurrent_hooks(lab: &Lab, node: &str) {
-    let beside: Vec<_> =
-        lab.events().into_iter().filter(|event| event.node == node && event.what == "beside").collect();
-    assert!(beside.is_empty(), "calls of the script ran side by side: {beside:?}");
-}
-
 /// Kills the daemon and a worker so that neither can react to the other's death.
-fn kill_both(lab: &Lab, worker: i32) {
+pub(crate) fn kill_both(lab: &Lab, worker: i32) {
     process::freeze(lab.pid("a"));
     process::signal(worker, Signal::KILL);
     lab.kill("a");
     wait_for("the worker is dead", || !process::alive(worker));
 }
 
+/// Kills the daemon of a while its worker runs a `stop` that hangs until `clear_before`. The next daemon cannot adopt
+/// such a worker.
+fn kill_daemon_during_stop(lab: &Lab) {
+    lab.block_hook("a", "stop");
+    lab.signal("a", Signal::TERM);
+    lab.wait_call("a", "stop res", 1);
+    lab.kill("a");
+}
+
 // The main daemon dies
 
 #[test]
-fn worker_of_a_killed_daemon_exits_in_bounded_time_even_if_stop_hangs() {
-    let lab = pair().in_resource("stop_timeout 300ms\nstatus_timeout 300ms").loopback();
-    lab.run_standard();
-    lab.before_hook("a", "stop", "sleep 1000");
-    let (worker, start) = (worker(&lab), now_ns());
-    lab.kill("a");
-    wait_for("its worker has ended", || !process::alive(worker));
-    let took = seconds(now_ns() - start);
-    // Three attempts, each with `stop`, the `status` that checks it, and a pause of 1 s. Each hook gets 2 s after
-    // SIGTERM and 2 s after SIGKILL.
-    let budget = 3.0 * (0.3 + 2.0 + 2.0 + 0.3 + 2.0 + 2.0 + 1.0);
-    assert!(took < budget, "it took {took:.1} s");
-    wait_logged(&lab, "a", "[WARNING] [res] stop: terminated because it ran longer than its limit of 300ms");
-    wait_logged(&lab, "a", "[ERROR] [res] stop failed: the resource MAY STILL RUN on this node");
-    assert_eq!(lab.count("a", "stop res"), 3);
-
-    // The next daemon finds the leftover resource and stops it.
-    lab.clear_before("a", "stop");
-    lab.start("a");
-    lab.role("a", "secondary");
-    lab.wait_status("a", "secondary", "stopped");
-    assert_eq!(lab.running("a"), 0);
-}
-
-#[test]
 fn daemon_killed_during_start_leaves_nothing_that_starts_later() {
-    let lab = alone().loopback();
-    lab.before_hook("a", "start", "(trap '' TERM; log hung; sleep 1; log late) & wait; sleep 1000");
+    // The worker aborts `start` when the lease ends.
+    let lab = alone().set("lease", "5").set("start_timeout", "3600").loopback();
+    // The child ignores SIGTERM, and continues as soon as `stop` has begun.
+    let child = "trap '' TERM; log hung; while [ ! -e $dir/stopping ]; do sleep 0.05; done; log late";
+    lab.before_hook("a", "start", &format!("({child}) & wait; sleep 1000"));
+    lab.before_hook("a", "stop", ": >$dir/stopping");
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_call("a", "hung", 1);
     lab.kill("a");
     wait_for("all has ended", || lab.all_processes("a").is_empty());
-    let calls = lab.calls("a");
-    let at = |call: &str| calls.iter().position(|have| have == call);
-    // On a busy machine the child may be killed before it logs anything, which also passes.
-    assert!(at("late") < at("stop res"), "{calls:?}");
-    assert_eq!(lab.running("a"), 0);
+    assert_eq!((lab.count("a", "stop res"), lab.count("a", "late"), lab.running("a")), (1, 0, 0));
 }
 
 #[test]
 fn new_daemon_reports_and_waits_for_an_old_worker_that_is_stopping() {
-    let lab = pair().loopback();
+    let lab = pair().set("stop_timeout", "3600").loopback();
     lab.run_standard();
-    lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go ]; do sleep 0.02; done");
     let old = worker(&lab);
-    lab.kill("a");
+    kill_daemon_during_stop(&lab);
     lab.start("a");
     lab.role("a", "primary");
     let waits = format!(
         "[WARNING] [res] an earlier worker (pid {old}) has not ended and the resource MAY STILL RUN on this node"
     );
     wait_logged(&lab, "a", &waits);
-    lab.wait_call("a", "stopping", 1);
     assert_eq!((lab.res("a").role.as_str(), lab.count("a", "start res")), ("primary", 1));
     // The daemon still accepts role changes while it waits.
     lab.role("a", "secondary");
     lab.role("a", "primary");
-    fs::write(lab.node_dir("a").join("go"), "").unwrap();
+    lab.clear_before("a", "stop");
     lab.wait_status("a", "primary", "run");
     let calls = lab.calls("a");
     let second = calls.iter().rposition(|call| call == "up res");
@@ -147,17 +106,14 @@ fn new_daemon_reports_and_waits_for_an_old_worker_that_is_stopping() {
 
 #[test]
 fn daemon_shuts_down_cleanly_even_if_an_old_worker_does_not_exit() {
-    // Use a longer timeout, because `stop` waits for this test.
-    let lab = alone().set("stop_timeout", "3").loopback();
+    let lab = alone().set("stop_timeout", "3600").loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
     let old = worker(&lab);
-    lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go ]; do sleep 0.02; done");
-    lab.kill("a");
-    lab.wait_call("a", "stopping", 1);
+    kill_daemon_during_stop(&lab);
     process::freeze(old);
-    fs::write(lab.node_dir("a").join("go"), "").unwrap();
+    lab.clear_before("a", "stop");
     lab.wait_stopped("a");
     lab.start("a");
     lab.role("a", "primary");
@@ -170,8 +126,8 @@ fn daemon_shuts_down_cleanly_even_if_an_old_worker_does_not_exit() {
 
 #[test]
 fn worker_frozen_when_its_daemon_dies_stops_its_resource_before_exiting() {
-    // With this heartbeat, the default limit would end `stop` on a busy machine before it has recorded its work.
-    let lab = alone().set("stop_timeout", "10").loopback();
+    // The worker waits for a new daemon until the lease ends.
+    let lab = alone().set("lease", "5").loopback();
     lab.start("a");
     lab.role("a", "primary");
     lab.wait_status("a", "primary", "run");
@@ -210,7 +166,7 @@ fn start_left_by_a_killed_worker_is_killed_before_the_next_worker_begins() {
     wait_logged(
         &lab,
         "a",
-        "[WARNING] [res] the previous worker was killed while it called start, which still runs: ending it first",
+        "[WARNING] [res] the previous worker was killed while it called start, which still runs: killing it first",
     );
     assert_eq!(lab.count("a", "up res"), 1);
 }
@@ -276,11 +232,11 @@ fn next_worker_knows_of_a_start_that_its_killed_predecessor_aborted() {
 
 #[test]
 fn start_left_by_a_killed_worker_and_daemon_is_killed_by_the_next_daemon() {
-    let lab = pair().on("a", "role_on_start secondary").loopback();
+    // The votes stay bound to a until they expire, and b takes over then.
+    let lab = pair().set("lease", "5").on("a", "role_on_start secondary").on("b", "auto_takeover on").loopback();
     let late = "trap '' TERM; log hung; while [ ! -e $dir/go ]; do sleep 0.02; done";
     lab.before_hook("a", "start", late);
     lab.start_all();
-    lab.role("b", "secondary");
     lab.role("a", "primary");
     lab.wait_call("a", "hung", 1);
     let old = worker(&lab);
@@ -290,45 +246,12 @@ fn start_left_by_a_killed_worker_and_daemon_is_killed_by_the_next_daemon() {
     );
     // The node is now secondary and another node may be primary, so the old `start` must not complete.
     lab.start("a");
-    wait_logged(&lab, "a", "was killed while it called start, which still runs: ending it first");
+    wait_logged(&lab, "a", "was killed while it called start, which still runs: killing it first");
     lab.wait_status("a", "secondary", "stopped");
     fs::write(lab.node_dir("a").join("go"), "").unwrap();
-    lab.role("b", "primary");
+    lab.role("b", "secondary");
     lab.wait_status("b", "primary", "run");
     assert_eq!(lab.count("a", "up res"), 0);
-}
-
-#[test]
-fn daemon_in_role_init_reports_what_a_killed_worker_may_have_left_running() {
-    let lab =
-        Plan::new(&["a"]).resources(["res", "calm"].map(str::to_owned)).set("heartbeat_interval", "200ms").loopback();
-    lab.start("a");
-    lab.ctl("a", &["role", "primary", "res"]);
-    lab.wait_status("a", "primary", "run");
-    let old = worker(&lab);
-    kill_both(&lab, old);
-    lab.start("a");
-    let message = format!(
-        "[ERROR] [res] the last worker (pid {old}) was killed: the resource MAY STILL RUN on this node, and is not monitored"
-    );
-    wait_logged(&lab, "a", &message);
-    assert!(!lab.log_text("a").contains("[calm] the last worker"));
-    assert_eq!((lab.res("a").role.as_str(), lab.running("a")), ("init", 1));
-    lab.role("a", "secondary");
-    lab.wait_status("a", "secondary", "stopped");
-    assert_eq!(lab.running("a"), 0);
-    // After a clean shutdown, the next daemon logs no warning.
-    assert_eq!(lab.stop("a"), 0);
-    let before = lab.log_text("a").len();
-    lab.start("a");
-    assert!(!lab.log_text("a")[before..].contains("MAY STILL RUN"));
-    assert!(
-        fs::read_dir(lab.node_dir("a")).unwrap().all(|file| !file
-            .unwrap()
-            .file_name()
-            .to_string_lossy()
-            .starts_with("pid."))
-    );
 }
 
 #[test]
@@ -349,18 +272,6 @@ fn repeatedly_killing_the_worker_does_not_restart_the_resource() {
 // Stopped and continued
 
 #[test]
-fn service_under_a_frozen_daemon_stops_before_another_node_starts_it() {
-    let lab = slow_trio().loopback();
-    lab.run_standard();
-    process::freeze(lab.pid("a"));
-    lab.wait_status("b", "primary", "run");
-    lab.assert_no_overlap();
-    lab.signal("a", Signal::CONT);
-    wait_logged(&lab, "a", "giving up the primary role: no remote was connected and no node polled this one");
-    lab.wait_status("a", "secondary", "stopped");
-}
-
-#[test]
 fn briefly_frozen_worker_is_reported_and_continues() {
     let lab = pair().loopback();
     lab.run_standard();
@@ -377,21 +288,8 @@ fn briefly_frozen_worker_is_reported_and_continues() {
 }
 
 #[test]
-fn worker_frozen_for_too_long_is_replaced_and_its_service_keeps_running() {
-    let lab = slow_trio().loopback();
-    lab.run_standard();
-    let (service, old) = (lab.services("a"), worker(&lab));
-    process::freeze(old);
-    wait_for("another worker", || lab.res("a").worker.is_some_and(|new| new != old));
-    lab.wait_status("a", "primary", "run");
-    assert_eq!(lab.services("a"), service);
-    lab.assert_no_overlap();
-}
-
-#[test]
 fn frozen_workers_of_secondary_and_witness_continue_unchanged() {
-    // Both are frozen at once, so the primary has no contact for longer than it normally tolerates.
-    let lab = trio().set("complaint_count", "300").loopback();
+    let lab = plan(&["a", "b", "w"]).loopback();
     lab.run_standard();
     let find = |(node, title)| (node, lab.worker(node, title).unwrap());
     let workers = [("b", "hastmon: res (secondary)"), ("w", "hastmon: res (watchdog)")].map(find);
@@ -414,82 +312,105 @@ fn frozen_workers_of_secondary_and_witness_continue_unchanged() {
 
 // At any moment
 
-/// The default number of kills. To change it or the seed: HASTMON_TEST_ROUNDS=500 HASTMON_TEST_SEED=7.
-const ROUNDS: u64 = 6;
+mod heavy {
+    use super::*;
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-/// A deterministic random number generator.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % sides
-    }
-}
-
-/// The number of service processes on a node, including those that its script does not know.
-fn service_processes(lab: &Lab, node: &str) -> usize {
-    let run = lab.node_dir(node).join("run");
-    let is_service = |pid: &i32| {
-        let program = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-        program == "sleep\n" && fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == run)
-    };
-    process::pids().iter().filter(|pid| is_service(pid)).count()
-}
-
-#[test]
-fn kills_at_any_moment_cause_no_duplicate_service_or_concurrent_hooks() {
-    let lab = Plan::new(&["a", "b"])
-        .set("heartbeat_interval", "100ms")
-        .set("complaint_count", "1000")
-        .set("attempts", "1000")
-        .on("a", "role_on_start primary")
-        .on("b", "role_on_start secondary")
-        .loopback();
-    detect_concurrent_hooks(&lab, "a");
-    lab.start_all();
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15 ^ env_number("HASTMON_TEST_SEED").unwrap_or(0));
-    for round in 0..env_number("HASTMON_TEST_ROUNDS").unwrap_or(ROUNDS) {
-        let what = dice.roll(4);
-        // In every second round the resource is down, so that the kill may hit its start.
-        if round % 2 == 0 && lab.running("a") == 1 {
-            lab.kill_service("a", "res");
+    /// Makes a node's hooks slow, and has each log any other hook that runs at the same time. A killed hook takes a moment
+    /// to disappear, so the check is made twice.
+    fn detect_concurrent_hooks(lab: &Lab, node: &str) {
+        fs::create_dir_all(lab.node_dir(node).join("calls")).unwrap();
+        // An exited process has no `exe` link, even before it is reaped.
+        let watch = "for other in $dir/calls/*; do pid=${other##*/}; pid=${pid%.*}; [ -e \"/proc/$pid/exe\" ] || continue; sleep 0.1; \
+                     [ -e \"/proc/$pid/exe\" ] && log beside \"${other##*/}\"; done; \
+                     : >$dir/calls/$$.$event; trap 'rm -f $dir/calls/$$.$event' EXIT; ";
+        for event in ["start", "stop", "status", "role", "connect", "disconnect"] {
+            let takes = if matches!(event, "start" | "stop") { "sleep 0.3" } else { "sleep 0.02" };
+            lab.before_hook(node, event, &format!("{watch}{takes}"));
         }
-        pause(Duration::from_millis(dice.roll(500)));
-        let worker = lab.worker("a", PRIMARY);
-        eprintln!("round {round}: kills {what} at {:.2}", seconds(now_ns()));
-        match (what, worker) {
-            (0, Some(worker)) => process::signal(worker, Signal::KILL),
-            (1, Some(worker)) => kill_both(&lab, worker),
-            (2, Some(worker)) => {
-                process::children(worker).into_iter().for_each(|hook| process::signal(hook, Signal::KILL))
+    }
+
+    fn assert_no_concurrent_hooks(lab: &Lab, node: &str) {
+        let beside: Vec<_> =
+            lab.events().into_iter().filter(|event| event.node == node && event.what == "beside").collect();
+        assert!(beside.is_empty(), "calls of the script ran side by side: {beside:?}");
+    }
+
+    /// The default number of kills. To change it or the seed: HASTMON_TEST_ROUNDS=500 HASTMON_TEST_SEED=7.
+    const ROUNDS: u64 = 6;
+
+    fn env_number(name: &str) -> Option<u64> {
+        std::env::var(name).ok()?.parse().ok()
+    }
+
+    /// A deterministic random number generator.
+    struct Dice(u64);
+
+    impl Dice {
+        fn roll(&mut self, sides: u64) -> u64 {
+            self.0 ^= self.0 << 13;
+            self.0 ^= self.0 >> 7;
+            self.0 ^= self.0 << 17;
+            self.0 % sides
+        }
+    }
+
+    /// The number of service processes on a node, including those that its script does not know.
+    fn service_processes(lab: &Lab, node: &str) -> usize {
+        let run = lab.node_dir(node).join("run");
+        let is_service = |pid: &i32| {
+            let program = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+            program == "sleep\n" && fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == run)
+        };
+        process::pids().iter().filter(|pid| is_service(pid)).count()
+    }
+
+    #[test]
+    fn kills_at_any_moment_cause_no_duplicate_service_or_concurrent_hooks() {
+        let lab = pair()
+            .set("heartbeat_interval", "100ms")
+            .set("attempts", "1000")
+            .on("a", "role_on_start primary")
+            .on("b", "role_on_start secondary")
+            .loopback();
+        detect_concurrent_hooks(&lab, "a");
+        lab.start_all();
+        let mut dice = Dice(0x9e37_79b9_7f4a_7c15 ^ env_number("HASTMON_TEST_SEED").unwrap_or(0));
+        for round in 0..env_number("HASTMON_TEST_ROUNDS").unwrap_or(ROUNDS) {
+            let what = dice.roll(4);
+            // In every second round the resource is down, so that the kill may hit its start.
+            if round % 2 == 0 && lab.running("a") == 1 {
+                lab.kill_service("a", "res");
             }
-            _ => lab.kill("a"),
+            pause(Duration::from_millis(dice.roll(500)));
+            let worker = lab.worker("a", PRIMARY);
+            eprintln!("round {round}: kills {what} at {:.2}", seconds(now_ns()));
+            match (what, worker) {
+                (0, Some(worker)) => process::signal(worker, Signal::KILL),
+                (1, Some(worker)) => kill_both(&lab, worker),
+                (2, Some(worker)) => {
+                    process::children(worker).into_iter().for_each(|hook| process::signal(hook, Signal::KILL))
+                }
+                _ => lab.kill("a"),
+            }
+            if !lab.is_up("a") {
+                lab.start("a");
+            }
+            wait_for("it runs again", || {
+                assert!(service_processes(&lab, "a") <= 1, "it runs twice: {:?}", lab.calls("a"));
+                lab.running("a") == 1 && lab.res("a").state.as_deref() == Some("run")
+            });
         }
-        if !lab.is_up("a") {
-            lab.start("a");
-        }
-        wait_for("it runs again", || {
-            assert!(service_processes(&lab, "a") <= 1, "it runs twice: {:?}", lab.calls("a"));
-            lab.running("a") == 1 && lab.res("a").state.as_deref() == Some("run")
-        });
-    }
-    assert_no_concurrent_hooks(&lab, "a");
-    assert_eq!(lab.running("b"), 0);
-    // Check that the resource never started while it was already running.
-    let mut runs = false;
-    for event in lab.events().iter().filter(|event| event.node == "a") {
-        match event.what.as_str() {
-            "up" => assert!(!std::mem::replace(&mut runs, true), "started twice: {:?}", lab.calls("a")),
-            // A killed `stop` may have succeeded without logging it.
-            "down" | "died" | "stop" => runs = false,
-            _ => {}
+        assert_no_concurrent_hooks(&lab, "a");
+        assert_eq!(lab.running("b"), 0);
+        // Check that the resource never started while it was already running.
+        let mut runs = false;
+        for event in lab.events().iter().filter(|event| event.node == "a") {
+            match event.what.as_str() {
+                "up" => assert!(!std::mem::replace(&mut runs, true), "started twice: {:?}", lab.calls("a")),
+                // A killed `stop` may have succeeded without logging it.
+                "down" | "died" | "stop" => runs = false,
+                _ => {}
+            }
         }
     }
 }

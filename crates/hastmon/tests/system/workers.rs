@@ -7,11 +7,25 @@ use rustix::process::Signal;
 use hastmon_harness::lab::{FORK_SERVER_TITLE, Lab};
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process;
-use hastmon_harness::time::{now_ns, pause, seconds, wait_for, wait_some};
+use hastmon_harness::time::{pause, wait_for, wait_some};
+
+/// A plan in which no lease expires, and roles change only on command.
+fn plan(nodes: &[&str]) -> Plan {
+    Plan::new(nodes).set("lease", "3600").set("stop_timeout", "5").set("auto_takeover", "off")
+}
+
+/// Three nodes with a short lease, because the worker of a killed primary waits for its end. Any one node may fail
+/// before that primary.
+fn short_lease(resources: &[&str]) -> Lab {
+    let lab = plan(&["a", "b", "w"]).set("lease", "8").resources(resources.iter().map(ToString::to_string)).loopback();
+    lab.run_standard();
+    wait_for("all run", || lab.running("a") == resources.len());
+    lab
+}
 
 #[test]
 fn worker_title_is_exactly_its_resource_and_role() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+    let lab = plan(&["a", "b", "w"]).loopback();
     lab.run_standard();
     for (node, title) in
         [("a", "hastmon: res (primary)"), ("b", "hastmon: res (secondary)"), ("w", "hastmon: res (watchdog)")]
@@ -26,8 +40,8 @@ fn worker_title_is_exactly_its_resource_and_role() {
 #[test]
 fn every_resource_has_its_own_worker() {
     let names = ["one", "two", "three"].map(str::to_owned);
-    let lab = Plan::new(&["a", "b"]).resources(names).loopback();
-    lab.start("a");
+    let lab = plan(&["a", "b"]).resources(names).loopback();
+    lab.start_all();
     lab.role("a", "secondary");
     lab.ctl("a", &["role", "primary", "two"]);
     let expected = ["hastmon: one (secondary)", "hastmon: three (secondary)", "hastmon: two (primary)"];
@@ -36,7 +50,7 @@ fn every_resource_has_its_own_worker() {
 
 #[test]
 fn secondary_stops_a_running_resource_as_soon_as_its_role_is_set() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.start("b");
     let mut start = std::process::Command::new(lab.script("b"));
     start.args(["start", "res"]).env(process::MARK, lab.node_dir("b"));
@@ -48,23 +62,17 @@ fn secondary_stops_a_running_resource_as_soon_as_its_role_is_set() {
 }
 
 #[test]
-fn killed_worker_is_replaced_after_a_second_and_the_resource_keeps_running() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
+fn killed_worker_of_a_secondary_is_replaced_and_the_resource_keeps_running() {
+    let lab = plan(&["a", "b", "w"]).loopback();
     lab.run_standard();
-    let service = lab.services("a");
-    for (node, title) in [("a", "hastmon: res (primary)"), ("b", "hastmon: res (secondary)")] {
-        let old = lab.worker(node, title).unwrap();
-        let start = now_ns();
-        process::signal(old, Signal::KILL);
-        let new = wait_some("there is a new worker", || lab.worker(node, title).filter(|new| *new != old));
-        let took = now_ns() - start;
-        assert!(took >= 900_000_000, "{node}: after {:.2} s", seconds(took));
-        wait_for("status knows the new one", || lab.res(node).worker == Some(new));
-        lab.wait_status("a", "primary", "run");
-        wait_for("connected again", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
-    }
+    let (service, title) = (lab.services("a"), "hastmon: res (secondary)");
+    let old = lab.worker("b", title).unwrap();
+    process::signal(old, Signal::KILL);
+    let new = wait_some("there is a new worker", || lab.worker("b", title).filter(|new| *new != old));
+    wait_for("status knows the new one", || lab.res("b").worker == Some(new));
+    lab.wait_status("b", "secondary", "stopped");
+    wait_for("a is connected", || lab.res("a").is_connected());
     assert_eq!((lab.services("a"), lab.count("a", "start res"), lab.count("a", "stop res")), (service, 1, 0));
-    assert_eq!(lab.res("b").role, "secondary");
 }
 
 /// Cycles through the four roles, ending in `init`.
@@ -98,7 +106,7 @@ fn kinds(descriptors: &[(i32, String)]) -> Vec<&str> {
 
 #[test]
 fn twenty_role_changes_leak_no_descriptor_or_zombie() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.start_all();
     lab.role("b", "secondary");
     cycle_roles(&lab);
@@ -112,7 +120,7 @@ fn twenty_role_changes_leak_no_descriptor_or_zombie() {
 
 #[test]
 fn killed_workers_leave_no_zombie_and_no_descriptor() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.run_standard();
     let title = "hastmon: res (primary)";
     let before = settled_descriptors(&lab);
@@ -132,7 +140,7 @@ fn killed_workers_leave_no_zombie_and_no_descriptor() {
 #[test]
 fn dead_or_hung_fork_server_is_replaced_and_workers_continue() {
     for signal in [Signal::KILL, Signal::STOP] {
-        let lab = Plan::new(&["a", "b"]).loopback();
+        let lab = plan(&["a", "b"]).loopback();
         lab.run_standard();
         let fork_server = lab.worker("a", FORK_SERVER_TITLE).unwrap();
         let primary = lab.worker("a", "hastmon: res (primary)").unwrap();
@@ -156,18 +164,18 @@ fn dead_or_hung_fork_server_is_replaced_and_workers_continue() {
 
 #[test]
 fn worker_reaps_its_hooks() {
-    let lab = Plan::new(&["a", "b"]).loopback();
+    let lab = plan(&["a", "b"]).loopback();
     lab.run_standard();
     let calls = lab.count("a", "status res");
     lab.wait_call("a", "status res", calls + 4);
-    let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
-    wait_for("no zombie", || process::zombies(worker).is_empty());
+    // Later calls come from the status runner instead of the worker.
+    wait_for("no zombie", || lab.tree("a").into_iter().all(|pid| process::zombies(pid).is_empty()));
 }
 
 #[test]
 fn nothing_is_left_after_a_daemon_shuts_down() {
     let names = ["one", "two", "three"].map(str::to_owned);
-    let lab = Plan::new(&["a", "b", "w"]).resources(names).loopback();
+    let lab = plan(&["a", "b", "w"]).resources(names).loopback();
     lab.run_standard();
     wait_for("all run", || lab.running("a") == 3);
     for node in ["w", "b", "a"] {
@@ -181,11 +189,8 @@ fn nothing_is_left_after_a_daemon_shuts_down() {
 
 #[test]
 fn nothing_is_left_after_a_daemon_is_killed() {
-    let names = ["one", "two"].map(str::to_owned);
-    let lab = Plan::new(&["a", "b", "w"]).resources(names).loopback();
-    lab.run_standard();
-    wait_for("all run", || lab.running("a") == 2);
-    for node in ["w", "b", "a"] {
+    let lab = short_lease(&["one", "two"]);
+    for node in ["b", "a", "w"] {
         lab.kill(node);
         wait_for("its workers have gone, and what they ran", || lab.all_processes(node).is_empty());
     }
@@ -206,9 +211,7 @@ const SIX: [&str; 6] = ["one", "two", "three", "four", "five", "six"];
 
 #[test]
 fn workers_suspended_when_their_daemon_died_still_stop_their_resources() {
-    let lab = Plan::new(&["a", "b"]).resources(SIX.map(str::to_owned)).loopback();
-    lab.run_standard();
-    wait_for("all run", || lab.running("a") == SIX.len());
+    let lab = short_lease(&SIX);
     for node in ["b", "a"] {
         kill_while_workers_suspended(&lab, node, || {});
         wait_for("the workers have gone, and what they ran", || lab.all_processes(node).is_empty());
@@ -217,30 +220,18 @@ fn workers_suspended_when_their_daemon_died_still_stop_their_resources() {
 
 #[test]
 fn workers_with_reports_for_a_dead_daemon_still_exit() {
-    let lab = Plan::new(&["a", "b"]).resources(SIX.map(str::to_owned)).loopback();
-    lab.run_standard();
-    wait_for("all run", || lab.running("a") == SIX.len());
-    // When the workers continue, most find both a `status` result that changes the state and a dead daemon. The order
+    let lab = short_lease(&SIX);
+    // When the workers continue, they find both a `status` result that changes the state and a dead daemon. The order
     // in which they handle the two must not matter.
-    lab.before_hook("a", "status", "sleep 0.7");
-    let calls = lab.calls("a").len();
-    wait_for("status takes its time", || lab.calls("a").len() > calls + SIX.len());
-    kill_while_workers_suspended(&lab, "a", || SIX.iter().for_each(|name| lab.kill_service("a", name)));
+    lab.block_hook("a", "status");
+    // The status runner hands a slow `status` back to the worker.
+    for name in SIX {
+        let worker = lab.worker("a", &format!("hastmon: {name} (primary)")).unwrap();
+        wait_for("the worker calls `status`", || !process::children(worker).is_empty());
+    }
+    kill_while_workers_suspended(&lab, "a", || {
+        SIX.iter().for_each(|name| lab.kill_service("a", name));
+        lab.clear_before("a", "status");
+    });
     wait_for("the workers have gone", || lab.all_processes("a").is_empty());
-}
-
-#[test]
-fn next_daemon_stops_the_resource_after_daemon_and_worker_were_killed() {
-    let lab = Plan::new(&["a", "b"]).loopback();
-    lab.run_standard();
-    let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
-    // Suspend the daemon first, so that it cannot react to its worker's death.
-    lab.signal("a", Signal::STOP);
-    process::signal(worker, Signal::KILL);
-    lab.kill("a");
-    assert_eq!(lab.running("a"), 1);
-    lab.start("a");
-    lab.role("a", "secondary");
-    lab.wait_status("a", "secondary", "stopped");
-    assert_eq!(lab.running("a"), 0);
 }
