@@ -13,6 +13,9 @@ use crate::Part;
 
 #[cfg(target_os = "linux")]
 mod engine;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod golden_tests;
 #[cfg(target_os = "linux")]
 mod images;
 #[cfg(target_os = "linux")]

@@ -94,3 +94,24 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
         .and_then(|()| replace_file(path, text, Replace { mode: 0o644, ..Replace::DURABLE }))
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_of_0014a6ba_keep_their_meaning() {
+        let mark = DetachMark::new("web", "a");
+        assert_eq!(mark.path(), run_directory().join("hastmon-detached/web@a"));
+        assert_eq!(mark.boot_rule(), Path::new("/etc/tmpfiles.d/hastmon-detached-web@a.conf"));
+
+        // An absolute name replaces the directory under /run, which only root can write.
+        let directory = tempfile::tempdir().unwrap();
+        let mark = DetachMark { file_name: directory.path().join("web@a").display().to_string(), ..mark };
+        fs::write(directory.path().join("web@a"), "b c").unwrap();
+        assert_eq!(mark.drained(), ["b", "c"]);
+        assert!(mark.obstacle().is_some());
+        fs::write(directory.path().join("web@a~undo"), "").unwrap();
+        assert!(mark.is_set() && mark.obstacle().is_none());
+    }
+}

@@ -15,6 +15,8 @@ mod client;
 mod clone;
 mod decide;
 mod events;
+#[cfg(test)]
+mod golden_tests;
 mod gtid;
 mod hooks;
 mod instance;

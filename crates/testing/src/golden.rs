@@ -62,6 +62,12 @@ pub fn assert_rewritten(file: &str, rewrite: impl Fn(&str, &Value) -> Result<Val
     assert!(faults.is_empty(), "formats of {file} have changed:\n{}", faults.join("\n"));
 }
 
+/// Checks that `new` has everything of the JSON text `old`, which a release has written.
+#[track_caller]
+pub fn assert_kept(old: &str, new: &Value) {
+    assert!(contains(new, &serde_json::from_str(old).unwrap()), "{old}\n  is now written as {new}");
+}
+
 /// The name and the JSON of each line of a golden file.
 pub fn samples(file: &str) -> Vec<(String, Value)> {
     let sample = |line: &String| {

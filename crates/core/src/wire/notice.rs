@@ -53,3 +53,20 @@ impl Notice {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notice_of_0014a6ba_is_read_and_written() {
+        for (word, fate) in [("replaced", Fate::Replaced), ("removed", Fate::Removed)] {
+            let list = List::new().with_str("node", "a").with_str("dismissed", word).with_u64("epoch", 7);
+            let list = list.with_str("by0", "w").with_str("endpoints0", "192.0.2.3 8457");
+            let confirmed_by = [NodeHost { node: "w".into(), endpoints: "192.0.2.3 8457".into() }].into();
+            let notice = Notice { node: "a".into(), fate, epoch: 7, confirmed_by };
+            assert_eq!(notice.encode(), list);
+            assert_eq!(Notice::decode(&list), Some(notice));
+        }
+    }
+}

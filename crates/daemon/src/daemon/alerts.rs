@@ -241,3 +241,23 @@ async fn store(file: PathBuf, mut records: watch::Receiver<Records>) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::alert::Fact;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn file_of_0014a6ba_keeps_its_meaning() {
+        const TEXT: &str = concat!(
+            r#"{"17":{"serial":4,"unix_ms":900000,"facts":[{"absent":"b"},{"not_ready":["db","b"]}],"#,
+            r#""early":[{"outage":"web"}],"raised":[{"problems":[null,1]}],"relapses":2}}"#
+        );
+        let directory = tempfile::tempdir().unwrap();
+        replace_file(&directory.path().join("alerts.json"), TEXT, Replace::UNSYNCED).unwrap();
+        let records = load(directory.path().join(FILE)).await.unwrap();
+        assert!(records[&17].covers(&Fact::Absent("b".into())) && records[&17].covers(&Fact::Outage("web".into())));
+        hastmon_testing::golden::assert_kept(TEXT, &serde_json::json!(records));
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use hastmon_core::hosts::HostRecords;
 use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::pause::PauseRecord;
 use hastmon_core::resource::recovery::saved_roles::SavedRoles;
@@ -45,6 +46,7 @@ fn released_files_are_read_and_written() {
             "leftover" => Leftover::from_text(old).and_then(|left| Leftover::text(&left.resource, &left.started_by)),
             "roles" => SavedRoles::from_text(old).and_then(|roles| roles.to_text()),
             "names" => DnsCache::from_text(old).map(|names| names.to_text()),
+            "hosts" => HostRecords::from_text(old).map(|hosts| hosts.to_text()),
             "offline_events" => rewrite_offline_events(old),
             "config_previous" => rewrite_snapshot(old),
             _ => None,

@@ -1,22 +1,27 @@
 //! JSON between the daemon, its workers and its helper processes, in calls between nodes, and in the history. The
 //! samples have every variant and every field.
 
+use std::collections::BTreeMap;
+
 use hastmon_core::config::{ClientProxy, Config, FenceAgent, Part, ReplicatedKind};
 use hastmon_core::event::Event;
 use hastmon_core::reload_plan::Definitions;
 use hastmon_core::{client_hold, rollout, route};
+use hastmon_host::alert::delivery::TestResults;
 use hastmon_host::cluster::apply;
 use hastmon_host::cluster::call::CallError;
 use hastmon_host::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
 use hastmon_host::cluster::report::NodeFacts;
 use hastmon_host::cluster::view::ClusterView;
-use hastmon_host::history;
+use hastmon_host::route::reach::Attempt;
+use hastmon_host::{history, left_behind};
+use hastmon_parts::unit::timers::LastRuns;
 use hastmon_testing::golden::assert_rewritten;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::helper::{fork_server, replica, status_runner, watchdog_feeder};
+use crate::helper::{fork_server, replica, status_runner, streams, watchdog_feeder};
 use crate::ipc;
 
 fn read<T: DeserializeOwned>(old: &Value) -> Result<T, String> {
@@ -75,6 +80,13 @@ fn released_json_is_read_and_written() {
         "hold_notice" => rewrite::<client_hold::Notice>(old),
         "route_call" => rewrite::<route::Call>(old),
         "route_result" => rewrite::<Result<route::Answer, route::Fault>>(old),
+        "route_attempts" => rewrite::<Vec<Attempt>>(old),
+        "alert_test" => rewrite::<TestResults>(old),
+        "left_behind" => rewrite::<left_behind::Survey>(old),
+        "timer_runs" => rewrite::<BTreeMap<String, LastRuns>>(old),
+        "stream_request" => rewrite::<streams::Request>(old),
+        "stream_outcome" => rewrite::<streams::Outcome>(old),
+        "stream_incoming" => rewrite::<streams::Incoming>(old),
         "call_error" => rewrite::<CallError>(old),
         "history_query" => rewrite::<HistoryQuery>(old),
         "history_excerpt" => rewrite::<Excerpt>(old),

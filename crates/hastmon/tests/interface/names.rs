@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use clap::{Command, CommandFactory as _};
-use hastmon_core::config::{Algorithm, ClientProxy};
+use hastmon_core::config::{AlertTarget, Algorithm, ClientProxy};
 use hastmon_core::event::{Event, Level};
 use hastmon_core::hooks::Hook;
 use hastmon_core::lease::Voters;
@@ -65,6 +65,8 @@ fn released_names_still_exist() {
     found.insert(format!("worker_protocol {}", ipc::VERSION));
     found.extend(apply_keys().iter().map(|public| format!("apply_key {public}")));
     found.extend(proxy_names().iter().map(|name| format!("proxy {name}")));
+    let receiver = AlertTarget::Mail { to: "ops@example.org".to_owned(), from: None };
+    found.insert(format!("alert_id {} {}", receiver.address(), receiver.id()));
     for mut command in [DaemonArgs::command(), CtlArgs::command()] {
         command.build();
         add_command("command", &command, &mut found);

@@ -23,6 +23,8 @@ mod dir;
 mod driver;
 mod fetch;
 mod follow;
+#[cfg(test)]
+mod golden_tests;
 mod handle;
 mod index;
 mod install;

@@ -271,3 +271,21 @@ fn sync_tree(data: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_of_0014a6ba_are_read_and_written() {
+        for old in [
+            r#"{"Series":[1,2]}"#,
+            r#"{"Bytes":4096}"#,
+            r#"{"Done":[{"domain":0,"number":40,"server":70000}]}"#,
+            r#"{"Failed":"why"}"#,
+        ] {
+            let header: Header = serde_json::from_str(old).unwrap();
+            hastmon_testing::golden::assert_kept(old, &serde_json::json!(header));
+        }
+    }
+}

@@ -81,3 +81,18 @@ impl Stamp {
         crate::files::sync_directory(data)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stamp_of_0014a6ba_keeps_its_meaning() {
+        let directory = tempfile::tempdir().unwrap();
+        let (data, at) = (directory.path(), |position| Stamp { position, server: 70000 });
+        fs::write(data.join("hastmon-stamp.500.70000"), "").unwrap();
+        assert_eq!([499, 500].map(|position| at(position).finds_overlay(data).unwrap()), [true, false]);
+        at(600).advance(data).unwrap();
+        assert_eq!(names(data).unwrap(), ["hastmon-stamp.600.70000"]);
+    }
+}

@@ -206,6 +206,26 @@ fn files_of_03cf0667_keep_their_meaning() {
 }
 
 #[test]
+fn files_of_0014a6ba_keep_their_meaning() {
+    const LINEAGE: &str =
+        r#"{"branches":[{"generation":3,"begin":100,"id":2}],"offset":500,"origin":"Cluster","serial":6}"#;
+    const FILES: &str = r#"{"content":1077,"series":1,"bytes":1000,"modified":10,"end":{"file":8,"bytes":900}}"#;
+    for log in ["Current", "Uncertain", "Off"] {
+        let record = format!(
+            r#"{{"lineage":{LINEAGE},"is_complete":true,"primaries":[95,96],"log":"{log}","rejections":2,
+                "module_failures":1,"has_gaps":true}}"#
+        );
+        let (node, mark) = (Node::new(), format!(r#"{{"files":{FILES},"lineage":{LINEAGE}}}"#));
+        fs::write(node.0.path().join("redis-lineage"), &record).unwrap();
+        fs::write(node.0.path().join("redis-files-synced"), &mark).unwrap();
+        let history = History::open(node.0.path());
+        assert!(history.has_gaps());
+        hastmon_testing::golden::assert_kept(&record, &serde_json::json!(history.record));
+        hastmon_testing::golden::assert_kept(&mark, &serde_json::json!(history.marks.latest()));
+    }
+}
+
+#[test]
 fn unloadable_files_are_never_redundant_and_are_foreign_if_replaced_after_a_stop() {
     let other = Fingerprint { series: 2, ..files(5) };
     for (found, has_exited, origin) in

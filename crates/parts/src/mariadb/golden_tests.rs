@@ -1,0 +1,51 @@
+//! Pins the files and the messages of 0014a6ba. Nodes are upgraded and downgraded while their servers keep running.
+
+use std::fs;
+use std::io::ErrorKind;
+
+use hastmon_testing::golden::assert_rewritten;
+use serde_json::{from_value, json};
+
+use super::instance::{Instance, Mark, read_record};
+use super::link::{Order, Status};
+use super::settings::Line;
+use crate::names::run_directory;
+
+#[test]
+fn released_records_and_messages_are_read_and_written() {
+    let data = tempfile::tempdir().unwrap();
+    assert_rewritten("mariadb.txt", |name, old| {
+        let new = match name {
+            "record" => {
+                fs::write(data.path().join("hastmon.json"), old.to_string()).unwrap();
+                read_record(data.path()).unwrap().map(|record| json!(record))
+            }
+            "status" => from_value::<Status>(old.clone()).ok().map(|status| json!(status)),
+            "order" => from_value::<Order>(old.clone()).ok().map(|order| json!(order)),
+            _ => None,
+        };
+        new.ok_or_else(|| "refused".to_owned())
+    });
+}
+
+#[test]
+fn marks_keep_their_paths() {
+    let instance = Instance::new(Line::new("/data", &[]), "db", "a", || Err(ErrorKind::Unsupported.into()));
+    for (mark, name) in [
+        (Mark::Process, "/process"),
+        (Mark::Socket, "/socket"),
+        (Mark::ErrorLog, "/error-log"),
+        (Mark::RunsEvents, "/runs-events"),
+        (Mark::ParallelMode, "/parallel-mode"),
+        (Mark::Prepared, "/prepared"),
+        (Mark::Replayed, "/replayed"),
+        (Mark::ReplayFailed, "/replay-failed"),
+        (Mark::Upstream, "/upstream"),
+        (Mark::Promoted, "/promoted"),
+        (Mark::Writable, "/writable"),
+        (Mark::Ending, "/ending"),
+        (Mark::AwaitsClone, ".awaits-clone"),
+    ] {
+        assert_eq!(instance.path(mark), run_directory().join(format!("hastmon/resource-db/mariadb@a{name}")));
+    }
+}
