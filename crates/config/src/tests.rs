@@ -452,36 +452,6 @@ fn errors_beyond_the_limit_are_only_counted() {
 }
 
 #[test]
-fn hostile_text_needs_little_stack_and_time() {
-    for piece in [
-        "{",
-        "}",
-        "{}",
-        "\"",
-        "\"x\" ",
-        "x ",
-        "timout\n",
-        "abcd\n",
-        "$",
-        "on a{",
-        "on a{}",
-        "key{",
-        "key{}",
-        "resource r{",
-        "secret x ",
-        "remote none\n",
-    ] {
-        let text = piece.repeat(20_000 / piece.len());
-        for start in ["", "remote ", "resource r { on a { remote b ", "key {"] {
-            let text = format!("{start}{text}");
-            let outcome = load(&text, &node("a"));
-            assert!(outcome.diagnostics.len() <= 2 * (MAX_SHOWN + 1));
-            let _ = outcome.diagnostics.first().map(|found| found.render("f", &text));
-        }
-    }
-}
-
-#[test]
 fn config_round_trips_through_json() {
     let config = config_of(include_str!("recorded/key-SHA256.conf"), "b");
     let text = serde_json::to_string(&config).unwrap();
@@ -692,15 +662,6 @@ proptest! {
     }
 
     #[test]
-    fn any_file_has_an_equivalent_short_form(text in any_file()) {
-        match short(&ConfigFiles::new("", text.clone().into())) {
-            Ok(short) => prop_assert!(short.with_secrets.lines().count() <= text.lines().count() + 20),
-            Err(ShortenError::Invalid(node, _)) => prop_assert_eq!(node, "b c", "{}", text),
-            Err(ShortenError::NotEquivalent) => prop_assert!(false, "{}", text),
-        }
-    }
-
-    #[test]
     fn dump_loads_as_the_same_config(text in any_file()) {
         let outcome = load(&text, &node("a"));
         let config = outcome.config.ok_or_else(|| TestCaseError::fail(rendered(&text, "a")))?;
@@ -710,5 +671,50 @@ proptest! {
         let again = again.config.unwrap_or_else(|| config.clone());
         prop_assert_eq!(unshared(again.clone()), unshared(masked(config)));
         prop_assert_eq!(again.dump(), dump);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn hostile_text_needs_little_stack_and_time() {
+        for piece in [
+            "{",
+            "}",
+            "{}",
+            "\"",
+            "\"x\" ",
+            "x ",
+            "timout\n",
+            "abcd\n",
+            "$",
+            "on a{",
+            "on a{}",
+            "key{",
+            "key{}",
+            "resource r{",
+            "secret x ",
+            "remote none\n",
+        ] {
+            let text = piece.repeat(20_000 / piece.len());
+            for start in ["", "remote ", "resource r { on a { remote b ", "key {"] {
+                let text = format!("{start}{text}");
+                let outcome = load(&text, &node("a"));
+                assert!(outcome.diagnostics.len() <= 2 * (MAX_SHOWN + 1));
+                let _ = outcome.diagnostics.first().map(|found| found.render("f", &text));
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_file_has_an_equivalent_short_form(text in any_file()) {
+            match short(&ConfigFiles::new("", text.clone().into())) {
+                Ok(short) => prop_assert!(short.with_secrets.lines().count() <= text.lines().count() + 20),
+                Err(ShortenError::Invalid(node, _)) => prop_assert_eq!(node, "b c", "{}", text),
+                Err(ShortenError::NotEquivalent) => prop_assert!(false, "{}", text),
+            }
+        }
     }
 }

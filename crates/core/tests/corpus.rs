@@ -77,23 +77,6 @@ fn committed_seeds_are_up_to_date() {
     }
 }
 
-#[test]
-#[ignore = "writes the seeds into the source tree"]
-fn write_the_seeds() {
-    for (target, seeds) in seeds() {
-        let directory = fuzz_directory().join("corpus").join(target);
-        fs::create_dir_all(&directory).unwrap();
-        for entry in fs::read_dir(&directory).unwrap().map(Result::unwrap) {
-            if entry.file_name().to_str().unwrap().starts_with(SEED_PREFIX) {
-                fs::remove_file(entry.path()).unwrap();
-            }
-        }
-        for (name, bytes) in seeds {
-            fs::write(directory.join(name), bytes).unwrap();
-        }
-    }
-}
-
 /// The file name prefix of seeds. Other files were found by a fuzzer.
 const SEED_PREFIX: &str = "seed-";
 
@@ -619,3 +602,24 @@ const CONNECTED_AND_LOST: &[u8] = &[11, 0, 11, 0, 11, 0, 11, 0];
 
 const HOOK_OK: &[u8] = &[4, 0, 0];
 const HOOK_FAILS: &[u8] = &[4, 0, 3];
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "writes the seeds into the source tree"]
+    fn write_the_seeds() {
+        for (target, seeds) in seeds() {
+            let directory = fuzz_directory().join("corpus").join(target);
+            fs::create_dir_all(&directory).unwrap();
+            for entry in fs::read_dir(&directory).unwrap().map(Result::unwrap) {
+                if entry.file_name().to_str().unwrap().starts_with(SEED_PREFIX) {
+                    fs::remove_file(entry.path()).unwrap();
+                }
+            }
+            for (name, bytes) in seeds {
+                fs::write(directory.join(name), bytes).unwrap();
+            }
+        }
+    }
+}

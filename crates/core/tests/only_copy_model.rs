@@ -270,16 +270,20 @@ fn only_copy_never_runs_beside_another_primary() {
 }
 
 #[test]
-#[ignore = "takes minutes; run it with --release"]
-fn only_copy_never_runs_beside_another_primary_with_more_rounds() {
-    search(Budget { ticks: 3, renewals: 1, changes: 3, restarts: 1 });
-}
-
-#[test]
 fn each_broken_rule_gives_two_primaries() {
     use Flaw::{ForgetsThePinAtRestart, FreesTheVoteAtOnce, ProposesWhilePinned, VotesWithoutSet};
     for flaw in [ProposesWhilePinned, FreesTheVoteAtOnce, VotesWithoutSet, ForgetsThePinAtRestart] {
         let checker = Scenario { budget: SMALL, flaw: Some(flaw) }.checker().finish_when(HasDiscoveries::AnyFailures);
         assert!(checker.spawn_bfs().join().discovery(ONE_PRIMARY).is_some(), "{flaw:?}");
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn only_copy_never_runs_beside_another_primary_with_more_rounds() {
+        search(Budget { ticks: 3, renewals: 1, changes: 3, restarts: 1 });
     }
 }

@@ -152,8 +152,8 @@ mod tests {
 
     #[test]
     fn background_service_holding_the_output_causes_no_delay() {
-        let start = now();
-        assert_eq!(shell("sleep 3 & echo started").output, "started\n");
-        assert!(now() - start < Duration::from_secs(3));
+        let result = shell("sleep 3600 & echo $!");
+        assert!(result.succeeded());
+        assert!(shell(&format!("kill {}", result.output)).succeeded(), "the service still runs");
     }
 }

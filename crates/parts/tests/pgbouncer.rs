@@ -3,8 +3,6 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
-mod apart;
-
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
@@ -13,9 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use hastmon_parts::pgbouncer::{Console, Login};
+use hastmon_testing::apart::{is_isolated, run};
 use tempfile::TempDir;
-
-use self::apart::{is_isolated, run};
 
 const PROGRAM: &str = "/usr/sbin/pgbouncer";
 const WAIT: Duration = Duration::from_secs(60);
@@ -63,12 +60,12 @@ impl Drop for Pooler {
     }
 }
 
-fn has_network(test: &str) -> bool {
+fn has_network() -> bool {
     if !fs::exists(PROGRAM).unwrap() {
         hastmon_testing::skip("PgBouncer is not installed");
         return false;
     }
-    is_isolated(test, &["--net"]) && {
+    is_isolated(&["--net"]) && {
         assert!(run("ip", &["link", "set", "lo", "up"]));
         true
     }
@@ -92,7 +89,7 @@ fn await_unlisted(database: &str) {
 
 #[test]
 fn paused_database_of_a_wildcard_is_released_although_it_is_not_listed() {
-    if !has_network("paused_database_of_a_wildcard_is_released_although_it_is_not_listed") {
+    if !has_network() {
         return;
     }
     let _pooler = Pooler::start(WILDCARD, SHARED, "");
@@ -108,7 +105,7 @@ fn paused_database_of_a_wildcard_is_released_although_it_is_not_listed() {
 
 #[test]
 fn star_pauses_and_releases_the_whole_process() {
-    if !has_network("star_pauses_and_releases_the_whole_process") {
+    if !has_network() {
         return;
     }
     let _pooler = Pooler::start(WILDCARD, SHARED, "");
@@ -123,7 +120,7 @@ fn star_pauses_and_releases_the_whole_process() {
 
 #[test]
 fn database_that_does_not_exist_holds_no_clients() {
-    if !has_network("database_that_does_not_exist_holds_no_clients") {
+    if !has_network() {
         return;
     }
     let _pooler = Pooler::start(NAMED, SHARED, "");
@@ -135,7 +132,7 @@ fn database_that_does_not_exist_holds_no_clients() {
 
 #[test]
 fn several_processes_are_found_and_all_are_released() {
-    if !has_network("several_processes_are_found_and_all_are_released") {
+    if !has_network() {
         return;
     }
     let own = ["127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"];

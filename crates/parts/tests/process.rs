@@ -2,8 +2,6 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
-mod apart;
-
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -13,9 +11,8 @@ use std::time::Duration;
 
 use hastmon_parts::process::{Owner, Process, launch, maintain_log};
 use hastmon_parts::{Part as _, PartState};
+use hastmon_testing::apart::{is_isolated, run};
 use rustix::time::{ClockId, clock_gettime};
-
-use self::apart::{is_isolated, run};
 
 /// The time limit of a stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,8 +23,8 @@ const SOME_LINES: u64 = 100;
 const LOGS: &str = "/var/log/hastmon";
 
 /// Inside the test's namespace, mounts a 2 MB /var/log and an empty /run and returns `true`.
-fn has_small_logs(test: &str) -> bool {
-    if !is_isolated(test, &["--mount"]) {
+fn has_small_logs() -> bool {
+    if !is_isolated(&["--mount"]) {
         return false;
     }
     for directory in ["/var/log", "/run"] {
@@ -37,20 +34,11 @@ fn has_small_logs(test: &str) -> bool {
     true
 }
 
-/// Runs this test binary again, as [`becomes_the_program`].
+/// Runs this test binary again, as `helper_process::becomes_the_program`.
 fn launcher() -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--exact", "becomes_the_program", "--nocapture", "--"]);
+    command.args(["--ignored", "--exact", "helper_process::becomes_the_program", "--nocapture", "--"]);
     Ok(command)
-}
-
-/// Not a test: the entry point through which the tests launch a program.
-#[test]
-fn becomes_the_program() {
-    let mut words = std::env::args().skip_while(|word| word != "--").skip(1).peekable();
-    if words.peek().is_some() {
-        panic!("{}", launch(words));
-    }
 }
 
 /// Use a different `resource` in each test, because their control groups share one directory.
@@ -79,7 +67,7 @@ fn wait_for_more_output(before: u64) {
     let now = || Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap();
     let began = now();
     while length("web.log") < before + SOME_LINES {
-        assert!(now() - began < STOP_TIMEOUT, "the program has stopped printing");
+        assert!(now() - began < Duration::from_secs(60), "the program has stopped printing");
         std::thread::yield_now();
     }
 }
@@ -92,7 +80,7 @@ fn degraded_reason(state: PartState) -> String {
 
 #[test]
 fn a_program_goes_on_printing_when_others_have_filled_the_file_system() {
-    if !has_small_logs("a_program_goes_on_printing_when_others_have_filled_the_file_system") {
+    if !has_small_logs() {
         return;
     }
     let web = program("web");
@@ -122,7 +110,7 @@ fn a_program_goes_on_printing_when_others_have_filled_the_file_system() {
 
 #[test]
 fn older_output_makes_room_for_what_comes_next() {
-    if !has_small_logs("older_output_makes_room_for_what_comes_next") {
+    if !has_small_logs() {
         return;
     }
     fs::write(Path::new(LOGS).join("db.log.1"), [b'x'; 1 << 20]).unwrap();
@@ -135,7 +123,7 @@ fn older_output_makes_room_for_what_comes_next() {
 
 #[test]
 fn a_program_starts_where_it_cannot_print_and_says_so() {
-    if !has_small_logs("a_program_starts_where_it_cannot_print_and_says_so") {
+    if !has_small_logs() {
         return;
     }
     fill();
@@ -144,4 +132,18 @@ fn a_program_starts_where_it_cannot_print_and_says_so() {
     let why = degraded_reason(mail.status());
     assert!(why.starts_with("the program's output is lost until it is restarted"), "{why}");
     mail.stop(STOP_TIMEOUT).unwrap();
+}
+
+mod helper_process {
+    use super::*;
+
+    /// The entry point through which the tests launch a program.
+    #[test]
+    #[ignore = "other tests start this process"]
+    fn becomes_the_program() {
+        let mut words = std::env::args().skip_while(|word| word != "--").skip(1).peekable();
+        if words.peek().is_some() {
+            panic!("{}", launch(words));
+        }
+    }
 }

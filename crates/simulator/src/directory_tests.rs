@@ -269,8 +269,12 @@ fn primary_that_dies_in_its_last_round_leaves_an_ordinary_failover() {
     run.require(run.served.0 != primary, "no node has taken over");
 }
 
-#[test]
-#[ignore = "many seeds, for the long tier"]
-fn files_keep_their_promise_with_many_seeds() {
-    simulate(3..60);
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "many seeds, which need an optimised build"]
+    fn files_keep_their_promise_with_many_seeds() {
+        simulate(3..60);
+    }
 }

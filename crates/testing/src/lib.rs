@@ -1,5 +1,6 @@
 //! Records the tests that cannot run, in all crates. `tests/lib/skip` does the same for scripts.
 
+pub mod apart;
 pub mod golden;
 pub mod releases;
 

@@ -22,7 +22,6 @@ mod adoption;
 mod former_hosts;
 mod fuzz;
 mod links;
-mod many_resources;
 mod reload;
 mod restart;
 mod roles;
@@ -131,4 +130,8 @@ fn resource_without_fencing_or_removed_does_not_affect_the_fencing_order() {
         bench.reload(next);
         assert_eq!(bench.daemon.common.shared_fence.goes_first("a", "b"), None);
     }
+}
+
+mod slow {
+    mod many_resources;
 }

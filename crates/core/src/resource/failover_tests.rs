@@ -31,28 +31,6 @@ fn holder(bench: &mut DaemonBench) -> ConnId {
 }
 
 #[test]
-fn node_missing_for_ten_minutes_is_logged_once_until_it_returns() {
-    let mut bench = daemon_in_role(Role::Primary, "", "");
-    let alerts_within = |bench: &mut DaemonBench, minutes: u64, missing: &str| {
-        bench.take();
-        bench.on("c", |c| c.away = None);
-        bench.lose(missing, "no answer");
-        bench.wait(s(minutes * 60));
-        let logged = bench.events();
-        let missed = logged.iter().filter_map(|event| match event {
-            Event::NodeMissed { node, is_last, .. } => Some((node.clone(), *is_last, event.triggers_notify())),
-            _ => None,
-        });
-        missed.collect::<alloc::vec::Vec<_>>()
-    };
-    assert_eq!(alerts_within(&mut bench, 9, "c"), []);
-    assert_eq!(alerts_within(&mut bench, 2, "c"), [("c".to_string(), true, true)]);
-    assert_eq!(alerts_within(&mut bench, 60, "c"), []);
-    assert_eq!(alerts_within(&mut bench, 1, ""), []);
-    assert_eq!(alerts_within(&mut bench, 11, "c").len(), 1);
-}
-
-#[test]
 fn node_that_gave_up_retries_at_once_if_it_is_the_last_candidate() {
     for other_lives in [true, false] {
         let mut bench = daemon_in_role(Role::Primary, "", "");
@@ -376,4 +354,30 @@ fn primary_heard_only_through_its_replies_prevents_a_campaign() {
         matches!(bench.daemon.resources()[0].takeover_status(bench.now), TakeoverStatus::Campaigning),
         "the silence began with the last beat"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn node_missing_for_ten_minutes_is_logged_once_until_it_returns() {
+        let mut bench = daemon_in_role(Role::Primary, "", "");
+        let alerts_within = |bench: &mut DaemonBench, minutes: u64, missing: &str| {
+            bench.take();
+            bench.on("c", |c| c.away = None);
+            bench.lose(missing, "no answer");
+            bench.wait(s(minutes * 60));
+            let logged = bench.events();
+            let missed = logged.iter().filter_map(|event| match event {
+                Event::NodeMissed { node, is_last, .. } => Some((node.clone(), *is_last, event.triggers_notify())),
+                _ => None,
+            });
+            missed.collect::<alloc::vec::Vec<_>>()
+        };
+        assert_eq!(alerts_within(&mut bench, 9, "c"), []);
+        assert_eq!(alerts_within(&mut bench, 2, "c"), [("c".to_string(), true, true)]);
+        assert_eq!(alerts_within(&mut bench, 60, "c"), []);
+        assert_eq!(alerts_within(&mut bench, 1, ""), []);
+        assert_eq!(alerts_within(&mut bench, 11, "c").len(), 1);
+    }
 }

@@ -50,18 +50,6 @@ fn no_promoted_copy_lacks_an_acknowledged_write() {
 }
 
 #[test]
-#[ignore = "takes minutes; run it with --release"]
-fn no_write_is_lost_with_one_more_election_and_change() {
-    for scenario in ALL {
-        let Budget { elections, proposals, .. } = scenario.budget;
-        search(Scenario {
-            budget: Budget { elections: elections + 1, proposals: proposals + 1, ..scenario.budget },
-            ..scenario
-        });
-    }
-}
-
-#[test]
 fn each_broken_rule_loses_a_write() {
     assert_loses_writes(&[
         (Flaw::VotersDoNotJudge, WITNESS),
@@ -77,4 +65,20 @@ fn each_broken_rule_loses_a_write() {
 #[test]
 fn the_documented_limits_are_real() {
     assert_loses_writes(&[(Flaw::RestoresRecentBackup, LOST_DISKS), (Flaw::RestoresVoteRecord, LOST_DISKS)]);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn no_write_is_lost_with_one_more_election_and_change() {
+        for scenario in ALL {
+            let Budget { elections, proposals, .. } = scenario.budget;
+            search(Scenario {
+                budget: Budget { elections: elections + 1, proposals: proposals + 1, ..scenario.budget },
+                ..scenario
+            });
+        }
+    }
 }

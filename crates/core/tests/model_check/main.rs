@@ -76,22 +76,8 @@ fn safe_with_restarts_and_failed_writes() {
 }
 
 #[test]
-#[ignore = "minutes; to be run with --release"]
-fn safe_when_a_candidate_repeats_its_request() {
-    let repeats = Bounds { repeats: 1, ..BASE_BOUNDS };
-    search("repeats", repeats);
-    search("repeats and restarts", Bounds { candidates: 1, restarts: 1, disk_faults: 1, horizon: 0, ..repeats });
-}
-
-#[test]
 fn safe_with_lost_records() {
     search("lost records", Bounds { lost_records: 1, horizon: 150, ..BASE_BOUNDS });
-}
-
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn safe_with_a_lost_record_at_any_moment() {
-    search("a lost record at any moment", Bounds { lost_records: 1, is_held: true, horizon: 450, ..BASE_BOUNDS });
 }
 
 #[test]
@@ -107,30 +93,6 @@ fn safe_when_terms_change_while_the_lease_is_held() {
 #[test]
 fn safe_with_three_candidates() {
     search("three candidates", Bounds { candidates: 3, horizon: 150, ..BASE_BOUNDS });
-}
-
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn safe_with_all_clock_speeds() {
-    search("all speeds", Bounds { speeds: ALL_SPEEDS, horizon: 450, ..BASE_BOUNDS });
-}
-
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn safe_with_a_restart_at_any_moment() {
-    search("a restart at any moment", Bounds { restarts: 1, disk_faults: 1, horizon: 450, ..BASE_BOUNDS });
-}
-
-#[test]
-#[ignore = "minutes, and gigabytes; to be run with --release"]
-fn safe_with_three_rounds_at_any_moment() {
-    search("three rounds at any moment", Bounds { rounds: 3, horizon: 450, ..BASE_BOUNDS });
-}
-
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn safe_with_a_reload_at_any_moment() {
-    search("a reload at any moment", Bounds { reloads: 1, horizon: 450, ..BASE_BOUNDS });
 }
 
 /// Searches the model with one broken rule, and returns the first property that is violated.
@@ -165,38 +127,84 @@ fn broken_holder_rules_are_detected() {
     assert_eq!(find(Flaw::ReleasesBeforeItHasStopped, Bounds { rounds: 3, ..at_once }), Some(ONE_PRIMARY));
 }
 
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn renewal_of_an_unwritten_vote_is_detected() {
-    let bounds = Bounds { is_held: true, restarts: 1, disk_faults: 1, ..BASE_BOUNDS };
-    assert_eq!(find(Flaw::RenewsWhatIsNotWritten, bounds), Some(ONE_PRIMARY));
+mod slow {
+    use super::*;
+
+    /// These two rules only speed up recovery and are not needed for safety. A late renewal binds the vote to a node that
+    /// no longer counts replies, and a successor is just one candidate among others.
+    #[test]
+    fn breaking_rules_that_serve_only_speed_does_not_cause_two_primaries() {
+        let at_once = Bounds { horizon: 0, rounds: 3, ..BASE_BOUNDS };
+        assert_eq!(find(Flaw::RenewsAfterRelease, at_once), None);
+        assert_eq!(find(Flaw::IgnoresTheSuccessor, at_once), None);
+    }
 }
 
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn late_release_that_frees_a_new_lease_is_detected() {
-    let bounds = Bounds { rounds: 4, horizon: 0, ..BASE_BOUNDS };
-    assert_eq!(find(Flaw::OldReleaseFreesNewLease, bounds), Some(ONE_PRIMARY));
-}
+mod extended {
+    use super::*;
 
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn new_terms_without_a_new_epoch_are_detected() {
-    assert_eq!(find(Flaw::NewTermsAtOnce, Bounds { reloads: 1, ..BASE_BOUNDS }), Some(ONE_PRIMARY));
-}
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn safe_when_a_candidate_repeats_its_request() {
+        let repeats = Bounds { repeats: 1, ..BASE_BOUNDS };
+        search("repeats", repeats);
+        search("repeats and restarts", Bounds { candidates: 1, restarts: 1, disk_faults: 1, horizon: 0, ..repeats });
+    }
 
-#[test]
-#[ignore = "minutes; to be run with --release"]
-fn growing_hold_is_detected() {
-    let bounds = Bounds { is_held: true, restarts: 1, reloads: 1, horizon: 450, ..BASE_BOUNDS };
-    assert_eq!(find(Flaw::HoldGrows, bounds), Some(ONE_PRIMARY));
-}
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn safe_with_a_lost_record_at_any_moment() {
+        search("a lost record at any moment", Bounds { lost_records: 1, is_held: true, horizon: 450, ..BASE_BOUNDS });
+    }
 
-/// These two rules only speed up recovery and are not needed for safety. A late renewal binds the vote to a node that
-/// no longer counts replies, and a successor is just one candidate among others.
-#[test]
-fn breaking_rules_that_serve_only_speed_does_not_cause_two_primaries() {
-    let at_once = Bounds { horizon: 0, rounds: 3, ..BASE_BOUNDS };
-    assert_eq!(find(Flaw::RenewsAfterRelease, at_once), None);
-    assert_eq!(find(Flaw::IgnoresTheSuccessor, at_once), None);
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn safe_with_all_clock_speeds() {
+        search("all speeds", Bounds { speeds: ALL_SPEEDS, horizon: 450, ..BASE_BOUNDS });
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn safe_with_a_restart_at_any_moment() {
+        search("a restart at any moment", Bounds { restarts: 1, disk_faults: 1, horizon: 450, ..BASE_BOUNDS });
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build and gigabytes of memory"]
+    fn safe_with_three_rounds_at_any_moment() {
+        search("three rounds at any moment", Bounds { rounds: 3, horizon: 450, ..BASE_BOUNDS });
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn safe_with_a_reload_at_any_moment() {
+        search("a reload at any moment", Bounds { reloads: 1, horizon: 450, ..BASE_BOUNDS });
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn renewal_of_an_unwritten_vote_is_detected() {
+        let bounds = Bounds { is_held: true, restarts: 1, disk_faults: 1, ..BASE_BOUNDS };
+        assert_eq!(find(Flaw::RenewsWhatIsNotWritten, bounds), Some(ONE_PRIMARY));
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn late_release_that_frees_a_new_lease_is_detected() {
+        let bounds = Bounds { rounds: 4, horizon: 0, ..BASE_BOUNDS };
+        assert_eq!(find(Flaw::OldReleaseFreesNewLease, bounds), Some(ONE_PRIMARY));
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn new_terms_without_a_new_epoch_are_detected() {
+        assert_eq!(find(Flaw::NewTermsAtOnce, Bounds { reloads: 1, ..BASE_BOUNDS }), Some(ONE_PRIMARY));
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn growing_hold_is_detected() {
+        let bounds = Bounds { is_held: true, restarts: 1, reloads: 1, horizon: 450, ..BASE_BOUNDS };
+        assert_eq!(find(Flaw::HoldGrows, bounds), Some(ONE_PRIMARY));
+    }
 }

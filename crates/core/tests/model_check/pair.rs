@@ -221,15 +221,19 @@ fn two_nodes_are_never_both_primary() {
 }
 
 #[test]
-#[ignore = "a larger search"]
-fn two_nodes_are_never_both_primary_in_more_epochs() {
-    search(8);
-}
-
-#[test]
 fn each_broken_rule_of_the_casting_vote_gives_two_primaries() {
     for flaw in [Flaw::KeptAfterVoting, Flaw::AlwaysDurable, Flaw::AlwaysAnnounces, Flaw::SurvivorIsReplaced] {
         let checker = PairModel { max_epoch: 3, flaw: Some(flaw) }.checker().finish_when(HasDiscoveries::AnyFailures);
         assert!(checker.spawn_bfs().join().discovery(ONE_PRIMARY).is_some(), "{flaw:?}");
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "a larger search, which needs an optimised build"]
+    fn two_nodes_are_never_both_primary_in_more_epochs() {
+        search(8);
     }
 }

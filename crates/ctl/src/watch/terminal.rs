@@ -151,19 +151,13 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    /// A helper, not a test: the next test runs it on a terminal.
-    #[test]
-    #[ignore = "it panics, and needs a terminal"]
-    fn panics_on_purpose() {
-        std::mem::forget(Terminal::take().unwrap());
-        panic!("on purpose");
-    }
-
     #[test]
     fn panic_restores_the_terminal_before_printing() {
         let program = std::env::current_exe().unwrap();
-        let test =
-            format!("{} --exact watch::terminal::tests::panics_on_purpose --ignored --nocapture", program.display());
+        let test = format!(
+            "{} --exact watch::terminal::tests::helper_process::panics_on_purpose --ignored --nocapture",
+            program.display()
+        );
         let command = format!("stty -g; {test}; stty -g");
         let output = Command::new("script").args(["-qec", &command, "/dev/null"]).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
@@ -181,5 +175,17 @@ mod tests {
         assert_eq!(map_key(KeyCode::Char('y'), true), Key::Other, "a yes is typed on purpose");
         assert_eq!(map_key(KeyCode::Up, false), Key::Up);
         assert_eq!(map_key(KeyCode::F(1), false), Key::Other);
+    }
+
+    mod helper_process {
+        use super::*;
+
+        /// Needs a terminal.
+        #[test]
+        #[ignore = "other tests start this process"]
+        fn panics_on_purpose() {
+            std::mem::forget(Terminal::take().unwrap());
+            panic!("on purpose");
+        }
     }
 }

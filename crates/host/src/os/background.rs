@@ -145,48 +145,7 @@ mod tests {
     use std::io::{BufRead, BufReader};
     use std::process::Output;
 
-    const HELPER: &str = "os::background::tests::helper_that_goes_to_the_background";
-
-    /// Runs only as a process of its own, started by the tests below: first as the command, then as the child in the
-    /// background.
-    #[test]
-    #[ignore = "helper process of other tests"]
-    fn helper_that_goes_to_the_background() {
-        log_sink::init(0);
-        let how = std::env::var("HASTMON_TEST_BACKGROUND").unwrap();
-        let Some(readiness) = Readiness::take().unwrap() else {
-            let args = std::env::args_os().skip(1);
-            let program = process::self_program().unwrap();
-            let outcome = start_and_wait(&program, &OsString::from("hastmon"), args, None).unwrap();
-            std::process::exit(match outcome {
-                None => 0,
-                Some(status) => i32::from(exit_code_of(status)),
-            });
-        };
-        assert!(!is_detached_child(), "the greeting is taken");
-        let parent = rustix::process::getppid();
-        eprintln!("starting");
-        match how.as_str() {
-            "fails" => std::process::exit(78),
-            "killed" => {
-                rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL).unwrap()
-            }
-            report if report.ends_with("orphan") => {
-                while rustix::process::getppid() == parent {
-                    wait_a_moment();
-                }
-                let kind = readiness.ready().err().map(|error| error.kind());
-                std::fs::write(report, format!("{kind:?}")).unwrap();
-            }
-            report => {
-                readiness.ready().unwrap();
-                eprintln!("nobody sees this");
-                println!("nor this");
-                std::fs::write(report, describe_myself()).unwrap();
-            }
-        }
-        std::process::exit(0);
-    }
+    const HELPER: &str = "os::background::tests::helper_process::helper_that_goes_to_the_background";
 
     fn describe_myself() -> String {
         let pid = rustix::process::getpid();
@@ -280,5 +239,50 @@ mod tests {
     #[test]
     fn a_process_with_any_other_stdin_is_not_in_the_background() {
         assert!(!is_detached_child());
+    }
+
+    mod helper_process {
+        use super::*;
+
+        /// Runs only as a process of its own, started by the tests above: first as the command, then as the child in the
+        /// background.
+        #[test]
+        #[ignore = "other tests start this process"]
+        fn helper_that_goes_to_the_background() {
+            log_sink::init(0);
+            let how = std::env::var("HASTMON_TEST_BACKGROUND").unwrap();
+            let Some(readiness) = Readiness::take().unwrap() else {
+                let args = std::env::args_os().skip(1);
+                let program = process::self_program().unwrap();
+                let outcome = start_and_wait(&program, &OsString::from("hastmon"), args, None).unwrap();
+                std::process::exit(match outcome {
+                    None => 0,
+                    Some(status) => i32::from(exit_code_of(status)),
+                });
+            };
+            assert!(!is_detached_child(), "the greeting is taken");
+            let parent = rustix::process::getppid();
+            eprintln!("starting");
+            match how.as_str() {
+                "fails" => std::process::exit(78),
+                "killed" => {
+                    rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL).unwrap()
+                }
+                report if report.ends_with("orphan") => {
+                    while rustix::process::getppid() == parent {
+                        wait_a_moment();
+                    }
+                    let kind = readiness.ready().err().map(|error| error.kind());
+                    std::fs::write(report, format!("{kind:?}")).unwrap();
+                }
+                report => {
+                    readiness.ready().unwrap();
+                    eprintln!("nobody sees this");
+                    println!("nor this");
+                    std::fs::write(report, describe_myself()).unwrap();
+                }
+            }
+            std::process::exit(0);
+        }
     }
 }

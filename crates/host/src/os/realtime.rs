@@ -210,11 +210,16 @@ mod tests {
     use std::path::Path;
     use std::process::{Command as StdCommand, Output, Stdio};
 
-    /// Runs an ignored test of this file in its own process, through `wrapper`.
+    /// Runs a test of `helper_process` in its own process, through `wrapper`.
     fn child(wrapper: &[&str], program: &Path, test: &str) -> (Output, String) {
         let mut args = wrapper.iter().map(OsStr::new).chain([program.as_os_str()]);
         let mut command = StdCommand::new(args.next().unwrap());
-        command.args(args).args(["--ignored", "--nocapture", "--exact", &format!("os::realtime::tests::{test}")]);
+        command.args(args).args([
+            "--ignored",
+            "--nocapture",
+            "--exact",
+            &format!("os::realtime::tests::helper_process::{test}"),
+        ]);
         let output = command.output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
         let text = text.into_owned();
@@ -252,29 +257,6 @@ mod tests {
             return;
         }
         assert!(output.status.success() && text.contains("1 passed"), "{text}");
-    }
-
-    #[test]
-    #[ignore = "runs in a process of its own, see above"]
-    fn begins_and_starts_a_process() {
-        let starter = Starter::new().unwrap();
-        if let Err(error) = begin() {
-            println!("not permitted here: {error}");
-            return;
-        }
-        assert_eq!(policy("/proc/thread-self/stat"), 2);
-        assert!(locked_kb() > 0);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let mut command = Command::new("cat");
-            command.stdin(Stdio::piped()).stdout(Stdio::null());
-            let mut child = starter.start(command).await.unwrap();
-            assert_eq!(policy(&format!("/proc/{}/stat", child.id().unwrap())), 0);
-            drop(child.stdin.take());
-            assert!(child.wait().await.unwrap().success());
-            let missing = starter.start(Command::new("/no/such/program")).await.unwrap_err();
-            assert_eq!(missing.kind(), io::ErrorKind::NotFound);
-        });
     }
 
     #[test]
@@ -322,11 +304,38 @@ mod tests {
         }
     }
 
-    #[test]
-    #[ignore = "runs in a process of its own, see above"]
-    fn says_what_is_not_permitted() {
-        println!("{}", begin().unwrap_err());
-        assert_eq!(policy("/proc/thread-self/stat"), 0);
-        assert_eq!(locked_kb(), 0);
+    mod helper_process {
+        use super::*;
+
+        #[test]
+        #[ignore = "other tests start this process"]
+        fn begins_and_starts_a_process() {
+            let starter = Starter::new().unwrap();
+            if let Err(error) = begin() {
+                println!("not permitted here: {error}");
+                return;
+            }
+            assert_eq!(policy("/proc/thread-self/stat"), 2);
+            assert!(locked_kb() > 0);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async {
+                let mut command = Command::new("cat");
+                command.stdin(Stdio::piped()).stdout(Stdio::null());
+                let mut child = starter.start(command).await.unwrap();
+                assert_eq!(policy(&format!("/proc/{}/stat", child.id().unwrap())), 0);
+                drop(child.stdin.take());
+                assert!(child.wait().await.unwrap().success());
+                let missing = starter.start(Command::new("/no/such/program")).await.unwrap_err();
+                assert_eq!(missing.kind(), io::ErrorKind::NotFound);
+            });
+        }
+
+        #[test]
+        #[ignore = "other tests start this process"]
+        fn says_what_is_not_permitted() {
+            println!("{}", begin().unwrap_err());
+            assert_eq!(policy("/proc/thread-self/stat"), 0);
+            assert_eq!(locked_kb(), 0);
+        }
     }
 }

@@ -97,16 +97,7 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    const HELPER: &str = "os::title::tests::helper_that_renames_itself";
-
-    /// Runs only as a process of its own, started by the test below.
-    #[test]
-    #[ignore = "helper process of another test"]
-    fn helper_that_renames_itself() {
-        let before = std::fs::read_to_string("/proc/self/comm").unwrap();
-        set_short_name();
-        println!("{} -> {}", before.trim(), std::fs::read_to_string("/proc/self/comm").unwrap().trim());
-    }
+    const HELPER: &str = "os::title::tests::helper_process::helper_that_renames_itself";
 
     #[test]
     fn a_self_start_is_called_hastmon_and_another_keeps_its_name() {
@@ -119,5 +110,18 @@ mod tests {
         assert!(self_start.contains("exe -> hastmon\n"), "{self_start}");
         let plain = run(std::env::current_exe().unwrap());
         assert!(!plain.contains("-> hastmon\n"), "{plain}");
+    }
+
+    mod helper_process {
+        use super::*;
+
+        /// Runs only as a process of its own, started by the test above.
+        #[test]
+        #[ignore = "other tests start this process"]
+        fn helper_that_renames_itself() {
+            let before = std::fs::read_to_string("/proc/self/comm").unwrap();
+            set_short_name();
+            println!("{} -> {}", before.trim(), std::fs::read_to_string("/proc/self/comm").unwrap().trim());
+        }
     }
 }

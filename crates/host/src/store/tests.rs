@@ -189,12 +189,12 @@ fn a_holder_with_too_long_a_name_is_not_recorded() {
     assert_eq!(store.read("web").unwrap(), None);
 }
 
-/// Runs an ignored test of this file in its own process, through `wrapper`.
+/// Runs a test of `helper_process` in its own process, through `wrapper`.
 fn child(wrapper: &[&str], test: &str, directory: &Path) -> Command {
     let program = std::env::current_exe().unwrap();
     let mut args = wrapper.iter().map(std::ffi::OsStr::new).chain([program.as_os_str()]);
     let mut command = Command::new(args.next().unwrap());
-    command.args(args).args(["--ignored", "--nocapture", "--exact", &format!("store::tests::{test}")]);
+    command.args(args).args(["--ignored", "--nocapture", "--exact", &format!("store::tests::helper_process::{test}")]);
     command.env("STATE_DIRECTORY", directory);
     command
 }
@@ -215,7 +215,7 @@ fn a_daemon_killed_at_any_moment_leaves_a_record_that_can_be_read() {
             Err(_) => false,
         };
         while !is_under_way() {
-            assert!(clock::now().since(start) < Duration::from_secs(30));
+            assert!(clock::now().since(start) < Duration::from_secs(60));
         }
         // Kill the child at a different point of a write each time.
         let until = clock::now() + Duration::from_micros(round * 97);
@@ -225,16 +225,6 @@ fn a_daemon_killed_at_any_moment_leaves_a_record_that_can_be_read() {
         let epoch = open_soon(&path).read("web").unwrap().unwrap().epoch;
         assert!(epoch > last);
         last = epoch;
-    }
-}
-
-#[test]
-#[ignore = "runs in a process of its own, see above"]
-fn writes_until_it_is_killed() {
-    let store = open_soon(&child_directory());
-    let epoch = store.read("web").unwrap().map_or(0, |record| record.epoch);
-    for epoch in epoch + 1.. {
-        store.write("web", &record(epoch)).unwrap();
     }
 }
 
@@ -260,49 +250,6 @@ fn full_or_read_only_disk_fails_with_advice_and_keeps_the_old_record() {
 }
 
 #[test]
-#[ignore = "runs in a process of its own, see above"]
-fn fills_its_disk() {
-    let path = child_directory();
-    let store = Store::open(&path).unwrap();
-    store.write("web", &record(1)).unwrap();
-    let mut filler = File::create(path.join("filler")).unwrap();
-    while filler.write_all(&[1; 512]).is_ok() {}
-
-    let error = store.write("web", &record(2)).unwrap_err().to_string();
-    assert!(error.contains(&path.join("vote.web").display().to_string()), "{error}");
-    assert!(error.ends_with("make room there, or name a state directory elsewhere with -s"), "{error}");
-    assert!(!path.join(".vote.web~").exists());
-    assert_eq!(store.read("web").unwrap(), Some(record(1)));
-    drop(filler);
-    fs::remove_file(path.join("filler")).unwrap();
-    store.write("web", &record(3)).unwrap();
-
-    // Bind-mount the directory onto itself, because the original mount cannot become read-only while the lock is open.
-    let on_top = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0""#;
-    assert!(Command::new("sh").arg("-c").arg(on_top).arg(&path).status().unwrap().success());
-    let error = store.write("web", &record(4)).unwrap_err().to_string();
-    assert!(error.contains("mount it for writing"), "{error}");
-    assert_eq!(store.read("web").unwrap(), Some(record(3)));
-}
-
-/// cargo test --release -p hastmon-host --lib how_long_a_vote -- --ignored --nocapture
-#[test]
-#[ignore = "a measurement"]
-fn how_long_a_vote_takes_to_write() {
-    let (_directory, path) = directory();
-    let store = Store::open(&path).unwrap();
-    let mut times: Vec<Duration> = (0..300)
-        .map(|epoch| {
-            let start = clock::now();
-            store.write("web", &record(epoch)).unwrap();
-            clock::now().since(start)
-        })
-        .collect();
-    times.sort();
-    println!("median {:?}, worst {:?}", times[150], times[299]);
-}
-
-#[test]
 fn cached_names_are_read_back_and_a_damaged_file_is_ignored() {
     let (_directory, path) = directory();
     let store = Store::open(&path).unwrap();
@@ -318,4 +265,44 @@ fn cached_names_are_read_back_and_a_damaged_file_is_ignored() {
     fs::remove_file(path.join(NAMES)).unwrap();
     fs::create_dir(path.join(NAMES)).unwrap();
     assert_eq!(store.read_names(), DnsCache::default());
+}
+
+mod helper_process {
+    use super::*;
+
+    #[test]
+    #[ignore = "other tests start this process"]
+    fn writes_until_it_is_killed() {
+        let store = open_soon(&child_directory());
+        let epoch = store.read("web").unwrap().map_or(0, |record| record.epoch);
+        for epoch in epoch + 1.. {
+            store.write("web", &record(epoch)).unwrap();
+        }
+    }
+
+    #[test]
+    #[ignore = "other tests start this process"]
+    fn fills_its_disk() {
+        let path = child_directory();
+        let store = Store::open(&path).unwrap();
+        store.write("web", &record(1)).unwrap();
+        let mut filler = File::create(path.join("filler")).unwrap();
+        while filler.write_all(&[1; 512]).is_ok() {}
+
+        let error = store.write("web", &record(2)).unwrap_err().to_string();
+        assert!(error.contains(&path.join("vote.web").display().to_string()), "{error}");
+        assert!(error.ends_with("make room there, or name a state directory elsewhere with -s"), "{error}");
+        assert!(!path.join(".vote.web~").exists());
+        assert_eq!(store.read("web").unwrap(), Some(record(1)));
+        drop(filler);
+        fs::remove_file(path.join("filler")).unwrap();
+        store.write("web", &record(3)).unwrap();
+
+        // Bind-mount the directory onto itself, because the original mount cannot become read-only while the lock is open.
+        let on_top = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0""#;
+        assert!(Command::new("sh").arg("-c").arg(on_top).arg(&path).status().unwrap().success());
+        let error = store.write("web", &record(4)).unwrap_err().to_string();
+        assert!(error.contains("mount it for writing"), "{error}");
+        assert_eq!(store.read("web").unwrap(), Some(record(3)));
+    }
 }

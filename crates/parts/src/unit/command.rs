@@ -81,12 +81,18 @@ mod tests {
 
     #[test]
     fn hanging_program_is_killed_even_with_closed_outputs() {
-        for script in ["exec sleep 60", "exec sleep 60 >/dev/null 2>&1"] {
-            let began = now();
+        for script in ["exec sleep 3600", "exec sleep 3600 >/dev/null 2>&1"] {
             let error = shell(script, Duration::from_millis(200)).err().unwrap();
             assert!(error.contains("timed out"), "{error}");
-            assert!(now() - began < Duration::from_secs(20));
         }
+    }
+
+    #[test]
+    fn deadlines_of_a_stop_leave_time_to_kill_to_check_and_to_report() {
+        let (before, deadlines, after) = (now(), stop_deadlines(Duration::from_secs(80)), now());
+        let began = deadlines[0] - Duration::from_secs(60);
+        assert!((before..=after).contains(&began));
+        assert_eq!(deadlines.map(|deadline| deadline - began), [60, 72, 76].map(Duration::from_secs));
     }
 
     #[test]

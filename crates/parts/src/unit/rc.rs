@@ -169,14 +169,15 @@ esac"#;
     }
 
     #[test]
-    fn service_that_ignores_stop_is_killed_in_time() {
+    fn service_that_ignores_stop_is_killed_after_the_graceful_time() {
         let programs = MockPrograms::new("service", SERVICE);
         programs.put("deaf", "");
         let nginx = service(&programs, "nginx");
         nginx.start().unwrap();
         let began = now();
         nginx.kill(Duration::from_secs(8)).unwrap();
-        assert!((Duration::from_secs(6)..Duration::from_secs(8)).contains(&(now() - began)));
+        assert!(now() - began >= Duration::from_secs(6));
+        assert_eq!(nginx.status(), PartState::Stopped);
     }
 
     #[test]

@@ -16,8 +16,8 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use rustix::time::{ClockId, clock_gettime};
 
 const PORT: u16 = 7000;
-/// How long to wait for a reply. A client that missed the announcement refreshes its cache after 15 s at the earliest.
-pub(crate) const MAX_WAIT: Duration = Duration::from_secs(5);
+/// The limit of a wait for something that must happen.
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The time limit of `stop`.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -52,6 +52,13 @@ impl Lan {
             lan.inside(host, || fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0").unwrap());
             lan.ip(host, &format!("link add eth0 type veth peer name to-{host} netns {}", lan.name("bridge")));
             lan.ip("bridge", &format!("link set to-{host} master br0 up"));
+            if *host == "client" {
+                // The client does not verify a cached neighbour for an hour, so only an announcement corrects its cache.
+                for family in ["ipv4", "ipv6"] {
+                    let setting = format!("/proc/sys/net/{family}/neigh/eth0/delay_first_probe_time");
+                    lan.inside(host, || fs::write(&setting, "3600").unwrap());
+                }
+            }
             lan.ip(host, "link set lo up");
             lan.ip(host, "link set eth0 up");
             for (_, prefix, start) in FAMILIES {

@@ -2,8 +2,6 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
-#[path = "../apart/mod.rs"]
-mod apart;
 mod harm;
 mod pair;
 mod recovery;
@@ -120,7 +118,7 @@ fn unmounted_replaced_or_full_disks_erase_nothing() {
     sh("mount -o remount,size=20m b; mkdir a/sub a/db; touch a/db/ibdata1");
     pair.converge();
     pair.says(A, "exclude=/db");
-    pair.wait(|_| apart::run("umount", &["a"]));
+    pair.wait(|_| hastmon_testing::apart::run("umount", &["a"]));
     pair.says(A, "no longer mounted");
     assert!(pair.reports[A].state == CopyState::Writable && exists("b/f"));
     sh("mount --bind disk a; mount -t tmpfs none a/sub");
@@ -201,67 +199,71 @@ fn check_copy(name: &str) -> String {
     found.strip_prefix("ok\n0|").unwrap_or_else(|| panic!("{name}: {found}")).to_owned()
 }
 
-#[test]
-fn busy_databases_are_consistent_and_their_writers_get_no_error() {
-    if !is_isolated() {
-        return;
-    }
-    sh("mkdir a");
-    let (mut pair, mut commits) = (Pair::running(), Vec::new());
-    for name in [
-        "delete.tight",
-        "truncate.reopen",
-        "persist.open",
-        "memory.tight",
-        "off.open",
-        "wal.tight",
-        "wal.reopen",
-        "wal.exclusive",
-    ] {
-        let (mode, style) = name.split_once('.').unwrap();
-        let (mut writer, mut seen) = (start_writer(name, mode, style), BTreeSet::new());
-        pair.wait(|_| {
-            if fs::metadata(format!("b/{name}")).is_ok_and(|copy| seen.insert(copy.modified().unwrap())) {
-                check_copy(name);
-            }
-            seen.len() >= 3 || writer.try_wait().unwrap().is_some()
-        });
-        commits.push((name, stop_writer(writer)));
-        sh("rm stop");
-    }
-    pair.hand_over(A);
-    commits.iter().for_each(|(name, count)| assert_eq!(check_copy(name), *count, "{name}"));
-    assert_eq!(sh("find a b ! -uid 4711; find b -name '*-*'"), "");
-    // The old primary's journal must not meet the new database.
-    pair.follow(A, Rebuild::Forbidden);
-    sh("sqlite3 b/wal.tight 'UPDATE total SET n = -1'");
-    pair.hand_over(B);
-    assert_eq!(
-        sh("sqlite3 a/wal.tight 'PRAGMA integrity_check; SELECT n FROM total'; find . -name set-aside"),
-        "ok\n-1"
-    );
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn locked_and_restless_files_are_reported_and_move_with_a_switchover() {
-    if !is_isolated() {
-        return;
+    #[test]
+    fn busy_databases_are_consistent_and_their_writers_get_no_error() {
+        if !is_isolated() {
+            return;
+        }
+        sh("mkdir a");
+        let (mut pair, mut commits) = (Pair::running(), Vec::new());
+        for name in [
+            "delete.tight",
+            "truncate.reopen",
+            "persist.open",
+            "memory.tight",
+            "off.open",
+            "wal.tight",
+            "wal.reopen",
+            "wal.exclusive",
+        ] {
+            let (mode, style) = name.split_once('.').unwrap();
+            let (mut writer, mut seen) = (start_writer(name, mode, style), BTreeSet::new());
+            pair.wait(|_| {
+                if fs::metadata(format!("b/{name}")).is_ok_and(|copy| seen.insert(copy.modified().unwrap())) {
+                    check_copy(name);
+                }
+                seen.len() >= 3 || writer.try_wait().unwrap().is_some()
+            });
+            commits.push((name, stop_writer(writer)));
+            sh("rm stop");
+        }
+        pair.hand_over(A);
+        commits.iter().for_each(|(name, count)| assert_eq!(check_copy(name), *count, "{name}"));
+        assert_eq!(sh("find a b ! -uid 4711; find b -name '*-*'"), "");
+        // The old primary's journal must not meet the new database.
+        pair.follow(A, Rebuild::Forbidden);
+        sh("sqlite3 b/wal.tight 'UPDATE total SET n = -1'");
+        pair.hand_over(B);
+        assert_eq!(
+            sh("sqlite3 a/wal.tight 'PRAGMA integrity_check; SELECT n FROM total'; find . -name set-aside"),
+            "ok\n-1"
+        );
     }
-    sh("mkdir a");
-    let mut pair = Pair::running();
-    let writer = start_writer("locked", "delete", "exclusive");
-    let mut others = background(
-        r#"python3 -c 'import os, time
+
+    #[test]
+    fn locked_and_restless_files_are_reported_and_move_with_a_switchover() {
+        if !is_isolated() {
+            return;
+        }
+        sh("mkdir a");
+        let mut pair = Pair::running();
+        let writer = start_writer("locked", "delete", "exclusive");
+        let mut others = background(
+            r#"python3 -c 'import os, time
 while not os.path.exists("stop"):
     os.pwrite(3, os.urandom(9), 0); os.write(4, b"line"); time.sleep(0.005)' 3>a/restless 4>a/log"#,
-    );
-    pair.says(B, "locked: it is always locked");
-    pair.says(A, "restless: it never holds still");
-    let position = pair.reports[A].position;
-    pair.wait(|reports| reports[B].position >= position && exists("b/log"));
-    let commits = stop_writer(writer);
-    others.wait().unwrap();
-    pair.hand_over(A);
-    assert_eq!(check_copy("locked"), commits);
-    sh("cmp a/restless b/restless; cmp a/log b/log");
+        );
+        pair.says(B, "locked: it is always locked");
+        pair.says(A, "restless: it never holds still");
+        let position = pair.reports[A].position;
+        pair.wait(|reports| reports[B].position >= position && exists("b/log"));
+        let commits = stop_writer(writer);
+        others.wait().unwrap();
+        pair.hand_over(A);
+        assert_eq!(check_copy("locked"), commits);
+        sh("cmp a/restless b/restless; cmp a/log b/log");
+    }
 }

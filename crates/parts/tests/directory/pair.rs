@@ -31,8 +31,7 @@ pub(crate) fn sh(script: &str) -> String {
 
 /// Returns `true` in the test's own namespaces. Its working directory there is empty, and vanishes with it.
 pub(crate) fn is_isolated() -> bool {
-    let test = std::thread::current().name().unwrap().to_owned();
-    if !crate::apart::is_isolated(&test, &["--mount", "--pid", "--fork", "--mount-proc"]) {
+    if !hastmon_testing::apart::is_isolated(&["--mount", "--pid", "--fork", "--mount-proc"]) {
         return false;
     }
     sh("mount -t tmpfs none /run; mkdir /run/t; truncate -s 600M /run/disk; mkfs.ext4 -q /run/disk

@@ -38,7 +38,7 @@ impl Drop for Frozen {
 
 #[test]
 fn a_disk_that_is_writing_back_is_not_stopped() {
-    let Some(lab) = Lab::new("release::a_disk_that_is_writing_back_is_not_stopped") else { return };
+    let Some(lab) = Lab::new() else { return };
     // The image lies on a file system that is frozen, which makes it a slow disk.
     fs::create_dir(lab.path("san")).unwrap();
     File::create(lab.path("san.img")).unwrap().set_len(32 << 20).unwrap();
@@ -59,8 +59,7 @@ fn a_disk_that_is_writing_back_is_not_stopped() {
 
 #[test]
 fn a_mount_that_left_the_table_is_stopped_only_when_the_kernel_has_released_it() {
-    let test = "release::a_mount_that_left_the_table_is_stopped_only_when_the_kernel_has_released_it";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let label = format!("r{}", std::process::id());
     lab.make_disk("labelled");
     assert!(run("e2label", &[&lab.text("labelled"), &label]));
@@ -84,8 +83,7 @@ fn a_mount_that_left_the_table_is_stopped_only_when_the_kernel_has_released_it()
 
 #[test]
 fn a_stop_ends_users_with_term_then_kill_and_spares_other_processes() {
-    let test = "release::a_stop_ends_users_with_term_then_kill_and_spares_other_processes";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let (part, www, root) = (lab.part(), lab.text("www"), Path::new("/"));
     part.start().unwrap();
     fs::create_dir_all(lab.path("www/cache")).unwrap();
@@ -113,7 +111,7 @@ fn a_stop_ends_users_with_term_then_kill_and_spares_other_processes() {
 
 #[test]
 fn a_stop_never_signals_hastmon_itself() {
-    let Some(lab) = Lab::new("release::a_stop_never_signals_hastmon_itself") else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.part();
     part.start().unwrap();
     let script = "printf hastmon > /proc/$$/comm; echo ready; kill -STOP $$";
@@ -127,8 +125,7 @@ fn a_stop_never_signals_hastmon_itself() {
 
 #[test]
 fn a_stop_leaves_the_originals_of_bind_mounts_and_their_users_alone() {
-    let test = "release::a_stop_leaves_the_originals_of_bind_mounts_and_their_users_alone";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.part();
     part.start().unwrap();
     for name in ["host", "host/idle"] {
@@ -148,7 +145,7 @@ fn a_stop_leaves_the_originals_of_bind_mounts_and_their_users_alone() {
 
 #[test]
 fn two_parts_of_one_resource_may_mount_one_disk() {
-    let Some(lab) = Lab::new("release::two_parts_of_one_resource_may_mount_one_disk") else { return };
+    let Some(lab) = Lab::new() else { return };
     fs::create_dir(lab.path("again")).unwrap();
     let first = lab.part();
     let second =
@@ -163,8 +160,7 @@ fn two_parts_of_one_resource_may_mount_one_disk() {
 
 #[test]
 fn a_btrfs_subvolume_that_is_mounted_elsewhere_is_not_stopped() {
-    let test = "release::a_btrfs_subvolume_that_is_mounted_elsewhere_is_not_stopped";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     File::create(lab.path("pool")).unwrap().set_len(256 << 20).unwrap();
     if !Command::new("mkfs.btrfs").args(["-q", &lab.text("pool")]).status().is_ok_and(|status| status.success()) {
         return hastmon_testing::skip("mkfs.btrfs is missing: apt-get install -y btrfs-progs");
@@ -184,8 +180,7 @@ fn a_btrfs_subvolume_that_is_mounted_elsewhere_is_not_stopped() {
 
 #[test]
 fn a_file_system_that_was_shut_down_does_not_run_and_is_mounted_again() {
-    let test = "release::a_file_system_that_was_shut_down_does_not_run_and_is_mounted_again";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     File::create(lab.path("xfs")).unwrap().set_len(320 << 20).unwrap();
     let has_xfs = Command::new("mkfs.xfs").args(["-q", &lab.text("xfs")]).status().is_ok_and(|status| status.success());
     if !has_xfs {

@@ -18,7 +18,7 @@ const SMALL: &str = "innodb_buffer_pool_size=32M\ninnodb_log_file_size=8M\ninnod
 
 fn launcher() -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--exact", "becomes_the_program", "--nocapture", "--"]);
+    command.args(["--ignored", "--exact", "helper_process::becomes_the_program", "--nocapture", "--"]);
     Ok(command)
 }
 
@@ -166,8 +166,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Empty nodes. `None` outside the test's namespaces, which end all its processes and mounts.
-    pub(crate) fn new(test: &str, count: usize) -> Option<Self> {
-        if !crate::apart::is_isolated(test, &["--mount", "--net", "--pid", "--kill-child", "--mount-proc"]) {
+    pub(crate) fn new(count: usize) -> Option<Self> {
+        if !hastmon_testing::apart::is_isolated(&["--mount", "--net", "--pid", "--kill-child", "--mount-proc"]) {
             return None;
         }
         shell("ip link set lo up; mount -t tmpfs -o mode=755 none /run; mount -t tmpfs -o mode=755 none /var/log");
@@ -178,8 +178,8 @@ impl Cluster {
     }
 
     /// The first node is the primary, with the table `shop.orders` of the account `app`. The second is in sync.
-    pub(crate) fn running(test: &str, count: usize) -> Option<Self> {
-        let mut cluster = Self::new(test, count)?;
+    pub(crate) fn running(count: usize) -> Option<Self> {
+        let mut cluster = Self::new(count)?;
         cluster.nodes[0].install();
         cluster.promote(0);
         cluster.nodes[0].sql(crate::SHOP);

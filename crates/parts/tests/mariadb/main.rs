@@ -3,9 +3,6 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
-#[path = "../apart/mod.rs"]
-#[expect(dead_code, reason = "these tests need only the namespaces")]
-mod apart;
 mod cluster;
 
 use std::collections::BTreeSet;
@@ -22,15 +19,6 @@ const C: usize = 2;
 const SHOP: &str = "CREATE DATABASE shop; CREATE TABLE shop.orders (id CHAR(36) PRIMARY KEY DEFAULT UUID(), note LONGBLOB); \
     CREATE USER app@localhost; GRANT ALL ON shop.* TO app@localhost;";
 const ORDER: &str = "INSERT INTO shop.orders () VALUES ();";
-
-/// Not a test: the entry point through which the tests launch a server.
-#[test]
-fn becomes_the_program() {
-    let mut words = std::env::args().skip_while(|word| word != "--").skip(1).peekable();
-    if words.peek().is_some() {
-        panic!("{}", hastmon_parts::process::launch(words));
-    }
-}
 
 fn orders(node: &Node) -> BTreeSet<String> {
     node.sql("SELECT id FROM shop.orders").lines().map(str::to_owned).collect()
@@ -63,7 +51,7 @@ fn wait_for_success(cluster: &mut Cluster, mut client: Child) {
 
 #[test]
 fn power_losses_of_one_node_and_of_both_lose_no_commit() {
-    let Some(mut cluster) = Cluster::running("power_losses_of_one_node_and_of_both_lose_no_commit", 2) else { return };
+    let Some(mut cluster) = Cluster::running(2) else { return };
     // The primary is cut off first, so it has commits that it must drop.
     let clients = start_load(&mut cluster);
     cluster.nodes[B].end_helper();
@@ -109,167 +97,11 @@ fn power_losses_of_one_node_and_of_both_lose_no_commit() {
 }
 
 #[test]
-fn server_in_use_is_adopted_and_survives_ordinary_life() {
-    let Some(mut cluster) = Cluster::new("server_in_use_is_adopted_and_survives_ordinary_life", 2) else { return };
-    cluster.nodes[A].install();
-    cluster.nodes[A].shell("rmdir data/lost+found; cp -a data/. ../b/data");
-    cluster.nodes.iter().for_each(Node::start_by_hand);
-    cluster.nodes[A].sql(&format!("{SHOP} {ORDER} CREATE TABLE shop.old (n INT) ENGINE=MyISAM ROW_FORMAT=FIXED"));
-    cluster.nodes[A].sql("CREATE TABLE shop.fixed (n INT) ENGINE=Aria ROW_FORMAT=FIXED");
-    cluster.nodes[A].sql("CREATE TABLE shop.apart (n INT) DATA DIRECTORY '/run/a'; INSERT shop.apart SET n = 7");
-    cluster.until(A, |node| node.says("left running") && node.says("Aria"));
-    cluster.nodes[A].sql(cluster.nodes[A].part.check().unwrap_err().split_once("primary: ").unwrap().1);
-    cluster.nodes[A]
-        .shell("mariadb-dump --no-defaults -S socket -A --flush-privileges --ignore-table=shop.apart >before.sql");
-    cluster.promote(A);
-    cluster.join(B);
-    assert_eq!((orders(&cluster.nodes[B]).len(), cluster.nodes[B].report.kept.len()), (1, 1));
-    assert_eq!(cluster.nodes[A].sql("SHOW DATABASES"), cluster.nodes[B].sql("SHOW DATABASES"));
-    // These nodes would share the table's directory when a dump creates it again.
-    assert_eq!(cluster.nodes[B].sql("SELECT n FROM shop.apart"), "7");
-    cluster.nodes[A].sql("DROP TABLE shop.apart");
-
-    cluster.nodes[A].sql("CREATE TABLE shop.`a b` (n INT) ENGINE=MEMORY; GRANT ALL ON *.* TO admin IDENTIFIED BY 'x'; CREATE ROLE boss; GRANT ALL ON *.* TO boss");
-    cluster.until(A, |node| node.says("MEMORY") && node.says("admin") && node.says("boss"));
-    for warning in &cluster.nodes[A].report.warnings {
-        cluster.nodes[A].sql(warning.text.split_once("primary: ").unwrap().1);
-    }
-    cluster.nodes[A].sql("SET GLOBAL read_only = 1, GLOBAL sync_binlog = 0");
-    cluster.nodes[B].shell("echo no_such_option=1 >>my.cnf");
-    cluster.until(A, |node| node.says("read-only") && node.sql("SELECT @@sync_binlog") == "1");
-    cluster.until(B, |node| node.says("no_such_option"));
-    cluster.nodes[B].shell("sed -i /no_such_option/d my.cnf");
-    cluster.nodes[A].sql("SET GLOBAL read_only = 0");
-
-    // The second dump lacks hastmon's accounts.
-    cluster.nodes[A].shell("mariadb-dump --no-defaults -S socket -A --single-transaction >after.sql; cat after.sql before.sql | mariadb --no-defaults -S socket");
-    cluster.nodes[B].sql("STOP SLAVE");
-    let event = "ON SCHEDULE EVERY 1 SECOND";
-    let client = cluster.nodes[A].begin("app", &format!("CREATE EVENT shop.runs {event} DO INSERT shop.old SET n = 1; CREATE EVENT shop.rests {event} DISABLE DO {ORDER}"));
-    wait_for_success(&mut cluster, client);
-    cluster.until(A, |node| node.sql("SELECT COUNT(*) FROM hastmon.notes") == "1");
-    let is_sound = |node: &Node| {
-        node.report.warnings.is_empty()
-            && node.report.audit.findings.is_empty()
-            && !node.report.audit.is_pending
-            && node.report.audit.error.is_none()
-    };
-    cluster.until(A, is_sound);
-
-    // Readers hold up a change of a table, and use all connections.
-    let mut readers = vec![cluster.nodes[B].begin("app", "BEGIN; SELECT 1 FROM shop.orders; DO SLEEP(600)")];
-    cluster.until(B, |node| node.sql("SHOW PROCESSLIST").contains("User sleep"));
-    cluster.nodes[A].sql("ALTER TABLE shop.orders ADD price INT");
-    readers.extend((0..30).map(|_| cluster.nodes[B].begin("app", "DO SLEEP(600)")));
-    cluster.until(B, |node| node.report.backlog.is_some() && node.report.state == CopyState::Streaming);
-    let clients = start_load(&mut cluster);
-    cluster.switch_over(B);
-    assert_no_loss(clients, &cluster.nodes[B]);
-    readers.iter_mut().for_each(|reader| assert!(!reader.wait().unwrap().success()));
-    assert!(!cluster.nodes[A].acts.contains(&Act::Clone));
-    assert_eq!(
-        cluster.nodes[B].sql("SELECT status, definer FROM mysql.event ORDER BY name"),
-        "DISABLED\tapp@localhost\nENABLED\tapp@localhost"
-    );
-    let runs = cluster.nodes[B].sql("SELECT COUNT(*) FROM shop.old");
-    cluster.until(A, |node| node.sql(&format!("SELECT COUNT(*) > {runs} FROM shop.old")) == "1" && is_sound(node));
-    assert_eq!(cluster.nodes[A].report.audit.differences(&cluster.nodes[B].report.audit), BTreeSet::new());
-
-    cluster.nodes.iter_mut().for_each(Node::end_helper);
-    cluster.nodes[B].part.give_back().unwrap();
-    assert_eq!(cluster.nodes[B].sql(&format!("{ORDER} SELECT User FROM mysql.user WHERE User LIKE 'hastmon%'")), "");
-}
-
-#[test]
-fn only_the_member_acknowledges_among_three_nodes() {
-    let Some(mut cluster) = Cluster::running("only_the_member_acknowledges_among_three_nodes", 3) else { return };
-    cluster.catch_up(C);
-    // The former member keeps acknowledging, because its helper is dead.
-    cluster.nodes[B].end_helper();
-    cluster.join(C);
-    cluster.nodes[C].end_helper();
-    cluster.nodes[C].sql("STOP SLAVE IO_THREAD");
-    let first = cluster.nodes[A].begin("app", ORDER);
-    cluster.until(A, Node::has_waiting_commit);
-    cluster.catch_up(B);
-    assert!(cluster.nodes[A].has_waiting_commit());
-    // The new member has the commit already, so the primary does not ask it for an acknowledgement.
-    cluster.set_waiting(&[B]);
-    wait_for_success(&mut cluster, first);
-    cluster.join(B);
-    assert!(!cluster.nodes[A].says("KILL"));
-
-    cluster.nodes[B].end_helper();
-    cluster.nodes[B].sql("STOP SLAVE IO_THREAD");
-    let mut killed = cluster.nodes[A].begin("app", ORDER);
-    cluster.until(A, Node::has_waiting_commit);
-    cluster.nodes[A].sql("KILL QUERY USER app");
-    killed.wait().unwrap();
-    cluster.until(A, |node| node.says("KILL"));
-    cluster.join(B);
-    cluster.catch_up(C);
-    let clients = start_load(&mut cluster);
-    cluster.nodes[A].lose_power();
-    cluster.promote(B);
-    cluster.join(C);
-    assert_no_loss(clients, &cluster.nodes[C]);
-}
-
-#[test]
-fn broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate() {
-    let Some(mut cluster) = Cluster::running("broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate", 2)
-    else {
-        return;
-    };
-    let member = cluster.nodes[B].report.copy;
-    cluster.nodes[B].sql("SET sql_log_bin = 0; RENAME TABLE shop.orders TO shop.hidden");
-    cluster.nodes[A].sql(ORDER);
-    cluster.until(B, |node| {
-        node.report.state == CopyState::Diverged && node.report.copy != member && node.says("shop.orders")
-    });
-    cluster.nodes[B].sql("SET sql_log_bin = 0; RENAME TABLE shop.hidden TO shop.orders");
-    cluster.catch_up(B);
-    assert_eq!(cluster.nodes[B].report.copy, member);
-
-    // The primary purges its logs while the replica is away.
-    cluster.set_waiting(&[]);
-    cluster.nodes[B].lose_power();
-    cluster.nodes[A].sql(&format!("{ORDER} {}", "UPDATE shop.orders SET note = REPEAT(UUID(), 150000);".repeat(6)));
-    cluster.until(A, |node| !node.sql("SHOW BINARY LOGS").contains("000001"));
-    (cluster.nodes[B].is_on, cluster.nodes[B].rebuild) = (true, Rebuild::Forbidden);
-    cluster.until(B, |node| node.report.refused == Some(Refusal::Member));
-    cluster.nodes[B].rebuild = Rebuild::IfNeeded;
-    cluster.catch_up(B);
-
-    cluster.nodes[B].sql(ORDER);
-    cluster.until(B, |node| node.report.state == CopyState::Diverged && node.says("replica rebuild"));
-    cluster.nodes[B].end_helper();
-    cluster.nodes[B].shell("kill $(cat pid); while [ -e pid ]; do sleep 0.2; done");
-    cluster.nodes[B].start_by_hand();
-
-    cluster.nodes[B].is_on = true;
-    cluster.until(B, |node| node.report.refused == Some(Refusal::Unrelated));
-    assert_eq!((orders(&cluster.nodes[B]).len(), &cluster.nodes[B].acts[..]), (3, &[Act::Clone][..]));
-    cluster.nodes[B].rebuild = Rebuild::Replace(cluster.nodes[B].member().copy);
-    cluster.join(B);
-    assert_eq!(orders(&cluster.nodes[A]), orders(&cluster.nodes[B]));
-
-    cluster.nodes[A]
-        .shell("for size in 32M 1M 64K; do while fallocate -l $size $(mktemp data/fillerXXXXXX); do :; done; done");
-    cluster.nodes[A].shell("cat /dev/zero >data/filler || true");
-    cluster.until(A, |node| node.report.disk == Some(DiskFault::Full));
-    cluster.nodes[A].part.stop(cluster::LIMIT).unwrap();
-    cluster.promote(B);
-    cluster.nodes[A].shell("rm data/filler*");
-    cluster.join(A);
-}
-
-#[test]
 fn last_transaction_that_changes_nothing_prevents_no_failover() {
     // The primary logs this, because it cannot undo the temporary table. The replica executes it without logging it.
     const EMPTY: &str =
         "BEGIN; INSERT INTO shop.orders () VALUES (); CREATE TEMPORARY TABLE shop.scratch (n INT); ROLLBACK";
-    let Some(mut cluster) = Cluster::running("last_transaction_that_changes_nothing_prevents_no_failover", 2) else {
+    let Some(mut cluster) = Cluster::running(2) else {
         return;
     };
     let end = |node: &Node| node.sql("SELECT @@gtid_binlog_state");
@@ -293,9 +125,7 @@ fn last_transaction_that_changes_nothing_prevents_no_failover() {
 
 #[test]
 fn replica_that_cannot_apply_a_commit_is_not_promoted_and_cannot_skip_it() {
-    let Some(mut cluster) =
-        Cluster::running("replica_that_cannot_apply_a_commit_is_not_promoted_and_cannot_skip_it", 2)
-    else {
+    let Some(mut cluster) = Cluster::running(2) else {
         return;
     };
     // The error comes after the last report.
@@ -313,46 +143,9 @@ fn replica_that_cannot_apply_a_commit_is_not_promoted_and_cannot_skip_it() {
 }
 
 #[test]
-fn backups_and_restores_by_hand_do_no_harm() {
-    let Some(mut cluster) = Cluster::new("backups_and_restores_by_hand_do_no_harm", 2) else { return };
-    cluster.nodes[B].is_on = false;
-    cluster.nodes[A].shell("echo innodb_page_size=8k | tee -a my.cnf ../b/my.cnf");
-    cluster.nodes[A].install();
-    cluster.promote(A);
-    cluster.nodes[A].sql(&format!("{SHOP} CREATE TABLE shop.many (n INT) PARTITION BY HASH(n) PARTITIONS 100"));
-    // A new helper inherits a limit that is too low for a backup.
-    cluster.nodes[A].replica = None;
-    cluster::shell(&format!("prlimit --nofile=100: --pid {}", std::process::id()));
-    cluster.join(B);
-    cluster.nodes[A].shell(
-        "mariadb-backup --defaults-file=$PWD/my.cnf --backup -u root -S $PWD/socket --target-dir=$PWD/backup; \
-         mariadb-backup --prepare --target-dir=$PWD/backup; chown -R mysql: backup",
-    );
-    let client = cluster.nodes[A].begin("app", "CREATE TRIGGER shop.t BEFORE INSERT ON shop.many FOR EACH ROW DO 1");
-    wait_for_success(&mut cluster, client);
-    cluster.catch_up(B);
-
-    let mut dump = cluster.nodes[B].begin("root", "FLUSH TABLES WITH READ LOCK; DO SLEEP(600); DO 1");
-    cluster.until(B, |node| node.sql("SHOW PROCESSLIST").contains("User sleep"));
-    cluster.nodes[A].lose_power();
-    cluster.promote(B);
-    assert!(!dump.wait().unwrap().success());
-
-    cluster.join(A);
-    cluster.nodes[B].sql(ORDER);
-    cluster.catch_up(A);
-    cluster.nodes[A].end_helper();
-    cluster.nodes[A].shell("kill $(cat pid); while [ -e pid ]; do sleep 0.2; done");
-    cluster.nodes[A].shell("cp -a backup/. data");
-    cluster.nodes[A].is_on = true;
-    cluster.until(A, |node| node.report.refused == Some(Refusal::Unrelated));
-    assert_eq!(orders(&cluster.nodes[A]).len(), 0);
-}
-
-#[test]
 fn cold_copy_laid_over_the_data_is_another_database() {
     const STOP: &str = "kill $(cat pid); while [ -e pid ]; do sleep 0.2; done";
-    let Some(mut cluster) = Cluster::new("cold_copy_laid_over_the_data_is_another_database", 1) else { return };
+    let Some(mut cluster) = Cluster::new(1) else { return };
     cluster.nodes[A].install();
     cluster.nodes[A].start_by_hand();
     cluster.nodes[A].sql(SHOP);
@@ -372,64 +165,8 @@ fn cold_copy_laid_over_the_data_is_another_database() {
 }
 
 #[test]
-#[ignore = "waits for most of a minute; tests/lib/long runs it"]
-fn tables_that_delay_a_failover_or_cannot_be_read_are_named() {
-    let Some(mut cluster) = Cluster::new("tables_that_delay_a_failover_or_cannot_be_read_are_named", 1) else { return };
-    cluster.nodes[A].install();
-    cluster.promote(A);
-    cluster.nodes[A]
-        .sql(&format!("{SHOP} USE shop; CREATE TABLE grows (n INT); CREATE TABLE tiny (n INT) ENGINE=MyISAM"));
-    cluster.until(A, |node| node.says("`tiny` ENGINE"));
-    assert!(!cluster.nodes[A].says("grows"));
-    cluster.nodes[A].sql("USE shop; INSERT grows SELECT seq FROM seq_1_to_20000");
-    cluster.until(A, |node| node.says("`grows` ADD PRIMARY KEY"));
-    cluster.nodes[A].shell("echo nonsense >data/shop/broken.frm");
-    cluster.until(A, |node| node.says("cannot tell") && node.says("broken"));
-    let warning = cluster.nodes[A].part.warning().unwrap();
-    assert!(["tiny", "grows", "broken"].iter().all(|name| warning.contains(name)), "{warning}");
-    cluster.nodes[A]
-        .sql("USE shop; DROP TABLE broken; ALTER TABLE grows ADD PRIMARY KEY (n); ALTER TABLE tiny ENGINE=InnoDB");
-    cluster.until(A, |node| node.report.warnings.is_empty());
-}
-
-#[test]
-fn strict_primary_is_cloned_although_commits_wait() {
-    let Some(mut cluster) = Cluster::new("strict_primary_is_cloned_although_commits_wait", 2) else { return };
-    cluster.nodes[B].is_on = false;
-    cluster.nodes[A].install();
-    cluster.promote(A);
-    cluster.nodes[A].sql(SHOP);
-    cluster.wait_for = Some(vec![Member { node: "nobody".to_owned(), copy: CopyId(0) }]);
-    cluster.until(A, |node| node.sql("SELECT @@rpl_semi_sync_master_enabled") == "1");
-    let mut waiting = cluster.nodes[A].begin("app", ORDER);
-    cluster.until(A, |node| node.says("commits wait"));
-    cluster.nodes[B].is_on = true;
-    cluster.until(A, |node| node.part.status() == PartState::Stopped);
-    assert!(!waiting.wait().unwrap().success());
-    cluster.primary = None;
-    cluster.until(A, |node| node.report.state == CopyState::Standby);
-    cluster.nodes[A].part.start().unwrap();
-    assert_eq!(cluster.nodes[A].sql("SELECT @@read_only"), "1");
-    cluster.primary = Some(A);
-    cluster.join(B);
-    let client = cluster.nodes[A].begin("app", ORDER);
-    wait_for_success(&mut cluster, client);
-
-    // Waiting commits leave no connection for a replica that returns.
-    cluster.nodes[B].end_helper();
-    cluster.nodes[B].sql("STOP SLAVE IO_THREAD");
-    cluster.until(A, |node| node.sql("SHOW STATUS LIKE 'Rpl_semi_sync_master_clients'").ends_with("\t0"));
-    let mut crowd: Vec<Child> = (0..12).map(|_| cluster.nodes[A].begin("app", ORDER)).collect();
-    cluster.until(A, |node| node.sql("SHOW PROCESSLIST").matches("INSERT INTO shop").count() == 12);
-    cluster.nodes[A].sql("SET GLOBAL max_connections = 10");
-    cluster.nodes[B].is_on = true;
-    cluster.until(A, |node| node.part.status() == PartState::Stopped);
-    crowd.iter_mut().for_each(|client| assert!(!client.wait().unwrap().success()));
-}
-
-#[test]
 fn obstacles_to_a_clone_or_a_failover_are_named() {
-    let Some(mut cluster) = Cluster::running("obstacles_to_a_clone_or_a_failover_are_named", 2) else { return };
+    let Some(mut cluster) = Cluster::running(2) else { return };
     cluster.nodes[A].sql(
         "CHANGE MASTER 'feed' TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 3319, MASTER_USER = 'feed'; START SLAVE 'feed'; \
          INSTALL SONAME 'ha_blackhole'; SET GLOBAL time_zone = '+01:00'",
@@ -455,4 +192,271 @@ fn obstacles_to_a_clone_or_a_failover_are_named() {
     assert!(orders(&cluster.nodes[B]).is_empty());
     cluster.nodes[B].shell("chown mysql: data/volume");
     cluster.join(B);
+}
+
+mod helper_process {
+    /// The entry point through which the tests launch a server.
+    #[test]
+    #[ignore = "other tests start this process"]
+    fn becomes_the_program() {
+        let mut words = std::env::args().skip_while(|word| word != "--").skip(1).peekable();
+        if words.peek().is_some() {
+            panic!("{}", hastmon_parts::process::launch(words));
+        }
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn server_in_use_is_adopted_and_survives_ordinary_life() {
+        let Some(mut cluster) = Cluster::new(2) else { return };
+        cluster.nodes[A].install();
+        cluster.nodes[A].shell("rmdir data/lost+found; cp -a data/. ../b/data");
+        cluster.nodes.iter().for_each(Node::start_by_hand);
+        cluster.nodes[A].sql(&format!("{SHOP} {ORDER} CREATE TABLE shop.old (n INT) ENGINE=MyISAM ROW_FORMAT=FIXED"));
+        cluster.nodes[A].sql("CREATE TABLE shop.fixed (n INT) ENGINE=Aria ROW_FORMAT=FIXED");
+        cluster.nodes[A].sql("CREATE TABLE shop.apart (n INT) DATA DIRECTORY '/run/a'; INSERT shop.apart SET n = 7");
+        cluster.until(A, |node| node.says("left running") && node.says("Aria"));
+        cluster.nodes[A].sql(cluster.nodes[A].part.check().unwrap_err().split_once("primary: ").unwrap().1);
+        cluster.nodes[A]
+            .shell("mariadb-dump --no-defaults -S socket -A --flush-privileges --ignore-table=shop.apart >before.sql");
+        cluster.promote(A);
+        cluster.join(B);
+        assert_eq!((orders(&cluster.nodes[B]).len(), cluster.nodes[B].report.kept.len()), (1, 1));
+        assert_eq!(cluster.nodes[A].sql("SHOW DATABASES"), cluster.nodes[B].sql("SHOW DATABASES"));
+        // These nodes would share the table's directory when a dump creates it again.
+        assert_eq!(cluster.nodes[B].sql("SELECT n FROM shop.apart"), "7");
+        cluster.nodes[A].sql("DROP TABLE shop.apart");
+
+        cluster.nodes[A].sql("CREATE TABLE shop.`a b` (n INT) ENGINE=MEMORY; GRANT ALL ON *.* TO admin IDENTIFIED BY 'x'; CREATE ROLE boss; GRANT ALL ON *.* TO boss");
+        cluster.until(A, |node| node.says("MEMORY") && node.says("admin") && node.says("boss"));
+        for warning in &cluster.nodes[A].report.warnings {
+            cluster.nodes[A].sql(warning.text.split_once("primary: ").unwrap().1);
+        }
+        cluster.nodes[A].sql("SET GLOBAL read_only = 1, GLOBAL sync_binlog = 0");
+        cluster.nodes[B].shell("echo no_such_option=1 >>my.cnf");
+        cluster.until(A, |node| node.says("read-only") && node.sql("SELECT @@sync_binlog") == "1");
+        cluster.until(B, |node| node.says("no_such_option"));
+        cluster.nodes[B].shell("sed -i /no_such_option/d my.cnf");
+        cluster.nodes[A].sql("SET GLOBAL read_only = 0");
+
+        // The second dump lacks hastmon's accounts.
+        cluster.nodes[A].shell("mariadb-dump --no-defaults -S socket -A --single-transaction >after.sql; cat after.sql before.sql | mariadb --no-defaults -S socket");
+        cluster.nodes[B].sql("STOP SLAVE");
+        let event = "ON SCHEDULE EVERY 1 SECOND";
+        let client = cluster.nodes[A].begin("app", &format!("CREATE EVENT shop.runs {event} DO INSERT shop.old SET n = 1; CREATE EVENT shop.rests {event} DISABLE DO {ORDER}"));
+        wait_for_success(&mut cluster, client);
+        cluster.until(A, |node| node.sql("SELECT COUNT(*) FROM hastmon.notes") == "1");
+        let is_sound = |node: &Node| {
+            node.report.warnings.is_empty()
+                && node.report.audit.findings.is_empty()
+                && !node.report.audit.is_pending
+                && node.report.audit.error.is_none()
+        };
+        cluster.until(A, is_sound);
+
+        // Readers hold up a change of a table, and use all connections.
+        let mut readers = vec![cluster.nodes[B].begin("app", "BEGIN; SELECT 1 FROM shop.orders; DO SLEEP(600)")];
+        cluster.until(B, |node| node.sql("SHOW PROCESSLIST").contains("User sleep"));
+        cluster.nodes[A].sql("ALTER TABLE shop.orders ADD price INT");
+        readers.extend((0..30).map(|_| cluster.nodes[B].begin("app", "DO SLEEP(600)")));
+        cluster.until(B, |node| node.report.backlog.is_some() && node.report.state == CopyState::Streaming);
+        let clients = start_load(&mut cluster);
+        cluster.switch_over(B);
+        assert_no_loss(clients, &cluster.nodes[B]);
+        readers.iter_mut().for_each(|reader| assert!(!reader.wait().unwrap().success()));
+        assert!(!cluster.nodes[A].acts.contains(&Act::Clone));
+        assert_eq!(
+            cluster.nodes[B].sql("SELECT status, definer FROM mysql.event ORDER BY name"),
+            "DISABLED\tapp@localhost\nENABLED\tapp@localhost"
+        );
+        let runs = cluster.nodes[B].sql("SELECT COUNT(*) FROM shop.old");
+        cluster.until(A, |node| node.sql(&format!("SELECT COUNT(*) > {runs} FROM shop.old")) == "1" && is_sound(node));
+        assert_eq!(cluster.nodes[A].report.audit.differences(&cluster.nodes[B].report.audit), BTreeSet::new());
+
+        cluster.nodes.iter_mut().for_each(Node::end_helper);
+        cluster.nodes[B].part.give_back().unwrap();
+        assert_eq!(
+            cluster.nodes[B].sql(&format!("{ORDER} SELECT User FROM mysql.user WHERE User LIKE 'hastmon%'")),
+            ""
+        );
+    }
+
+    #[test]
+    fn only_the_member_acknowledges_among_three_nodes() {
+        let Some(mut cluster) = Cluster::running(3) else { return };
+        cluster.catch_up(C);
+        // The former member keeps acknowledging, because its helper is dead.
+        cluster.nodes[B].end_helper();
+        cluster.join(C);
+        cluster.nodes[C].end_helper();
+        cluster.nodes[C].sql("STOP SLAVE IO_THREAD");
+        let first = cluster.nodes[A].begin("app", ORDER);
+        cluster.until(A, Node::has_waiting_commit);
+        cluster.catch_up(B);
+        assert!(cluster.nodes[A].has_waiting_commit());
+        // The new member has the commit already, so the primary does not ask it for an acknowledgement.
+        cluster.set_waiting(&[B]);
+        wait_for_success(&mut cluster, first);
+        cluster.join(B);
+        assert!(!cluster.nodes[A].says("KILL"));
+
+        cluster.nodes[B].end_helper();
+        cluster.nodes[B].sql("STOP SLAVE IO_THREAD");
+        let mut killed = cluster.nodes[A].begin("app", ORDER);
+        cluster.until(A, Node::has_waiting_commit);
+        cluster.nodes[A].sql("KILL QUERY USER app");
+        killed.wait().unwrap();
+        cluster.until(A, |node| node.says("KILL"));
+        cluster.join(B);
+        cluster.catch_up(C);
+        let clients = start_load(&mut cluster);
+        cluster.nodes[A].lose_power();
+        cluster.promote(B);
+        cluster.join(C);
+        assert_no_loss(clients, &cluster.nodes[C]);
+    }
+
+    #[test]
+    fn broken_replica_is_not_in_sync_and_is_replaced_only_through_the_gate() {
+        let Some(mut cluster) = Cluster::running(2) else {
+            return;
+        };
+        let member = cluster.nodes[B].report.copy;
+        cluster.nodes[B].sql("SET sql_log_bin = 0; RENAME TABLE shop.orders TO shop.hidden");
+        cluster.nodes[A].sql(ORDER);
+        cluster.until(B, |node| {
+            node.report.state == CopyState::Diverged && node.report.copy != member && node.says("shop.orders")
+        });
+        cluster.nodes[B].sql("SET sql_log_bin = 0; RENAME TABLE shop.hidden TO shop.orders");
+        cluster.catch_up(B);
+        assert_eq!(cluster.nodes[B].report.copy, member);
+
+        // The primary purges its logs while the replica is away.
+        cluster.set_waiting(&[]);
+        cluster.nodes[B].lose_power();
+        cluster.nodes[A].sql(&format!("{ORDER} {}", "UPDATE shop.orders SET note = REPEAT(UUID(), 150000);".repeat(6)));
+        cluster.until(A, |node| !node.sql("SHOW BINARY LOGS").contains("000001"));
+        (cluster.nodes[B].is_on, cluster.nodes[B].rebuild) = (true, Rebuild::Forbidden);
+        cluster.until(B, |node| node.report.refused == Some(Refusal::Member));
+        cluster.nodes[B].rebuild = Rebuild::IfNeeded;
+        cluster.catch_up(B);
+
+        cluster.nodes[B].sql(ORDER);
+        cluster.until(B, |node| node.report.state == CopyState::Diverged && node.says("replica rebuild"));
+        cluster.nodes[B].end_helper();
+        cluster.nodes[B].shell("kill $(cat pid); while [ -e pid ]; do sleep 0.2; done");
+        cluster.nodes[B].start_by_hand();
+
+        cluster.nodes[B].is_on = true;
+        cluster.until(B, |node| node.report.refused == Some(Refusal::Unrelated));
+        assert_eq!((orders(&cluster.nodes[B]).len(), &cluster.nodes[B].acts[..]), (3, &[Act::Clone][..]));
+        cluster.nodes[B].rebuild = Rebuild::Replace(cluster.nodes[B].member().copy);
+        cluster.join(B);
+        assert_eq!(orders(&cluster.nodes[A]), orders(&cluster.nodes[B]));
+
+        cluster.nodes[A]
+            .shell("for size in 32M 1M 64K; do while fallocate -l $size $(mktemp data/fillerXXXXXX); do :; done; done");
+        cluster.nodes[A].shell("cat /dev/zero >data/filler || true");
+        cluster.until(A, |node| node.report.disk == Some(DiskFault::Full));
+        cluster.nodes[A].part.stop(cluster::LIMIT).unwrap();
+        cluster.promote(B);
+        cluster.nodes[A].shell("rm data/filler*");
+        cluster.join(A);
+    }
+
+    #[test]
+    fn backups_and_restores_by_hand_do_no_harm() {
+        let Some(mut cluster) = Cluster::new(2) else { return };
+        cluster.nodes[B].is_on = false;
+        cluster.nodes[A].shell("echo innodb_page_size=8k | tee -a my.cnf ../b/my.cnf");
+        cluster.nodes[A].install();
+        cluster.promote(A);
+        cluster.nodes[A].sql(&format!("{SHOP} CREATE TABLE shop.many (n INT) PARTITION BY HASH(n) PARTITIONS 100"));
+        // A new helper inherits a limit that is too low for a backup.
+        cluster.nodes[A].replica = None;
+        cluster::shell(&format!("prlimit --nofile=100: --pid {}", std::process::id()));
+        cluster.join(B);
+        cluster.nodes[A].shell(
+            "mariadb-backup --defaults-file=$PWD/my.cnf --backup -u root -S $PWD/socket --target-dir=$PWD/backup; \
+         mariadb-backup --prepare --target-dir=$PWD/backup; chown -R mysql: backup",
+        );
+        let client =
+            cluster.nodes[A].begin("app", "CREATE TRIGGER shop.t BEFORE INSERT ON shop.many FOR EACH ROW DO 1");
+        wait_for_success(&mut cluster, client);
+        cluster.catch_up(B);
+
+        let mut dump = cluster.nodes[B].begin("root", "FLUSH TABLES WITH READ LOCK; DO SLEEP(600); DO 1");
+        cluster.until(B, |node| node.sql("SHOW PROCESSLIST").contains("User sleep"));
+        cluster.nodes[A].lose_power();
+        cluster.promote(B);
+        assert!(!dump.wait().unwrap().success());
+
+        cluster.join(A);
+        cluster.nodes[B].sql(ORDER);
+        cluster.catch_up(A);
+        cluster.nodes[A].end_helper();
+        cluster.nodes[A].shell("kill $(cat pid); while [ -e pid ]; do sleep 0.2; done");
+        cluster.nodes[A].shell("cp -a backup/. data");
+        cluster.nodes[A].is_on = true;
+        cluster.until(A, |node| node.report.refused == Some(Refusal::Unrelated));
+        assert_eq!(orders(&cluster.nodes[A]).len(), 0);
+    }
+
+    #[test]
+    fn tables_that_delay_a_failover_or_cannot_be_read_are_named() {
+        let Some(mut cluster) = Cluster::new(1) else { return };
+        cluster.nodes[A].install();
+        cluster.promote(A);
+        cluster.nodes[A]
+            .sql(&format!("{SHOP} USE shop; CREATE TABLE grows (n INT); CREATE TABLE tiny (n INT) ENGINE=MyISAM"));
+        cluster.until(A, |node| node.says("`tiny` ENGINE"));
+        assert!(!cluster.nodes[A].says("grows"));
+        cluster.nodes[A].sql("USE shop; INSERT grows SELECT seq FROM seq_1_to_20000");
+        cluster.until(A, |node| node.says("`grows` ADD PRIMARY KEY"));
+        cluster.nodes[A].shell("echo nonsense >data/shop/broken.frm");
+        cluster.until(A, |node| node.says("cannot tell") && node.says("broken"));
+        let warning = cluster.nodes[A].part.warning().unwrap();
+        assert!(["tiny", "grows", "broken"].iter().all(|name| warning.contains(name)), "{warning}");
+        cluster.nodes[A]
+            .sql("USE shop; DROP TABLE broken; ALTER TABLE grows ADD PRIMARY KEY (n); ALTER TABLE tiny ENGINE=InnoDB");
+        cluster.until(A, |node| node.report.warnings.is_empty());
+    }
+
+    #[test]
+    fn strict_primary_is_cloned_although_commits_wait() {
+        let Some(mut cluster) = Cluster::new(2) else { return };
+        cluster.nodes[B].is_on = false;
+        cluster.nodes[A].install();
+        cluster.promote(A);
+        cluster.nodes[A].sql(SHOP);
+        cluster.wait_for = Some(vec![Member { node: "nobody".to_owned(), copy: CopyId(0) }]);
+        cluster.until(A, |node| node.sql("SELECT @@rpl_semi_sync_master_enabled") == "1");
+        let mut waiting = cluster.nodes[A].begin("app", ORDER);
+        cluster.until(A, |node| node.says("commits wait"));
+        cluster.nodes[B].is_on = true;
+        cluster.until(A, |node| node.part.status() == PartState::Stopped);
+        assert!(!waiting.wait().unwrap().success());
+        cluster.primary = None;
+        cluster.until(A, |node| node.report.state == CopyState::Standby);
+        cluster.nodes[A].part.start().unwrap();
+        assert_eq!(cluster.nodes[A].sql("SELECT @@read_only"), "1");
+        cluster.primary = Some(A);
+        cluster.join(B);
+        let client = cluster.nodes[A].begin("app", ORDER);
+        wait_for_success(&mut cluster, client);
+
+        // Waiting commits leave no connection for a replica that returns.
+        cluster.nodes[B].end_helper();
+        cluster.nodes[B].sql("STOP SLAVE IO_THREAD");
+        cluster.until(A, |node| node.sql("SHOW STATUS LIKE 'Rpl_semi_sync_master_clients'").ends_with("\t0"));
+        let mut crowd: Vec<Child> = (0..12).map(|_| cluster.nodes[A].begin("app", ORDER)).collect();
+        cluster.until(A, |node| node.sql("SHOW PROCESSLIST").matches("INSERT INTO shop").count() == 12);
+        cluster.nodes[A].sql("SET GLOBAL max_connections = 10");
+        cluster.nodes[B].is_on = true;
+        cluster.until(A, |node| node.part.status() == PartState::Stopped);
+        crowd.iter_mut().for_each(|client| assert!(!client.wait().unwrap().success()));
+    }
 }

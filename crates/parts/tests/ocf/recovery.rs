@@ -23,8 +23,8 @@ case $1 in start) : > $at.runs;; stop) rm -f $at.runs;; monitor) [ -e $at.runs ]
 struct Stack(tempfile::TempDir);
 
 impl Stack {
-    fn new(test: &str) -> Option<Self> {
-        is_isolated(&format!("recovery::{test}")).then(|| Self(small_agent(AGENT)))
+    fn new() -> Option<Self> {
+        is_isolated().then(|| Self(small_agent(AGENT)))
     }
 
     fn agent(&self, name: &str) -> Ocf {
@@ -90,7 +90,7 @@ const RECOVERY: &str = "stop app, stop db, start db, start app";
 
 #[test]
 fn a_failed_monitor_is_followed_by_stop_then_start() {
-    let Some(stack) = Stack::new("a_failed_monitor_is_followed_by_stop_then_start") else { return };
+    let Some(stack) = Stack::new() else { return };
     stack.run();
     for failure in ["exit 1", "exit 5", "exit 7", "kill -9 $$"] {
         stack.set("db.monitor", failure);
@@ -104,7 +104,7 @@ fn a_failed_monitor_is_followed_by_stop_then_start() {
 
 #[test]
 fn a_failed_probe_or_start_is_followed_by_a_stop() {
-    let Some(stack) = Stack::new("a_failed_probe_or_start_is_followed_by_a_stop") else { return };
+    let Some(stack) = Stack::new() else { return };
     stack.set("db.monitor", "exit 1");
     stack.set("db.start", "exit 1");
     assert!(stack.start().is_err());
@@ -116,7 +116,7 @@ fn a_failed_probe_or_start_is_followed_by_a_stop() {
 
 #[test]
 fn a_failed_stop_forbids_a_start_and_outweighs_the_monitor() {
-    let Some(stack) = Stack::new("a_failed_stop_forbids_a_start_and_outweighs_the_monitor") else { return };
+    let Some(stack) = Stack::new() else { return };
     for failure in ["exit 1", "exit 5", "kill -9 $$"] {
         stack.run();
         stack.set("db.monitor", "exit 7");
@@ -132,7 +132,7 @@ fn a_failed_stop_forbids_a_start_and_outweighs_the_monitor() {
 
 #[test]
 fn an_agent_that_never_ran_may_fail_to_stop() {
-    let Some(stack) = Stack::new("an_agent_that_never_ran_may_fail_to_stop") else { return };
+    let Some(stack) = Stack::new() else { return };
     stack.set("app.stop", "exit 1");
     ["db.start", "db.stop"].into_iter().for_each(|file| stack.set(file, "exit 6"));
     assert_eq!(stack.status(), PartState::Stopped);
@@ -142,7 +142,7 @@ fn an_agent_that_never_ran_may_fail_to_stop() {
 
 #[test]
 fn a_script_among_parts_is_stopped_only_when_its_stop_says_so() {
-    let Some(stack) = Stack::new("a_script_among_parts_is_stopped_only_when_its_stop_says_so") else { return };
+    let Some(stack) = Stack::new() else { return };
     let parts = stack.script();
     assert_eq!(sequence::status(&parts).0, PartState::Stopped);
     assert_eq!(sequence::stop(&parts, STOP_TIMEOUT), Ok(()), "there was nothing to stop");
@@ -155,7 +155,7 @@ fn a_script_among_parts_is_stopped_only_when_its_stop_says_so() {
 
 #[test]
 fn a_crashed_script_may_fail_to_stop_but_not_be_interrupted() {
-    let Some(stack) = Stack::new("a_crashed_script_may_fail_to_stop_but_not_be_interrupted") else { return };
+    let Some(stack) = Stack::new() else { return };
     let parts = stack.script();
     for (stop, is_excused) in [("exit 1", true), ("kill -9 $$", false), ("exit 137", false)] {
         sequence::start(&parts, STOP_TIMEOUT).unwrap();
@@ -176,7 +176,7 @@ fn a_crashed_script_may_fail_to_stop_but_not_be_interrupted() {
 
 #[test]
 fn an_unclear_status_does_not_block_a_script_that_never_ran() {
-    let Some(stack) = Stack::new("an_unclear_status_does_not_block_a_script_that_never_ran") else { return };
+    let Some(stack) = Stack::new() else { return };
     let parts = stack.script();
     for failed_stops in 0..3 {
         stack.set("script.status", "exit 2");
@@ -189,7 +189,7 @@ fn an_unclear_status_does_not_block_a_script_that_never_ran() {
 
 #[test]
 fn a_planned_stop_leaves_an_agent_time_for_a_clean_shutdown() {
-    let Some(stack) = Stack::new("a_planned_stop_leaves_an_agent_time_for_a_clean_shutdown") else { return };
+    let Some(stack) = Stack::new() else { return };
     stack.set("db.stop", "echo $OCF_RESKEY_CRM_meta_timeout > $at.timeout");
     let reported = |is_planned, seconds| {
         stack.agent("db").with_planned_stop(is_planned).stop(Duration::from_secs(seconds)).unwrap();
@@ -200,7 +200,7 @@ fn a_planned_stop_leaves_an_agent_time_for_a_clean_shutdown() {
 
 #[test]
 fn only_missing_software_proves_that_an_agent_cannot_start() {
-    let Some(stack) = Stack::new("only_missing_software_proves_that_an_agent_cannot_start") else { return };
+    let Some(stack) = Stack::new() else { return };
     for code in [1, 2, 4, 5, 6] {
         stack.set("db.validate-all", &format!("exit {code}"));
         let agent = stack.agent("db");

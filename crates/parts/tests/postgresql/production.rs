@@ -60,78 +60,85 @@ fn streaming_standby_serves_its_primary_to_the_end_and_is_not_cloned() {
     assert_eq!(b.sql(ROWS), "1,2");
 }
 
-#[test]
-fn cluster_settings_are_validated_and_a_limit_is_lowered_by_a_switchover() {
-    let (mut a, mut b) = pair();
-    for (name, value) in [("wrok_mem", "8MB"), ("work_mem", "much"), ("wal_level", "minimal")] {
-        a.set_options(&[(&format!("pg_setting.{name}"), value)]);
-        assert!(a.part.check_settings().unwrap_err().contains(name));
-    }
-    let rules = "SELECT string_agg(auth_method, ',') FROM pg_hba_file_rules WHERE user_name = '{app}' OR type IS NULL";
-    let limit = ("pg_setting.max_connections", "4");
-    a.set_options(&[limit, ("pg_setting.work_mem", "9MB"), ("pg_hba", "local all app peer \"map=a b\"")]);
-    a.part.check_settings().unwrap();
-    until(&mut [&mut a], |a| a.sql("SHOW work_mem") == "9MB" && detail(a).contains("max_connections needs a restart"));
-    a.set_options(&[limit, ("pg_hba", "local all app trust \"mpa=x\"")]);
-    until(&mut [&mut a], |a| detail(a).contains("mpa"));
-    assert_eq!(a.sql(rules), "peer");
+mod slow {
+    use super::*;
 
-    // The other node has the limit in its own files.
-    until(&mut [&mut b], |b| !b.side_file("limits").is_empty());
-    b.configure("max_connections = 4");
-    b.reach(Goal::Stop, CopyState::Down);
-    b.follow(&mut a, Rebuild::Forbidden);
-    a.part.stop(LIMIT).unwrap();
-    b.promote();
-    let show = |node: &Node| node.shell("psql -XAtc 'SHOW max_connections' replication=true || true");
-    assert_eq!(show(&b), "4");
+    #[test]
+    fn cluster_settings_are_validated_and_a_limit_is_lowered_by_a_switchover() {
+        let (mut a, mut b) = pair();
+        for (name, value) in [("wrok_mem", "8MB"), ("work_mem", "much"), ("wal_level", "minimal")] {
+            a.set_options(&[(&format!("pg_setting.{name}"), value)]);
+            assert!(a.part.check_settings().unwrap_err().contains(name));
+        }
+        let rules =
+            "SELECT string_agg(auth_method, ',') FROM pg_hba_file_rules WHERE user_name = '{app}' OR type IS NULL";
+        let limit = ("pg_setting.max_connections", "4");
+        a.set_options(&[limit, ("pg_setting.work_mem", "9MB"), ("pg_hba", "local all app peer \"map=a b\"")]);
+        a.part.check_settings().unwrap();
+        until(&mut [&mut a], |a| {
+            a.sql("SHOW work_mem") == "9MB" && detail(a).contains("max_connections needs a restart")
+        });
+        a.set_options(&[limit, ("pg_hba", "local all app trust \"mpa=x\"")]);
+        until(&mut [&mut a], |a| detail(a).contains("mpa"));
+        assert_eq!(a.sql(rules), "peer");
 
-    // Clients use all connections while the standby attaches and joins.
-    b.restart_helper();
-    let mut sleepers = Vec::new();
-    let count = "psql -XAtc \"SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'\" \
+        // The other node has the limit in its own files.
+        until(&mut [&mut b], |b| !b.side_file("limits").is_empty());
+        b.configure("max_connections = 4");
+        b.reach(Goal::Stop, CopyState::Down);
+        b.follow(&mut a, Rebuild::Forbidden);
+        a.part.stop(LIMIT).unwrap();
+        b.promote();
+        let show = |node: &Node| node.shell("psql -XAtc 'SHOW max_connections' replication=true || true");
+        assert_eq!(show(&b), "4");
+
+        // Clients use all connections while the standby attaches and joins.
+        b.restart_helper();
+        let mut sleepers = Vec::new();
+        let count = "psql -XAtc \"SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'\" \
         'dbname=postgres replication=database'";
-    a.goal = Goal::Observe;
-    until(&mut [&mut a], |_| {
-        sleepers.push(b.begin("SELECT pg_sleep(300)"));
-        b.shell(count) == "4"
-    });
-    a.follow_until(&mut b, Rebuild::Forbidden, |a| a.report.state == CopyState::Streaming && show(a) == "4");
-    b.wait_for(&[a.member()]);
-    b.part.kill(LIMIT).unwrap();
-    a.goal = Goal::Observe;
-    until(&mut [&mut a], |a| {
-        sleepers.push(a.begin("SELECT pg_sleep(300)"));
-        a.shell(count) == "4"
-    });
-    a.lead_alone();
-    assert_ne!(a.shell(count), "4");
-    a.part.kill(LIMIT).unwrap();
-    assert!(sleepers.into_iter().all(fails));
-}
+        a.goal = Goal::Observe;
+        until(&mut [&mut a], |_| {
+            sleepers.push(b.begin("SELECT pg_sleep(300)"));
+            b.shell(count) == "4"
+        });
+        a.follow_until(&mut b, Rebuild::Forbidden, |a| a.report.state == CopyState::Streaming && show(a) == "4");
+        b.wait_for(&[a.member()]);
+        b.part.kill(LIMIT).unwrap();
+        a.goal = Goal::Observe;
+        until(&mut [&mut a], |a| {
+            sleepers.push(a.begin("SELECT pg_sleep(300)"));
+            a.shell(count) == "4"
+        });
+        a.lead_alone();
+        assert_ne!(a.shell(count), "4");
+        a.part.kill(LIMIT).unwrap();
+        assert!(sleepers.into_iter().all(fails));
+    }
 
-#[test]
-fn standby_that_subtransactions_keep_closed_streams_and_is_promoted() {
-    let (mut a, mut b) = pair();
-    let job = "DO $$ BEGIN FOR i IN 1..100 LOOP BEGIN INSERT INTO t VALUES (0); EXCEPTION WHEN others THEN END; END LOOP; \
+    #[test]
+    fn standby_that_subtransactions_keep_closed_streams_and_is_promoted() {
+        let (mut a, mut b) = pair();
+        let job = "DO $$ BEGIN FOR i IN 1..100 LOOP BEGIN INSERT INTO t VALUES (0); EXCEPTION WHEN others THEN END; END LOOP; \
         PERFORM pg_sleep(300); END $$";
-    let job = begin_until(&mut a, job, "wait_event = 'PgSleep'");
-    a.sql("CHECKPOINT");
-    b.follow(&mut a, Rebuild::Forbidden);
-    b.reach(Goal::Stop, CopyState::Down);
-    a.wait_for(&[b.member()]);
-    let client = a.begin(
-        "SELECT pg_switch_wal(), pg_logical_emit_message(true, '', repeat('x', 1500000)); INSERT INTO t VALUES (2)",
-    );
-    b.follow_until(&mut a, Rebuild::Forbidden, |b| b.report.state == CopyState::Streaming);
-    finish(client);
-    until(&mut [&mut b], |b| {
-        a.sql("SELECT pg_current_wal_flush_lsn() - '0/0'") == b.report.position.unwrap().offset.to_string()
-    });
-    assert!(fails(b.begin("SELECT 1")));
-    a.part.kill(LIMIT).unwrap();
-    b.lead_alone();
-    assert!(fails(job) && b.part.status() == PartState::Running);
-    a.follow(&mut b, Rebuild::IfNeeded);
-    assert_eq!(a.sql(ROWS), "1,2");
+        let job = begin_until(&mut a, job, "wait_event = 'PgSleep'");
+        a.sql("CHECKPOINT");
+        b.follow(&mut a, Rebuild::Forbidden);
+        b.reach(Goal::Stop, CopyState::Down);
+        a.wait_for(&[b.member()]);
+        let client = a.begin(
+            "SELECT pg_switch_wal(), pg_logical_emit_message(true, '', repeat('x', 1500000)); INSERT INTO t VALUES (2)",
+        );
+        b.follow_until(&mut a, Rebuild::Forbidden, |b| b.report.state == CopyState::Streaming);
+        finish(client);
+        until(&mut [&mut b], |b| {
+            a.sql("SELECT pg_current_wal_flush_lsn() - '0/0'") == b.report.position.unwrap().offset.to_string()
+        });
+        assert!(fails(b.begin("SELECT 1")));
+        a.part.kill(LIMIT).unwrap();
+        b.lead_alone();
+        assert!(fails(job) && b.part.status() == PartState::Running);
+        a.follow(&mut b, Rebuild::IfNeeded);
+        assert_eq!(a.sql(ROWS), "1,2");
+    }
 }

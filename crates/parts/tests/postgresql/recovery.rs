@@ -15,26 +15,6 @@ fn spoil(node: &mut Node, script: &str) {
 }
 
 #[test]
-fn damaged_standby_is_cloned_once_it_has_left_the_set() {
-    let (mut a, mut b) = pair();
-    for (damage, error) in [
-        ("rm global/pg_control", "pg_control is missing"),
-        ("printf garbage | dd of=global/pg_control conv=notrunc", "incorrect checksum"),
-        ("rm -r pg_twophase", "could not open directory \"pg_twophase\""),
-    ] {
-        let old = b.report.copy;
-        spoil(&mut b, damage);
-        b.reach(Goal::Stop, CopyState::Down);
-        b.follow_until(&mut a, Rebuild::Forbidden, |b| b.report.state == CopyState::Empty);
-        assert_eq!((b.report.refused, b.report.copy), (Some(Refusal::Member), old));
-        assert!(detail(&b).contains(error), "{}", detail(&b));
-        b.follow(&mut a, Rebuild::IfNeeded);
-        assert!(b.sql(ROWS) == "1" && b.report.copy != old);
-    }
-    kept(&mut b, "old data");
-}
-
-#[test]
 fn damaged_data_of_unknown_origin_waits_for_an_order_that_works() {
     let (mut a, mut b) = pair();
     spoil(
@@ -107,4 +87,28 @@ fn key_of_root_in_a_directory_of_root_prevents_neither_a_clone_nor_a_rejoin() {
     b.lead_alone();
     a.follow(&mut b, Rebuild::IfNeeded);
     a.shell("test $(stat -c %u \"$PGDATA/tls/db.key\") = 0");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn damaged_standby_is_cloned_once_it_has_left_the_set() {
+        let (mut a, mut b) = pair();
+        for (damage, error) in [
+            ("rm global/pg_control", "pg_control is missing"),
+            ("printf garbage | dd of=global/pg_control conv=notrunc", "incorrect checksum"),
+            ("rm -r pg_twophase", "could not open directory \"pg_twophase\""),
+        ] {
+            let old = b.report.copy;
+            spoil(&mut b, damage);
+            b.reach(Goal::Stop, CopyState::Down);
+            b.follow_until(&mut a, Rebuild::Forbidden, |b| b.report.state == CopyState::Empty);
+            assert_eq!((b.report.refused, b.report.copy), (Some(Refusal::Member), old));
+            assert!(detail(&b).contains(error), "{}", detail(&b));
+            b.follow(&mut a, Rebuild::IfNeeded);
+            assert!(b.sql(ROWS) == "1" && b.report.copy != old);
+        }
+        kept(&mut b, "old data");
+    }
 }

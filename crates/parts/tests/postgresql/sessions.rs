@@ -167,20 +167,24 @@ fn failover_and_checks_work_with_every_setting_of_a_database_or_role() {
     until(&mut [&mut b, &mut a], passes_checks);
 }
 
-#[test]
-#[ignore = "needs the package of pgaudit"]
-fn audit_log_has_changes_but_no_routine_checks() {
-    let mut a = Node::with_database("a");
-    a.configure("shared_preload_libraries = pgaudit\npgaudit.log = 'read, write, role'");
-    a.lead_alone();
-    a.sql("CREATE DATABASE side");
-    a.sql("ALTER DATABASE side SET pgaudit.log = 'none'");
-    until(&mut [&mut a], passes_checks);
-    let before = a.side_file("server.log");
-    assert!(before.contains(",ROLE,CREATE ROLE,"));
-    pass_two_rounds(&mut a);
-    let log = a.side_file("server.log");
-    // Each round of upkeep leaves the one record that turns the others off.
-    let is_routine = |line: &&str| line.contains("AUDIT:") && !line.contains("set_config");
-    assert_eq!(log[before.len()..].lines().find(is_routine), None);
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the package of pgaudit"]
+    fn audit_log_has_changes_but_no_routine_checks() {
+        let mut a = Node::with_database("a");
+        a.configure("shared_preload_libraries = pgaudit\npgaudit.log = 'read, write, role'");
+        a.lead_alone();
+        a.sql("CREATE DATABASE side");
+        a.sql("ALTER DATABASE side SET pgaudit.log = 'none'");
+        until(&mut [&mut a], passes_checks);
+        let before = a.side_file("server.log");
+        assert!(before.contains(",ROLE,CREATE ROLE,"));
+        pass_two_rounds(&mut a);
+        let log = a.side_file("server.log");
+        // Each round of upkeep leaves the one record that turns the others off.
+        let is_routine = |line: &&str| line.contains("AUDIT:") && !line.contains("set_config");
+        assert_eq!(log[before.len()..].lines().find(is_routine), None);
+    }
 }

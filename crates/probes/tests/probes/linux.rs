@@ -1,33 +1,16 @@
 //! Processes, and in private namespaces links, ping and units. Units are tested against a stand-in for `systemctl`.
 
+use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use std::{env, fs};
 
 use hastmon_probes::{Outcome, Probe, Target};
+use hastmon_testing::apart::is_isolated;
 use rustix::process::Signal;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::support::{Helper, Owned, SHORT, failed, passed, probe, run, shell, signal, wait_until};
-
-/// Runs the test again in new network and mount namespaces. Returns true in that run.
-fn in_namespaces(test: &str) -> bool {
-    const INSIDE: &str = "HASTMON_TEST_IS_APART";
-    if env::var_os(INSIDE).is_some() {
-        return true;
-    }
-    if !Command::new("unshare").args(["--net", "--mount", "true"]).status().is_ok_and(|status| status.success()) {
-        hastmon_testing::skip("this needs root and `unshare --net --mount`");
-        return false;
-    }
-    let mut again = Command::new("unshare");
-    again.args(["--net", "--mount"]).arg(env::current_exe().unwrap()).args(["--exact", test]).env(INSIDE, "1");
-    let output = again.output().unwrap();
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success() && text.contains("1 passed"), "{text}");
-    false
-}
 
 fn sh(script: &str) {
     assert!(Command::new("sh").args(["-ec", script]).status().unwrap().success(), "{script}");
@@ -62,7 +45,7 @@ fn a_process_counts_until_it_is_stopped_or_a_zombie() {
 
 #[test]
 fn a_link_is_reported_when_it_changes_and_only_then() {
-    if !in_namespaces("linux::a_link_is_reported_when_it_changes_and_only_then") {
+    if !is_isolated(&["--net", "--mount"]) {
         return;
     }
     let link = probe(Target::Link("eth1".into()));
@@ -81,7 +64,7 @@ fn a_link_is_reported_when_it_changes_and_only_then() {
 
 #[test]
 fn ping_passes_when_any_host_answers() {
-    if !in_namespaces("linux::ping_passes_when_any_host_answers") {
+    if !is_isolated(&["--net", "--mount"]) {
         return;
     }
     sh("ip link set lo up; ip link add eth1 type veth peer name eth2; ip link set eth1 up; ip link set eth2 up
@@ -110,7 +93,7 @@ fn set_unit(properties: &str, job: &str) {
 
 #[test]
 fn a_unit_is_watched_without_processes_and_may_restart() {
-    if !in_namespaces("linux::a_unit_is_watched_without_processes_and_may_restart") {
+    if !is_isolated(&["--net", "--mount"]) {
         return;
     }
     sh(r#"mount -t tmpfs tmpfs /run; mkdir /run/bin
@@ -163,7 +146,7 @@ fn a_unit_is_watched_without_processes_and_may_restart() {
 
 #[test]
 fn a_failure_is_put_down_to_a_requested_restart_but_not_to_a_stop_or_a_crash() {
-    if !in_namespaces("linux::a_failure_is_put_down_to_a_requested_restart_but_not_to_a_stop_or_a_crash") {
+    if !is_isolated(&["--net", "--mount"]) {
         return;
     }
     sh(r#"mount -t tmpfs tmpfs /run; mkdir /run/bin

@@ -106,14 +106,6 @@ impl Drop for Owned {
     }
 }
 
-#[test]
-#[ignore = "the main function of the helper process, which other tests start"]
-fn helper_main() {
-    if env::var_os(IS_HELPER).is_some() {
-        std::process::exit(i32::from(hastmon_probes::serve() != std::process::ExitCode::SUCCESS));
-    }
-}
-
 /// A process that runs `serve`.
 pub(crate) struct Helper {
     pub(crate) process: Owned,
@@ -127,7 +119,9 @@ impl Helper {
 
     pub(crate) fn with(adjust: impl FnOnce(&mut Command)) -> Self {
         let mut command = Command::new(env::current_exe().unwrap());
-        command.args(["--exact", "support::helper_main", "--ignored", "--nocapture"]).env(IS_HELPER, "1");
+        command
+            .args(["--exact", "support::helper_process::helper_main", "--ignored", "--nocapture"])
+            .env(IS_HELPER, "1");
         adjust(&mut command);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (output, (sender, reports)) = (BufReader::new(child.stdout.take().unwrap()), channel());
@@ -162,5 +156,17 @@ impl Helper {
     #[track_caller]
     pub(crate) fn outcome(&self) -> Outcome {
         self.report().outcome
+    }
+}
+
+mod helper_process {
+    use super::*;
+
+    #[test]
+    #[ignore = "other tests start this process"]
+    fn helper_main() {
+        if env::var_os(IS_HELPER).is_some() {
+            std::process::exit(i32::from(hastmon_probes::serve() != std::process::ExitCode::SUCCESS));
+        }
     }
 }

@@ -260,22 +260,6 @@ proptest! {
     fn bundle_round_trips(bundle in bundle()) {
         prop_assert_eq!(Bundle::decode(&List::decode(&bundle.encode().encode()).unwrap()), Ok(bundle));
     }
-
-    #[test]
-    fn garbage_on_one_link_costs_no_lease(all in prop::collection::vec((garbage(), any::<bool>(), 0..700_u64), 1..12)) {
-        let mut net = Net::steady(&["q", "r"]);
-        for (message, is_answer, pause_ms) in all {
-            match net.links(A, B).pop() {
-                Some((link, _)) if is_answer => net.give(A, Input::LinkReply(link, message)),
-                Some((_, conn)) => net.give(B, Input::PeerMessage(conn, message)),
-                None => {}
-            }
-            net.wait(ms(pause_ms));
-        }
-        net.wait(s(6));
-        net.assert_undisturbed();
-        net.until(s(30), |net| net.detail(A, "q").votes.unwrap() + net.detail(A, "r").votes.unwrap() == 6);
-    }
 }
 
 #[test]
@@ -356,4 +340,28 @@ fn holders_refused_by_one_peer_do_not_starve_a_resource_without_a_lease() {
     net.wait(s(15));
     assert!(net.runs(A, "x0"));
     assert_eq!(net.detail(A, "r").reachable, Some(3));
+}
+
+mod slow {
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 60, rng_seed: RngSeed::Fixed(24), ..ProptestConfig::default() })]
+
+        #[test]
+        fn garbage_on_one_link_costs_no_lease(all in prop::collection::vec((garbage(), any::<bool>(), 0..700_u64), 1..12)) {
+            let mut net = Net::steady(&["q", "r"]);
+            for (message, is_answer, pause_ms) in all {
+                match net.links(A, B).pop() {
+                    Some((link, _)) if is_answer => net.give(A, Input::LinkReply(link, message)),
+                    Some((_, conn)) => net.give(B, Input::PeerMessage(conn, message)),
+                    None => {}
+                }
+                net.wait(ms(pause_ms));
+            }
+            net.wait(s(6));
+            net.assert_undisturbed();
+            net.until(s(30), |net| net.detail(A, "q").votes.unwrap() + net.detail(A, "r").votes.unwrap() == 6);
+        }
+    }
 }

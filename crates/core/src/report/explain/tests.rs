@@ -123,14 +123,6 @@ fn missing_part_is_distinguished_from_a_pending_status_call() {
     assert_contains(&explained(&bench).why, "A part of r has a problem");
 }
 
-#[test]
-fn time_and_reason_of_the_role_change_are_shown() {
-    let mut bench = bench_in(Role::Primary, State::Run, 3);
-    // The wall clock of the test bench always reads 2027-01-15 08:00:00.
-    bench.wait(s(3600));
-    assert_contains(&explained(&bench).why, "a became primary at 2027-01-15 07:00:00 UTC: asked by hastmonctl.");
-}
-
 fn pause(bench: &mut DaemonBench, span: Option<Duration>) {
     let resources = [RESOURCE.to_string()].into();
     bench.control(&Request::Pause { resources, by: "root".to_string(), span });
@@ -529,4 +521,16 @@ fn two_node_explanation_promises_fencing_only_if_it_will_happen() {
     bench.lose("b", "no answer");
     assert_contains(&explained(&bench).why, "a first fences b");
     assert_contains(&explained(&bench).protection, "must have both votes (a, b) or have fenced the other host");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn time_and_reason_of_the_role_change_are_shown() {
+        let mut bench = bench_in(Role::Primary, State::Run, 3);
+        // The wall clock of the test bench always reads 2027-01-15 08:00:00.
+        bench.wait(s(3600));
+        assert_contains(&explained(&bench).why, "a became primary at 2027-01-15 07:00:00 UTC: asked by hastmonctl.");
+    }
 }

@@ -496,16 +496,6 @@ fn replica_that_missed_writes_takes_over_only_by_force() {
 }
 
 #[test]
-fn first_clone_is_reported_only_if_it_takes_long() {
-    let mut cluster = Cluster::starting("witness", DATABASE, A);
-    cluster.stores[B].is_cut_off = true;
-    let has_warned = |cluster: &Cluster| cluster.net.events(A).iter().any(|it| matches!(it, Event::OnlyCopy { .. }));
-    assert!(cluster.run(60_000) && !has_warned(&cluster));
-    assert_eq!(cluster.members(), ["a"]);
-    assert!(cluster.run(15 * 60_000) && has_warned(&cluster));
-}
-
-#[test]
 fn restored_backup_is_not_promoted() {
     let mut cluster = Cluster::running("witness", DATABASE);
     cluster.power_off(A);
@@ -692,4 +682,19 @@ fn script_changes_the_set_and_gets_its_reply_after_the_commit() {
     cluster.assert_shows(A, "in sync: a b");
     cluster.command(A, ReplicaCommand::InSync(["c".into()].into()));
     cluster.assert_shows(A, "c is not a data node");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn first_clone_is_reported_only_if_it_takes_long() {
+        let mut cluster = Cluster::starting("witness", DATABASE, A);
+        cluster.stores[B].is_cut_off = true;
+        let has_warned =
+            |cluster: &Cluster| cluster.net.events(A).iter().any(|it| matches!(it, Event::OnlyCopy { .. }));
+        assert!(cluster.run(60_000) && !has_warned(&cluster));
+        assert_eq!(cluster.members(), ["a"]);
+        assert!(cluster.run(15 * 60_000) && has_warned(&cluster));
+    }
 }

@@ -75,23 +75,6 @@ mod tests {
     }
 
     #[test]
-    fn slow_disks_delay_a_takeover_by_one_write() {
-        for third in ["witness", "node"] {
-            for slow in [&[B][..], &[C], &[B, C]] {
-                for write in [900, 1999, 2400, 2999, 7000, 45_000].map(ms) {
-                    let mut net = running(third);
-                    slow.iter().for_each(|at| net.nodes[*at].write_time = write);
-                    net.cut_off(A);
-                    net.wait(s(5) + write);
-                    assert!(net.runs(B, RESOURCE), "{third} {slow:?} {write:?}: {:?}", net.events(B));
-                    net.wait(s(30));
-                    assert_eq!([Hook::Start, Hook::Stop, Hook::Kill].map(|hook| net.calls(B, hook)), [1, 0, 0]);
-                }
-            }
-        }
-    }
-
-    #[test]
     fn new_lease_times_wait_while_a_slow_voter_is_needed() {
         let mut net = Net::steady(&[RESOURCE]);
         net.cut_off(B);
@@ -111,5 +94,26 @@ mod tests {
         net.wait(s(10));
         net.nodes[A].is_cut_off = false;
         net.until(s(15), |net| net.runs(A, RESOURCE) || net.runs(B, RESOURCE));
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn slow_disks_delay_a_takeover_by_one_write() {
+            for third in ["witness", "node"] {
+                for slow in [&[B][..], &[C], &[B, C]] {
+                    for write in [900, 1999, 2400, 2999, 7000, 45_000].map(ms) {
+                        let mut net = running(third);
+                        slow.iter().for_each(|at| net.nodes[*at].write_time = write);
+                        net.cut_off(A);
+                        net.wait(s(5) + write);
+                        assert!(net.runs(B, RESOURCE), "{third} {slow:?} {write:?}: {:?}", net.events(B));
+                        net.wait(s(30));
+                        assert_eq!([Hook::Start, Hook::Stop, Hook::Kill].map(|hook| net.calls(B, hook)), [1, 0, 0]);
+                    }
+                }
+            }
+        }
     }
 }

@@ -8,11 +8,9 @@ use hastmon_core::config::{Algorithm, Secret, SecretMatch};
 use proptest::collection::vec as many;
 use proptest::prelude::*;
 use tokio::io::{DuplexStream, ReadHalf, WriteHalf, duplex, split};
-use tokio::net::TcpListener;
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::os::clock;
 
 pub(crate) fn key(secret: &str) -> Key {
     Key::new(Algorithm::Sha256, Secret::new(Zeroizing::new(secret.to_string())))
@@ -565,34 +563,4 @@ proptest! {
             }
         });
     }
-}
-
-/// cargo test --release -p hastmon-host --lib how_long_a_session -- --ignored --nocapture
-#[test]
-#[ignore = "a measurement"]
-fn how_long_a_session_takes_to_open() {
-    for keyed in [false, true] {
-        let key = keyed.then(|| key("a secret of usual length"));
-        let mut times: Vec<Duration> = (0..1000).map(|_| run(open_over_loopback(key.clone()))).collect();
-        times.sort();
-        println!("keyed {keyed}: median {:?}, worst {:?}", times[500], times[999]);
-    }
-}
-
-async fn open_over_loopback(key: Option<Key>) -> Duration {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let start = clock::now();
-    let connect = async {
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        stream.set_nodelay(true).unwrap();
-        Session::open(stream, hello(), key.as_ref()).await.unwrap()
-    };
-    let accept = async {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        stream.set_nodelay(true).unwrap();
-        let first = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await.unwrap();
-        Session::answer(stream, &first, numbered(7), key.as_ref()).await.unwrap()
-    };
-    let _both = tokio::join!(connect, accept);
-    clock::now().since(start)
 }

@@ -213,27 +213,7 @@ mod tests {
     use super::*;
     use std::process::{Command, Output};
 
-    const HELPER: &str = "os::log::tests::helper_that_logs";
-
-    /// Runs only as a process of its own, started by the tests below: the logger is one for each process.
-    #[test]
-    #[ignore = "helper process of other tests"]
-    fn helper_that_logs() {
-        let mode = std::env::var("HASTMON_TEST_LOG").unwrap();
-        init(u8::from(mode == "debug"));
-        if mode == "queue" {
-            use_nonblocking_sink(true).unwrap();
-        }
-        let name = String::from("no\nsuch");
-        log::warn!(target: &name, "Received error {} from hastmon.", 1);
-        log::info!("plain");
-        log::debug!(target: "web", "detail");
-        log::trace!("more detail");
-        if mode == "panic" {
-            panic!("two\nlines");
-        }
-        flush();
-    }
+    const HELPER: &str = "os::log::tests::helper_process::helper_that_logs";
 
     fn run_helper(mode: &str) -> Output {
         let args = ["--ignored", "--exact", HELPER, "--nocapture", "--test-threads=1"];
@@ -276,5 +256,29 @@ mod tests {
         assert!(is_wanted(&record(Level::Trace, "hastmon_core::role::primary")));
         assert!(is_wanted(&record(Level::Warn, "mio::poll")));
         assert!(!is_wanted(&record(Level::Info, "mio::poll")));
+    }
+
+    mod helper_process {
+        use super::*;
+
+        /// Runs only as a process of its own, started by the tests above: the logger is one for each process.
+        #[test]
+        #[ignore = "other tests start this process"]
+        fn helper_that_logs() {
+            let mode = std::env::var("HASTMON_TEST_LOG").unwrap();
+            init(u8::from(mode == "debug"));
+            if mode == "queue" {
+                use_nonblocking_sink(true).unwrap();
+            }
+            let name = String::from("no\nsuch");
+            log::warn!(target: &name, "Received error {} from hastmon.", 1);
+            log::info!("plain");
+            log::debug!(target: "web", "detail");
+            log::trace!("more detail");
+            if mode == "panic" {
+                panic!("two\nlines");
+            }
+            flush();
+        }
     }
 }

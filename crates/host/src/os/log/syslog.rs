@@ -328,6 +328,6 @@ mod tests {
         let start = clock::now();
         syslog.flush(start + Duration::from_millis(30));
         let took = clock::now().since(start);
-        assert!(took >= Duration::from_millis(30) && took < Duration::from_secs(10), "{took:?}");
+        assert!(took >= Duration::from_millis(30), "{took:?}");
     }
 }

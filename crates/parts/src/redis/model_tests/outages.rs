@@ -137,27 +137,6 @@ impl Pair {
 }
 
 #[test]
-fn primary_with_the_last_write_ranks_first_after_repeated_outages() {
-    let all = [Write, Publish, Rewrite, PrimaryIsObserved, ReplicaIsObserved, PrimaryRestarts];
-    let mut misleading_offsets = 0;
-    for number in 0..all.len().pow(DEPTH) {
-        let events: Vec<Event> = (0..DEPTH).map(|place| all[number / all.len().pow(place) % all.len()]).collect();
-        let mut pair = Pair::new();
-        pair.run(&events);
-        // The last write deletes all keys, and does not reach the replica.
-        pair.primary.write();
-        pair.primary.keys = 0;
-        for _ in 0..2 {
-            let (primary, replica) = (pair.primary.restart(), pair.replica.restart());
-            assert!(primary.outranks(&replica) && !replica.outranks(&primary), "{events:?}");
-            assert_eq!(primary.predecessors.last(), pair.heard.copy.as_ref(), "{events:?}");
-            misleading_offsets += usize::from(replica.position > primary.position);
-        }
-    }
-    assert!(misleading_offsets > 0);
-}
-
-#[test]
 fn primary_whose_log_is_cut_or_gone_ranks_last() {
     for (base, file, bytes, keys) in [(1, 2, 100, 2), (2, 2, 100, 2), (1, 1, 100, 1), (1, 1, 0, 0)] {
         let mut pair = Pair::new();
@@ -173,4 +152,29 @@ fn primary_that_is_restored_with_its_records_ranks_last() {
     pair.run(&[Write, PrimaryIsObserved, PrimaryIsObserved, ReplicaIsObserved]);
     pair.primary = image;
     assert!(pair.replica_wins() && pair.replica_wins());
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn primary_with_the_last_write_ranks_first_after_repeated_outages() {
+        let all = [Write, Publish, Rewrite, PrimaryIsObserved, ReplicaIsObserved, PrimaryRestarts];
+        let mut misleading_offsets = 0;
+        for number in 0..all.len().pow(DEPTH) {
+            let events: Vec<Event> = (0..DEPTH).map(|place| all[number / all.len().pow(place) % all.len()]).collect();
+            let mut pair = Pair::new();
+            pair.run(&events);
+            // The last write deletes all keys, and does not reach the replica.
+            pair.primary.write();
+            pair.primary.keys = 0;
+            for _ in 0..2 {
+                let (primary, replica) = (pair.primary.restart(), pair.replica.restart());
+                assert!(primary.outranks(&replica) && !replica.outranks(&primary), "{events:?}");
+                assert_eq!(primary.predecessors.last(), pair.heard.copy.as_ref(), "{events:?}");
+                misleading_offsets += usize::from(replica.position > primary.position);
+            }
+        }
+        assert!(misleading_offsets > 0);
+    }
 }

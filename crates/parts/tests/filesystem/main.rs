@@ -3,8 +3,6 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
-mod apart;
-#[path = "filesystem/release.rs"]
 mod release;
 
 use std::fs::{self, File};
@@ -16,10 +14,9 @@ use std::time::Duration;
 
 use hastmon_parts::filesystem::Filesystem;
 use hastmon_parts::{Part, PartState};
+use hastmon_testing::apart::{is_isolated, run};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
-
-use self::apart::{is_isolated, run};
 
 /// The time limit of a stop that should succeed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,8 +26,8 @@ struct Lab(tempfile::TempDir);
 
 impl Lab {
     /// Returns `None` outside of the test's namespace, or if this machine has no loop devices.
-    fn new(test: &str) -> Option<Self> {
-        if !is_isolated(test, &["--mount"]) {
+    fn new() -> Option<Self> {
+        if !is_isolated(&["--mount"]) {
             return None;
         }
         let lab = Self(tempfile::tempdir().unwrap());
@@ -113,7 +110,7 @@ fn now() -> Duration {
 
 #[test]
 fn link_of_a_user_redirects_neither_mount_nor_unmount() {
-    let Some(lab) = Lab::new("link_of_a_user_redirects_neither_mount_nor_unmount") else { return };
+    let Some(lab) = Lab::new() else { return };
     for (link, target) in [("to-www", "www"), ("to-disk", "disk")] {
         symlink(target, lab.path(link)).unwrap();
         lchown(lab.path(link), Some(1), None).unwrap();
@@ -133,7 +130,7 @@ fn link_of_a_user_redirects_neither_mount_nor_unmount() {
 
 #[test]
 fn only_the_unmount_of_its_own_file_system_fires_the_trigger() {
-    if !is_isolated("only_the_unmount_of_its_own_file_system_fires_the_trigger", &["--mount"]) {
+    if !is_isolated(&["--mount"]) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -157,8 +154,7 @@ fn only_the_unmount_of_its_own_file_system_fires_the_trigger() {
 
 #[test]
 fn it_is_mounted_and_unmounted_and_what_is_done_is_not_done_again() {
-    let test = "it_is_mounted_and_unmounted_and_what_is_done_is_not_done_again";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.part();
     assert_eq!(part.check(), Ok(()));
     assert_eq!(part.status(), PartState::Stopped);
@@ -178,8 +174,7 @@ fn it_is_mounted_and_unmounted_and_what_is_done_is_not_done_again() {
 
 #[test]
 fn directories_with_blanks_slashes_and_links_in_their_names_are_found_again() {
-    let test = "directories_with_blanks_slashes_and_links_in_their_names_are_found_again";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     fs::create_dir(lab.path("www/my pages\\")).unwrap();
     symlink(lab.path("www"), lab.path("above")).unwrap();
     symlink(lab.path("www/my pages\\"), lab.path("itself")).unwrap();
@@ -194,8 +189,7 @@ fn directories_with_blanks_slashes_and_links_in_their_names_are_found_again() {
 
 #[test]
 fn a_process_that_keeps_it_busy_is_named_with_what_it_holds() {
-    let test = "a_process_that_keeps_it_busy_is_named_with_what_it_holds";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.keeping_users(&lab.text("disk"));
     part.start().unwrap();
     let script = format!("exec 3> {}; echo ready; exec sleep 60", lab.text("www/log"));
@@ -213,8 +207,7 @@ fn a_process_that_keeps_it_busy_is_named_with_what_it_holds() {
 
 #[test]
 fn a_process_that_ends_soon_delays_a_stop_and_does_not_fail_it() {
-    let test = "a_process_that_ends_soon_delays_a_stop_and_does_not_fail_it";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.keeping_users(&lab.text("disk"));
     part.start().unwrap();
     let mut child = Command::new("sleep").arg("1").current_dir(lab.path("www")).spawn().unwrap();
@@ -224,8 +217,7 @@ fn a_process_that_ends_soon_delays_a_stop_and_does_not_fail_it() {
 
 #[test]
 fn a_service_with_mounts_of_its_own_is_named_too() {
-    let test = "a_service_with_mounts_of_its_own_is_named_too";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.keeping_users(&lab.text("disk"));
     // Share mounts as systemd does: an unmount on the host propagates to the service, unless the mount is in use there.
     assert!(run("mount", &["--make-rshared", "/"]));
@@ -241,8 +233,7 @@ fn a_service_with_mounts_of_its_own_is_named_too() {
 
 #[test]
 fn a_copy_in_a_container_keeps_a_stop_from_succeeding() {
-    let test = "a_copy_in_a_container_keeps_a_stop_from_succeeding";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let disk = LoopDevice::new(&lab.text("disk"));
     let by_hand = Filesystem::new(disk.0.clone(), lab.path("www"), None, None);
     for part in [by_hand, lab.part()] {
@@ -259,8 +250,7 @@ fn a_copy_in_a_container_keeps_a_stop_from_succeeding() {
 
 #[test]
 fn what_was_unmounted_lazily_and_goes_on_writing_keeps_a_stop_from_succeeding() {
-    let test = "what_was_unmounted_lazily_and_goes_on_writing_keeps_a_stop_from_succeeding";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let disk = LoopDevice::new(&lab.text("disk"));
     let by_hand = lab.keeping_users(&disk.0);
     for part in [by_hand, lab.keeping_users(&lab.text("disk"))] {
@@ -281,8 +271,7 @@ fn what_was_unmounted_lazily_and_goes_on_writing_keeps_a_stop_from_succeeding() 
 
 #[test]
 fn a_disk_that_is_also_mounted_elsewhere_is_not_called_stopped() {
-    let test = "a_disk_that_is_also_mounted_elsewhere_is_not_called_stopped";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let disk = LoopDevice::new(&lab.text("disk"));
     fs::create_dir(lab.path("elsewhere")).unwrap();
     let part = Filesystem::new(disk.0.clone(), lab.path("www"), None, None);
@@ -297,8 +286,7 @@ fn a_disk_that_is_also_mounted_elsewhere_is_not_called_stopped() {
 
 #[test]
 fn what_has_become_read_only_is_unclear_and_cannot_be_started() {
-    let test = "what_has_become_read_only_is_unclear_and_cannot_be_started";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.part();
     part.start().unwrap();
     assert!(run("mount", &["-o", "remount,ro", &lab.text("www")]));
@@ -315,8 +303,7 @@ fn what_has_become_read_only_is_unclear_and_cannot_be_started() {
 
 #[test]
 fn write_check_writes_to_the_disk_and_follows_no_symlink() {
-    let test = "write_check_writes_to_the_disk_and_follows_no_symlink";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let options = Some("noatime,x-hastmon.write".to_owned());
     let part = Filesystem::new(lab.text("disk"), lab.path("www"), None, options);
     assert_eq!((part.start(), part.status()), (Ok(()), PartState::Running));
@@ -342,8 +329,7 @@ fn write_check_writes_to_the_disk_and_follows_no_symlink() {
 
 #[test]
 fn what_somebody_else_has_mounted_there_is_named_and_left_alone() {
-    let test = "what_somebody_else_has_mounted_there_is_named_and_left_alone";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     lab.make_disk("other");
     let (www, other) = (lab.text("www"), lab.text("other"));
     for (source, flag, value, named) in
@@ -361,8 +347,7 @@ fn what_somebody_else_has_mounted_there_is_named_and_left_alone() {
 
 #[test]
 fn what_a_host_has_mounted_itself_stays_though_the_device_is_missing() {
-    let test = "what_a_host_has_mounted_itself_stays_though_the_device_is_missing";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let (www, disk) = (lab.text("www"), lab.text("disk"));
     let mounts = [["-t", "tmpfs", "tmpfs"], ["-o", "loop", &disk], ["-o", "bind", "/usr"]];
     for mount in mounts {
@@ -378,8 +363,7 @@ fn what_a_host_has_mounted_itself_stays_though_the_device_is_missing() {
 
 #[test]
 fn a_mounted_device_that_loses_its_name_still_runs_and_is_unmounted() {
-    let test = "a_mounted_device_that_loses_its_name_still_runs_and_is_unmounted";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let disk = LoopDevice::new(&lab.text("disk"));
     let name = format!("/dev/shm/hastmon-test-{}", std::process::id());
     let part = Filesystem::new(name.clone(), lab.path("www"), None, None);
@@ -399,8 +383,7 @@ fn a_mounted_device_that_loses_its_name_still_runs_and_is_unmounted() {
 
 #[test]
 fn what_is_mounted_over_it_goes_with_it_and_what_is_below_stays() {
-    let test = "what_is_mounted_over_it_goes_with_it_and_what_is_below_stays";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let (www, part) = (lab.text("www"), lab.part());
     assert!(run("mount", &["-t", "tmpfs", "below", &www]));
     assert!(run("mount", &["-o", "loop", &lab.text("disk"), &www]));
@@ -418,8 +401,7 @@ fn what_is_mounted_over_it_goes_with_it_and_what_is_below_stays() {
 
 #[test]
 fn a_mount_inside_it_is_named_as_what_keeps_it_busy() {
-    let test = "a_mount_inside_it_is_named_as_what_keeps_it_busy";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let part = lab.keeping_users(&lab.text("disk"));
     part.start().unwrap();
     fs::create_dir(lab.path("www/cache")).unwrap();
@@ -430,8 +412,7 @@ fn a_mount_inside_it_is_named_as_what_keeps_it_busy() {
 
 #[test]
 fn a_file_system_that_does_not_answer_does_not_block_the_status() {
-    let test = "a_file_system_that_does_not_answer_does_not_block_the_status";
-    if !is_isolated(test, &["--mount"]) {
+    if !is_isolated(&["--mount"]) {
         return;
     }
     if File::options().read(true).write(true).open("/dev/fuse").is_err() {
@@ -456,8 +437,7 @@ fn a_file_system_that_does_not_answer_does_not_block_the_status() {
 
 #[test]
 fn a_directory_can_be_shown_in_a_second_place() {
-    let test = "a_directory_can_be_shown_in_a_second_place";
-    if !is_isolated(test, &["--mount"]) {
+    if !is_isolated(&["--mount"]) {
         return;
     }
     let lab = tempfile::tempdir().unwrap();
@@ -479,8 +459,7 @@ fn a_directory_can_be_shown_in_a_second_place() {
 
 #[test]
 fn subvolumes_of_one_btrfs_come_and_go_one_by_one() {
-    let test = "subvolumes_of_one_btrfs_come_and_go_one_by_one";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     File::create(lab.path("pool")).unwrap().set_len(256 << 20).unwrap();
     if !Command::new("mkfs.btrfs").args(["-q", &lab.text("pool")]).status().is_ok_and(|status| status.success()) {
         return hastmon_testing::skip("mkfs.btrfs is missing: apt-get install -y btrfs-progs");
@@ -512,8 +491,7 @@ fn subvolumes_of_one_btrfs_come_and_go_one_by_one() {
 
 #[test]
 fn a_disk_is_found_by_its_label() {
-    let test = "a_disk_is_found_by_its_label";
-    let Some(lab) = Lab::new(test) else { return };
+    let Some(lab) = Lab::new() else { return };
     let label = format!("t{}", std::process::id());
     assert!(run("e2label", &[&lab.text("disk"), &label]));
     let _disk = LoopDevice::new(&lab.text("disk"));
@@ -527,8 +505,7 @@ fn a_disk_is_found_by_its_label() {
 
 #[test]
 fn an_nfs_export_is_left_to_the_helper_of_mount() {
-    let test = "an_nfs_export_is_left_to_the_helper_of_mount";
-    if !is_isolated(test, &["--mount"]) {
+    if !is_isolated(&["--mount"]) {
         return;
     }
     // Recreate /sbin with the same programs, plus a mock NFS helper that mounts a tmpfs.
@@ -587,8 +564,7 @@ fn unmountable_device_or_directory_fails_the_check() {
 
 #[test]
 fn what_mount_says_is_in_the_error() {
-    let test = "what_mount_says_is_in_the_error";
-    if !is_isolated(test, &["--mount"]) {
+    if !is_isolated(&["--mount"]) {
         return;
     }
     let lab = tempfile::tempdir().unwrap();

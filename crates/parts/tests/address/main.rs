@@ -15,7 +15,6 @@ use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use lan::{FAMILIES, Lan, MAX_WAIT, STOP_TIMEOUT, address, now, unclear};
 
 #[cfg(test)]
-#[path = "address/lan.rs"]
 mod lan;
 
 #[test]
@@ -342,7 +341,7 @@ fn an_interface_without_a_hardware_address_takes_an_address() {
     let mut vpn =
         lan.inside("a", || Command::new("python3").args(["-c", attach]).stdin(Stdio::piped()).spawn()).unwrap();
     let begin = now();
-    while lan.inside("a", || address("198.51.100.100/24 vpn0").check()).is_err() && now() - begin < 6 * MAX_WAIT {
+    while lan.inside("a", || address("198.51.100.100/24 vpn0").check()).is_err() && now() - begin < MAX_WAIT {
         poll(&mut [], Some(&Timespec { tv_sec: 0, tv_nsec: 20_000_000 })).unwrap();
     }
     for line in ["198.51.100.100/24 vpn0", "198.51.100.100/24", "203.0.113.9/32 vpn0", "2001:db8:1::9/64 vpn0"] {

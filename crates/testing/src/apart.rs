@@ -1,4 +1,5 @@
 //! Runs a test in its own namespaces, where it may mount and configure anything.
+#![expect(clippy::unwrap_used, reason = "only tests run this")]
 
 use std::io::Write as _;
 use std::process::Command;
@@ -6,9 +7,9 @@ use std::process::Command;
 /// The environment variable that is set when a test runs inside its namespaces.
 const INSIDE: &str = "HASTMON_TEST_IS_APART";
 
-/// Returns `true` inside the namespaces. Outside, it runs the test again under unshare(1) with these namespaces, and
+/// Returns `true` inside the namespaces. Outside, it runs the current test again under unshare(1) with these namespaces, and
 /// returns `false`.
-pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
+pub fn is_isolated(namespaces: &[&str]) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
@@ -18,13 +19,15 @@ pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
         command
     };
     if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-        hastmon_testing::skip(&format!("this needs root and `unshare {}`", namespaces.join(" ")));
+        crate::skip(&format!("this needs root and `unshare {}`", namespaces.join(" ")));
         return false;
     }
+    // The test harness names each thread after its test.
+    let test = std::thread::current().name().unwrap().to_owned();
     let mut again = unshare();
     again
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", test, "--include-ignored", "--nocapture"])
+        .args(["--exact", &test, "--include-ignored", "--nocapture"])
         .env(INSIDE, "1");
     let output = again.output().unwrap();
     let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
@@ -39,7 +42,7 @@ pub(crate) fn is_isolated(test: &str, namespaces: &[&str]) -> bool {
 }
 
 /// Runs a program to completion and returns whether it succeeded.
-pub(crate) fn run(program: &str, arguments: &[&str]) -> bool {
+pub fn run(program: &str, arguments: &[&str]) -> bool {
     let output = Command::new(program).args(arguments).output().unwrap();
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     output.status.success()
