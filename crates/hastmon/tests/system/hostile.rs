@@ -2,11 +2,12 @@
 //! secrets.
 
 mod admission;
+pub(crate) mod client;
 mod control;
 mod gateway;
 pub(crate) mod names;
-mod secrets;
-mod slow;
+pub(crate) mod secrets;
+mod slow_peers;
 mod unknown_addresses;
 
 use std::io::{ErrorKind, Read};
@@ -16,7 +17,7 @@ use std::time::Duration;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
 
 use hastmon_harness::lab::Lab;
-use hastmon_harness::time::{now_ns, wait_for};
+use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, wait_for};
 
 /// The connection limit per address, with one resource.
 const MAX_PER_ADDRESS: usize = 32 + 4;
@@ -24,12 +25,9 @@ const MAX_PER_ADDRESS: usize = 32 + 4;
 const MAX_CONNECTIONS: usize = 256 + 16;
 /// The time that a client has to send its first message.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The limit for "at once": long enough for a busy machine to close a connection, and shorter than the daemon's
-/// timeouts.
-const AT_ONCE: Duration = Duration::from_secs(4);
 
 /// Connects from the given local address.
-fn connect_from(from: Ipv4Addr, to: SocketAddrV4) -> TcpStream {
+pub(crate) fn connect_from(from: Ipv4Addr, to: SocketAddrV4) -> TcpStream {
     try_connect_from(from, to).unwrap()
 }
 
@@ -41,7 +39,7 @@ fn try_connect_from(from: Ipv4Addr, to: SocketAddrV4) -> std::io::Result<TcpStre
 }
 
 /// Whether the other side closes the connection within `span`. Any data that it sends is ignored.
-fn closes_within(mut stream: &TcpStream, span: Duration) -> bool {
+pub(crate) fn closes_within(mut stream: &TcpStream, span: Duration) -> bool {
     let end = now_ns() + u64::try_from(span.as_nanos()).unwrap();
     loop {
         let left = Duration::from_nanos(end.saturating_sub(now_ns())).max(Duration::from_millis(1));
@@ -57,6 +55,17 @@ fn closes_within(mut stream: &TcpStream, span: Duration) -> bool {
     }
 }
 
+/// Waits for the other side to close the connection, and returns whether it did.
+fn closes(stream: &TcpStream) -> bool {
+    closes_within(stream, WAIT_TIMEOUT)
+}
+
+/// Waits until the resource is steady on a and b. From then on, a cluster without faults opens no connection and runs
+/// only `status`.
+pub(crate) fn wait_steady(lab: &Lab) {
+    wait_for("the workers rest", || ["a", "b"].iter().all(|node| lab.worker(node, "hastmon status").is_some()));
+}
+
 /// An address in the lab's network with this last octet.
 fn address(lab: &Lab, last: u8) -> Ipv4Addr {
     let [first, second, third, _] = lab.ip("a").octets();
@@ -65,7 +74,7 @@ fn address(lab: &Lab, last: u8) -> Ipv4Addr {
 
 /// The lab's event log without the periodic `status` and `complain` hooks. It stays the same as long as no connection
 /// is lost, no role changes, and nothing starts or stops.
-fn history(lab: &Lab) -> Vec<String> {
+pub(crate) fn history(lab: &Lab) -> Vec<String> {
     // `status` shows a role before the script has been notified of it.
     for node in lab.nodes() {
         for role in ["primary", "secondary", "watchdog"] {
@@ -83,19 +92,19 @@ fn history(lab: &Lab) -> Vec<String> {
 
 /// Panics if anything has happened to the cluster since `before`.
 #[track_caller]
-fn assert_undisturbed(lab: &Lab, before: &[String]) {
+pub(crate) fn assert_undisturbed(lab: &Lab, before: &[String]) {
     let now = history(lab);
     assert_eq!(now.get(before.len()..), Some(&[][..]), "something has happened");
 }
 
 /// The lines of a node's log that contain a text.
-fn log_lines(lab: &Lab, node: &str, text: &str) -> Vec<String> {
+pub(crate) fn log_lines(lab: &Lab, node: &str, text: &str) -> Vec<String> {
     lab.log_text(node).lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
 }
 
 /// Waits for a line of a node's log.
 #[track_caller]
-fn wait_line(lab: &Lab, node: &str, text: &str) {
+pub(crate) fn wait_line(lab: &Lab, node: &str, text: &str) {
     wait_for(&format!("{node} logs {text:?}"), || !log_lines(lab, node, text).is_empty());
 }
 

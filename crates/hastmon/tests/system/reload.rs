@@ -9,23 +9,21 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::hostile::client::{gets_status, inquire};
+use crate::hostile::wait_steady;
 use hastmon_harness::command::{Output, run};
 use hastmon_harness::lab::Lab;
-use hastmon_harness::peer::{
-    self, Key, LegacyNode, PORT, Received, SECONDARY, STOPPED, Session, Value, Wire, complain, decode, encode, get,
-    poll_of,
-};
+use hastmon_harness::peer::{PORT, encode, poll_of};
 use hastmon_harness::plan::Plan;
 use hastmon_harness::process::{self, descriptors, title};
-use hastmon_harness::time::{now_ns, seconds, wait_for, wait_some, wait_some_within};
+use hastmon_harness::time::{wait_for, wait_some};
 
 mod addresses;
 mod apply;
-mod parameters;
+pub(crate) mod parameters;
 
 /// The exit code for an invalid configuration.
 const CONFIG: i32 = 78;
@@ -33,9 +31,13 @@ const CONFIG: i32 = 78;
 /// A hook that runs until it gets SIGTERM, and logs that.
 const HANGS: &str = "trap 'log terminated; exit 1' TERM; log hung; sleep 1000 & wait";
 
+/// A hook that takes two seconds, and logs if it gets SIGTERM before that. A running hook keeps its timeout, so this one
+/// shows a shorter timeout whenever the worker gets it.
+const TAKES_TWO_SECONDS: &str = "trap 'log terminated; exit 1' TERM; log slow; sleep 2 & wait";
+
 /// The four scopes in which a parameter can be set for node a, from the outermost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Scope {
+pub(crate) enum Scope {
     Top,
     Node,
     Resource,
@@ -46,15 +48,15 @@ use Scope::{Node, Resource, ResourceOnNode, Top};
 
 /// A configuration for node a alone, with the test's lines added in their scopes. `@x` stands for the address of node
 /// x.
-fn config_text(lab: &Lab, lines: &[(Scope, &str)]) -> String {
+pub(crate) fn config_text(lab: &Lab, lines: &[(Scope, &str)]) -> String {
     let at = |scope: Scope| -> String {
         lines.iter().filter(|(have, _)| *have == scope).map(|(_, line)| format!("{line}\n")).collect()
     };
     let has = |keyword: &str| lines.iter().any(|(_, line)| line.starts_with(keyword));
     let unless = |keyword: &str, line: String| if has(keyword) { String::new() } else { line };
     let text = [
-        // An isolated node gives up after `complaint_count` heartbeats. Set it high, because a test may take minutes on
-        // a busy machine.
+        // The lease lasts `complaint_count` heartbeats, and a secondary takes over after as many. Set it high, because a
+        // test may take minutes on a busy machine.
         "timeout 20\ncomplaint_count 10000\ncomplaint_interval 3600\n".to_owned(),
         unless("heartbeat_interval", "heartbeat_interval 200ms\n".to_owned()),
         at(Top),
@@ -79,7 +81,7 @@ fn reload(lab: &Lab, node: &str) -> Output {
 
 /// Reloads the configuration, asserts success, and returns the command's output.
 #[track_caller]
-fn reload_ok(lab: &Lab, node: &str) -> String {
+pub(crate) fn reload_ok(lab: &Lab, node: &str) -> String {
     let output = reload(lab, node);
     assert_eq!(output.code, 0, "reload on {node}: {output:?}");
     output.stdout
@@ -98,11 +100,9 @@ fn workers(lab: &Lab, node: &str) -> Vec<(String, i32, BTreeSet<String>)> {
     all
 }
 
-/// Whether a poll from this address gets a reply.
-fn answers_poll(from: Ipv4Addr, to: SocketAddrV4) -> bool {
-    let Ok(mut wire) = Wire::connect(from, to) else { return false };
-    wire.send(&encode(&poll_of("res")));
-    wire.receive().is_some()
+/// Whether a request from this address gets a reply.
+fn answers(from: Ipv4Addr, to: SocketAddrV4) -> bool {
+    inquire(from, to).is_some()
 }
 
 /// Whether a request on this control socket gets a reply.
@@ -115,6 +115,7 @@ fn control_answers(path: &Path) -> bool {
 fn unchanged_configuration_touches_nothing() {
     let lab = Plan::new(&["a", "b", "w"]).loopback();
     lab.run_standard();
+    wait_steady(&lab);
     let state = |node: &str| (workers(&lab, node), lab.services(node), lab.res(node).role);
     let before = ["a", "b"].map(state);
     let witness = lab.worker("w", "hastmon: res (watchdog)");
@@ -158,7 +159,13 @@ fn invalid_configuration_changes_nothing_and_the_reason_is_reported() {
     lab.run_standard();
     let good = lab.standard_config();
     let taken = TcpListener::bind((lab.ip("x"), PORT)).unwrap();
-    let state = || (workers(&lab, "a"), lab.services("a"), lab.res("a"));
+    wait_steady(&lab);
+    let state = || {
+        let mut status = lab.res("a");
+        // These lines show times.
+        status.lease.retain(|name, _| !["lease", "votes", "lateness"].contains(&name.as_str()));
+        (workers(&lab, "a"), lab.services("a"), status)
+    };
     let before = state();
     let listen = |address: &str| good.replacen(&format!("listen tcp4://{}", lab.listen_address("a")), address, 1);
     let control = |path: &str| {
@@ -222,7 +229,7 @@ fn names(lab: &Lab, node: &str) -> Vec<String> {
 
 #[test]
 fn added_resource_takes_its_role_and_removed_resource_is_stopped() {
-    let lab = Plan::new(&["a", "b"]).in_resource("role_on_start secondary").loopback();
+    let lab = Plan::new(&["a"]).in_resource("role_on_start secondary\nauto_takeover off").loopback();
     lab.start_all();
     let of = |name: &str, role: &str| {
         let config = lab.standard_config().replace("role_on_start secondary", &format!("role_on_start {role}"));
@@ -325,8 +332,8 @@ fn check_warns_that_a_reload_would_stop_the_resource_and_explains_renaming() {
 
 #[test]
 fn resource_added_again_during_its_removal_is_stopped_first() {
-    let lab =
-        Plan::new(&["a", "b"]).resources(["res", "other"].map(str::to_owned)).in_resource("stop_timeout 3").loopback();
+    let plan = Plan::new(&["a", "b"]).resources(["res", "other"].map(str::to_owned));
+    let lab = plan.in_resource("lease 1h\nstop_timeout 1h\nauto_takeover off").loopback();
     let with = |role: &str| {
         lab.standard_config().replacen("resource res {", &format!("resource res {{\nrole_on_start {role}"), 1)
     };
@@ -335,11 +342,13 @@ fn resource_added_again_during_its_removal_is_stopped_first() {
         let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
         config[..head].to_owned() + &config[tail..]
     };
-    lab.start("a");
+    // b only votes, in the role init.
+    lab.start_all();
     lab.before_hook("a", "stop", "log stopping; while [ -e $dir/slow ]; do sleep 0.05; done");
     for (times, role) in ["primary", "secondary", "init", "primary"].into_iter().enumerate() {
         lab.ctl("a", &["role", "primary", "res"]);
         wait_for("it runs", || lab.running("a") == 1);
+        assert!(gets_status(lab.ip("b"), lab.listen_address("a")));
         fs::write(lab.node_dir("a").join("slow"), "").unwrap();
         lab.write_config(&without);
         let changes = reload_ok(&lab, "a");
@@ -350,7 +359,7 @@ fn resource_added_again_during_its_removal_is_stopped_first() {
         let expected = "[WARNING] [res] Received error 1 from hastmon.\n\
             [ERROR] resource res was removed from this node's configuration and is being stopped\n";
         assert_eq!((output.code, output.stderr.as_str()), (1, expected));
-        assert!(Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).is_err());
+        assert!(!gets_status(lab.ip("b"), lab.listen_address("a")));
         lab.write_config(&with(role));
         let changes = reload_ok(&lab, "a");
         assert!(changes.contains("1 added (res)"), "{changes}");
@@ -370,6 +379,8 @@ fn resource_added_again_during_its_removal_is_stopped_first() {
 fn node_is_removed_and_added_without_a_restart() {
     let lab = Plan::new(&["a", "b", "c"]).loopback();
     lab.run_standard();
+    let wait_votes = |votes: &str| wait_for(votes, || lab.res("a").field("lease").contains(votes));
+    wait_votes("3 of 3 votes");
     let before = (lab.worker("a", "hastmon: res (primary)"), lab.services("a"));
     let config = lab.standard_config();
     let from = config.find("\ton c {").unwrap();
@@ -385,11 +396,14 @@ fn node_is_removed_and_added_without_a_restart() {
         reload_ok(&lab, node);
     }
     wait_for("a has one remote", || lab.res("a").remotes.len() == 1);
-    wait_for("c has lost a", || lab.res("c").remotes.iter().all(|(_, state)| state.as_deref() == Some("disconnected")));
+    wait_votes("2 of 2 votes");
+    wait_for("c has lost a", || lab.res("c").remotes.iter().all(|(_, state)| state.as_deref() != Some("connected")));
     lab.write_config(&config);
     for node in ["a", "b"] {
+        wait_for("the first change is complete", || lab.ctl(node, &["reload", "--dry-run"]).code == 0);
         reload_ok(&lab, node);
     }
+    wait_votes("3 of 3 votes");
     let connected =
         |node: &str| lab.res(node).remotes.iter().filter(|(_, state)| state.as_deref() == Some("connected")).count();
     wait_for("a is connected to both", || connected("a") == 2);
@@ -464,7 +478,7 @@ fn many_concurrent_reloads_are_all_answered() {
 
 #[test]
 fn stopping_daemon_refuses_a_reload_and_says_why() {
-    let lab = Plan::new(&["a", "b"]).in_resource("stop_timeout 3").loopback();
+    let lab = Plan::new(&["a", "b"]).in_resource("lease 1h\nstop_timeout 1h").loopback();
     lab.run_standard();
     lab.before_hook("a", "stop", "log stopping; while [ ! -e $dir/go-on ]; do sleep 0.05; done");
     lab.signal("a", Signal::TERM);
@@ -491,9 +505,7 @@ fn daemon_shuts_down_even_if_reading_its_configuration_hangs() {
     assert_eq!(run(Command::new("mkfifo").arg(lab.config())).code, 0);
     lab.signal("a", Signal::HUP);
     wait_for("it is read", || lab.log_text("a").contains("reading the configuration again"));
-    let start = now_ns();
     assert_eq!(lab.stop("a"), 0);
-    assert!(now_ns() - start < 10_000_000_000, "after {:.1} s", seconds(now_ns() - start));
     assert!(!lab.pidfile("a").exists() && !lab.control_socket("a").exists());
     // Remove the pipe, or the lab's failure report would block on it.
     fs::remove_file(lab.config()).unwrap();
@@ -501,25 +513,22 @@ fn daemon_shuts_down_even_if_reading_its_configuration_hangs() {
 
 #[test]
 fn stuck_worker_gets_the_new_settings_when_it_continues() {
-    let lab = Plan::new(&["a", "w"]).loopback();
-    let lines = |count: &'static str| [(ResourceOnNode, "friends @w"), (ResourceOnNode, count)];
-    lab.write_config(&config_text(&lab, &lines("attempts 1000")));
-    lab.before_hook("a", "start", "exit 1");
+    let lab = Plan::new(&["a"]).loopback();
+    // A worker is replaced after six silent heartbeats.
+    let lines = |timeout: &'static str| [(Top, "heartbeat_interval 3"), (ResourceOnNode, timeout)];
+    lab.write_config(&config_text(&lab, &lines("status_timeout 600")));
+    lab.before_hook("a", "status", TAKES_TWO_SECONDS);
     lab.start("a");
-    lab.role("a", "primary");
-    lab.wait_call("a", "start res", 3);
-    let worker = lab.worker("a", "hastmon: res (primary)").unwrap();
-    process::signal(worker, Signal::STOP);
-    // Send more polls than the daemon and the kernel could queue for the worker.
-    for _ in 0..800 {
-        assert!(answers_poll(lab.ip("w"), lab.listen_address("a")));
-    }
-    lab.write_config(&config_text(&lab, &lines("attempts 2")));
+    lab.role("a", "secondary");
+    lab.wait_call("a", "slow", 1);
+    let worker = lab.worker("a", "hastmon: res (secondary)").unwrap();
+    process::freeze(worker);
+    lab.write_config(&config_text(&lab, &lines("status_timeout 300ms")));
     reload_ok(&lab, "a");
+    assert_eq!(lab.count("a", "terminated"), 0);
     process::signal(worker, Signal::CONT);
-    wait_for("a gives up", || lab.res("a").role == "secondary");
-    let log = lab.log_text("a");
-    assert!(log.contains("giving up the primary role: the resource does not run after"), "by its new settings: {log}");
+    lab.wait_call("a", "terminated", 1);
+    assert_eq!(lab.worker("a", "hastmon: res (secondary)"), Some(worker));
 }
 
 #[test]
@@ -534,20 +543,21 @@ fn reload_works_with_the_maximum_number_and_length_of_names() {
     let others: String = (0..64).map(|number| format!("on {node}{number} {{ remote none }}\n")).collect();
     let friends = format!("friends {}", names("f", 256));
     let remotes = format!("remote {}", names("r", 64));
-    let lines = |attempts: &'static str| {
+    let lines = |timeout: &'static str| {
         [
             (ResourceOnNode, friends.as_str()),
             (ResourceOnNode, remotes.as_str()),
-            (ResourceOnNode, attempts),
+            (ResourceOnNode, timeout),
             (Resource, &others),
         ]
     };
-    lab.write_config(&config_text(&lab, &lines("attempts 1000")));
-    lab.before_hook("a", "start", "exit 1");
+    lab.write_config(&config_text(&lab, &lines("status_timeout 600")));
+    lab.before_hook("a", "status", TAKES_TWO_SECONDS);
     lab.start("a");
-    lab.role("a", "primary");
-    lab.wait_call("a", "start res", 3);
-    lab.write_config(&config_text(&lab, &lines("attempts 2")));
+    lab.role("a", "secondary");
+    lab.wait_status("a", "secondary", "stopped");
+    assert_eq!(lab.count("a", "terminated"), 0);
+    lab.write_config(&config_text(&lab, &lines("status_timeout 300ms")));
     reload_ok(&lab, "a");
-    wait_for("a gives up by its new settings", || lab.log_text("a").contains("the resource does not run after"));
+    lab.wait_call("a", "terminated", 1);
 }

@@ -62,7 +62,7 @@ impl Drop for Gateway {
 }
 
 /// Reads one message and returns both its framed bytes and its decoded content.
-pub(super) fn read_message(mut stream: &TcpStream) -> std::io::Result<(Vec<u8>, List)> {
+pub(crate) fn read_message(mut stream: &TcpStream) -> std::io::Result<(Vec<u8>, List)> {
     let mut bytes = vec![0; HEADER_SIZE];
     stream.read_exact(&mut bytes)?;
     bytes.resize(HEADER_SIZE + u32::from_le_bytes(bytes[1..].try_into().unwrap()) as usize, 0);

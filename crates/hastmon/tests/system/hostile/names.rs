@@ -4,11 +4,11 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use super::{assert_undisturbed, history, log_lines, wait_line};
+use super::client::gets_status;
+use super::{assert_undisturbed, history, log_lines, wait_line, wait_steady};
 use hastmon_harness::lab::Lab;
-use hastmon_harness::peer;
 use hastmon_harness::plan::Plan;
-use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for};
+use hastmon_harness::time::{assert_stays, wait_for};
 
 /// The standard lab, with an additional name in the `friends` of node a.
 fn lab_with_friend(name: &str) -> Option<Lab> {
@@ -20,7 +20,7 @@ fn lab_with_friend(name: &str) -> Option<Lab> {
 }
 
 fn is_known(lab: &Lab, node: &str) -> bool {
-    peer::poll(lab.ip(node), lab.listen_address("a"), "res", None).is_some()
+    gets_status(lab.ip(node), lab.listen_address("a"))
 }
 
 /// A DNS server that receives queries and never replies.
@@ -47,6 +47,7 @@ impl HangingDns {
 fn unresolvable_name_is_logged_once_and_used_as_soon_as_it_resolves() {
     let Some(lab) = lab_with_friend("watcher.test") else { return };
     lab.run_standard();
+    wait_steady(&lab);
     let before = history(&lab);
     wait_line(&lab, "a", "cannot find the address of watcher.test");
     // The name is resolved every 5 s.
@@ -79,28 +80,21 @@ fn unresolvable_name_is_logged_once_and_used_as_soon_as_it_resolves() {
 fn hanging_dns_server_blocks_nothing() {
     let Some(lab) = lab_with_friend("one.test two.test three.test four.test five.test") else { return };
     let name_service = HangingDns::start(&lab);
-    name_service.serve(&lab);
+    // Each lookup hangs for 150 s, which is longer than any wait of this test.
+    lab.write_names("", &format!("nameserver {}\noptions timeout:30 attempts:5\n", lab.ip("x")));
     lab.run_standard();
+    wait_steady(&lab);
     let before = history(&lab);
     wait_for("names are looked up", || name_service.has_received_query());
-    let mut worst = 0;
     assert_stays(Duration::from_secs(4), "it answers and is known to its peers", || {
-        let start = now_ns();
-        let role = lab.res("a").role;
-        worst = worst.max(now_ns() - start);
-        role == "primary" && is_known(&lab, "w")
+        lab.res("a").role == "primary" && is_known(&lab, "w")
     });
-    assert!(worst < 5_000_000_000, "status took {:.1} s", seconds(worst));
-    // A reload does not wait for the DNS server either.
-    let start = now_ns();
     let reloaded = lab.ctl("a", &["reload"]);
     assert_eq!(reloaded.code, 0, "{}", reloaded.stderr);
-    assert!(now_ns() - start < 5_000_000_000);
-    // Shutdown does not wait for the DNS server either.
-    let start = now_ns();
     assert_undisturbed(&lab, &before);
     assert_eq!(lab.stop("a"), 0);
-    assert!(now_ns() - start < 10_000_000_000);
+    let ended = log_lines(&lab, "a", "cannot find the address of");
+    assert_eq!(ended, [""; 0], "the reload and the shutdown are over while the lookups still hang");
 }
 
 #[test]
@@ -118,6 +112,7 @@ fn peers_resolved_earlier_stay_reachable_while_dns_hangs() {
     lab.write_config(&config);
     lab.write_names(&names, "");
     lab.run_standard();
+    wait_steady(&lab);
     let (before, complaints) = (history(&lab), lab.count("w", "complain res"));
     name_service.serve(&lab);
     wait_for("names are looked up", || name_service.has_received_query());

@@ -6,18 +6,18 @@ use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
+use super::client::{ask, framed, hello_of_b, inquire};
 use super::{log_lines, wait_line};
 use hastmon_harness::lab::Lab;
 use hastmon_harness::peer::{self, Key, Session};
 use hastmon_harness::plan::Plan;
-use hastmon_harness::process;
 use hastmon_harness::time::{assert_stays, wait_for};
 
 /// Long enough not to occur anywhere by chance.
-const SECRET: &str = "Xq7-hunter2-Zm4wPb9sKd";
-const NEW_SECRET: &str = "Vt3-another1-Rc8nQy5uLf";
+pub(crate) const SECRET: &str = "Xq7-hunter2-Zm4wPb9sKd";
+pub(crate) const NEW_SECRET: &str = "Vt3-another1-Rc8nQy5uLf";
 
-fn key_line(secret: &str) -> String {
+pub(crate) fn key_line(secret: &str) -> String {
     format!("key {{ algorithm SHA256 secret \"{secret}\" }}")
 }
 
@@ -68,7 +68,8 @@ fn daemon_memory_holds_no_stray_copy_of_the_secret_and_none_after_replacement() 
                 && processes.map(|pid| copies(pid, NEW_SECRET)) == [IN_DAEMON, 0]
         });
     }
-    assert_eq!((lab.count("a", "start res"), lab.res("a").remotes[0].1.as_deref()), (1, Some("connected")));
+    wait_for("a is connected", || lab.res("a").is_connected());
+    assert_eq!(lab.count("a", "start res"), 1);
 }
 
 /// Malformed key settings, with the secret in every position that it could end up in.
@@ -96,7 +97,7 @@ const FAULTY: [&str; 20] = [
 ];
 
 /// All output of the lab's processes so far, and the information about them in `/proc`.
-fn visible_output(lab: &Lab) -> Vec<(String, Vec<u8>)> {
+pub(crate) fn visible_output(lab: &Lab) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
     for node in lab.nodes() {
         all.push((format!("log of {node}"), lab.log_text(node).into_bytes()));
@@ -113,11 +114,24 @@ fn visible_output(lab: &Lab) -> Vec<(String, Vec<u8>)> {
 }
 
 #[track_caller]
-fn assert_hidden(what: &str, bytes: &[u8]) {
+pub(crate) fn assert_hidden(what: &str, bytes: &[u8]) {
     for secret in [SECRET, NEW_SECRET] {
         // Search for a part of the secret, because a partial leak is just as bad.
         let is_there = bytes.windows(8).any(|window| window == &secret.as_bytes()[4..12]);
         assert!(!is_there, "{what} shows the secret: {}", String::from_utf8_lossy(bytes));
+    }
+}
+
+/// Sends each request of protocol 0 to a cluster whose primary is a: unsigned, with wrong keys, and with the right one.
+pub(crate) fn send_legacy_requests(lab: &Lab) {
+    let (b, w, a) = (lab.ip("b"), lab.ip("w"), lab.listen_address("a"));
+    for key in
+        [None, Some(Key::new("SHA256", NEW_SECRET)), Some(Key::new("MD5", SECRET)), Some(Key::new("SHA256", SECRET))]
+    {
+        assert!(Session::open(b, a, "res", 7, key.as_ref()).is_err());
+        peer::poll(w, a, "res", key.as_ref());
+        peer::set_role(w, a, 9, key.as_ref());
+        peer::complain(w, lab.listen_address("b"), "res", key.as_ref());
     }
 }
 
@@ -136,15 +150,10 @@ fn secret_appears_in_no_log_or_output_even_on_errors() {
     lab.standard_roles();
     lab.wait_status("w", "watchdog", "run");
 
-    let (b, w, a) = (lab.ip("b"), lab.ip("w"), lab.listen_address("a"));
-    for key in
-        [None, Some(Key::new("SHA256", NEW_SECRET)), Some(Key::new("MD5", SECRET)), Some(Key::new("SHA256", SECRET))]
-    {
-        assert!(Session::open(b, a, "res", 7, key.as_ref()).is_err());
-        peer::poll(w, a, "res", key.as_ref());
-        peer::set_role(w, a, 9, key.as_ref());
-        peer::complain(w, lab.listen_address("b"), "res", key.as_ref());
-    }
+    send_legacy_requests(&lab);
+    inquire(lab.ip("b"), lab.listen_address("a"));
+    ask(lab.ip("b"), lab.listen_address("a"), &framed(&hello_of_b("res", &["a", "b", "w"]).encode()));
+    wait_line(&lab, "a", "the peer has no key");
     for arguments in
         [["dump"].as_slice(), &["status"], &["dump", "-d", "-d"], &["role", "-d", "-d", "secondary", "none"]]
     {
@@ -163,13 +172,14 @@ fn secret_appears_in_no_log_or_output_even_on_errors() {
             assert_hidden(faulty, &[output.stdout, output.stderr].concat().into_bytes());
         }
     }
-    // Give b a different secret than its peers, so that signatures fail on both sides.
+    // Give b a different secret than its peers, so that handshakes fail on both sides. A reload would keep the old one.
     lab.write_config(&valid.replace(SECRET, NEW_SECRET));
-    let control = lab.control_socket("b").display().to_string();
-    assert_eq!(lab.ctl("b", &["reload", "--control", &control]).code, 0);
-    process::signal(lab.res("b").worker.unwrap(), rustix::process::Signal::KILL);
-    wait_line(&lab, "a", "Wrong signature");
-    wait_line(&lab, "b", "Wrong signature");
+    assert_eq!(lab.stop("b"), 0);
+    lab.spawn_with("b", &["-d", "-d"]);
+    wait_for("b answers", || !lab.res("b").role.is_empty());
+    lab.role("b", "secondary");
+    wait_line(&lab, "a", "the keys differ");
+    wait_line(&lab, "b", "the keys differ");
 
     let all = visible_output(&lab);
     assert!(all.iter().any(|(what, bytes)| what == "what hooks have seen" && bytes.len() > 500));

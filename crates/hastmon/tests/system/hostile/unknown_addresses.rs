@@ -6,16 +6,14 @@ use std::net::{SocketAddrV4, TcpListener, TcpStream};
 use std::time::Duration;
 
 use hastmon_core::config::{Algorithm, Key, Secret};
-use hastmon_core::lease::Voters;
-use hastmon_core::types::Role;
-use hastmon_core::wire::frame::{self, NETWORK_LIMIT, Version};
 use hastmon_core::wire::nv::List;
 use hastmon_core::wire::peer::Hello;
 use hastmon_core::wire::tag;
 
+use super::client::{framed, hello_of_b};
 use super::gateway::{FirstMessage, Gateway, read_message};
 use super::{
-    AT_ONCE, MAX_CONNECTIONS, address, assert_undisturbed, closes_within, connect_from, history, log_lines, wait_line,
+    MAX_CONNECTIONS, address, assert_undisturbed, closes, connect_from, history, log_lines, wait_line, wait_steady,
 };
 use hastmon_harness::command::run;
 use hastmon_harness::lab::Lab;
@@ -90,10 +88,6 @@ fn has_answered(gateway: &Gateway, field: &str) -> bool {
 
 fn is_tagged(first: &FirstMessage) -> bool {
     first.list.pairs().filter(|(name, _)| *name == "noise").count() == 2
-}
-
-fn wait_steady(lab: &Lab) {
-    wait_for("the workers rest", || ["a", "b"].iter().all(|node| lab.worker(node, "hastmon status").is_some()));
 }
 
 #[test]
@@ -177,24 +171,12 @@ fn reload_that_interrupts_every_link_keeps_the_lease() {
     assert_eq!((lab.res("a").field("epoch"), lab.count("a", "start res")), (epoch.as_str(), 1));
 }
 
-fn hello_of_b(resource: &str) -> Hello {
-    Hello {
-        protocols: (1, 1),
-        version: "9.0".to_owned(),
-        node: "b".to_owned(),
-        resource: resource.to_owned(),
-        role: Role::Secondary,
-        priority: 1,
-        voters: Voters::new(NODES.map(str::to_owned)),
-        asks_holder: true,
-        instance_id: None,
-    }
-}
-
 /// The hello that node b sends at its second connection attempt, with a tag.
 fn tagged_hello(lab: &Lab, resource: &str) -> Vec<u8> {
-    let hello =
-        tag::with_own_addresses(hello_of_b(resource).encode(), &[lab.listen_address("b").to_string().parse().unwrap()]);
+    let hello = tag::with_own_addresses(
+        hello_of_b(resource, &NODES).encode(),
+        &[lab.listen_address("b").to_string().parse().unwrap()],
+    );
     let prologue = [b"hastmon protocol 1".as_slice(), &hello.encode()].concat();
     let builder = snow::Builder::new("Noise_NNpsk2_25519_ChaChaPoly_SHA256".parse().unwrap());
     let mut noise = [0; 48];
@@ -301,7 +283,7 @@ fn flood_of_unknown_clients_is_limited_and_blocks_no_known_node() {
         let mut known = connect_from(friend, to);
         known.write_all(&framed(&List::new())).unwrap();
         assert!(read_message(&known).is_ok(), "a known address is answered");
-        assert!(closes_within(&connections[0], AT_ONCE), "the oldest has given way");
+        assert!(closes(&connections[0]), "the oldest has given way");
         assert!(descriptors() < before + 2 * MAX_WAITING, "{} descriptors, {before} before", descriptors());
         assert_eq!(lab.res("w").role, "watchdog");
     };
@@ -314,15 +296,11 @@ fn flood_of_unknown_clients_is_limited_and_blocks_no_known_node() {
     });
 }
 
-fn framed(list: &List) -> Vec<u8> {
-    frame::encode(Version::V1, list, NETWORK_LIMIT).unwrap()
-}
-
 #[test]
 fn protocol_mismatch_is_logged_on_both_sides() {
     let lab = Plan::new(&NODES).loopback();
     lab.start("a");
-    let hello = Hello { protocols: (2, 3), ..hello_of_b("res") };
+    let hello = Hello { protocols: (2, 3), ..hello_of_b("res", &NODES) };
     let mut call = connect_from(lab.ip("b"), lab.listen_address("a"));
     call.write_all(&framed(&hello.encode())).unwrap();
     let (bytes, refusal) = read_message(&call).unwrap();

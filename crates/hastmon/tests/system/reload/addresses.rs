@@ -1,6 +1,10 @@
 //! Tests that a reload changes sockets and names without a gap in service.
 
+use std::time::Duration;
+
 use super::*;
+use crate::hostile::client::{ask, framed, hello_of_b};
+use crate::hostile::closes_within;
 
 /// Calls `works` in a loop while `change` runs, and returns the number of calls. Panics if any call fails.
 fn assert_no_gap(works: impl Fn() -> bool + Sync, change: impl FnOnce()) -> usize {
@@ -38,36 +42,38 @@ fn listen_address_moves_without_a_gap_also_to_the_wildcard_and_back() {
     // The heartbeat is longer than the test, so the session is still open at its end.
     let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
     let friends = (ResourceOnNode, "heartbeat_interval 60\nremote @b\nfriends @w");
+    let voter = (Resource, "on b { remote none }");
     let port = free_port();
     let here = SocketAddrV4::new(lab.ip("a"), port);
     let elsewhere = SocketAddrV4::new(lab.ip("c"), PORT);
     let all = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port);
-    lab.write_config(&config_text(&lab, &[friends, (Node, &format!("listen {here}"))]));
+    lab.write_config(&config_text(&lab, &[friends, voter, (Node, &format!("listen {here}"))]));
     lab.start("a");
     lab.role("a", "secondary");
     let title = "hastmon: res (secondary)";
     let worker = wait_some("it has a worker", || lab.worker("a", title));
     let from = lab.ip("w");
-    let mut session = Session::open(lab.ip("b"), here, "res", 0, None).unwrap();
+    let (session, welcome) = ask(lab.ip("b"), here, &framed(&hello_of_b("res", &["a", "b"]).encode())).unwrap();
+    assert_eq!(welcome.str("errmsg"), None);
     // Try the first address again, because the daemon may have moved to it while the second was tried.
-    let works = || [here, elsewhere, here].into_iter().any(|address| answers_poll(from, address));
+    let works = || [here, elsewhere, here].into_iter().any(|address| answers(from, address));
     let times = assert_no_gap(works, || {
         for listen in [all, here, elsewhere, all, elsewhere, here].into_iter().cycle().take(24) {
-            lab.write_config(&config_text(&lab, &[friends, (Node, &format!("listen {listen}"))]));
+            lab.write_config(&config_text(&lab, &[friends, voter, (Node, &format!("listen {listen}"))]));
             reload_ok(&lab, "a");
             let reached = if listen == elsewhere { elsewhere } else { here };
-            assert!(answers_poll(from, reached), "{listen}");
+            assert!(answers(from, reached), "{listen}");
         }
     });
     assert!(times > 24, "asked only {times} times");
-    assert!(session.heartbeat(peer::RUN).is_some(), "a connection that is open stays");
-    assert!(!answers_poll(from, elsewhere), "what it has left is closed");
+    assert!(!closes_within(&session, Duration::from_millis(1)), "a connection that is open stays");
+    assert!(!answers(from, elsewhere), "what it has left is closed");
     assert_eq!(lab.worker("a", title), Some(worker));
     // A different notation of the same address must not reopen the socket.
     let before = sockets(lab.pid("a"));
-    lab.write_config(&config_text(&lab, &[friends, (Node, &format!("listen tcp4://{here}"))]));
+    lab.write_config(&config_text(&lab, &[friends, voter, (Node, &format!("listen tcp4://{here}"))]));
     reload_ok(&lab, "a");
-    assert!(answers_poll(from, here));
+    assert!(answers(from, here));
     wait_for("the socket is the same", || sockets(lab.pid("a")) == before);
 }
 
@@ -114,7 +120,7 @@ fn outbound_connections_use_the_current_listen_address() {
     let title = "hastmon: res (watchdog)";
     let worker = wait_some("it has a worker", || lab.worker("a", title));
     let comes_from = |ip: Ipv4Addr| {
-        wait_for(&format!("a poll from {ip}"), || *b.accept().unwrap().1.ip().to_string() == ip.to_string());
+        wait_for(&format!("a connection from {ip}"), || *b.accept().unwrap().1.ip().to_string() == ip.to_string());
     };
     comes_from(lab.ip("a"));
     for (listen, ip) in [
@@ -134,19 +140,28 @@ fn new_name_is_resolved_at_once() {
     let lab = Plan::new(&["a"]).loopback();
     lab.write_config(&config_text(&lab, &[]));
     lab.start("a");
-    assert!(!answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")));
-    lab.write_config(&config_text(&lab, &[(Top, "friends localhost no-such-host.invalid")]));
-    reload_ok(&lab, "a");
-    // This is a third of the interval at which names are resolved again.
-    wait_some_within(Duration::from_secs(10), "who has that name is answered", || {
-        answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")).then_some(())
+    let is_known = || answers(Ipv4Addr::LOCALHOST, lab.listen_address("a"));
+    let set_friends = |line: &str| {
+        lab.write_config(&config_text(&lab, &[(Top, line)]));
+        reload_ok(&lab, "a");
+    };
+    assert!(!is_known());
+    set_friends("friends localhost");
+    // Names are also resolved every 30 s. At that rate, four additions would not fit into one wait.
+    let mut additions = 0;
+    wait_for("the name was added and resolved four times", || {
+        if is_known() {
+            additions += 1;
+            set_friends("");
+            assert!(!is_known());
+            set_friends("friends localhost");
+        }
+        additions == 4
     });
+    set_friends("friends no-such-host.invalid");
     let logged = || lab.log_text("a").matches("no-such-host.invalid").count();
     wait_for("the invalid name is logged", || logged() == 1);
-    lab.write_config(&config_text(&lab, &[]));
-    reload_ok(&lab, "a");
-    assert!(!answers_poll(Ipv4Addr::LOCALHOST, lab.listen_address("a")));
-    lab.write_config(&config_text(&lab, &[(Top, "friends no-such-host.invalid")]));
-    reload_ok(&lab, "a");
+    set_friends("");
+    set_friends("friends no-such-host.invalid");
     wait_for("a name that comes back is logged again", || logged() == 2);
 }

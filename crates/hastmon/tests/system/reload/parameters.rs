@@ -1,9 +1,12 @@
 //! Tests that each parameter takes effect at a reload, in every scope.
 
+use hastmon_core::wire::peer::Hello;
+
 use super::*;
+use crate::hostile::client::read_message;
 
 /// A test case for one parameter: its lines before and after the reload, and the effect on node a.
-struct ReloadCase {
+pub(crate) struct ReloadCase {
     parameter: &'static str,
     scope: Scope,
     before: &'static str,
@@ -13,6 +16,17 @@ struct ReloadCase {
     /// Sets up the situation in which the parameter matters, calls its second argument to reload, and waits for the
     /// effect.
     check_effect: fn(&Lab, &dyn Fn()),
+}
+
+/// A case whose parameter is set in the resource's section for this node.
+pub(crate) fn case(
+    parameter: &'static str,
+    before: &'static str,
+    after: &'static str,
+    extra_lines: &'static str,
+    check_effect: fn(&Lab, &dyn Fn()),
+) -> ReloadCase {
+    ReloadCase { parameter, scope: ResourceOnNode, before, after, extra_lines, check_effect }
 }
 
 /// Parameters that have their own tests, either below or with the tests of their feature, such as the lease and the
@@ -43,76 +57,48 @@ const TESTED_ELSEWHERE: [&str; 21] = [
 
 #[expect(clippy::too_many_lines, reason = "a list")]
 fn cases() -> Vec<ReloadCase> {
-    let case = |parameter, before, after, extra_lines, check_effect| ReloadCase {
-        parameter,
-        scope: ResourceOnNode,
-        before,
-        after,
-        extra_lines,
-        check_effect,
-    };
     vec![
         case("remote", "remote @b", "remote @c", "", |lab, reload| {
-            let [b, c] = ["b", "c"].map(|node| LegacyNode::listen(lab.ip(node), SECONDARY, STOPPED, 1, None));
+            let [b, c] = ["b", "c"].map(|node| listen_as(lab, node));
             lab.role("a", "primary");
-            wait_for("a is connected to b", || !b.received_matching(Received::is_heartbeat).is_empty());
+            lab.wait_status("a", "primary", "run");
+            next_hello(&b);
             reload();
-            wait_for("a is connected to c", || !c.received_matching(Received::is_heartbeat).is_empty());
-            lab.wait_call("a", "disconnect res", 1);
-            let remotes = [(lab.address("c"), Some("connected".to_owned()))];
+            next_hello(&c);
+            let remotes = [(lab.address("c"), Some("disconnected".to_owned()))];
             wait_for("status shows c alone", || lab.res("a").remotes == remotes);
             assert_eq!(lab.running("a"), 1);
         }),
         case("remote", "remote @b", "remote @c", "", |lab, reload| {
             lab.role("a", "secondary");
-            let mut session = Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).unwrap();
-            assert!(session.heartbeat(peer::RUN).is_some());
+            let admitted = || ["b", "c"].map(|node| answers(lab.ip(node), lab.listen_address("a")));
+            assert_eq!(admitted(), [true, false]);
             reload();
-            assert!(session.wait_closed_by_peer(), "who is no remote any more is not served");
-            assert!(Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, None).is_err());
-            assert!(Session::open(lab.ip("c"), lab.listen_address("a"), "res", 0, None).is_ok());
-        }),
-        case("remote", "remote none", "remote @b", "", |lab, reload| {
-            // No remote was configured before, so the silence is counted from the reload.
-            lab.role("a", "primary");
-            lab.wait_status("a", "primary", "run");
-            let calls = lab.count("a", "status res");
-            lab.wait_call("a", "status res", calls + 5);
-            let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, None);
-            reload();
-            wait_for("a is connected to b", || b.received_matching(Received::is_heartbeat).len() > 5);
+            assert_eq!(admitted(), [false, true]);
         }),
         case("friends", "friends @b", "friends @b @x", "", |lab, reload| {
             lab.role("a", "secondary");
-            assert!(
-                !answers_poll(lab.ip("x"), lab.listen_address("a"))
-                    && answers_poll(lab.ip("b"), lab.listen_address("a"))
-            );
+            assert!(!answers(lab.ip("x"), lab.listen_address("a")) && answers(lab.ip("b"), lab.listen_address("a")));
             reload();
-            assert!(answers_poll(lab.ip("x"), lab.listen_address("a")));
+            assert!(answers(lab.ip("x"), lab.listen_address("a")));
         }),
         ReloadCase {
             scope: Top,
             ..case("friends", "friends @b @x", "friends @b", "", |lab, reload| {
                 lab.role("a", "secondary");
-                assert!(answers_poll(lab.ip("x"), lab.listen_address("a")));
+                assert!(answers(lab.ip("x"), lab.listen_address("a")));
                 reload();
                 assert!(
-                    !answers_poll(lab.ip("x"), lab.listen_address("a"))
-                        && answers_poll(lab.ip("b"), lab.listen_address("a"))
+                    !answers(lab.ip("x"), lab.listen_address("a")) && answers(lab.ip("b"), lab.listen_address("a"))
                 );
             })
         },
         case("priority", "priority 10", "priority 20", "remote @b", |lab, reload| {
-            lab.role("a", "primary");
-            lab.wait_status("a", "primary", "run");
-            let refusal = || {
-                let refused = Session::open(lab.ip("b"), lab.listen_address("a"), "res", 500, None);
-                get(&decode(&refused.err().unwrap()), "priority").cloned()
-            };
-            assert_eq!(refusal(), Some(Value::I32(10)));
+            let b = listen_as(lab, "b");
+            lab.role("a", "secondary");
+            assert_eq!(next_hello(&b).priority, 10);
             reload();
-            assert_eq!(refusal(), Some(Value::I32(20)));
+            wait_for("a announces its new priority", || next_hello(&b).priority == 20);
         }),
         case("role_on_start", "role_on_start init", "role_on_start primary", "", |lab, reload| {
             lab.role("a", "secondary");
@@ -129,7 +115,9 @@ fn cases() -> Vec<ReloadCase> {
             lab.role("a", "primary");
             lab.wait_call("a", "start res", 4);
             reload();
-            wait_for("a gives up", || lab.res("a").role == "secondary");
+            wait_for("the attempts are used up", || {
+                lab.log_text("a").contains("times and no other node can take over")
+            });
         }),
         case("timeout", "timeout 600", "timeout 1", "remote @b", |lab, reload| {
             let silent = TcpListener::bind(lab.listen_address("b")).unwrap();
@@ -149,34 +137,17 @@ fn cases() -> Vec<ReloadCase> {
         }),
         case("heartbeat_interval", SLOW, FAST, "", |lab, reload| beats_faster(lab, "primary", reload)),
         case("heartbeat_interval", SLOW, FAST, "", |lab, reload| beats_faster(lab, "secondary", reload)),
-        case("heartbeat_interval", SLOW, FAST, "remote @b", |lab, reload| {
-            let b = LegacyNode::listen(lab.ip("b"), peer::PRIMARY, peer::RUN, 1, None);
+        case("heartbeat_interval", SLOW, FAST, "", |lab, reload| {
             lab.role("a", "watchdog");
-            wait_for("the first poll", || b.received_matching(Received::is_poll).len() == 1);
             reload();
-            wait_for("more polls", || b.received_matching(Received::is_poll).len() > 15);
+            wait_for("a complains at each heartbeat", || lab.res("a").complaints > 15);
         }),
-        case("complaint_count", "complaint_count 1000", "complaint_count 2", "friends @w", |lab, reload| {
+        case("complaint_count", "complaint_count 10000", "complaint_count 2", "lease 1h", |lab, reload| {
             lab.role("a", "secondary");
-            (0..5).for_each(|_| complain(lab.ip("w"), lab.listen_address("a"), "res", None));
-            wait_for("five are heard", || lab.res("a").complaints == 5);
+            lab.wait_call("a", "status res", 5);
             assert_eq!(lab.res("a").role, "secondary");
             reload();
-            complain_until(lab, "role res secondary primary");
-        }),
-        case("complaint_count", "complaint_count 1000", "complaint_count 2", "remote @b", |lab, reload| {
-            lab.role("a", "primary");
             lab.wait_status("a", "primary", "run");
-            reload();
-            wait_for("a gives up, heard by nobody", || lab.res("a").role == "secondary");
-            lab.wait_stopped("a");
-        }),
-        case("complaint_interval", "complaint_interval 600", "complaint_interval 1", "friends @w", |lab, reload| {
-            lab.role("a", "secondary");
-            (0..3).for_each(|_| complain(lab.ip("w"), lab.listen_address("a"), "res", None));
-            wait_for("three are heard", || lab.res("a").complaints == 3);
-            reload();
-            wait_for("they are forgotten", || lab.res("a").complaints == 0);
         }),
         case("complaint_interval", "complaint_interval 600", "complaint_interval 1", "", |lab, reload| {
             lab.role("a", "watchdog");
@@ -202,35 +173,39 @@ fn cases() -> Vec<ReloadCase> {
             lab.clear_before("a", "stop");
             lab.wait_status("a", "secondary", "stopped");
         }),
-        case("status_timeout", "status_timeout 600", "status_timeout 300ms", "friends @w", |lab, reload| {
-            lab.role("a", "secondary");
-            lab.wait_status("a", "secondary", "stopped");
-            reload();
-            // A running hook keeps its timeout, so the worker must get its settings first. A complaint reaches the
-            // worker only after them.
-            complain_until(lab, "complain res");
-            lab.before_hook("a", "status", HANGS);
-            lab.wait_call("a", "terminated", 1);
+        case("status_timeout", "status_timeout 600", "status_timeout 300ms", "", |lab, reload| {
+            is_terminated_sooner(lab, "secondary", "status", reload);
         }),
-        case("hook_timeout", "hook_timeout 600", "hook_timeout 300ms", "friends @w", |lab, reload| {
-            lab.role("a", "secondary");
-            lab.wait_status("a", "secondary", "stopped");
-            lab.before_hook("a", "complain", HANGS);
-            reload();
-            complain_until(lab, "terminated");
+        case("hook_timeout", "hook_timeout 600", "hook_timeout 300ms", "", |lab, reload| {
+            is_terminated_sooner(lab, "watchdog", "complain", reload);
         }),
     ]
 }
 
-const SLOW: &str = "heartbeat_interval 600";
-const FAST: &str = "heartbeat_interval 200ms";
+pub(crate) const SLOW: &str = "heartbeat_interval 600";
+pub(crate) const FAST: &str = "heartbeat_interval 200ms";
 
-/// Complains repeatedly until an event has occurred on node a, because a complaint may be lost on a busy machine.
-fn complain_until(lab: &Lab, call: &str) {
-    wait_for(&format!("`{call}` on a"), || {
-        complain(lab.ip("w"), lab.listen_address("a"), "res", None);
-        lab.count("a", call) > 0
-    });
+fn listen_as(lab: &Lab, node: &str) -> TcpListener {
+    let listener = TcpListener::bind(lab.listen_address(node)).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    listener
+}
+
+/// Waits for a connection from a, and closes it after its first message.
+fn next_hello(listener: &TcpListener) -> Hello {
+    wait_some("a connects", || {
+        let (stream, _) = listener.accept().ok()?;
+        Hello::decode(&read_message(&stream).ok()?.1).ok()
+    })
+}
+
+fn is_terminated_sooner(lab: &Lab, role: &str, hook: &str, reload: &dyn Fn()) {
+    lab.before_hook("a", hook, TAKES_TWO_SECONDS);
+    lab.role("a", role);
+    lab.wait_call("a", "slow", 2);
+    assert_eq!(lab.count("a", "terminated"), 0);
+    reload();
+    lab.wait_call("a", "terminated", 1);
 }
 
 fn beats_faster(lab: &Lab, role: &str, reload: &dyn Fn()) {
@@ -241,8 +216,8 @@ fn beats_faster(lab: &Lab, role: &str, reload: &dyn Fn()) {
     lab.wait_call("a", "status res", calls + 15);
 }
 
-fn run_case(case: &ReloadCase) {
-    let lab = Plan::new(&["a", "b", "c", "w"]).loopback();
+fn run_case(plan: Plan, case: &ReloadCase) {
+    let lab = plan.loopback();
     let text = |line: &str| config_text(&lab, &[(case.scope, line), (ResourceOnNode, case.extra_lines)]);
     lab.write_config(&text(case.before));
     lab.start("a");
@@ -260,6 +235,16 @@ fn run_case(case: &ReloadCase) {
     });
 }
 
+/// Runs all cases at once, each in its own lab.
+pub(crate) fn run_cases(plan: &Plan, cases: &[ReloadCase]) {
+    std::thread::scope(|scope| {
+        for case in cases {
+            let name = format!("reload of {}", case.parameter);
+            std::thread::Builder::new().name(name).spawn_scoped(scope, || run_case(plan.clone(), case)).unwrap();
+        }
+    });
+}
+
 #[test]
 fn every_parameter_takes_effect_and_restarts_no_worker() {
     let lab = Plan::new(&["a"]).set("key", "{ algorithm MD5 secret s }").set("friends", "192.0.2.1").loopback();
@@ -270,12 +255,7 @@ fn every_parameter_takes_effect_and_restarts_no_worker() {
     let missing: Vec<&str> = words.into_iter().filter(|word| !["#", "}", "resource"].contains(word)).collect();
     let missing: Vec<&str> = missing.into_iter().filter(|word| !known(word)).collect();
     assert_eq!(missing, [""; 0], "parameters without a case");
-    std::thread::scope(|scope| {
-        for case in &cases {
-            let name = format!("reload of {}", case.parameter);
-            std::thread::Builder::new().name(name).spawn_scoped(scope, || run_case(case)).unwrap();
-        }
-    });
+    run_cases(&Plan::new(&["a"]), &cases);
 }
 
 #[test]
@@ -301,62 +281,6 @@ fn parameter_takes_effect_in_every_scope() {
         lines.pop();
         check(&lines, number);
     }
-}
-
-#[test]
-fn key_can_be_set_changed_and_removed_without_losing_a_connection() {
-    let lab = Plan::new(&["a", "b"]).loopback();
-    // The test sends no heartbeat while it reloads.
-    let remote = (ResourceOnNode, "remote @b\nheartbeat_interval 30");
-    lab.write_config(&config_text(&lab, &[remote]));
-    lab.start("a");
-    lab.role("a", "secondary");
-    let open = |key: Option<&Key>| {
-        Session::open(lab.ip("b"), lab.listen_address("a"), "res", 0, key).map_err(|error| decode(&error))
-    };
-    let [first, second] = ["a first secret", "a second secret"].map(|secret| Key::new("SHA256", secret));
-    let other = Key::new("MD5", "a second secret");
-    let keys = [None, Some(&first), Some(&second), Some(&other), None];
-    let line = |key: &Key| format!("key {{ algorithm {} secret \"{}\" }}", key.algorithm, key.secret);
-    let mut session = open(None).unwrap();
-    for (at, step) in keys.windows(2).enumerate() {
-        let &[old, new] = step else { unreachable!() };
-        let place = if at % 2 == 0 { Resource } else { Top };
-        lab.write_config(&config_text(&lab, &[remote, (place, &new.map_or(String::new(), line))]));
-        reload_ok(&lab, "a");
-        assert!(session.heartbeat(peer::RUN).is_some(), "a connection that was proved stays: {old:?} -> {new:?}");
-        if new.is_some() {
-            assert!(open(old).is_err(), "{old:?} -> {new:?}");
-        }
-        session = open(new).unwrap();
-    }
-}
-
-#[test]
-fn messages_are_signed_with_the_key_in_effect() {
-    let lab = Plan::new(&["a", "b"]).loopback();
-    let key = Key::new("SHA256", "a secret of some length");
-    let b = LegacyNode::listen(lab.ip("b"), SECONDARY, STOPPED, 1, Some(key));
-    let remote = (ResourceOnNode, "remote @b");
-    lab.write_config(&config_text(&lab, &[remote]));
-    lab.start("a");
-    lab.role("a", "watchdog");
-    let signed = |is: bool| {
-        let polls = b.received_matching(Received::is_poll).len();
-        wait_for(&format!("polls that are signed: {is}"), || {
-            b.received_matching(Received::is_poll).iter().skip(polls).any(|poll| poll.signed == is)
-        });
-    };
-    signed(false);
-    lab.write_config(&config_text(
-        &lab,
-        &[remote, (Top, "key { algorithm SHA256 secret \"a secret of some length\" }")],
-    ));
-    reload_ok(&lab, "a");
-    signed(true);
-    lab.write_config(&config_text(&lab, &[remote]));
-    reload_ok(&lab, "a");
-    signed(false);
 }
 
 #[test]
