@@ -65,7 +65,9 @@ fn daemon_memory_holds_no_stray_copy_of_the_secret_and_none_after_replacement() 
         let processes = daemon_and_worker(&lab, node);
         wait_for(&format!("no process of {node} has the old secret"), || {
             processes.map(|pid| copies(pid, SECRET)) == [0, 0]
-                && processes.map(|pid| copies(pid, NEW_SECRET)) == [IN_DAEMON, 0]
+        });
+        wait_for(&format!("the daemon of {node} alone has the new secret"), || {
+            processes.map(|pid| copies(pid, NEW_SECRET)) == [IN_DAEMON, 0]
         });
     }
     wait_for("a is connected", || lab.res("a").is_connected());

@@ -136,7 +136,7 @@ fn frozen_secondary_is_detected_by_timeout_although_its_kernel_responds() {
     }
     // The kernel of the frozen node still accepts connections and keeps them open.
     let kept = connect_from(lab.ip("a"), lab.listen_address("b"));
-    wait_line(&lab, "a", &format!("connection to {} lost: no answer for 2s", lab.address("b")));
+    wait_line(&lab, "a", &format!("connection to b ({}) lost: no answer for 2s", lab.address("b")));
     wait_for("w sees it, too", || {
         lab.res("w").remotes.iter().any(|(address, state)| {
             *address == lab.address("b") && state.as_deref().is_some_and(|state| state.ends_with("/unknown"))

@@ -119,22 +119,8 @@ fn cases() -> Vec<ReloadCase> {
                 lab.log_text("a").contains("times and no other node can take over")
             });
         }),
-        case("timeout", "timeout 600", "timeout 1", "remote @b", |lab, reload| {
-            let silent = TcpListener::bind(lab.listen_address("b")).unwrap();
-            lab.role("a", "primary");
-            let held = silent.accept().unwrap();
-            reload();
-            wait_for("a waits no longer than that", || lab.log_text("a").contains("no answer within 1s"));
-            drop(held);
-        }),
-        case("timeout", "timeout 600", "timeout 1", "remote @b", |lab, reload| {
-            let silent = TcpListener::bind(lab.listen_address("b")).unwrap();
-            lab.role("a", "watchdog");
-            let held = silent.accept().unwrap();
-            reload();
-            wait_for("a waits no longer than that", || lab.log_text("a").contains("no answer within 1s"));
-            drop(held);
-        }),
+        case("timeout", "timeout 600", "timeout 1", "remote @b", |lab, reload| times_out(lab, "primary", reload)),
+        case("timeout", "timeout 600", "timeout 1", "remote @b", |lab, reload| times_out(lab, "watchdog", reload)),
         case("heartbeat_interval", SLOW, FAST, "", |lab, reload| beats_faster(lab, "primary", reload)),
         case("heartbeat_interval", SLOW, FAST, "", |lab, reload| beats_faster(lab, "secondary", reload)),
         case("heartbeat_interval", SLOW, FAST, "", |lab, reload| {
@@ -197,6 +183,14 @@ fn next_hello(listener: &TcpListener) -> Hello {
         let (stream, _) = listener.accept().ok()?;
         Hello::decode(&read_message(&stream).ok()?.1).ok()
     })
+}
+
+/// A connection attempt that has begun keeps its timeout, so b accepts connections only after the reload.
+fn times_out(lab: &Lab, role: &str, reload: &dyn Fn()) {
+    lab.role("a", role);
+    reload();
+    let _silent = listen_as(lab, "b");
+    wait_for("a waits no longer than that", || lab.res("a").field("lacks").contains("no answer within 1s"));
 }
 
 fn is_terminated_sooner(lab: &Lab, role: &str, hook: &str, reload: &dyn Fn()) {
