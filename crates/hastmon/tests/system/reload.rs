@@ -391,18 +391,17 @@ fn node_is_removed_and_added_without_a_restart() {
         .lines()
         .map(|line| if in_a_list(line) { line.replace(&format!(" {}", lab.address("c")), "") } else { line.to_owned() })
         .collect();
-    lab.write_config(&(text.join("\n") + "\n"));
-    for node in ["a", "b"] {
-        reload_ok(&lab, node);
-    }
-    wait_for("a has one remote", || lab.res("a").remotes.len() == 1);
+    let change_nodes = |text: &str| {
+        lab.write_config(text);
+        for node in ["a", "b"] {
+            wait_for("a quorum uses the current node list", || lab.ctl(node, &["reload", "--dry-run"]).code == 0);
+            reload_ok(&lab, node);
+        }
+    };
+    change_nodes(&(text.join("\n") + "\n"));
     wait_votes("2 of 2 votes");
     wait_for("c has lost a", || lab.res("c").remotes.iter().all(|(_, state)| state.as_deref() != Some("connected")));
-    lab.write_config(&config);
-    for node in ["a", "b"] {
-        wait_for("the first change is complete", || lab.ctl(node, &["reload", "--dry-run"]).code == 0);
-        reload_ok(&lab, node);
-    }
+    change_nodes(&config);
     wait_votes("3 of 3 votes");
     let connected =
         |node: &str| lab.res(node).remotes.iter().filter(|(_, state)| state.as_deref() == Some("connected")).count();
