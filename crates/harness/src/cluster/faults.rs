@@ -1,13 +1,18 @@
-//! The faults. To add one, add an entry to `FAULTS`; `Cluster::mend` must end it.
+//! The faults. To add one, add an entry to `FAULTS`. It must end by itself, or by `Cluster::mend`.
 
 use std::time::Duration;
 
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 use rustix::process::Signal;
 
+use crate::cluster::job::faults::{self as script, DIE, FAIL, HANG};
 use crate::cluster::machine::{Job, Machine, Shortage};
-use crate::cluster::{Cluster, DATA};
+use crate::cluster::settings::Settings;
+use crate::cluster::{Cluster, DATA, job, stack, wiki};
 use crate::process;
 use crate::time::pause;
+use crate::waiting::within;
 
 /// From less than a heartbeat to more than a takeover.
 const ANY_LENGTH_MS: &[u64] = &[500, 2000, 4000, 6000, 9000];
@@ -18,6 +23,14 @@ const MOMENT_MS: &[u64] = &[200];
 const LOST_SHARE: f64 = 0.3;
 /// How long a primary is starved before it is cut off.
 const STARVED_BEFORE_CUT: Duration = Duration::from_millis(1500);
+/// Redis has failed after 5 s of silence, and the other databases after 10 s.
+const HANGS_MS: &[u64] = &[2000, 7000, 13000];
+/// A primary of PostgreSQL gives way after 2 s on a full disk.
+const FULL_DISK_MS: &[u64] = &[1000, 4000, 7000];
+/// More than a host's disk has.
+const FILLER_BYTES: u64 = 2 << 30;
+/// The service of wiki has logged the error of its last failed write after this time.
+const ERROR_DELAY: Duration = Duration::from_secs(1);
 
 /// The victim of a fault. This decides where it strikes, and which losses are accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,7 +39,7 @@ pub enum Harm {
     Command,
     /// One of hastmon's processes, or the provider of a route. A paused service keeps running.
     Hastmon,
-    /// A server on a data node.
+    /// A server on a data node, or its disk.
     Server,
     /// A host or its network.
     Host,
@@ -34,23 +47,41 @@ pub enum Harm {
     Speed,
     /// The speed of the primary, and then its network.
     SpeedOfPrimary,
+    /// The hooks of job, or the processes that call them. Such a fault meets no command and no other fault.
+    Job,
 }
 
 pub struct Fault {
     pub name: &'static str,
     /// How often it is chosen, relative to the others.
-    pub weight: usize,
+    weight: usize,
     pub harm: Harm,
     /// The times after which it may be mended.
     pub lengths_ms: &'static [u64],
     pub strike: Strike,
+    /// Whether a run has the hosts and resources for it.
+    suits: fn(&Settings) -> bool,
 }
 
 /// Says what was hit, or returns `None` if there was nothing.
 type Strike = fn(&Target) -> Option<String>;
 
 const fn fault(name: &'static str, weight: usize, harm: Harm, lengths_ms: &'static [u64], strike: Strike) -> Fault {
-    Fault { name, weight, harm, lengths_ms, strike }
+    Fault { name, weight, harm, lengths_ms, strike, suits: |_| true }
+}
+
+const fn of_job(name: &'static str, strike: Strike) -> Fault {
+    fault(name, 1, Harm::Job, MOMENT_MS, strike).only_if(|run| run.has("job") && !run.is_pair())
+}
+
+impl Fault {
+    const fn only_if(self, suits: fn(&Settings) -> bool) -> Self {
+        Self { suits, ..self }
+    }
+
+    pub fn weight_in(&self, settings: &Settings) -> usize {
+        if (self.suits)(settings) { self.weight } else { 0 }
+    }
 }
 
 pub const FAULTS: &[Fault] = &[
@@ -86,18 +117,16 @@ pub const FAULTS: &[Fault] = &[
         at.kill_titled(|title| title.starts_with(&format!("hastmon: {} (", at.resource)))
     }),
     fault("kill-helper", 4, Harm::Hastmon, MOMENT_MS, |at| at.kill_titled(is_helper)),
-    fault("kill-server", 4, Harm::Server, MOMENT_MS, |at| match at.resource {
-        "db" => at.kill(at.host.process_in(&format!("{DATA}/postmaster.pid"))?, "postmaster"),
-        "cache" => at.kill_titled(|title| program(title) == "redis-server"),
-        "wiki" => {
-            at.kill_titled(|title| program(title) == "python3" || title.starts_with(crate::cluster::wiki::WORKER_TITLE))
+    fault("kill-server", 4, Harm::Server, MOMENT_MS, |at| {
+        let mut found = servers(at.host, at.resource);
+        if at.resource == "wiki" {
+            found.extend(at.host.titled(|title| title.starts_with(wiki::WORKER_TITLE)));
         }
-        "stack" => {
-            at.kill_titled(|title| program(title) == "python3" && title.contains(crate::cluster::stack::PROGRAM))
-        }
-        "shop" => at.kill_titled(|title| program(title) == "mariadbd"),
-        _ => at.kill_titled(|title| program(title).starts_with("nginx")),
+        at.kill_one(&found)
     }),
+    fault("server-hangs", 3, Harm::Server, MOMENT_MS, |at| at.suspend_server()),
+    // MariaDB waits a minute before it repeats a write that has found the disk full.
+    fault("disk-full", 3, Harm::Server, MOMENT_MS, |at| at.fill_disk()).only_if(|run| !run.has("shop")),
     fault("kill-command", 3, Harm::Command, MOMENT_MS, |at| at.signal_command(Signal::KILL)),
     fault("ctrl-c", 3, Harm::Command, MOMENT_MS, |at| at.signal_command(Signal::INT)),
     fault("slow-starts", 2, Harm::Speed, &[4000, 8000], |at| at.starve(Shortage::ProgramStarts)),
@@ -106,6 +135,21 @@ pub const FAULTS: &[Fault] = &[
     fault("slow-starts-cut", 3, Harm::SpeedOfPrimary, TAKEOVER_MS, |at| at.starve_and_cut(Shortage::ProgramStarts)),
     fault("slow-processor-cut", 2, Harm::SpeedOfPrimary, TAKEOVER_MS, |at| at.starve_and_cut(Shortage::Processor)),
     fault("low-memory-cut", 2, Harm::SpeedOfPrimary, TAKEOVER_MS, |at| at.starve_and_cut(Shortage::Memory)),
+    of_job("freeze-daemon", script::freeze_daemon),
+    of_job("freeze-worker", script::freeze_worker),
+    of_job("lose-daemon", script::lose_daemon),
+    of_job("lose-daemon-and-worker", script::lose_daemon_and_worker),
+    of_job("terminate", |at| script::terminate(at, &[Signal::TERM])),
+    of_job("terminate-twice", |at| script::terminate(at, &[Signal::TERM, Signal::TERM])),
+    of_job("reloads", script::reload_files),
+    of_job("kill-status", |at| script::spoil_hook(at, "status", DIE)),
+    of_job("kill-start", |at| script::spoil_hook(at, "start", DIE)),
+    of_job("kill-stop", |at| script::spoil_hook(at, "stop", DIE)),
+    of_job("slow-hooks", script::slow_down_hooks),
+    of_job("start-hangs", |at| script::spoil_hook(at, "start", HANG)),
+    of_job("starts-fail", script::fail_starts),
+    of_job("stop-hangs", |at| script::spoil_hook(at, "stop", HANG)),
+    of_job("stop-fails", |at| script::spoil_hook(at, "stop", FAIL)),
 ];
 
 /// This fault also replaces one that finds nothing to hit.
@@ -123,7 +167,7 @@ pub struct Target<'a> {
     pub other: &'static str,
     pub resource: &'static str,
     pub command: Option<&'a Job>,
-    /// A random number that chooses among several processes.
+    /// A random number that chooses among several processes or lengths.
     pub lot: usize,
 }
 
@@ -144,8 +188,59 @@ impl Target<'_> {
     fn kill_titled(&self, wanted: impl Fn(&str) -> bool) -> Option<String> {
         let (mut found, daemon) = (self.host.titled(wanted), self.cluster.daemon(self.host.name));
         found.retain(|(_, pid)| Some(*pid) != daemon);
+        self.kill_one(&found)
+    }
+
+    fn kill_one(&self, found: &[(String, i32)]) -> Option<String> {
         let (title, pid) = found.get(self.lot.checked_rem(found.len())?)?;
         self.kill(*pid, title.trim_end())
+    }
+
+    pub(super) fn span(&self, choices_ms: &[u64]) -> Duration {
+        Duration::from_millis(choices_ms[self.lot % choices_ms.len()])
+    }
+
+    /// Suspends a server with its children for a while, or until hastmon kills it.
+    fn suspend_server(&self) -> Option<String> {
+        // Without a control group, SIGCONT would also resume a Redis that hastmon has suspended. See docs/redis.md.
+        let has_groups = self.cluster.settings.has_groups && self.host.groups.has_version_2();
+        if !self.host.is_running() || self.resource == "cache" && !has_groups {
+            return None;
+        }
+        let (title, server) = servers(self.host, self.resource).into_iter().min_by_key(|(_, pid)| *pid)?;
+        let (span, mut suspended) = (self.span(HANGS_MS), Vec::new());
+        let list = || {
+            suspended.extend(process::tree(server));
+            suspended.clone()
+        };
+        process::signal_all(list, Signal::STOP);
+        let was_killed = within(span, || !process::alive(server));
+        suspended.into_iter().for_each(|pid| process::signal(pid, Signal::CONT));
+        let end = if was_killed { "until it was killed".to_owned() } else { format!("for {span:?}") };
+        Some(format!("{} '{:.50}' {end}", self.host.name, title.trim_end()))
+    }
+
+    /// Keeps the disk with the data and the state directory full for a while. Blocks that are only reserved take no
+    /// memory.
+    fn fill_disk(&self) -> Option<String> {
+        if !self.host.is_running() {
+            return None;
+        }
+        let (span, earlier_errors) = (self.span(FULL_DISK_MS), self.host.read(wiki::ERRORS));
+        let filler = tempfile::tempfile_in(self.host.path("/var/lib")).unwrap();
+        // The repetition takes the blocks that are freed meanwhile.
+        within(span, || {
+            assert_eq!(fallocate(&filler, FallocateFlags::empty(), 0, FILLER_BYTES), Err(Errno::NOSPC));
+            false
+        });
+        drop(filler);
+        if self.cluster.settings.has("wiki") {
+            // hastmon has not caused the errors that SQLite has returned on the full disk.
+            rustix::fs::syncfs(std::fs::File::open(self.host.path("/var/lib")).unwrap()).unwrap();
+            pause(ERROR_DELAY);
+            self.host.save(wiki::ERRORS, &earlier_errors);
+        }
+        Some(format!("{} for {span:?}", self.host.name))
     }
 
     fn signal_command(&self, signal: Signal) -> Option<String> {
@@ -160,6 +255,22 @@ impl Target<'_> {
         self.starve(shortage)?;
         pause(STARVED_BEFORE_CUT);
         self.on_host(Machine::silence)
+    }
+}
+
+/// The titles and IDs of the main processes of a resource's servers on a host.
+pub fn servers(host: &Machine, resource: &str) -> Vec<(String, i32)> {
+    let python = |file: &str| host.titled(|title| program(title) == "python3" && title.contains(file));
+    match resource {
+        "db" => {
+            Vec::from_iter(host.process_in(&format!("{DATA}/postmaster.pid")).map(|pid| ("postmaster".into(), pid)))
+        }
+        "cache" => host.titled(|title| program(title) == "redis-server"),
+        "wiki" => python("wiki.py"),
+        "stack" => python(stack::PROGRAM),
+        "shop" => host.titled(|title| program(title) == "mariadbd"),
+        "job" => host.titled(|title| title == job::SERVICE_TITLE),
+        _ => host.titled(|title| program(title).starts_with("nginx")),
     }
 }
 

@@ -28,6 +28,15 @@ pub enum Check {
     WrongCronHost,
     NeedlessStop,
     NoAllClear,
+    TwoJobs,
+    TwoContainers,
+    NotOneInstance,
+    UncleanExit,
+    WrongReload,
+    ProcessLeak,
+    DescriptorLeak,
+    MemoryLeak,
+    FileLeak,
 }
 
 const KINDS: [&str; 4] = ["lost", "two", "human", "false-ok"];
@@ -38,10 +47,14 @@ impl Check {
             Self::RowLost | Self::KeyLost => "lost",
             Self::FileLost | Self::FileNotKept | Self::UploadDamaged | Self::SqliteDamaged => "lost",
             Self::TwoAddresses | Self::TwoPostgresql | Self::TwoRedis | Self::WrongCronHost => "two",
+            Self::TwoJobs | Self::TwoContainers => "two",
             Self::CommandHangs | Self::PausedServiceStops | Self::NoRecovery | Self::Unreadable | Self::ClientsHeld => {
                 "human"
             }
             Self::WriterDisturbed | Self::NeedlessStop | Self::NoAllClear => "human",
+            Self::UncleanExit | Self::WrongReload => "human",
+            Self::ProcessLeak | Self::DescriptorLeak | Self::MemoryLeak | Self::FileLeak => "human",
+            Self::NotOneInstance => "false-ok",
             Self::NoService | Self::NoFailover | Self::StandbyLacksData | Self::SqliteNotCopied => "false-ok",
         }
     }

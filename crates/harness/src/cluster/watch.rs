@@ -1,17 +1,23 @@
-//! Watches for an address or a writable Redis on two hosts, and for stalls of the test's own clock.
+//! Watches for an address, a writable Redis, a container or the service of job on two hosts, and for stalls of the
+//! test's own clock.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::cluster::faults::servers;
 use crate::cluster::machine::Machine;
 use crate::cluster::protocols::Redis;
 use crate::cluster::report::Check;
 use crate::cluster::site::{RESOURCES, SHARED, Site, has_address};
+use crate::cluster::{job, stack};
+use crate::time::now_ns;
 use crate::waiting::{Repeater, now};
 
 const ADDRESS_INTERVAL: Duration = Duration::from_millis(50);
 const REDIS_INTERVAL: Duration = Duration::from_millis(400);
 const REDIS_TIMEOUT: Duration = Duration::from_millis(200);
+const CONTAINER_INTERVAL: Duration = Duration::from_millis(200);
+const JOB_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A moment at which two hosts had the same resource, or at which a file was damaged.
 pub struct Sighting {
@@ -57,7 +63,15 @@ impl Watch {
             let sighting = confirm(Check::TwoRedis, "a writable Redis", &writable, accepts);
             seen.lock().unwrap().sightings.extend(sighting);
         });
-        Self { seen, threads: vec![addresses, redis] }
+        let mut threads = vec![addresses, redis];
+        let is_installed = |file| site.nodes().any(|node| node.path(file).exists());
+        if is_installed(stack::PROGRAM) {
+            threads.push(watch_containers(Arc::clone(site), Arc::clone(&seen)));
+        }
+        if is_installed(job::SCRIPT) {
+            threads.push(watch_job(Arc::clone(site), Arc::clone(&seen)));
+        }
+        Self { seen, threads }
     }
 
     pub fn stop(&mut self) {
@@ -81,6 +95,31 @@ impl Watch {
     pub fn take(&self) -> Seen {
         std::mem::take(&mut self.seen.lock().unwrap())
     }
+}
+
+fn watch_containers(site: Arc<Site>, seen: Arc<Mutex<Seen>>) -> Repeater {
+    Repeater::start(CONTAINER_INTERVAL, move || {
+        let runs = |node: &Machine| !servers(node, "stack").is_empty();
+        let holders: Vec<_> = site.nodes().filter(|node| node.is_running() && runs(node)).collect();
+        let sighting = confirm(Check::TwoContainers, "the container", &holders, runs);
+        seen.lock().unwrap().sightings.extend(sighting);
+    })
+}
+
+/// The event logs also show an overlap that began and ended between two looks.
+fn watch_job(site: Arc<Site>, seen: Arc<Mutex<Seen>>) -> Repeater {
+    let mut ended = 0;
+    Repeater::start(JOB_INTERVAL, move || {
+        job::record_power_losses(&site);
+        // The logs are read in turn, so a later event could be seen without an earlier one of another host.
+        let until_ns = now_ns() - u64::try_from(JOB_INTERVAL.as_nanos()).unwrap();
+        for overlap in job::overlaps(&site, until_ns).iter().skip(ended) {
+            let hosts: Vec<_> = overlap.nodes.iter().map(|name| site.machine(name)).collect();
+            let sighting = confirm(Check::TwoJobs, "the service of job", &hosts, |_| true);
+            seen.lock().unwrap().sightings.extend(sighting);
+            ended += usize::from(overlap.until_ns.is_some());
+        }
+    })
 }
 
 fn address_of(resource: &str) -> String {

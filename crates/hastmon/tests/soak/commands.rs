@@ -56,11 +56,11 @@ pub(crate) const COMMANDS: &[Command] = &[
     command("restart", 3, 1500, |order, _| order.words = format!("restart {}", order.resource)),
     command("drill", 2, 6000, |order, _| order.words = format!("drill --yes {}", order.resource)),
     command("rebuild", 3, 3000, |order, scene| {
-        order.resource = scene.resource(&["db", "db", "db", "cache", "wiki", "shop"]);
+        order.resource = scene.resource(&["db", "db", "db", "cache", "wiki", "shop", "stack"]);
         order.host = scene.standby(order.resource);
         order.words = format!("replica --yes rebuild {}", order.resource);
     })
-    .of(&["db", "cache", "wiki", "shop"]),
+    .of(&["db", "cache", "wiki", "shop", "stack"]),
     command("apply", 3, 4000, harmless_apply),
     command("apply-restart", 4, 9000, |order, scene| change_number(order, scene, "max_connections ", 30..60))
         .of(&["db"]),
@@ -104,6 +104,13 @@ pub(crate) const COMMANDS: &[Command] = &[
     .of(&["db"]),
     command("daemon-restart", 2, 1000, |order, _| order.words = "leave".to_owned()),
     command("daemon-stop-start", 1, 1500, |_, _| {}),
+    command("role-primary", 1, 1500, |order, scene| set_role(order, scene.standby("job"), "primary")).of(&["job"]),
+    command("role-away", 2, 1500, |order, scene| {
+        let (host, role) = (scene.node_except(""), scene.random.pick(&["init", "secondary", "watchdog"]));
+        set_role(order, host, role);
+        order.undo = (role != "secondary").then(|| "role secondary job".to_owned());
+    })
+    .of(&["job"]),
     command("bulk-load", 1, 1000, |order, scene| {
         let load = "CREATE TABLE bulk AS SELECT n, md5(n::text) FROM generate_series(1, 200000) n";
         psql(order, scene, &["DROP TABLE IF EXISTS bulk", load, "CREATE INDEX ON bulk (md5)"]);
@@ -140,6 +147,12 @@ pub(crate) const COMMANDS: &[Command] = &[
     })
     .of(&["shop"]),
 ];
+
+/// Takes the place of the command if a fault must strike alone.
+pub(crate) const ONLY_LOOK: Command = command("look", 0, 100, |order, _| {
+    order.resource = "job";
+    order.words = "status".to_owned();
+});
 
 /// The operator's command in one round.
 #[derive(Default)]
@@ -195,6 +208,10 @@ impl Scene<'_> {
 fn lasting(order: &mut Order, command: &str, undo: &str, subject: &str) {
     order.words = format!("{command} {subject}");
     order.undo = Some(format!("{undo} {subject}"));
+}
+
+fn set_role(order: &mut Order, host: &'static str, role: &str) {
+    *order = Order { resource: "job", host, words: format!("role {role} job"), ..Order::default() };
 }
 
 /// A task of `hastmonctl postgresql` on the primary.

@@ -229,14 +229,18 @@ fn compare(work: &'static Work) {
     }
 }
 
-#[test]
-#[ignore = "belongs to the long tier"]
-fn managed_postgresql_works_like_a_plain_one() {
-    compare(&POSTGRESQL);
-}
+mod extended {
+    use super::*;
 
-#[test]
-#[ignore = "belongs to the long tier"]
-fn managed_redis_works_like_a_plain_one() {
-    compare(&REDIS);
+    #[test]
+    #[ignore = "takes minutes, and needs an idle machine"]
+    fn managed_postgresql_works_like_a_plain_one() {
+        compare(&POSTGRESQL);
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs an idle machine"]
+    fn managed_redis_works_like_a_plain_one() {
+        compare(&REDIS);
+    }
 }

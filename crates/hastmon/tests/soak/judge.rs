@@ -8,16 +8,17 @@ use std::time::Duration;
 use crate::commands::{Order, Scene};
 use crate::operator::Operator;
 use hastmon_harness::cluster::clients::{Ack, Acks};
+use hastmon_harness::cluster::faults::servers;
 use hastmon_harness::cluster::machine::{Job, Machine};
 use hastmon_harness::cluster::protocols::{Postgresql, Redis};
 use hastmon_harness::cluster::report::{Check, Finding, Report, seconds};
 use hastmon_harness::cluster::settings::Limits;
-use hastmon_harness::cluster::site::SHARED;
-use hastmon_harness::cluster::{alerts, shop, wiki};
-use hastmon_harness::time::pause;
+use hastmon_harness::cluster::site::{SHARED, Site};
+use hastmon_harness::cluster::{alerts, shop, stack, wiki};
+use hastmon_harness::time::{WAIT_TIMEOUT, pause};
 use hastmon_harness::waiting::{now, within};
 
-/// Redis and wiki acknowledge a write before a standby has it. Writes may be lost from this long before a fault.
+/// Redis, wiki and stack acknowledge a write before a standby has it. Writes may be lost from this long before a fault.
 const KEYS_AT_RISK_BEFORE: Duration = Duration::from_secs(3);
 /// After a fault, the old primary accepts keys until its lease ends.
 const KEYS_AT_RISK_AFTER: Duration = Duration::from_secs(4);
@@ -55,10 +56,17 @@ pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
             "wiki" => {
                 judge.check_damage();
                 let uploads: Reader = |node, _| Ok(wiki::uploads(node).into_iter().collect());
-                findings.extend([judge.check_files(), judge.check_standbys("wiki", uploads), judge.check_cron()]);
+                findings.push(judge.check_files("wiki", wiki::stored, wiki::uploads_anywhere));
+                findings.extend([judge.check_standbys("wiki", uploads), judge.check_cron()]);
                 findings.push(judge.check_standby_databases());
             }
             "shop" => findings.extend([judge.check_orders(), judge.check_standbys("shop", shop::stored)]),
+            "stack" => {
+                let stored: Reader = |node, _| stack::stored(node);
+                findings.push(judge.check_files("stack", stored, stack_files_anywhere));
+                findings.extend([judge.check_standbys("stack", stored), judge.check_one_instance("stack")]);
+            }
+            "job" => findings.push(judge.check_one_instance("job")),
             SHARED => findings.push(judge.check_one_holder()),
             _ => {}
         }
@@ -217,15 +225,22 @@ impl Judge<'_, '_> {
     }
 
     /// A failover may lose the last uploads, but the old host must keep them.
-    fn check_files(&mut self) -> Result<(), Finding> {
+    fn check_files(
+        &mut self,
+        resource: &str,
+        read: Reader,
+        anywhere: fn(&Site) -> BTreeSet<u64>,
+    ) -> Result<(), Finding> {
         let cluster = self.scene.cluster;
-        let lost = self.missing("wiki", cluster.clients.of("wiki"), wiki::stored)?;
-        let kept = wiki::uploads_anywhere(&cluster.site);
+        let lost = self.missing(resource, cluster.clients.of(resource), read)?;
+        let kept = anywhere(&cluster.site);
         let gone: Vec<Ack> = lost.iter().filter(|ack| !kept.contains(&ack.number)).copied().collect();
         if !gone.is_empty() {
-            self.report.findings.push((Check::FileNotKept, self.describe_loss("uploads on all hosts", &gone)));
+            self.report
+                .findings
+                .push((Check::FileNotKept, self.describe_loss(&format!("files of {resource} on all hosts"), &gone)));
         }
-        self.allow_near_faults(Check::FileLost, "writes of wiki", lost)
+        self.allow_near_faults(Check::FileLost, &format!("writes of {resource}"), lost)
     }
 
     fn check_damage(&mut self) {
@@ -294,6 +309,19 @@ impl Judge<'_, '_> {
         Err((Check::WrongCronHost, format!("`is-primary` succeeds on {hosts:?}, but wiki is on {holders:?}")))
     }
 
+    /// Exactly one process must serve the resource, on the host that has its address.
+    fn check_one_instance(&self, resource: &str) -> Result<(), Finding> {
+        let site = &self.scene.cluster.site;
+        let hosts = || -> Vec<_> {
+            site.members().flat_map(|host| std::iter::repeat_n(host.name, servers(host, resource).len())).collect()
+        };
+        if within(self.case.limits.service, || matches!(hosts()[..], [host] if site.holders(resource) == [host])) {
+            return Ok(());
+        }
+        let (hosts, holders) = (hosts(), site.holders(resource));
+        Err((Check::NotOneInstance, format!("{resource} runs on {hosts:?}, and its address is on {holders:?}")))
+    }
+
     fn check_one_holder(&self) -> Result<(), Finding> {
         if within(self.case.limits.service, || self.scene.cluster.site.holders(SHARED).len() < 2) {
             return Ok(());
@@ -324,6 +352,13 @@ impl Judge<'_, '_> {
             self.report.findings.push((same[0].check, format!("{} {period}", same[0].what)));
         }
     }
+}
+
+/// The numbers of the files of stack that are anywhere on a node's disk, including those that were set aside.
+fn stack_files_anywhere(site: &Site) -> BTreeSet<u64> {
+    let find = |node: &Machine| node.run(&["find", "/var/lib", "-regex", ".*/data/[0-9]+"], WAIT_TIMEOUT).1;
+    let paths: String = site.nodes().filter(|node| node.is_on()).map(find).collect();
+    paths.lines().filter_map(|path| path.rsplit_once("/data/")?.1.parse().ok()).collect()
 }
 
 /// Reads all stored numbers from a node, within a time limit.

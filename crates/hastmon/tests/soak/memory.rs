@@ -62,41 +62,45 @@ fn is_steady(periods: &[u64; PERIODS]) -> bool {
 }
 
 #[test]
-#[ignore = "belongs to the long tier"]
-fn idle_processes_do_not_grow() {
-    let minutes: u64 = variable("HASTMON_MEMORY_MINUTES").unwrap_or(60);
-    assert!(minutes > 0, "HASTMON_MEMORY_MINUTES must be at least 1");
-    let interval = Duration::from_secs(minutes * 60) / u32::try_from(PERIODS * SAMPLES_PER_PERIOD).unwrap();
-    let Some(mut cluster) = Cluster::start(&Settings::from_environment()) else { return };
-    cluster.stop_clients();
-    let (mut table, mut problems) = (BTreeMap::new(), Vec::new());
-    let periods = std::iter::repeat_with(|| watch_period(&cluster, interval)).take(PERIODS);
-    for (period, lowest) in periods.enumerate() {
-        assert!(!lowest.is_empty(), "no process of hastmon was found");
-        let view = cluster.view("a");
-        println!("period {} of {PERIODS}: {} kB; {}", period + 1, lowest.values().sum::<u64>(), describe(&view));
-        if view["level"] != "ok" {
-            problems.push(describe(&view));
-        }
-        for ((host, pid), kb) in lowest {
-            let title = process::title(pid).unwrap_or_default();
-            let (_, row) = table.entry((host, pid)).or_insert((title, [0_u64; PERIODS]));
-            row[period] = kb;
-        }
-    }
-    println!("Anonymous memory in kB, over {minutes} minutes:");
-    for ((host, _), (title, row)) in &table {
-        println!("{host} {title:<40.40} {row:5?}");
-        if !is_steady(row) {
-            problems.push(format!("{title} on {host} has grown, or was replaced"));
-        }
-    }
-    assert!(problems.is_empty(), "{problems:#?}");
-}
-
-#[test]
 fn only_growth_after_the_warm_up_counts() {
     assert!(is_steady(&[300, 500, 700, 900, 900, 904, 904, 904, 904, 904, 908, 908]));
     assert!(!is_steady(&[300, 320, 340, 360, 380, 400, 420, 440, 460, 480, 500, 520]));
     assert!(!is_steady(&[300, 300, 300, 300, 300, 300, 0, 0, 0, 0, 0, 0]));
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes an hour"]
+    fn idle_processes_do_not_grow() {
+        let minutes: u64 = variable("HASTMON_MEMORY_MINUTES").unwrap_or(60);
+        assert!(minutes > 0, "HASTMON_MEMORY_MINUTES must be at least 1");
+        let interval = Duration::from_secs(minutes * 60) / u32::try_from(PERIODS * SAMPLES_PER_PERIOD).unwrap();
+        let Some(mut cluster) = Cluster::start(&Settings::from_environment()) else { return };
+        cluster.stop_clients();
+        let (mut table, mut problems) = (BTreeMap::new(), Vec::new());
+        let periods = std::iter::repeat_with(|| watch_period(&cluster, interval)).take(PERIODS);
+        for (period, lowest) in periods.enumerate() {
+            assert!(!lowest.is_empty(), "no process of hastmon was found");
+            let view = cluster.view("a");
+            println!("period {} of {PERIODS}: {} kB; {}", period + 1, lowest.values().sum::<u64>(), describe(&view));
+            if view["level"] != "ok" {
+                problems.push(describe(&view));
+            }
+            for ((host, pid), kb) in lowest {
+                let title = process::title(pid).unwrap_or_default();
+                let (_, row) = table.entry((host, pid)).or_insert((title, [0_u64; PERIODS]));
+                row[period] = kb;
+            }
+        }
+        println!("Anonymous memory in kB, over {minutes} minutes:");
+        for ((host, _), (title, row)) in &table {
+            println!("{host} {title:<40.40} {row:5?}");
+            if !is_steady(row) {
+                problems.push(format!("{title} on {host} has grown, or was replaced"));
+            }
+        }
+        assert!(problems.is_empty(), "{problems:#?}");
+    }
 }

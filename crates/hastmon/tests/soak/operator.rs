@@ -43,8 +43,8 @@ impl<'a> Operator<'a> {
 
     /// Acts until `cluster` says OK and all hosts have the same, correct file. Otherwise returns the reason.
     pub(crate) fn recover(&mut self, scene: &mut Scene, mended: Duration, limit: Duration) -> Result<(), String> {
-        // The advice alone must lead back to OK. Only the operator knows whether a detach was meant to last.
-        if self.order.undo.is_some() && !self.is_task() && !self.order.is_client && scene.random.below(2) == 0 {
+        // The advice alone must lead back to OK. Only the operator knows whether a detach or a role was meant to last.
+        if self.order.undo.is_some() && !self.is_local() && !self.order.is_client && scene.random.below(2) == 0 {
             self.await_ok(scene, (mended + limit).max(now() + limit / 2))?;
         }
         let end = (mended + limit).max(now() + limit / 2);
@@ -53,13 +53,14 @@ impl<'a> Operator<'a> {
         self.await_ok(scene, end)
     }
 
-    fn is_task(&self) -> bool {
-        self.order.words.starts_with("postgresql")
+    /// Whether the order is a task or sets a role. Either must be undone on the host where it was given.
+    fn is_local(&self) -> bool {
+        self.order.words.starts_with("postgresql") || self.order.words.starts_with("role ")
     }
 
-    /// The host for a command. That of a task runs where the task was begun, as its refusal elsewhere says.
+    /// The host for a command.
     fn host(&self, scene: &mut Scene) -> &'static str {
-        if self.is_task() { self.order.host } else { scene.member() }
+        if self.is_local() { self.order.host } else { scene.member() }
     }
 
     fn await_ok(&mut self, scene: &mut Scene, mut end: Duration) -> Result<(), String> {

@@ -56,7 +56,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
 ];
 
 fn has_usual_servers(settings: &Settings) -> bool {
-    settings.resources == ["db", "cache", "web"] && !settings.is_pair()
+    matches!(settings.resources, ["db", "cache", "web"] | ["db", "cache", "web", "job"]) && !settings.is_pair()
 }
 
 fn has_witness_too(settings: &Settings) -> bool {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::commands::{COMMANDS, Command, Order, Scene};
+use crate::commands::{COMMANDS, Command, ONLY_LOOK, Order, Scene};
+use crate::garbage;
 use crate::judge::{Case, judge};
 use crate::operator::follow_advice;
 use crate::recoveries::{RECOVERIES, Recovery};
@@ -37,18 +38,21 @@ pub(crate) struct Round {
 impl Round {
     pub(crate) fn draw(settings: &Settings, number: u32) -> Self {
         let mut random = Random::new(u64::from(settings.seed) << 32 | u64::from(number));
-        let command =
+        let mut command =
             Choice::new(COMMANDS, &settings.commands, |it| (it.name, it.weight_in(settings))).pick(&mut random);
-        let choice = Choice::new(FAULTS, &settings.faults, |it| (it.name, it.weight));
+        let choice = Choice::new(FAULTS, &settings.faults, |it| (it.name, it.weight_in(settings)));
         let (first, second) = (choice.pick(&mut random), choice.pick(&mut random));
+        if first.harm == Harm::Job {
+            command = &ONLY_LOOK;
+        }
         // The command itself ends before its effects do. Early moments are preferred, because most steps are early.
         let span_ms = if first.harm == Harm::Command { command.span_ms / 2 } else { command.span_ms * 11 / 10 };
         let delay = random.ms(0, span_ms).min(random.ms(0, span_ms));
         let mut faults = vec![(first, delay), (second, random.ms(0, MAX_GAP_MS))];
-        if random.below(100) >= settings.two_faults_percent {
+        if random.below(100) >= settings.two_faults_percent || first.harm == Harm::Job || second.harm == Harm::Job {
             faults.pop();
         }
-        let victim = settings.pick_resource(&mut random, &["db", "db", "cache", "wiki", "shop", "vip"]);
+        let victim = settings.pick_resource(&mut random, &["db", "db", "cache", "wiki", "shop", "vip", "stack", "job"]);
         let power_loss = Some(victim).filter(|_| random.below(100) < settings.power_loss_percent);
         let recovery = draw_recovery(settings, number, &mut random);
         Self { name: format!("{}/{number}", settings.seed), command, faults, power_loss, recovery, random }
@@ -56,6 +60,7 @@ impl Round {
 
     pub(crate) fn play(&self, cluster: &Cluster) -> Report {
         let mut scene = Scene { cluster, random: self.random.clone() };
+        let _garbage = cluster.settings.has("job").then(|| garbage::start(&cluster.site, self.random.clone()));
         let places = cluster.settings.resources.iter().map(|name| format!("{name} on {}", scene.primary(name)));
         let places = places.collect::<Vec<_>>().join(", ");
         cluster.site.log(&format!("===== round {} ({places})", self.name));
@@ -67,7 +72,7 @@ impl Round {
             report.findings.splice(..0, played.err());
             return report;
         }
-        let resource = scene.resource(&["db", "db", "cache", "web", "wiki", "shop", "vip"]);
+        let resource = scene.resource(&["db", "db", "cache", "web", "wiki", "shop", "vip", "stack", "job"]);
         case.order = Order { resource, host: scene.member(), ..Order::default() };
         (self.command.prepare)(&mut case.order, &mut scene);
 
@@ -106,7 +111,7 @@ impl Round {
             scene.cluster.site.log(&format!("FAULT{entry}, which began {} ago", seconds(now() - at)));
             text += &entry;
             end = end.max(now() + length);
-            struck.push((fault.harm, at));
+            struck.push((fault.harm, at..now()));
         }
         pause(end.saturating_sub(now()));
         // Advice must also be safe while the fault lasts. It would end a pause, which has a check of its own.
@@ -115,11 +120,12 @@ impl Round {
         }
         case.must_keep_running =
             self.command.name == "pause" && matches!(struck[..], [(Harm::Command | Harm::Hastmon, _)]);
-        for (harm, at) in &struck {
+        for (harm, span) in struck {
             match harm {
                 Harm::Command => {}
-                Harm::Speed | Harm::SpeedOfPrimary => case.risks.push(*at..now()),
-                Harm::Hastmon | Harm::Server | Harm::Host => case.risks.push(*at..*at),
+                Harm::Speed | Harm::SpeedOfPrimary => case.risks.push(span.start..now()),
+                Harm::Server | Harm::Job => case.risks.push(span),
+                Harm::Hastmon | Harm::Host => case.risks.push(span.start..span.start),
             }
         }
         format!("{text}, mended at {}", seconds(now() - began))

@@ -2,23 +2,25 @@
 //!
 //! A sabotage takes the place of a round's first half. It shortens only the limits that it is certain to exceed.
 
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use crate::commands::Scene;
 use crate::judge::{Case, judge};
+use crate::leaks::{self, Baseline, TOLERANCE_KB};
 use crate::recoveries::stays_up;
 use hastmon_harness::cluster::alerts::{ALL_CLEAR_LIMIT, TOPIC, check_all_clear};
 use hastmon_harness::cluster::faults::program;
+use hastmon_harness::cluster::job::faults::{expect_clean_exit, expect_reload};
 use hastmon_harness::cluster::machine::{Machine, START_DELAY, Shortage};
 use hastmon_harness::cluster::protocols::{Postgresql, Redis};
-use hastmon_harness::cluster::report::Check;
+use hastmon_harness::cluster::report::{Check, Finding};
 use hastmon_harness::cluster::settings::{Limits, Settings};
 use hastmon_harness::cluster::shop::Mariadb;
 use hastmon_harness::cluster::site::{CLIENT_HOST, SHARED, Site, address};
-use hastmon_harness::cluster::wiki;
-use hastmon_harness::cluster::{CONFIG, Cluster};
+use hastmon_harness::cluster::{CONFIG, Cluster, job, stack, wiki};
 use hastmon_harness::process;
 use hastmon_harness::random::Random;
 use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
@@ -33,8 +35,13 @@ fn expect(cluster: &Cluster, checks: &[Check], damage: impl FnOnce(&mut Case)) {
     damage(&mut case);
     let report = judge(&mut Scene { cluster, random: Random::new(0) }, case, format!("sabotage for {checks:?}"));
     println!("{report}");
+    assert_failed(checks, &report.findings);
+}
+
+#[track_caller]
+fn assert_failed(checks: &[Check], findings: &[Finding]) {
     for check in checks {
-        assert!(report.findings.iter().any(|(found, _)| found == check), "{check:?} has not failed");
+        assert!(findings.iter().any(|(found, _)| found == check), "{check:?} has not failed: {findings:?}");
     }
 }
 
@@ -157,49 +164,6 @@ fn promote_the_standbys(cluster: &Cluster) {
     });
 }
 
-#[test]
-fn each_check_fails_after_its_sabotage() {
-    let settings = Settings { uses_pgbouncer: true, limits: Limits::PATIENT, ..Settings::from_environment() };
-    let Some(cluster) = Cluster::start(&Settings { members: &["a", "b", "w"], ..settings }) else { return };
-    let sabotages = [
-        remove_data_and_copy_an_address,
-        run_an_endless_command,
-        edit_one_file,
-        hold_the_clients,
-        block_web,
-        stop_a_resource,
-        kill_a_paused_service,
-        block_the_standby,
-        promote_the_standbys,
-    ];
-    for sabotage in sabotages {
-        cluster.wait_until_healthy();
-        sabotage(&cluster);
-    }
-}
-
-#[test]
-#[ignore = "belongs to the long tier"]
-fn power_loss_and_return_cause_two_alerts() {
-    let Some(cluster) = Cluster::start(&Settings { has_alerts: true, ..Settings::from_environment() }) else { return };
-    assert_two_alerts(&cluster);
-}
-
-#[test]
-#[ignore = "belongs to the long tier"]
-fn twenty_resources_also_cause_two_alerts() {
-    let Some(cluster) = Cluster::start(&Settings { has_alerts: true, ..Settings::from_environment() }) else { return };
-    let node = cluster.site.machine("a");
-    let mut config = node.read(CONFIG);
-    for number in cluster.settings.resources.len()..20 {
-        config += &format!("resource job{number} {{\n    process /bin/sleep infinity\n}}\n");
-    }
-    node.save(CONFIG, &config);
-    assert_eq!(cluster.order("a", "apply --yes"), Some(0));
-    cluster.wait_until_healthy();
-    assert_two_alerts(&cluster);
-}
-
 /// Switches a off and on again, and prints when the first alert has arrived.
 fn assert_two_alerts(cluster: &Cluster) {
     let began = now();
@@ -226,64 +190,6 @@ fn suspend_hastmon(cluster: &Cluster, case: &mut Case) {
     // The judge must not wait for the suspended daemons.
     case.command = Some(cluster.site.machine("a").begin(&["sleep", "600"]));
     case.limits = Limits { command: Duration::ZERO, service: SHORT, ..case.limits };
-}
-
-#[test]
-#[ignore = "belongs to the long tier"]
-fn each_check_of_wiki_fails_after_its_sabotage() {
-    let Some(cluster) = start_with(&["a", "b", "w"], &["wiki"]) else { return };
-    let stayed = stays_up(&cluster, "wiki", || succeed(&cluster, "a", "restart wiki"));
-    assert!(matches!(stayed, Err((Check::NeedlessStop, _))));
-    cluster.wait_until_healthy();
-    let checks = [
-        Check::FileLost,
-        Check::FileNotKept,
-        Check::UploadDamaged,
-        Check::SqliteDamaged,
-        Check::WriterDisturbed,
-        Check::StandbyLacksData,
-        Check::SqliteNotCopied,
-        Check::WrongCronHost,
-    ];
-    expect(&cluster, &checks, |case| {
-        let ((primary, standby), first) = (roles(&cluster, "wiki"), cluster.clients.of("wiki").first().unwrap().number);
-        suspend_hastmon(&cluster, case);
-        case.limits = Limits { service: SHORT * 5, recovery: SHORT, ..case.limits };
-        for node in cluster.site.nodes() {
-            node.shell(&format!("find /var/lib -name upload-{first} -delete; echo true >{}", wiki::CRON_GUARD));
-        }
-        primary.save(&wiki::upload(u32::MAX), "half");
-        standby.shell(&format!("sqlite3 {}/delete.db 'DELETE FROM written'", wiki::TREE));
-        // The pages of a table without an entry in the schema are damage that leaves the rows readable.
-        let sql =
-            "CREATE TABLE leak (x); CREATE TRIGGER fail BEFORE INSERT ON written BEGIN SELECT raise(FAIL, 'no'); END;
-            PRAGMA writable_schema = ON; DELETE FROM sqlite_master WHERE name = 'leak'";
-        let options = "-cmd '.timeout 30000' -cmd '.dbconfig defensive off'";
-        primary.shell(&format!("sqlite3 {options} {}/wal.db \"{sql}\"", wiki::TREE));
-        wait_for("the service gets an error", || !primary.read(wiki::ERRORS).is_empty());
-    });
-}
-
-#[test]
-#[ignore = "belongs to the long tier"]
-fn each_check_of_shop_fails_after_its_sabotage() {
-    let Some(cluster) = start_with(&["a", "b", "w"], &["shop"]) else { return };
-    expect(&cluster, &[Check::RowLost, Check::StandbyLacksData], |case| {
-        let (primary, first) = (roles(&cluster, "shop").0, cluster.clients.orders.first().unwrap().number);
-        suspend_hastmon(&cluster, case);
-        Mariadb::on(primary, WAIT_TIMEOUT).unwrap().query(&format!("DELETE FROM written WHERE id = {first}")).unwrap();
-        primary.shell("mariadb app -e 'SET sql_log_bin = 0; INSERT INTO written VALUES (1000000000)'");
-    });
-}
-
-#[test]
-#[ignore = "belongs to the long tier"]
-fn check_of_the_shared_address_fails_after_its_sabotage() {
-    let Some(cluster) = start_with(&["a", "b"], &[SHARED]) else { return };
-    expect(&cluster, &[Check::TwoAddresses], |case| {
-        suspend_hastmon(&cluster, case);
-        roles(&cluster, SHARED).1.shell(&format!("ip address add {}/32 dev lo", address(SHARED)));
-    });
 }
 
 #[test]
@@ -331,5 +237,167 @@ fn shortages_starve_a_host() {
             pause(SHORT / 10);
             host.groups.pages_read_again() > 0
         });
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_check_fails_after_its_sabotage() {
+        let settings = Settings { uses_pgbouncer: true, limits: Limits::PATIENT, ..Settings::from_environment() };
+        let Some(cluster) = Cluster::start(&Settings { members: &["a", "b", "w"], ..settings }) else { return };
+        let sabotages = [
+            remove_data_and_copy_an_address,
+            run_an_endless_command,
+            edit_one_file,
+            hold_the_clients,
+            block_web,
+            stop_a_resource,
+            kill_a_paused_service,
+            block_the_standby,
+            promote_the_standbys,
+        ];
+        for sabotage in sabotages {
+            cluster.wait_until_healthy();
+            sabotage(&cluster);
+        }
+    }
+
+    #[test]
+    fn power_loss_and_return_cause_two_alerts() {
+        let Some(cluster) = Cluster::start(&Settings { has_alerts: true, ..Settings::from_environment() }) else {
+            return;
+        };
+        assert_two_alerts(&cluster);
+    }
+
+    #[test]
+    fn twenty_resources_also_cause_two_alerts() {
+        let Some(cluster) = Cluster::start(&Settings { has_alerts: true, ..Settings::from_environment() }) else {
+            return;
+        };
+        let node = cluster.site.machine("a");
+        let mut config = node.read(CONFIG);
+        for number in cluster.settings.resources.len()..20 {
+            config += &format!("resource job{number} {{\n    process /bin/sleep infinity\n}}\n");
+        }
+        node.save(CONFIG, &config);
+        assert_eq!(cluster.order("a", "apply --yes"), Some(0));
+        cluster.wait_until_healthy();
+        assert_two_alerts(&cluster);
+    }
+
+    #[test]
+    fn each_check_of_wiki_fails_after_its_sabotage() {
+        let Some(cluster) = start_with(&["a", "b", "w"], &["wiki"]) else { return };
+        let stayed = stays_up(&cluster, "wiki", || succeed(&cluster, "a", "restart wiki"));
+        assert!(matches!(stayed, Err((Check::NeedlessStop, _))));
+        cluster.wait_until_healthy();
+        let checks = [
+            Check::FileLost,
+            Check::FileNotKept,
+            Check::UploadDamaged,
+            Check::SqliteDamaged,
+            Check::WriterDisturbed,
+            Check::StandbyLacksData,
+            Check::SqliteNotCopied,
+            Check::WrongCronHost,
+        ];
+        expect(&cluster, &checks, |case| {
+            let ((primary, standby), first) =
+                (roles(&cluster, "wiki"), cluster.clients.of("wiki").first().unwrap().number);
+            suspend_hastmon(&cluster, case);
+            case.limits = Limits { service: SHORT * 5, recovery: SHORT, ..case.limits };
+            for node in cluster.site.nodes() {
+                node.shell(&format!("find /var/lib -name upload-{first} -delete; echo true >{}", wiki::CRON_GUARD));
+            }
+            primary.save(&wiki::upload(u32::MAX), "half");
+            standby.shell(&format!("sqlite3 {}/delete.db 'DELETE FROM written'", wiki::TREE));
+            // The pages of a table without an entry in the schema are damage that leaves the rows readable.
+            let sql =
+                "CREATE TABLE leak (x); CREATE TRIGGER fail BEFORE INSERT ON written BEGIN SELECT raise(FAIL, 'no'); END;
+                PRAGMA writable_schema = ON; DELETE FROM sqlite_master WHERE name = 'leak'";
+            let options = "-cmd '.timeout 30000' -cmd '.dbconfig defensive off'";
+            primary.shell(&format!("sqlite3 {options} {}/wal.db \"{sql}\"", wiki::TREE));
+            wait_for("the service gets an error", || !primary.read(wiki::ERRORS).is_empty());
+        });
+    }
+
+    #[test]
+    fn each_check_of_shop_fails_after_its_sabotage() {
+        let Some(cluster) = start_with(&["a", "b", "w"], &["shop"]) else { return };
+        expect(&cluster, &[Check::RowLost, Check::StandbyLacksData], |case| {
+            let (primary, first) = (roles(&cluster, "shop").0, cluster.clients.orders.first().unwrap().number);
+            suspend_hastmon(&cluster, case);
+            Mariadb::on(primary, WAIT_TIMEOUT)
+                .unwrap()
+                .query(&format!("DELETE FROM written WHERE id = {first}"))
+                .unwrap();
+            primary.shell("mariadb app -e 'SET sql_log_bin = 0; INSERT INTO written VALUES (1000000000)'");
+        });
+    }
+
+    #[test]
+    fn check_of_the_shared_address_fails_after_its_sabotage() {
+        let Some(cluster) = start_with(&["a", "b"], &[SHARED]) else { return };
+        expect(&cluster, &[Check::TwoAddresses], |case| {
+            suspend_hastmon(&cluster, case);
+            roles(&cluster, SHARED).1.shell(&format!("ip address add {}/32 dev lo", address(SHARED)));
+        });
+    }
+
+    #[test]
+    fn each_check_of_stack_fails_after_its_sabotage() {
+        let Some(cluster) = start_with(&["a", "b", "w"], &["stack"]) else { return };
+        let checks =
+            [Check::FileLost, Check::FileNotKept, Check::StandbyLacksData, Check::TwoContainers, Check::NotOneInstance];
+        expect(&cluster, &checks, |case| {
+            let ((primary, standby), first) =
+                (roles(&cluster, "stack"), cluster.clients.of("stack").first().unwrap().number);
+            wait_for("the standby has a file", || stack::stored(standby).is_ok_and(|numbers| !numbers.is_empty()));
+            suspend_hastmon(&cluster, case);
+            cluster
+                .site
+                .nodes()
+                .for_each(|node| _ = node.shell(&format!("find /var/lib -path '*/data/{first}' -delete")));
+            primary.save(&format!("{}/1000000000", stack::DATA), "1000000000\n");
+            standby.shell("/usr/local/sbin/docker compose up --detach");
+            wait_for("the container is seen twice", || cluster.watch.has_seen(Check::TwoContainers));
+        });
+    }
+
+    #[test]
+    fn each_check_of_job_fails_after_its_sabotage() {
+        let Some(cluster) = start_with(&["a", "b", "w"], &["job"]) else { return };
+        expect(&cluster, &[Check::WrongReload, Check::UncleanExit], |_| {
+            let witness = cluster.site.machine("w");
+            expect_reload(&cluster, witness, false);
+            expect_clean_exit(&cluster, witness, &[Signal::KILL]);
+        });
+        expect(&cluster, &[Check::TwoJobs, Check::NotOneInstance], |case| {
+            suspend_hastmon(&cluster, case);
+            // No hook runs on the witness, so none can interfere with this one.
+            cluster.site.machine("w").shell(&format!("{} start job", job::SCRIPT));
+            wait_for("the service is seen twice", || cluster.watch.has_seen(Check::TwoJobs));
+        });
+    }
+
+    #[test]
+    fn each_check_for_leaks_fails_after_its_sabotage() {
+        let Some(cluster) = start_with(&["a", "b", "w"], &["job"]) else { return };
+        let (baseline, host) = (Baseline::measure(&cluster), cluster.site.machine("b"));
+        // Each process whose title begins like this counts as one of hastmon's.
+        let program = format!("import time; kept = b'x' * {TOLERANCE_KB} * 2048; time.sleep(600)");
+        let _stray = host.begin(&["bash", "-c", "exec -a hastmon-stray /usr/bin/python3 -c \"$0\"", &program]);
+        host.save("/run/hastmon.pid.stray", "");
+        let checks = [Check::ProcessLeak, Check::DescriptorLeak, Check::MemoryLeak, Check::FileLeak];
+        wait_for("each leak is found", || {
+            // The daemon closes a silent connection after a while.
+            let _connection = UnixStream::connect(host.path("/run/hastmonctl")).unwrap();
+            let found = baseline.leaks(&cluster, Duration::ZERO);
+            checks.iter().all(|check| found.iter().any(|(failed, _)| failed == check))
+        });
+        assert_failed(&[Check::ProcessLeak, Check::FileLeak], &leaks::shut_down(&cluster, SHORT));
     }
 }

@@ -46,31 +46,6 @@ struct Situation {
     steps: Vec<String>,
 }
 
-#[test]
-#[ignore = "belongs to the long tier"]
-fn mariadb_survives_each_situation() {
-    let (situations, mut failed) = (selected(read_situations()), Vec::new());
-    for group in situations.chunk_by(|one, other| one.file == other.file) {
-        let mut settings = Settings { uses_pgbouncer: false, limits: Limits::PATIENT, ..Settings::from_environment() };
-        settings.resources = &["shop"];
-        settings.members = if group[0].file == "three_nodes" { &["a", "b", "c"] } else { &["a", "b", WITNESS] };
-        // `setup` writes this line too.
-        settings.line += "\nonly_copy_needs_quorum off";
-        let mut kept = None;
-        for situation in group {
-            let Some(cluster) = kept.take().or_else(|| Cluster::start(&settings)) else { return };
-            if let Err(why) = play(&cluster, situation) {
-                println!("{} BAD: {why}\n    cluster says: {}", situation.name, cluster.summary());
-                cluster.keep_evidence();
-                failed.push(&situation.name);
-            } else {
-                kept = Some(cluster);
-            }
-        }
-    }
-    assert!(failed.is_empty(), "these situations were bad: {failed:?}");
-}
-
 fn read_situations() -> Vec<Situation> {
     let mut paths: Vec<_> = fs::read_dir(DIRECTORY).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
@@ -233,4 +208,34 @@ fn repeat(attempt: impl Fn() -> Result<(), String>) -> Result<(), String> {
 
 fn wait_until(condition: impl Fn() -> bool) -> Result<(), String> {
     repeat(|| if condition() { Ok(()) } else { Err(format!("not reached within {LIMIT:?}")) })
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes many minutes, and needs the image of a host"]
+    fn mariadb_survives_each_situation() {
+        let (situations, mut failed) = (selected(read_situations()), Vec::new());
+        for group in situations.chunk_by(|one, other| one.file == other.file) {
+            let mut settings =
+                Settings { uses_pgbouncer: false, limits: Limits::PATIENT, ..Settings::from_environment() };
+            settings.resources = &["shop"];
+            settings.members = if group[0].file == "three_nodes" { &["a", "b", "c"] } else { &["a", "b", WITNESS] };
+            // `setup` writes this line too.
+            settings.line += "\nonly_copy_needs_quorum off";
+            let mut kept = None;
+            for situation in group {
+                let Some(cluster) = kept.take().or_else(|| Cluster::start(&settings)) else { return };
+                if let Err(why) = play(&cluster, situation) {
+                    println!("{} BAD: {why}\n    cluster says: {}", situation.name, cluster.summary());
+                    cluster.keep_evidence();
+                    failed.push(&situation.name);
+                } else {
+                    kept = Some(cluster);
+                }
+            }
+        }
+        assert!(failed.is_empty(), "these situations were bad: {failed:?}");
+    }
 }

@@ -76,24 +76,6 @@ trait Server {
     fn process(node: &Machine) -> Option<i32>;
 }
 
-#[test]
-#[ignore = "belongs to the long tier"]
-fn wrong_postgresql_settings() {
-    sweep::<postgresql::Postgresql>();
-}
-
-#[test]
-#[ignore = "belongs to the long tier"]
-fn flipped_redis_settings() {
-    sweep::<redis::Redis>();
-}
-
-#[test]
-#[ignore = "belongs to the long tier"]
-fn wrong_mariadb_settings() {
-    sweep::<mariadb::Mariadb>();
-}
-
 fn sweep<S: Server>() {
     let resources = const { &[S::RESOURCE] };
     let settings =

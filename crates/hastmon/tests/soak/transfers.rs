@@ -41,38 +41,45 @@ fn transfer([primary, standby]: [&Machine; 2], size: &str, mut meanwhile: impl F
     assert!(standby.read(&file) == primary.read(&file));
 }
 
-#[test]
-#[ignore = "belongs to the long tier"]
-fn files_reach_only_data_nodes_also_over_a_slow_link_and_with_a_new_secret() {
-    let settings = Settings { uses_pgbouncer: false, limits: Limits::PATIENT, ..Settings::from_environment() };
-    let settings = Settings { members: &["a", "b", "w"], resources: &["wiki"], ..settings };
-    let Some(mut cluster) = Cluster::start(&settings) else { return };
-    cluster.stop_clients();
-    let primary = cluster.site.holder("wiki").unwrap();
-    let nodes = [primary, cluster.site.nodes().find(|node| node.name != primary.name).unwrap()];
+mod slow {
+    use super::*;
 
-    for (claimed, to, why) in
-        [("w", "a", "not another data node"), ("b", "a", "not confirm"), ("a", "b", "not confirm")]
-    {
-        let refusal = refusal_for_the_witness(&cluster, claimed, to);
-        assert!(refusal.contains(why), "{refusal}");
+    #[test]
+    fn files_reach_only_data_nodes_also_over_a_slow_link_and_with_a_new_secret() {
+        let settings = Settings { uses_pgbouncer: false, limits: Limits::PATIENT, ..Settings::from_environment() };
+        let settings = Settings { members: &["a", "b", "w"], resources: &["wiki"], ..settings };
+        let Some(mut cluster) = Cluster::start(&settings) else { return };
+        cluster.stop_clients();
+        let primary = cluster.site.holder("wiki").unwrap();
+        let nodes = [primary, cluster.site.nodes().find(|node| node.name != primary.name).unwrap()];
+
+        for (claimed, to, why) in
+            [("w", "a", "not another data node"), ("b", "a", "not confirm"), ("a", "b", "not confirm")]
+        {
+            let refusal = refusal_for_the_witness(&cluster, claimed, to);
+            assert!(refusal.contains(why), "{refusal}");
+        }
+
+        for member in cluster.site.members() {
+            member.save(CONFIG, &member.read(CONFIG).replace("a secret only", "a new secret only"));
+            assert_eq!(cluster.order(member.name, "reload"), Some(0));
+            transfer(nodes, "100k", || {});
+        }
+
+        // The queue holds several leases' worth of data. It is behind the host, where the sender's kernel does not see it.
+        let queue = format!("qdisc add dev to-{}0 root tbf rate 2mbit burst 16kb latency 20s", nodes[1].name);
+        assert!(cluster.site.hosts.command("bridge", "tc").args(queue.split(' ')).status().unwrap().success());
+        let (began, mut longest) = (now(), Duration::ZERO);
+        let ping = || {
+            let sent = now();
+            cluster
+                .site
+                .hosts
+                .inside(primary.name, || reach(address(nodes[1].name)))
+                .expect("the link's queue is short");
+            longest = longest.max(now() - sent);
+        };
+        assert_eq!(stays_up(&cluster, "wiki", || transfer(nodes, "4M", ping)), Ok(()));
+        println!("4 MiB at 2 Mbit/s took {:?}; the longest round trip took {longest:?}", now() - began);
     }
-
-    for member in cluster.site.members() {
-        member.save(CONFIG, &member.read(CONFIG).replace("a secret only", "a new secret only"));
-        assert_eq!(cluster.order(member.name, "reload"), Some(0));
-        transfer(nodes, "100k", || {});
-    }
-
-    // The queue holds several leases' worth of data. It is behind the host, where the sender's kernel does not see it.
-    let queue = format!("qdisc add dev to-{}0 root tbf rate 2mbit burst 16kb latency 20s", nodes[1].name);
-    assert!(cluster.site.hosts.command("bridge", "tc").args(queue.split(' ')).status().unwrap().success());
-    let (began, mut longest) = (now(), Duration::ZERO);
-    let ping = || {
-        let sent = now();
-        cluster.site.hosts.inside(primary.name, || reach(address(nodes[1].name))).expect("the link's queue is short");
-        longest = longest.max(now() - sent);
-    };
-    assert_eq!(stays_up(&cluster, "wiki", || transfer(nodes, "4M", ping)), Ok(()));
-    println!("4 MiB at 2 Mbit/s took {:?}; the longest round trip took {longest:?}", now() - began);
 }

@@ -74,3 +74,13 @@ impl Server for Mariadb {
         node.titled(|title| program(title) == "mariadbd").into_iter().map(|(_, pid)| pid).min()
     }
 }
+
+mod extended {
+    use crate::sweep::sweep;
+
+    #[test]
+    #[ignore = "takes a minute or two for each setting"]
+    fn wrong_mariadb_settings() {
+        sweep::<super::Mariadb>();
+    }
+}

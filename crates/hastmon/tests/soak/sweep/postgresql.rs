@@ -132,3 +132,13 @@ impl Server for Postgresql {
         node.process_in(&format!("{DATA}/postmaster.pid"))
     }
 }
+
+mod extended {
+    use crate::sweep::sweep;
+
+    #[test]
+    #[ignore = "takes a minute or two for each setting"]
+    fn wrong_postgresql_settings() {
+        sweep::<super::Postgresql>();
+    }
+}

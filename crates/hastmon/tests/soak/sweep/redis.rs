@@ -98,3 +98,13 @@ impl Server for Redis {
         reply.ok()?.parse().ok()
     }
 }
+
+mod extended {
+    use crate::sweep::sweep;
+
+    #[test]
+    #[ignore = "takes a minute or two for each setting"]
+    fn flipped_redis_settings() {
+        sweep::<super::Redis>();
+    }
+}

@@ -1,0 +1,75 @@
+//! The tests that play rounds. main.rs lists their settings.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use crate::round::Round;
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::report::{Report, summary};
+use hastmon_harness::cluster::settings::{Limits, Settings, variable};
+use hastmon_harness::waiting::now;
+
+/// A long run goes on after a round that could not be played, but ends after this many.
+const MAX_UNPLAYED: usize = 3;
+
+fn play(cluster: &Cluster, round: &Round) -> Report {
+    let report = round.play(cluster);
+    println!("{report}");
+    if report.is_bad() {
+        cluster.keep_evidence();
+    }
+    report
+}
+
+#[test]
+fn a_few_rounds() {
+    let settings = Settings {
+        two_faults_percent: 0,
+        power_loss_percent: 0,
+        limits: Limits::PATIENT,
+        ..Settings::from_environment()
+    };
+    let Some(cluster) = Cluster::start(&settings) else { return };
+    let rounds = [("restart", "slow-starts-cut"), ("apply", "kill-daemon")];
+    for ((command, fault), number) in rounds.into_iter().zip(1..) {
+        let only = Settings { commands: command.into(), faults: fault.into(), ..settings.clone() };
+        assert!(!play(&cluster, &Round::draw(&only, number)).is_bad());
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes minutes, and needs an idle machine"]
+    fn many_rounds() {
+        if hastmon_harness::hosts::are_skipped() {
+            return;
+        }
+        let settings = Settings { has_alerts: true, ..Settings::from_environment() };
+        let rounds: Option<usize> = variable("HASTMON_SOAK_ROUNDS");
+        let seconds = variable("HASTMON_SOAK_SECONDS").or(rounds.is_none().then_some(240));
+        let end = seconds.map(|seconds| now() + Duration::from_secs(seconds));
+        let (mut reports, mut unplayed, mut kept) = (Vec::new(), Vec::new(), None);
+        for number in (variable("HASTMON_SOAK_FIRST").unwrap_or(1)..).take(rounds.unwrap_or(usize::MAX)) {
+            if end.is_some_and(|end| now() > end) || unplayed.len() == MAX_UNPLAYED {
+                break;
+            }
+            let round = Round::draw(&settings, number);
+            let played = catch_unwind(AssertUnwindSafe(|| {
+                let cluster = kept.take().or_else(|| Cluster::start(&settings)).unwrap();
+                let report = play(&cluster, &round);
+                kept = (!report.is_bad()).then_some(cluster);
+                reports.push(report);
+            }));
+            if played.is_err() {
+                println!("{}/{number} BAD: the round could not be played", settings.seed);
+                unplayed.push(number);
+            }
+        }
+        drop(kept);
+        println!("seed {}: {}", settings.seed, summary(&reports));
+        assert!(unplayed.is_empty(), "rounds {unplayed:?} could not be played");
+        assert!(!reports.iter().any(Report::is_bad), "some rounds were bad");
+    }
+}
