@@ -83,7 +83,7 @@ impl Daemon {
 
     /// Handles the proof that the peer of a connection has the key.
     pub(super) fn on_key_proved(&mut self, step: &mut DaemonStep<'_>, conn: ConnId, theirs: SecretMatch) {
-        self.connections.links.entry(conn).and_modify(|link| link.theirs = theirs);
+        self.connections.links.entry(conn).and_modify(|link| link.note_proof(theirs));
         for session in self.connections.carried_by(conn) {
             let Some(supervisor) = self.resource_index(session).and_then(|at| self.resources.get(at)) else { continue };
             if let (Some(node), Some(Address { host: Host::Ip(from), .. })) =

@@ -74,6 +74,15 @@ impl InboundLink {
         }
     }
 
+    /// Records which secret the peer has. A link can outlast a key rotation, so it keeps the previous secret only if
+    /// `has_key` needs it.
+    pub(crate) fn note_proof(&mut self, theirs: SecretMatch) {
+        self.theirs = theirs;
+        if let (SecretMatch::Same, Some(key)) = (theirs, &mut self.key) {
+            key.former = None;
+        }
+    }
+
     /// Whether the peer has proved that it has this key. The previous secret is accepted only during a key rotation,
     /// while a peer may not have the new one.
     pub(crate) fn has_key(&self, key: Option<&Key>) -> bool {
