@@ -325,23 +325,18 @@ fn search(flaw: Option<Flaw>) -> Result<HashSet<World>, Vec<World>> {
 }
 
 #[test]
+fn no_promoted_copy_lacks_an_acknowledged_write() {
+    let seen = search(None)
+        .unwrap_or_else(|run| panic!("{}", run.iter().rev().map(|world| format!("{world:?}\n")).collect::<String>()));
+    println!("{} states", seen.len());
+    // The rules must not be safe only because nothing is ever promoted.
+    let has_taken_over = |world: &World| world.nodes[1].stage == Some(Stage::Open) && world.faults == MAX_FAULTS;
+    assert!(seen.iter().any(|world| has_taken_over(world) && world.set.iter().all(Option::is_some)));
+}
+
+#[test]
 fn each_rule_is_needed() {
     for flaw in [Flaw::NoComparison, Flaw::NoCrashFlag, Flaw::EarlyThaw, Flaw::LateStandby] {
         assert!(search(Some(flaw)).is_err(), "{flaw:?}");
-    }
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn no_promoted_copy_lacks_an_acknowledged_write() {
-        let seen = search(None).unwrap_or_else(|run| {
-            panic!("{}", run.iter().rev().map(|world| format!("{world:?}\n")).collect::<String>())
-        });
-        println!("{} states", seen.len());
-        // The rules must not be safe only because nothing is ever promoted.
-        let has_taken_over = |world: &World| world.nodes[1].stage == Some(Stage::Open) && world.faults == MAX_FAULTS;
-        assert!(seen.iter().any(|world| has_taken_over(world) && world.set.iter().all(Option::is_some)));
     }
 }
