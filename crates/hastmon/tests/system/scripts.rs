@@ -568,13 +568,19 @@ fn hook_has_no_ignored_or_blocked_signals_however_the_daemon_started() {
     assert_eq!(lab.running("a"), 0);
 }
 
+/// Waits until a `status` with this shell text has ended under the status runner of a. Returns that runner.
+fn await_run_by_the_status_runner(lab: &Lab, shell: &str) -> i32 {
+    let runner = wait_some("the resource is steady", || lab.worker("a", "hastmon status"));
+    lab.before_hook("a", "status", &format!("{shell}; log \"ended under $PPID\""));
+    lab.wait_call("a", &format!("ended under {runner}"), 1);
+    runner
+}
+
 #[test]
 fn steady_status_may_print_more_than_a_pipe_holds() {
     let lab = pair().in_resource("status_timeout 60").loopback();
     lab.run_standard();
-    let runner = wait_some("the resource is steady", || lab.worker("a", "hastmon status"));
-    lab.before_hook("a", "status", "yes | head -c 100000; log \"ended under $PPID\"");
-    lab.wait_call("a", &format!("ended under {runner}"), 1);
+    await_run_by_the_status_runner(&lab, "yes | head -c 100000");
 }
 
 mod heavy {
@@ -593,7 +599,7 @@ mod heavy {
         let lab = pair().set("heartbeat_interval", "1").in_resource("status_timeout 60").loopback();
         lab.run_standard();
         let worker = lab.worker("a", PRIMARY).unwrap();
-        let runner = wait_some("the resource is steady", || lab.worker("a", "hastmon status"));
+        let runner = await_run_by_the_status_runner(&lab, ":");
         let before = [worker, runner].map(|pid| (pid, peak_memory(pid)));
         // Half of the output is in short lines and half in one long line. Only one run prints all of it: the status
         // runner kills a slow run, and the worker repeats it.
