@@ -1,22 +1,26 @@
 //! Measures how long Redis takes no writes, under hastmon and under Sentinel. The client tries both servers all the
 //! time, so its search for the new primary is not included.
 
-use std::fs;
 use std::time::Duration;
 
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
-use hastmon_harness::command::run;
-use hastmon_harness::redis::{self, PASSWORD};
-use hastmon_harness::replicated::{Replicated, Writer};
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::redis::resource::{order, other, power_off, start_all, wait_in_sync};
+use hastmon_harness::cluster::redis::{self, PASSWORD, call, start_writer};
+use hastmon_harness::cluster::site::{CLIENT_HOST, address};
 use hastmon_harness::time::{pause, seconds, wait_for};
 
 /// The interval of Sentinel's pings and of a replica's acknowledgements. It is a multiple of hastmon's heartbeat.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-type Fault = fn(&Replicated, &str);
+type Fault = fn(&Cluster, &str);
 
-const POWER_LOSS: Fault = |cluster, node| cluster.lab.power_off(node);
+const POWER_LOSS: Fault = |cluster, node| {
+    // The host falls silent at the chosen moment, however long the power loss takes.
+    cluster.site.hosts.isolate(node);
+    power_off(cluster, node);
+};
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
@@ -34,24 +38,24 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     },
     Measurement {
         figures: &[Figure { name: "Redis: planned move", unit: "s", goal: None }],
-        measure: |_| with_hastmon("", |cluster, node| drop(cluster.ctl(node, &["switchover"]))),
+        measure: |_| with_hastmon("", |cluster, node| drop(order(cluster, node, &["switchover"]))),
         peer: None,
     },
 ];
 
-fn cluster(settings: &str, lines: &str) -> Replicated {
-    redis::cluster(&["a", "b", "w"], settings, lines).expect("figures need hosts of their own")
+fn cluster(settings: &str, lines: &str) -> Cluster {
+    redis::create(&["a", "b", "w"], settings, lines).expect("figures need hosts of their own")
 }
 
-pub(crate) fn start_hastmon(lines: &str) -> Replicated {
+pub(crate) fn start_hastmon(lines: &str) -> Cluster {
     let cluster = cluster("", lines);
-    cluster.lab.start_all();
+    start_all(&cluster);
     cluster
 }
 
 fn with_hastmon(lines: &str, fault: Fault) -> Vec<f64> {
     let cluster = start_hastmon(lines);
-    time_without_writes(&cluster, cluster.wait_in_sync(), fault)
+    time_without_writes(&cluster, wait_in_sync(&cluster), fault)
 }
 
 fn with_sentinel(settings: &str) -> Vec<f64> {
@@ -59,46 +63,46 @@ fn with_sentinel(settings: &str) -> Vec<f64> {
 }
 
 /// Starts a primary on `a`, its replica, and a sentinel on each host.
-pub(crate) fn start_sentinel(settings: &str) -> Replicated {
+pub(crate) fn start_sentinel(settings: &str) -> Cluster {
     let cluster = cluster(&format!("masterauth {PASSWORD}"), "");
-    let (lab, primary) = (&cluster.lab, cluster.lab.ip("a").to_string());
+    let primary = address("a").to_string();
     redis::start_by_hand(&cluster, "a", &[]);
     redis::start_by_hand(&cluster, "b", &["--replicaof", &primary, "6379"]);
-    wait_for("b replicates", || redis::call(&cluster, "a", "INFO").contains("state=online"));
-    for node in lab.nodes() {
-        let (dir, config) = (lab.node_dir(node), lab.node_dir(node).join("sentinel.conf"));
+    wait_for("b replicates", || call(&cluster, "a", "INFO").contains("state=online"));
+    for member in cluster.site.members() {
+        let config = "/var/lib/sentinel.conf";
         let monitor = format!("sentinel monitor data {primary} 6379 2\nsentinel auth-pass data {PASSWORD}\n{settings}");
-        fs::write(&config, format!("daemonize yes\ndir {}\npidfile sentinel.pid\n{monitor}\n", dir.display())).unwrap();
-        assert_eq!(run(lab.hosts().command(node, &redis::program()).arg(config).arg("--sentinel")).code, 0);
+        member.save(config, &format!("daemonize yes\ndir /var/lib\npidfile sentinel.pid\n{monitor}\n"));
+        assert_eq!(member.output(&[&redis::program(), config, "--sentinel"]).code, 0);
     }
-    for address in lab.nodes().map(|node| (lab.ip(node), 26379)) {
-        let info = || lab.hosts().inside("w", || redis::exchange(address, "INFO"));
+    for sentinel in cluster.site.members().map(|member| (address(member.name), 26379)) {
+        let info = || cluster.site.hosts.inside(CLIENT_HOST, || redis::exchange(sentinel, "INFO"));
         wait_for("the sentinels know each other", || info().contains("slaves=1,sentinels=3"));
     }
     cluster
 }
 
-fn time_without_writes(cluster: &Replicated, primary: &str, fault: Fault) -> Vec<f64> {
-    let writer = Writer::start(cluster, redis::write);
+fn time_without_writes(cluster: &Cluster, primary: &str, fault: Fault) -> Vec<f64> {
+    let writer = start_writer(cluster);
     writer.wait_writes(primary);
     pause(INTERVAL * 2);
     await_moment(INTERVAL);
     fault(cluster, primary);
-    writer.wait_writes(cluster.other(primary));
+    writer.wait_writes(other(cluster, primary));
     vec![seconds(writer.acknowledged().windows(2).map(|pair| pair[1].at_ns - pair[0].at_ns).max().unwrap())]
 }
 
 pub(crate) fn idle_with_hastmon(watch: std::time::Duration) -> Vec<f64> {
     let cluster = start_hastmon("");
-    idle(&cluster, cluster.wait_in_sync(), watch)
+    idle(&cluster, wait_in_sync(&cluster), watch)
 }
 
 pub(crate) fn idle_with_sentinel(watch: std::time::Duration) -> Vec<f64> {
     idle(&start_sentinel(""), "a", watch)
 }
 
-fn idle(cluster: &Replicated, primary: &str, watch: std::time::Duration) -> Vec<f64> {
-    let figures = crate::idle_host::observe(cluster.lab.hosts(), [primary, cluster.other(primary), "w"], watch);
-    assert!(redis::call(cluster, primary, "INFO").contains("state=online"), "{primary} has lost its replica");
+fn idle(cluster: &Cluster, primary: &str, watch: std::time::Duration) -> Vec<f64> {
+    let figures = crate::idle_host::observe(&cluster.site.hosts, [primary, other(cluster, primary), "w"], watch);
+    assert!(call(cluster, primary, "INFO").contains("state=online"), "{primary} has lost its replica");
     figures
 }

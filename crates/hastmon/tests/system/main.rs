@@ -9,13 +9,12 @@ mod agents;
 mod alerts;
 #[cfg(test)]
 mod check;
+#[cfg(test)]
 mod clients;
 #[cfg(test)]
 mod command_line;
 #[cfg(test)]
 mod container;
-#[cfg(test)]
-mod directory;
 #[cfg(test)]
 mod docs;
 #[cfg(test)]
@@ -62,6 +61,8 @@ mod node_lines;
 #[cfg(test)]
 mod notify;
 #[cfg(test)]
+mod one_resource;
+#[cfg(test)]
 mod operator;
 #[cfg(test)]
 mod parts;
@@ -71,14 +72,6 @@ mod processes;
 mod programs;
 #[cfg(test)]
 mod realtime;
-#[cfg(test)]
-mod redis;
-#[cfg(test)]
-mod redis_busy;
-#[cfg(test)]
-mod redis_hazards;
-#[cfg(test)]
-mod redis_tls;
 #[cfg(test)]
 mod released;
 #[cfg(test)]
@@ -97,9 +90,6 @@ mod service;
 mod shutdown;
 #[cfg(test)]
 mod start_queue;
-#[cfg(test)]
-#[cfg(target_os = "linux")]
-mod starved;
 #[cfg(test)]
 mod watch;
 #[cfg(test)]

@@ -6,8 +6,9 @@ use serde_json::Value;
 use hastmon_harness::command::run;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
-use hastmon_harness::replicated::Replicated;
 use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for};
+
+use crate::one_resource;
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECOND: [u8; 3] = [10, 78, 0];
@@ -122,11 +123,6 @@ fn losing_one_of_two_networks_causes_no_disruption_at_1_s_heartbeat() {
 }
 
 #[test]
-fn losing_one_of_two_networks_causes_no_disruption_at_100_ms_heartbeat() {
-    check_network_loss("100ms");
-}
-
-#[test]
 fn second_network_is_added_and_removed_by_reloads_without_interruption() {
     let Some(lab) = Plan::new(&NODES).hosts() else { return };
     lab.hosts().add_network(SECOND);
@@ -202,14 +198,25 @@ fn failover_works_on_a_network_that_drops_large_packets() {
 
 #[test]
 fn witness_that_cannot_call_the_nodes_counts_their_calls() {
-    let Some(cluster) = Replicated::new(&["a", "b", "w"]) else { return };
-    let (lab, hosts) = (&cluster.lab, cluster.lab.hosts());
+    let Some(lab) = &one_resource::create() else { return };
+    let hosts = lab.hosts();
     assert_eq!(run(hosts.command("w", "iptables").args("-w -I OUTPUT -p tcp --syn -j DROP".split(' '))).code, 0);
-    cluster.configure("address 192.0.2.10/24 eth0");
+    one_resource::configure(lab, "address 192.0.2.10/24 eth0");
     lab.start_all();
     let probe = |node| lab.ctl(node, &["status", "--probe"]);
     wait_for("all nodes say OK", || lab.nodes().all(|node| probe(node).code == 0));
     wait_for("the cluster is OK", || lab.ctl("a", &["cluster"]).stdout.starts_with("OK"));
     hosts.isolate("w");
     wait_for("a witness without calls says so", || probe("w").stdout.contains("no quorum"));
+}
+
+mod slow {
+    mod heavy {
+        use super::super::*;
+
+        #[test]
+        fn losing_one_of_two_networks_causes_no_disruption_at_100_ms_heartbeat() {
+            check_network_loss("100ms");
+        }
+    }
 }

@@ -9,11 +9,9 @@ use serde_json::Value;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::programs::hastmonctl;
-use hastmon_harness::redis;
 use hastmon_harness::released::{program_of, test_releases};
-use hastmon_harness::replicated::{Writer, assert_stored};
 use hastmon_harness::terminal::Terminal;
-use hastmon_harness::time::{assert_stays, now_ns, seconds, wait_for, wait_some};
+use hastmon_harness::time::{assert_stays, wait_for, wait_some};
 
 const SECRET: &str = "{ algorithm SHA256 secret \"k3Jx9QmT7vLp2WzR8nYb4HcD6sFg1AeU\" }";
 /// Longer than the lease of this plan. A failover takes less than twice as long.
@@ -251,27 +249,6 @@ fn drain_ends_and_the_resource_returns_if_it_does_not_start_elsewhere() {
 }
 
 #[test]
-fn replicated_resource_shows_its_lag_and_keeps_its_data() {
-    let Some(cluster) = &redis::cluster(&["a", "b", "w"], "", "lease 5\nkill_timeout 2") else { return };
-    let (lab, name) = (&cluster.lab, cluster.name());
-    lab.start_all();
-    let (first, writer) = (cluster.wait_in_sync(), Writer::start(cluster, redis::write));
-    let second = cluster.other(first);
-    writer.wait_writes(first);
-    wait_for("the witness shows the lag", || {
-        let replica = &view(lab, "w")["resources"][0]["replicas"][0];
-        replica["node"] == second && replica["lag_bytes"].is_u64()
-    });
-    ok(lab, "w", &format!("drain {first}"));
-    writer.wait_writes(second);
-    for command in ["stop", "start", "restart"] {
-        ok(lab, "w", &format!("{command} {name}"));
-    }
-    writer.wait_writes(second);
-    assert_stored(&writer.acknowledged(), &redis::call(cluster, second, "SMEMBERS numbers"));
-}
-
-#[test]
 fn node_with_another_secret_gets_no_history() {
     let lab = plan().set("key", SECRET).loopback();
     lab.start("a");
@@ -317,29 +294,4 @@ mod last_release {
         start_old();
         assert_stays(BEYOND_LEASE * 2, "a gets no votes", || lab.count("a", "start res") == 1);
     }
-}
-
-#[test]
-#[ignore = "a measurement"]
-fn time_of_the_cluster_command() {
-    let lab = running(plan().set("key", SECRET));
-    let measure = |what: &str| {
-        let mut times = [0; 11].map(|_| {
-            let began = now_ns();
-            ok(&lab, "w", "cluster");
-            now_ns() - began
-        });
-        times.sort_unstable();
-        println!(
-            "{what}: median {:.3} s, worst {:.3} s\n{}",
-            seconds(times[5]),
-            seconds(times[10]),
-            ok(&lab, "w", "cluster")
-        );
-    };
-    measure("healthy");
-    lab.freeze("b");
-    measure("one node silent");
-    lab.power_off("b");
-    measure("one daemon down");
 }

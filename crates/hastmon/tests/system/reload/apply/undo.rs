@@ -4,8 +4,6 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Child;
 
 use super::*;
-use hastmon_harness::redis;
-use hastmon_harness::replicated::{Writer, assert_stored};
 
 fn included(lab: &Lab, node: &str) -> PathBuf {
     path(lab, node).with_file_name("conf.d/more.conf")
@@ -89,30 +87,6 @@ fn daemons_undo_without_the_command_even_after_a_crash_between_two_files() {
         wait_for("it runs on a", || lab.running("a") == 1 || ctl(&lab, "b", "switchover res a").code == 0);
     }
     assert!(lab.log_text("w").contains("the command on b has been silent"));
-}
-
-#[test]
-fn redis_without_persistence_rolls_with_one_switchover_and_keeps_its_keys() {
-    let Some(cluster) = &redis::cluster(&NODES, "", "lease 5\nkill_timeout 2") else { return };
-    let lab = &cluster.lab;
-    let config = format!("remote_apply on\n{}", fs::read_to_string(lab.config()).unwrap());
-    lab.write_config(&config);
-    lab.start_all();
-    let (first, writer) = (cluster.wait_in_sync(), Writer::start(cluster, redis::write));
-    let second = cluster.other(first);
-    writer.wait_writes(first);
-    lab.write_config(&config.replace("redis.conf", "redis.conf user=nobody"));
-    let run_id =
-        |node| redis::call(cluster, node, "INFO").lines().find(|line| line.starts_with("run_id")).unwrap().to_owned();
-    for (more, to) in [(&[][..], second), (&["--restart", cluster.name()], first)] {
-        let servers = ["a", "b"].map(run_id);
-        let output = lab.ctl("w", &[&["apply", "--yes", "--wait", "30s"], more].concat());
-        assert_eq!(output.code, 0, "{output:?}");
-        assert!(["a", "b"].map(run_id).iter().all(|server| !servers.contains(server)));
-        writer.wait_writes(to);
-    }
-    assert_stored(&writer.acknowledged(), &redis::call(cluster, first, "SMEMBERS numbers"));
-    assert_eq!(writer.primaries(), [first, second, first]);
 }
 
 mod released {

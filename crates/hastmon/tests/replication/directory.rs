@@ -1,0 +1,198 @@
+//! Tests of the `directory` part on separate hosts, with a service that stores uploads. They run the commands of
+//! docs/directory.md.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::redis::resource::{
+    self, NAME, copy, helper, metrics, order, other, power_off, start, start_all, stop, wait_in_sync,
+};
+use hastmon_harness::process;
+use hastmon_harness::time::{pause, wait_for};
+
+use crate::{LEASE, PAIR};
+
+const ROOT: &str = "/var/lib/srv";
+/// Stores uploads, and a last one when it is stopped. It lists them in the file `$1`, which all hosts share.
+const SERVICE: &str = r#"store() { echo "$2" >"/var/lib/srv/uploads/$2" && echo "$2" >>"$1"; }
+run=$(hostname)-$$
+trap 'store "$1" last-$run; exit' TERM
+n=0
+while :; do n=$((n + 1)); store "$1" $run-$n; sleep 0.3; done
+"#;
+
+/// Boots hosts that have the service and two empty directories. Starts no daemon.
+fn create(members: &'static [&'static str]) -> Option<Cluster> {
+    let cluster = Cluster::create(&resource::hosts(members))?;
+    for member in cluster.site.members() {
+        member.save("/var/lib/service", SERVICE);
+        member.shell(&format!("mkdir -p {ROOT}/uploads {ROOT}/keys; sync -f /var/lib"));
+    }
+    Some(cluster)
+}
+
+fn configure(cluster: &Cluster, directories: &[&str]) {
+    let mut lines: Vec<String> = directories.iter().map(|line| format!("directory {ROOT}/{line}")).collect();
+    lines.push(format!("process /bin/sh /var/lib/service {}\n{LEASE}", cluster.site.logs().join("stored").display()));
+    resource::configure(cluster, &lines.join("\n"));
+}
+
+fn path(cluster: &Cluster, node: &str, name: &str) -> PathBuf {
+    cluster.site.machine(node).path(ROOT).join(name)
+}
+
+/// Writes a file so that it survives a power loss.
+fn write(cluster: &Cluster, node: &str, name: &str, text: &str) {
+    cluster.site.machine(node).save(&format!("{ROOT}/{name}"), text);
+}
+
+#[track_caller]
+fn wait_file(cluster: &Cluster, node: &str, name: &str, text: &str) {
+    let has_it = || fs::read_to_string(path(cluster, node, name)).is_ok_and(|found| found == text);
+    wait_for(&format!("{node} has {name}"), has_it);
+}
+
+#[track_caller]
+fn wait_shown(cluster: &Cluster, node: &str, command: &str, text: &str) {
+    wait_for(text, || {
+        pause(Duration::from_millis(200));
+        order(cluster, node, &[command]).split_whitespace().collect::<Vec<_>>().join(" ").contains(text)
+    });
+}
+
+/// The names of all uploads so far, one per line.
+fn stored(cluster: &Cluster) -> String {
+    fs::read_to_string(cluster.site.logs().join("stored")).unwrap_or_default()
+}
+
+/// Waits until all copies are in sync, and checks that the primary has every upload. Returns the primary.
+#[track_caller]
+fn assert_complete(cluster: &Cluster) -> &'static str {
+    let primary = wait_in_sync(cluster);
+    wait_for("there is an upload", || !stored(cluster).is_empty());
+    for name in stored(cluster).lines() {
+        let found = fs::read_to_string(path(cluster, primary, "uploads").join(name));
+        assert_eq!(found.ok(), Some(format!("{name}\n")), "on {primary}");
+    }
+    primary
+}
+
+#[test]
+fn chosen_files_move_with_the_service_and_those_of_a_failed_host_come_back() {
+    let Some(cluster) = &create(PAIR) else { return };
+    configure(cluster, &["uploads exclude=*.tmp", "keys"]);
+    write(cluster, "a", "keys/key", "the real key");
+    write(cluster, "a", "uploads/half.tmp", "");
+    write(cluster, "b", "keys/key", "an example");
+    start_all(cluster);
+    wait_shown(cluster, "b", "explain", "have different files");
+    assert_eq!(stored(cluster), "");
+    order(cluster, "b", &["replica", "rebuild", "--yes"]);
+    assert_eq!(assert_complete(cluster), "a");
+    wait_file(cluster, "b", "keys/key", "the real key");
+    let sample = format!("hastmon_files_lag_seconds{{resource=\"{NAME}\",copy=\"b\"}} ");
+    wait_for("the lag is shown", || {
+        copy(cluster, "a", "b")["lag_seconds"].is_f64() && metrics(cluster, "a").contains(&sample)
+    });
+
+    order(cluster, "a", &["switchover"]);
+    assert_eq!(assert_complete(cluster), "b");
+    assert!(stored(cluster).contains("last-") && !path(cluster, "b", "uploads/half.tmp").exists());
+
+    order(cluster, "b", &["stop"]);
+    write(cluster, "b", "keys/key", "changed during the stop");
+    order(cluster, "a", &["start"]);
+    assert_eq!(assert_complete(cluster), "b");
+    wait_file(cluster, "a", "keys/key", "changed during the stop");
+
+    cluster.site.hosts.isolate("b");
+    write(cluster, "b", "uploads/late", "never sent");
+    power_off(cluster, "b");
+    assert_eq!(wait_in_sync(cluster), "a");
+    start(cluster, "b");
+    wait_shown(cluster, "a", "status", "hastmonctl replica recover");
+    assert_eq!(wait_in_sync(cluster), "a");
+    assert!(!path(cluster, "a", "uploads/late").exists());
+    order(cluster, "b", &["replica", "recover"]);
+    ["a", "b"].iter().for_each(|node| wait_file(cluster, node, "uploads/late", "never sent"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn no_planned_move_among_three_nodes_loses_a_file() {
+        let Some(cluster) = &create(&["a", "b", "c"]) else { return };
+        configure(cluster, &["uploads"]);
+        start_all(cluster);
+        let primary = assert_complete(cluster);
+        process::signal(helper(cluster, primary), Signal::KILL);
+        order(cluster, primary, &["switchover"]);
+        let primary = assert_complete(cluster);
+        for command in ["drain", "undrain"] {
+            let output = cluster.ctl(primary, &[command, primary]);
+            assert_eq!(output.code, 0, "{output:?}");
+            assert_ne!(assert_complete(cluster), primary);
+        }
+        let primary = assert_complete(cluster);
+        stop(cluster, primary);
+        assert_complete(cluster);
+        start(cluster, primary);
+        let primary = assert_complete(cluster);
+        order(cluster, primary, &["stop"]);
+        power_off(cluster, primary);
+        order(cluster, other(cluster, primary), &["start"]);
+        assert_complete(cluster);
+    }
+
+    #[test]
+    fn lines_change_without_a_restart_and_stale_files_are_promoted_only_by_force() {
+        let Some(cluster) = &create(PAIR) else { return };
+        configure(cluster, &[]);
+        ["a", "w"].iter().for_each(|node| start(cluster, node));
+        write(cluster, "a", "keys/key", "the key");
+        wait_for("the service runs", || !stored(cluster).is_empty());
+        start(cluster, "b");
+        for (round, lines) in [&["uploads"][..], &["keys", "uploads"], &["uploads max_lag=3s"]].iter().enumerate() {
+            configure(cluster, lines);
+            ["w", "b", "a"].iter().for_each(|node| assert_eq!(cluster.ctl(node, &["reload"]).code, 0));
+            write(cluster, "a", "uploads/round", &round.to_string());
+            wait_file(cluster, "b", "uploads/round", &round.to_string());
+            if lines.contains(&"keys") {
+                wait_file(cluster, "b", "keys/key", "the key");
+            }
+            assert_eq!(assert_complete(cluster), "a");
+        }
+        assert!(!stored(cluster).contains("last-"), "the service was restarted");
+
+        fs::rename(path(cluster, "a", "uploads"), path(cluster, "a", "old")).unwrap();
+        fs::create_dir(path(cluster, "a", "uploads")).unwrap();
+        wait_shown(cluster, "w", "status", "hastmonctl replica confirm");
+        assert!(path(cluster, "b", "uploads/round").exists());
+        order(cluster, "a", &["replica", "confirm", "--yes"]);
+        wait_for("b has the new directory", || !path(cluster, "b", "uploads/round").exists());
+
+        wait_in_sync(cluster);
+        write(cluster, "a", "uploads/round", "last");
+        wait_file(cluster, "b", "uploads/round", "last");
+        fs::rename(path(cluster, "a", "uploads"), path(cluster, "a", "older")).unwrap();
+        wait_shown(cluster, "a", "status", "hastmonctl replica confirm");
+        let moved = cluster.ctl("a", &["switchover", NAME]);
+        assert!(moved.code == 0 && moved.stderr.contains("written there since stays on a"), "{moved:?}");
+        wait_file(cluster, "a", "uploads/round", "last");
+        order(cluster, wait_in_sync(cluster), &["switchover"]);
+
+        wait_in_sync(cluster);
+        power_off(cluster, "b");
+        wait_shown(cluster, "w", "status", "NOT within max_lag");
+        power_off(cluster, "a");
+        start(cluster, "b");
+        wait_shown(cluster, "b", "explain", "No in-sync copy is available");
+        order(cluster, "b", &["role", "--force", "--yes", "primary"]);
+        assert_eq!(wait_in_sync(cluster), "b");
+    }
+}

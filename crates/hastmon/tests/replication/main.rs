@@ -1,0 +1,14 @@
+//! Tests of Redis and of replicated directories, on hosts that boot and lose unsynced data. Needs root and loop devices.
+//!
+//! The contract has the plain switchover and the plain faults of both. These tests check what is special to each.
+
+#![cfg(test)]
+#![cfg(target_os = "linux")]
+
+mod directory;
+mod redis;
+mod released;
+
+const PAIR: &[&str] = &["a", "b", "w"];
+/// Time limits that a busy machine keeps.
+const LEASE: &str = "lease 5\nkill_timeout 2";

@@ -1,0 +1,62 @@
+//! Redis with TLS.
+
+mod slow {
+    use hastmon_harness::cluster::machine::shell;
+    use hastmon_harness::cluster::redis::{PASSWORD, SERVER_UID};
+    use hastmon_harness::tls_recipe;
+
+    use super::super::*;
+
+    /// Runs the recipe of docs/encryption.md. Only its paths, the user, the resource's name and scp are replaced.
+    #[test]
+    fn tls_recipe_keeps_the_keys_and_survives_a_failover() {
+        let Some(cluster) = &redis::create(PAIR, "", LEASE) else { return };
+        cluster.edit_config(|config| format!("remote_apply on\n{config}"));
+        start_all(cluster);
+        call(cluster, wait_in_sync(cluster), "SET note kept");
+        let directory = |node: &str| cluster.site.machine(node).path(DATA).display().to_string();
+        for (node, command) in tls_recipe::steps("Redis") {
+            if let Some(files) = command.strip_prefix("scp ") {
+                let files = files.replace("192.0.2.2:/etc/redis", &directory("b"));
+                shell(&format!("cp {}", files.replace("/etc/redis", &directory(node))));
+                continue;
+            }
+            let command = command
+                .replace("hastmonctl ", &format!("hastmonctl -c {} ", hastmon_harness::cluster::CONFIG))
+                .replace("--restart cache", &format!("--restart {NAME}"))
+                .replace("chown redis", &format!("chown {SERVER_UID}"))
+                .replace("/etc/redis", DATA);
+            cluster.site.machine(node).shell(&command);
+        }
+        let old = wait_in_sync(cluster);
+        sync_and_power_off(cluster, old);
+        assert_eq!(wait_in_sync(cluster), other(cluster, old));
+        start(cluster, old);
+        wait_in_sync(cluster);
+        // The server has no persistence and no plain port, so the key can only have arrived with TLS.
+        let client = "redis-cli --tls -p 6380 --cacert tls.crt --cert tls.crt --key tls.key --no-auth-warning";
+        assert_eq!(cluster.site.machine(old).shell(&format!("cd {DATA}; {client} -a {PASSWORD} GET note")), "kept\n");
+        assert_eq!(call(cluster, old, "PING"), "");
+    }
+
+    #[test]
+    fn replica_warns_of_its_certificate_until_a_new_one_is_loaded() {
+        let settings = "tls-port 6380\ntls-cert-file db.crt\ntls-key-file db.key\ntls-ca-cert-file db.crt";
+        let Some(cluster) = &redis::create(PAIR, settings, LEASE) else { return };
+        let issue = |node: &str, days: u32| {
+            let request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db";
+            let script =
+                format!("cd {DATA}; {request} -keyout db.key -out db.crt -days {days}; chown {SERVER_UID} db.*");
+            cluster.site.machine(node).shell(&script);
+        };
+        issue("a", 2);
+        issue("b", 2);
+        start_all(cluster);
+        let replica = other(cluster, wait_in_sync(cluster));
+        let warns = || copy(cluster, "w", replica)["warnings"].to_string().contains("certificate expires on");
+        wait_for("the replica warns", warns);
+        issue(replica, 90);
+        call(cluster, replica, "CONFIG SET tls-cert-file \"db.crt\"");
+        wait_for("the warning ends", || !warns());
+    }
+}
