@@ -392,32 +392,6 @@ fn existing_data_is_replaced_only_on_request() {
 }
 
 #[test]
-fn password_that_is_changed_in_the_wrong_order_kills_no_server() {
-    let settings = "aclfile users.acl\nmasteruser admin\nmasterauth 0ld-one\nprotected-mode no";
-    let Some(cluster) = &redis::create(PAIR, settings, LEASE) else { return };
-    let users = "user default on nopass ~* +@all\nuser admin on >0ld-one +@admin +@connection +info\n";
-    nodes(cluster).for_each(|node| fs::write(file(cluster, node, "users.acl"), users).unwrap());
-    let (primary, writer) = start_with_writer(cluster);
-    let pid = server(cluster, primary);
-    let change = "ACL SETUSER admin resetpass >n3w\r\nCONFIG SET masterauth n3w\r\nCLIENT KILL TYPE normal USER admin";
-    call(cluster, primary, change);
-    wait_detail(cluster, primary, "rejects hastmon's password");
-    assert_stays(Duration::from_secs(7), "the server is not taken for hung", || process::alive(pid));
-    for node in nodes(cluster) {
-        edit_config(cluster, node, |config| config.replace("0ld-one", "n3w"));
-        call(cluster, node, change);
-        wait_for("hastmon has logged in", || {
-            call(cluster, node, "CLIENT LIST TYPE normal").contains("cmd=info user=admin")
-        });
-        wait_for("the copy works", || copy(cluster, node, node)["detail"].is_null());
-    }
-    assert_eq!(wait_in_sync(cluster), primary);
-    order(cluster, primary, &["switchover"]);
-    assert_stored(&writer.acknowledged(), &numbers(cluster, wait_in_sync(cluster)));
-    assert_eq!(server(cluster, primary), pid);
-}
-
-#[test]
 fn faulty_server_configuration_is_reported_without_its_password() {
     let Some(cluster) = &redis::create(PAIR, "bind 127.0.0.1\nrequirepass S3cret words", LEASE) else { return };
     start(cluster, "a");
@@ -592,6 +566,33 @@ fn replica_that_rejects_a_command_is_not_in_sync_until_it_is_rebuilt() {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn password_that_is_changed_in_the_wrong_order_kills_no_server() {
+        let settings = "aclfile users.acl\nmasteruser admin\nmasterauth 0ld-one\nprotected-mode no";
+        let Some(cluster) = &redis::create(PAIR, settings, LEASE) else { return };
+        let users = "user default on nopass ~* +@all\nuser admin on >0ld-one +@admin +@connection +info\n";
+        nodes(cluster).for_each(|node| fs::write(file(cluster, node, "users.acl"), users).unwrap());
+        let (primary, writer) = start_with_writer(cluster);
+        let pid = server(cluster, primary);
+        let change =
+            "ACL SETUSER admin resetpass >n3w\r\nCONFIG SET masterauth n3w\r\nCLIENT KILL TYPE normal USER admin";
+        call(cluster, primary, change);
+        wait_detail(cluster, primary, "rejects hastmon's password");
+        assert_stays(Duration::from_secs(7), "the server is not taken for hung", || process::alive(pid));
+        for node in nodes(cluster) {
+            edit_config(cluster, node, |config| config.replace("0ld-one", "n3w"));
+            call(cluster, node, change);
+            wait_for("hastmon has logged in", || {
+                call(cluster, node, "CLIENT LIST TYPE normal").contains("cmd=info user=admin")
+            });
+            wait_for("the copy works", || copy(cluster, node, node)["detail"].is_null());
+        }
+        assert_eq!(wait_in_sync(cluster), primary);
+        order(cluster, primary, &["switchover"]);
+        assert_stored(&writer.acknowledged(), &numbers(cluster, wait_in_sync(cluster)));
+        assert_eq!(server(cluster, primary), pid);
+    }
 
     #[test]
     fn server_that_refuses_commands_without_a_link_is_set_aside_and_a_hung_one_is_rebuilt() {

@@ -9,11 +9,6 @@ fn worker_ends_address_process_and_redis_without_a_program_start() {
     lets_go(false);
 }
 
-#[test]
-fn daemon_does_so_if_a_stalled_start_outlives_the_worker() {
-    lets_go(true);
-}
-
 fn lets_go(kills_worker: bool) {
     let lines = format!("lease 5\naddress {}/24\nprocess /bin/sleep 4711", address("cache"));
     let Some(cluster) = &redis::create(PAIR, "", &lines) else { return };
@@ -43,4 +38,13 @@ fn lets_go(kills_worker: bool) {
     cluster.site.hosts.heal();
     wait_for("the other node has the address", || has_address(other(cluster, old)));
     assert_eq!(wait_in_sync(cluster), other(cluster, old));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn daemon_does_so_if_a_stalled_start_outlives_the_worker() {
+        lets_go(true);
+    }
 }
