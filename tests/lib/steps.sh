@@ -40,15 +40,16 @@ soak() { # SETTING...
 
 clock() { printf '%3d:%02d' $(($1 / 60)) $(($1 % 60)); }
 
-# Runs the named steps, or else all, one at a time. A step ends at its first failure, and the next one still runs.
-run_steps() { # ALL_STEPS [STEP...]
-    local all=$1 step began code summary='' failed=''
-    shift
-    # shellcheck disable=SC2086 # A list of words.
-    [ $# -gt 0 ] || set -- $all
-    for step; do
-        [[ " $all " == *" $step "* ]] || { echo "There is no step $step. The steps are: $all" >&2 && exit 64; }
+check_steps() { # ALL_STEPS STEP...
+    local step
+    for step in "${@:2}"; do
+        [[ " $1 " == *" $step "* ]] || { echo "There is no step $step. The steps are: $1" >&2 && exit 64; }
     done
+}
+
+# Runs the steps one at a time, and prints their times. A step ends at its first failure, and the next one still runs.
+run_steps() { # STEP...
+    local step began code summary='' failed=''
     echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED HASTMON_TEST_SEED=$HASTMON_TEST_SEED"
     # Bash would ignore -e within a step that stood in a condition.
     set +e
