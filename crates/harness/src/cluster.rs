@@ -28,7 +28,7 @@ use serde_json::Value;
 
 use crate::cloud::{self, Cloud};
 use crate::cluster::clients::{Clients, PGBOUNCER_PORT, TABLE};
-use crate::cluster::machine::{CONFIG_DIRECTORY, Job, Machine, PROGRAMS, postgresql_bin};
+use crate::cluster::machine::{CONFIG_DIRECTORY, DatabaseDisk, Job, Machine, PROGRAMS, postgresql_bin};
 use crate::cluster::protocols::{Postgresql, REDIS_SOCKET, client_database, tcp};
 use crate::cluster::report::Check;
 use crate::cluster::settings::{Limits, Settings};
@@ -49,6 +49,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POSTGRESQL_SETTINGS: &str = "listen_addresses = '*'\nunix_socket_directories = '/run/postgresql'
 shared_buffers = 16MB\nmax_wal_size = 32MB\nmin_wal_size = 4MB";
+const ORDINARY_SIZES: &str = "shared_buffers = 700MB\nmax_wal_size = 1GB\nmin_wal_size = 80MB\nwal_keep_size = 128MB";
 const NGINX: &str = "daemon off; master_process off; pid /run/nginx.pid; events {}
 http {
     access_log off;
@@ -86,12 +87,17 @@ impl Cluster {
     /// Boots the hosts and installs everything, but starts neither daemons nor clients.
     pub fn create(settings: &Settings) -> Option<Self> {
         let site = Arc::new(Site::create(&[settings.members, &[CLIENT_HOST]].concat())?);
+        if let Some(kind) = settings.database_disk {
+            site.nodes().for_each(|node| node.add_database_disk(kind));
+        }
         for member in site.members() {
             boot(member, settings);
             install_programs(member, &programs::directory());
         }
         site.nodes().for_each(configure_servers);
-        if settings.has("db") {
+        if settings.database_disk == Some(DatabaseDisk::Real) {
+            create_sized_database(site.machine("a"), 16, ORDINARY_SIZES);
+        } else if settings.has("db") {
             create_database(site.machine("a"));
         }
         site.nodes().filter(|_| settings.has("wiki")).for_each(wiki::install);
@@ -360,9 +366,13 @@ pub fn configure_servers(node: &Machine) {
 }
 
 pub fn create_database(node: &Machine) {
+    create_sized_database(node, 1, "");
+}
+
+fn create_sized_database(node: &Machine, segment_mb: u32, sizes: &str) {
     node.shell(&format!(
-        "runuser -u postgres -- initdb --no-sync --wal-segsize=1 --locale=C --auth=trust {DATA}
-         echo \"{POSTGRESQL_SETTINGS}\" >>{DATA}/postgresql.conf
+        "runuser -u postgres -- initdb --no-sync --wal-segsize={segment_mb} --locale=C --auth=trust {DATA}
+         echo \"{POSTGRESQL_SETTINGS}\n{sizes}\" >>{DATA}/postgresql.conf
          echo 'host all all samenet trust' >>{DATA}/pg_hba.conf"
     ));
     let (single_user, database) = (format!("runuser -u postgres -- postgres --single -D {DATA}"), client_database());

@@ -28,16 +28,12 @@
 )]
 #![expect(missing_docs, reason = "only tests use this, and a comment must not just repeat a name")]
 
-pub mod applications;
 pub mod cloud;
 pub mod cluster;
 pub mod command;
-pub mod database;
-pub mod database_clients;
 pub mod events;
 pub mod hosts;
 pub mod lab;
-pub mod patroni;
 pub mod peer;
 pub mod picture;
 pub mod plan;

@@ -12,6 +12,7 @@ use crate::cluster::settings::Settings;
 use crate::cluster::shop::Mariadb;
 use crate::cluster::site::{CLIENT_HOST, Site, address};
 use crate::cluster::{stack, wiki};
+use crate::time::pause;
 use crate::waiting::{Repeater, now};
 
 pub const TABLE: &str = "CREATE TABLE written (id bigint PRIMARY KEY)";
@@ -20,6 +21,10 @@ pub const PGBOUNCER_PORT: u16 = 6432;
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The pause of a client on a database host.
 const LOCAL_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause of a client that stays with one server, and so the resolution of the benchmarks.
+const DIRECT_INTERVAL: Duration = Duration::from_millis(25);
+/// Longer than any takeover, so that a late acknowledgement is seen.
+pub const STATEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the clients wait for an answer before they connect again. A commit also waits for a standby.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub struct Ack {
     pub number: u64,
-    sent: Duration,
+    pub sent: Duration,
     pub acked: Duration,
     origin: Option<Origin>,
 }
@@ -36,6 +41,11 @@ pub struct Ack {
 impl Ack {
     pub fn is_from(&self, node: &str) -> bool {
         self.origin.is_some_and(|origin| node.starts_with(origin.host))
+    }
+
+    /// The node that has acknowledged a row of db.
+    pub fn server(&self) -> &'static str {
+        ["a", "b", "c"].into_iter().find(|node| self.is_from(node)).unwrap()
     }
 
     pub fn timeline(&self) -> Option<u32> {
@@ -69,6 +79,26 @@ impl Acks {
 
     pub fn last(&self) -> Option<Ack> {
         self.0.lock().unwrap().last().copied()
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.lock().unwrap().len()
+    }
+
+    /// A copy without the first `skipped` requests.
+    pub fn after(&self, skipped: usize) -> Self {
+        Self(Arc::new(Mutex::new(self.0.lock().unwrap()[skipped..].to_vec())))
+    }
+
+    pub fn lowest_number(&self) -> u64 {
+        self.0.lock().unwrap().iter().map(|ack| ack.number).min().unwrap()
+    }
+
+    /// The longest time between two answers that ended after `since`.
+    pub fn longest_gap(&self, since: Duration) -> Duration {
+        let acks = self.0.lock().unwrap();
+        let recent = acks.windows(2).rev().take_while(|pair| pair[1].acked > since);
+        recent.map(|pair| pair[1].acked.saturating_sub(pair[0].acked)).max().unwrap_or_default()
     }
 
     /// Removes the requests whose loss an operator has accepted.
@@ -116,14 +146,20 @@ impl Clients {
     pub fn start(site: &Arc<Site>, settings: &Settings) -> Self {
         let mut clients = Self::default();
         for resource in settings.resources.iter().copied() {
+            if resource == "db" && settings.has_direct_clients {
+                clients.start_direct(site);
+                continue;
+            }
             clients.served.insert(resource, Acks::default());
             // A new thread inherits the network namespace.
             let thread = site.hosts.inside(CLIENT_HOST, || clients.remote_client(resource, settings.uses_pgbouncer));
             clients.threads.push(thread);
         }
         for node in site.nodes().map(|node| node.name) {
-            if settings.has("db") {
-                clients.threads.push(local_client(Arc::clone(site), node, clients.rows.clone()));
+            if settings.has("db") && !settings.has_direct_clients {
+                let site = Arc::clone(site);
+                let open = move || Postgresql::on(site.machine(node), COMMIT_TIMEOUT);
+                clients.threads.push(client(LOCAL_INTERVAL, vec![clients.rows.clone()], open, insert_if_primary));
             }
             if settings.has("shop") {
                 let site = Arc::clone(site);
@@ -132,6 +168,19 @@ impl Clients {
             }
         }
         clients
+    }
+
+    /// Starts two clients for each server of db: one on its own host, and one on the clients' host.
+    fn start_direct(&mut self, site: &Arc<Site>) {
+        self.served.insert("db", self.rows.clone());
+        for node in site.nodes().map(|node| node.name) {
+            let shared = Arc::clone(site);
+            let local = move || Postgresql::on(shared.machine(node), STATEMENT_TIMEOUT);
+            let remote =
+                move || Postgresql::open(&tcp(address(node), 5432), "postgres", client_database(), COMMIT_TIMEOUT);
+            self.threads.push(direct_client(&self.rows, local));
+            self.threads.push(site.hosts.inside(CLIENT_HOST, || direct_client(&self.rows, remote)));
+        }
     }
 
     fn remote_client(&self, resource: &str, uses_pgbouncer: bool) -> Repeater {
@@ -191,7 +240,7 @@ impl Clients {
             let acks = acks.0.lock().unwrap();
             let recent = acks.iter().rev().map(|ack| ack.acked).take_while(|acked| *acked > since);
             let times: Vec<Duration> = [now()].into_iter().chain(recent).chain([since]).collect();
-            times.windows(2).map(|pair| pair[0] - pair[1]).max()
+            times.windows(2).map(|pair| pair[0].saturating_sub(pair[1])).max()
         };
         self.served.values().filter_map(longest).max().unwrap()
     }
@@ -218,13 +267,18 @@ fn client<C: Send + 'static>(
     })
 }
 
-fn local_client(site: Arc<Site>, node: &'static str, rows: Acks) -> Repeater {
-    // Asking first keeps the session, and the standby's log free of errors.
-    let request = |session: &mut Postgresql, number| match session.query("SELECT pg_is_in_recovery()")? == ["f"] {
+fn direct_client(rows: &Acks, open: impl Fn() -> io::Result<Postgresql> + Send + 'static) -> Repeater {
+    // A server that is starting forks a process for each attempt.
+    let open = move || open().inspect_err(|_| pause(DIRECT_INTERVAL * 3));
+    client(DIRECT_INTERVAL, vec![rows.clone()], open, insert_if_primary)
+}
+
+/// Asking first keeps the session, and the standby's log free of errors.
+fn insert_if_primary(session: &mut Postgresql, number: u64) -> io::Result<Option<Origin>> {
+    match session.query("SELECT pg_is_in_recovery()")? == ["f"] {
         true => insert(session, number),
         false => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
-    };
-    client(LOCAL_INTERVAL, vec![rows], move || Postgresql::on(site.machine(node), COMMIT_TIMEOUT), request)
+    }
 }
 
 fn insert(session: &mut Postgresql, number: u64) -> io::Result<Option<Origin>> {
@@ -236,4 +290,19 @@ fn insert(session: &mut Postgresql, number: u64) -> io::Result<Option<Origin>> {
 
 fn insert_order(session: &mut Mariadb, number: u64) -> io::Result<Option<Origin>> {
     session.insert(number).map(|()| None)
+}
+
+#[test]
+fn checker_finds_two_writable_servers() {
+    let has_two = |rows: &[(char, u32)]| {
+        let acks = Acks::default();
+        for (&(host, timeline), number) in rows.iter().zip(0..) {
+            let [sent, acked] = [0, 1].map(|step| Duration::from_secs(2 * number + step));
+            acks.add(Ack { number, sent, acked, origin: Some(Origin { timeline, host }) });
+        }
+        acks.two_primaries().is_some()
+    };
+    assert!(!has_two(&[('a', 1), ('b', 2), ('a', 3)]));
+    assert!(has_two(&[('a', 1), ('b', 2), ('a', 1)]));
+    assert!(has_two(&[('a', 2), ('b', 2)]));
 }

@@ -10,7 +10,7 @@ use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -31,6 +31,8 @@ pub const CONFIG_DIRECTORY: &str = "/var/lib/config";
 const DISKS: [(&str, u32, &str); 2] = [("data", 1500, "/var/lib"), ("config", 16, CONFIG_DIRECTORY)];
 /// The images are in memory, so a barrier would only cost time, and discarded blocks give memory back.
 const MOUNT_OPTIONS: &str = "loop,nobarrier,discard,noinit_itable,X-mount.mkdir";
+/// The home of the user postgres, which contains the data directory.
+pub const DATABASE_HOME: &str = "/var/lib/postgresql";
 /// How much longer a program start takes on a slow host.
 pub const START_DELAY: Duration = Duration::from_millis(800);
 /// A thawed host may run a service for this long, although another has taken over. See docs/limits.md.
@@ -39,8 +41,9 @@ const THAW_GRACE: Duration = Duration::from_secs(10);
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 const BOOTED: &str = "/run/booted-for-soak";
 
-/// The end of the boot script. The service starts when the input is closed.
-const SUPERVISOR: &str = r#"set +e; read -r _
+/// The end of the boot script. The service starts when the input is closed. The shell reaps orphans only while it waits
+/// for a program.
+const SUPERVISOR: &str = r#"set +e; cat >/dev/null
 while :; do
     $0 </dev/null; code=$?
     echo "init: the service ended with $code"
@@ -63,6 +66,28 @@ pub enum Shortage {
     Memory,
 }
 
+/// A separate disk for `DATABASE_HOME`, which can fill up or hang without the state directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum DatabaseDisk {
+    /// 256 MB in memory.
+    Small,
+    /// 4 GB on the disk of the temporary directory, so syncs take real time. The server gets ordinary sizes.
+    Real,
+}
+
+struct Disk {
+    image: String,
+    options: &'static str,
+    at: &'static str,
+}
+
+impl Disk {
+    fn create(image: String, megabytes: u32, options: &'static str, at: &'static str) -> Self {
+        shell(&format!("mkfs.ext4 -q -b 4096 -m 0 -E lazy_journal_init=1 '{image}' {megabytes}M"));
+        Self { image, options, at }
+    }
+}
+
 pub struct Machine {
     pub name: &'static str,
     pub groups: Groups,
@@ -71,6 +96,8 @@ pub struct Machine {
     logs: PathBuf,
     /// The paths of the disk images begin with this.
     images: String,
+    disks: [Disk; DISKS.len()],
+    database_disk: OnceLock<Disk>,
     /// The process ID of init, or 0 while the host is off.
     init: AtomicI32,
     state: Mutex<State>,
@@ -94,12 +121,25 @@ impl Machine {
     pub fn create(name: &'static str, hosts: &Arc<Hosts>, directory: &Path) -> Self {
         let (logs, images) = (directory.join(name), format!("{}/disks/{name}", directory.display()));
         fs::create_dir(&logs).unwrap();
-        for (disk, megabytes, _) in DISKS {
-            let options = "-q -b 4096 -m 0 -E lazy_journal_init=1";
-            shell(&format!("mkfs.ext4 {options} '{images}-{disk}' {megabytes}M"));
-        }
+        let disks =
+            DISKS.map(|(disk, megabytes, at)| Disk::create(format!("{images}-{disk}"), megabytes, MOUNT_OPTIONS, at));
         let groups = Groups::create(directory.file_name().unwrap().to_str().unwrap(), name);
-        Self { name, groups, hosts: Arc::clone(hosts), logs, images, init: AtomicI32::new(0), state: Mutex::default() }
+        let (hosts, database_disk, init) = (Arc::clone(hosts), OnceLock::new(), AtomicI32::new(0));
+        Self { name, groups, hosts, logs, images, disks, database_disk, init, state: Mutex::default() }
+    }
+
+    /// Call this before the first boot. `save_image` does not copy this disk.
+    pub fn add_database_disk(&self, kind: DatabaseDisk) {
+        let (prefix, megabytes, options) = match kind {
+            DatabaseDisk::Small => (self.images.clone(), 256, MOUNT_OPTIONS),
+            DatabaseDisk::Real => (self.logs.display().to_string(), 4096, "loop,noinit_itable,X-mount.mkdir"),
+        };
+        self.database_disk
+            .get_or_init(|| Disk::create(format!("{prefix}-database"), megabytes, options, DATABASE_HOME));
+    }
+
+    fn disks(&self) -> impl Iterator<Item = &Disk> {
+        self.disks.iter().chain(self.database_disk.get())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -130,8 +170,8 @@ impl Machine {
         self.hosts.reset(self.name);
         let mut script = format!("hostname {}\nmount -t tmpfs -o mode=755 none /run\n", self.name);
         script += &format!("mount -t tmpfs none /dev/shm\nmount --bind '{}' /var/log\n", self.logs.display());
-        for (disk, _, at) in DISKS {
-            script += &format!("mount -o {MOUNT_OPTIONS} '{}-{disk}' {at}\n", self.images);
+        for Disk { image, options, at } in self.disks() {
+            script += &format!("mount -o {options} '{image}' {at}\n");
         }
         if with_groups && self.groups.has_version_2() {
             script += "mount -t cgroup2 none /sys/fs/cgroup\n";
@@ -144,8 +184,7 @@ impl Machine {
         command.current_dir("/").stdin(Stdio::piped()).stdout(console.try_clone().unwrap()).stderr(console);
         let mut outer = command.spawn().unwrap();
         let init = wait_some("the host has booted", || {
-            let console = || fs::read_to_string(self.logs.join("console.log")).unwrap_or_default();
-            assert!(outer.try_wait().unwrap().is_none(), "{} does not boot: {}", self.name, console());
+            assert!(outer.try_wait().unwrap().is_none(), "{} does not boot: {}", self.name, self.console());
             process::children(pid_of(&outer)).into_iter().find(|init| inside(*init, BOOTED).exists())
         });
         *self.state() = State { outer: Some(outer), ..State::default() };
@@ -164,6 +203,11 @@ impl Machine {
         writer
     }
 
+    /// The output of the service in all boots, even while the host is off. Each line begins with its time.
+    pub fn console(&self) -> String {
+        fs::read_to_string(self.logs.join("console.log")).unwrap_or_default()
+    }
+
     pub fn start_service(&self) {
         drop(self.state().outer.as_mut().unwrap().stdin.take());
     }
@@ -172,7 +216,7 @@ impl Machine {
     pub fn power_off(&self) {
         self.freeze();
         self.hosts.unplug(self.name);
-        for (_, _, at) in DISKS {
+        for Disk { at, .. } in self.disks() {
             shell(&format!("xfs_io -x -c shutdown {}", self.path(at).display()));
         }
         self.destroy();
@@ -192,6 +236,10 @@ impl Machine {
         self.save("/run/no-restarts", "");
     }
 
+    pub fn enable_restarts(&self) {
+        fs::remove_file(self.path("/run/no-restarts")).unwrap();
+    }
+
     /// Takes the steps of a shutdown that follow the stop of the service.
     pub fn shut_down(&self) {
         self.processes().into_iter().for_each(|pid| process::signal(pid, Signal::TERM));
@@ -200,8 +248,8 @@ impl Machine {
         self.power_off();
     }
 
-    fn sync(&self) {
-        for (_, _, at) in DISKS {
+    pub fn sync(&self) {
+        for Disk { at, .. } in self.disks() {
             rustix::fs::syncfs(File::open(self.path(at)).unwrap()).unwrap();
         }
     }
@@ -396,9 +444,13 @@ impl Machine {
 
     /// Like `run`, but keeps the two outputs apart, and panics if the command does not end.
     pub fn output(&self, words: &[&str]) -> Output {
+        self.output_within(words, WAIT_TIMEOUT)
+    }
+
+    pub fn output_within(&self, words: &[&str], limit: Duration) -> Output {
         let errors = tempfile::tempfile().unwrap();
         let job = self.spawn_with(self.entering(words), Some(&errors));
-        let code = job.wait(WAIT_TIMEOUT).unwrap_or_else(|| panic!("{words:?} on {} has not ended", self.name));
+        let code = job.wait(limit).unwrap_or_else(|| panic!("{words:?} on {} has not ended", self.name));
         Output { code, stdout: job.output(), stderr: text_of(&errors) }
     }
 

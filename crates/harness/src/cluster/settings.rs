@@ -3,6 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::cluster::machine::DatabaseDisk;
 use crate::cluster::site::RESOURCES;
 use crate::random::Random;
 
@@ -34,6 +35,9 @@ pub struct Settings {
     /// The resources in the configuration.
     pub resources: &'static [&'static str],
     pub uses_pgbouncer: bool,
+    /// The clients of db reach each server at its own address, and write more often.
+    pub has_direct_clients: bool,
+    pub database_disk: Option<DatabaseDisk>,
     pub has_groups: bool,
     pub has_alerts: bool,
     /// A further line for the resources db and shop.
@@ -58,6 +62,8 @@ impl Settings {
             uses_pgbouncer: false,
             has_groups: true,
             has_alerts: false,
+            has_direct_clients: false,
+            database_disk: None,
             line: String::new(),
             commands: String::new(),
             faults: String::new(),
@@ -83,6 +89,8 @@ impl Settings {
             resources,
             uses_pgbouncer: resources.contains(&"db") && variable("HASTMON_SOAK_PGBOUNCER") != Some(0),
             has_alerts: false,
+            has_direct_clients: false,
+            database_disk: None,
             has_groups: variable("HASTMON_SOAK_CGROUPS") != Some(0),
             line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),
             commands: variable("HASTMON_SOAK_COMMANDS").unwrap_or_default(),

@@ -122,6 +122,11 @@ impl Site {
         self.directory.path()
     }
 
+    /// The path of a file that the test and all hosts share, as on a file server. No fault strikes it.
+    pub fn shared(&self, name: &str) -> String {
+        format!("{}/disks/{name}", self.logs().display())
+    }
+
     pub fn keep_logs(&self) {
         self.keeps_logs.store(true, Ordering::Relaxed);
     }

@@ -8,18 +8,20 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
-use hastmon_harness::applications::ADDRESS_LINE;
-use hastmon_harness::database::Database;
+use crate::postgresql::{STATE_ON_DISK, create, settings};
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::machine::DatabaseDisk;
+use hastmon_harness::cluster::postgresql::applications::create_with_pgbouncer;
+use hastmon_harness::cluster::postgresql::{address_line, patroni};
+use hastmon_harness::cluster::site::address;
 use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
-
-const NODES: [&str; 3] = ["a", "b", "w"];
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         figures: &[Figure { name: "PostgreSQL: untuned client after a power loss", unit: "s", goal: Some(4.0) }],
-        measure: |_| untuned_client(&Database::start(&NODES, "", ADDRESS_LINE).unwrap(), "host=10.78.0.10"),
+        measure: |_| untuned_client(&with_address(), &format!("host={}", address("db"))),
         peer: Some((Peer::Patroni, |_| {
-            let db = hastmon_harness::patroni::start(Database::create(&NODES, "", "").unwrap());
+            let db = patroni::start(create(DatabaseDisk::Small, "", ""));
             db.start_haproxy(|example| example.replace("8459", "8008").replace("/db", ""));
             untuned_client(&db, "host=127.0.0.1 port=5000")
         })),
@@ -27,7 +29,9 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         figures: &[Figure { name: "PostgreSQL: longest wait in a held switchover", unit: "s", goal: Some(0.5) }],
         measure: |_| {
-            let db = Database::with_pgbouncer("", "", &[]).unwrap().boot();
+            let db = create_with_pgbouncer(&settings(DatabaseDisk::Small), STATE_ON_DISK, "", &[])
+                .unwrap()
+                .start_and_settle();
             vec![db.under_pgbench(|| assert_eq!(db.ctl(db.settle(), &["switchover", "db"]).code, 0))[0]]
         },
         peer: None,
@@ -39,8 +43,12 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     },
 ];
 
+fn with_address() -> Cluster {
+    create(DatabaseDisk::Small, "", &address_line()).start_and_settle()
+}
+
 /// psql waits for an answer when the primary loses power. After its error, it tries to write every 0.1 s.
-fn untuned_client(db: &Database, server: &str) -> Vec<f64> {
+fn untuned_client(db: &Cluster, server: &str) -> Vec<f64> {
     let (primary, settings) = (db.await_write(|_| true), format!("{server} user=postgres"));
     wait_for("clients reach the primary", || db.psql(&settings, "CREATE TABLE orders ()").code == 0);
     let script = r#"psql -X "$0" -c 'SELECT pg_sleep(600)'
@@ -50,7 +58,7 @@ fn untuned_client(db: &Database, server: &str) -> Vec<f64> {
     await_moment(Duration::from_secs(1));
     assert_eq!(db.client_log("untuned"), "");
     let began = now_ns();
-    db.power_off(primary);
+    db.switch_off(primary);
     wait_for("the client writes", || db.client_log("untuned").contains("INSERT 0 1"));
     vec![seconds(now_ns() - began)]
 }
@@ -60,13 +68,13 @@ fn tracking_cost() -> Vec<f64> {
     const SECONDS: u32 = 30;
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
-    let db = Database::start(&NODES, "", ADDRESS_LINE).unwrap();
+    let db = with_address();
     let primary = db.settle();
-    let listener = db.hosts.inside(primary, || TcpListener::bind("10.78.0.10:80").unwrap());
-    let daemon = db.pid(primary, "run/pid");
-    db.hosts.inside("x", || {
+    let listener = db.site.hosts.inside(primary, || TcpListener::bind((address("db"), 80)).unwrap());
+    let daemon = db.daemon(primary).unwrap();
+    db.site.hosts.inside("x", || {
         // A connection stays listed when only its client has closed it, which halves the number of descriptors.
-        let connect = || TcpStream::connect("10.78.0.10:80").and_then(|_client| listener.accept()).unwrap();
+        let connect = || TcpStream::connect((address("db"), 80)).and_then(|_client| listener.accept()).unwrap();
         let mut open: Vec<_> = (0..10_000).map(|_| connect()).collect();
         let before = ticks(daemon);
         for _ in 0..SECONDS {

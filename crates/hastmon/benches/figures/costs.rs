@@ -223,7 +223,8 @@ fn all_move(lab: &Lab, count: usize) -> f64 {
 /// Measures hook overhead on a single protocol 0 node. Without votes or peers, a heartbeat is little more than its
 /// `status` run.
 fn hooks() -> Vec<f64> {
-    let plan = Plan::new(&["a"]).files().set("heartbeat_interval", "10ms").set("timeout", "1");
+    let plan =
+        Plan::new(&["a"]).legacy().files().set("lease", "1h").set("heartbeat_interval", "10ms").set("timeout", "1");
     let lab = with_cheap_script(plan.loopback());
     lab.start("a");
     lab.role("a", "primary");

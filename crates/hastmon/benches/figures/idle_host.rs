@@ -9,10 +9,9 @@ use std::time::Duration;
 use crate::cluster::host_memory_kb;
 use crate::figure::{Figure, ManyOptions, Measurement, Peer};
 use crate::idle::SETTLE_TIME;
-use crate::postgresql::{HASTMON, Manager, PATRONI, sql};
+use crate::postgresql::{HASTMON, Manager, PATRONI, create, sql};
 use crate::redis;
-use hastmon_harness::database::Database;
-use hastmon_harness::database_clients::Clients;
+use hastmon_harness::cluster::machine::DatabaseDisk;
 use hastmon_harness::hosts::Hosts;
 use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
 
@@ -47,16 +46,14 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
 ];
 
 fn idle_postgresql(manager: &Manager, watch: Duration) -> Vec<f64> {
-    let db = Database::create(&["a", "b", "w"], "", "").expect("figures need hosts of their own");
-    let mut db = (manager.start)(db);
+    let mut db = (manager.start)(create(DatabaseDisk::Small, "", ""));
     let primary = db.await_write(|_| true);
-    let standby = db.data_nodes().find(|node| *node != primary).unwrap();
-    // Dropping the clients ends their sessions.
-    db.clients = Clients::default();
+    let standby = db.standby_of(primary);
+    db.stop_clients();
     let sender = || sql(&db, primary, "SELECT pid FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')");
     wait_for("the standby is synchronous", || !sender().is_empty());
     let before = sender();
-    let figures = observe(&db.hosts, [primary, standby, "w"], watch);
+    let figures = observe(&db.site.hosts, [primary, standby, "w"], watch);
     assert_eq!(sender(), before, "the replication was interrupted");
     figures
 }
@@ -84,8 +81,8 @@ fn memory_mb(pids: &[i32]) -> f64 {
     let mut by_program: BTreeMap<PathBuf, Vec<i32>> = BTreeMap::new();
     for pid in pids {
         let Ok(program) = fs::read_link(format!("/proc/{pid}/exe")) else { continue };
-        // A service manager would start Patroni without runuser.
-        if !program.ends_with("runuser") {
+        // These programs stand in for the service manager.
+        if !["unshare", "dash", "cat", "runuser"].iter().any(|name| program.ends_with(name)) {
             by_program.entry(program).or_default().push(*pid);
         }
     }

@@ -6,8 +6,9 @@ use crate::cluster::plan;
 use crate::failover::cluster_of;
 use crate::figure::{Figure, Measurement, Peer};
 use crate::keepalived;
-use crate::postgresql::{HASTMON, Manager, PATRONI, checked_gap, lose_standby, sql};
-use hastmon_harness::database::{Database, Disk};
+use crate::postgresql::{HASTMON, Manager, PATRONI, checked_gap, create, lose_standby, sql};
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::machine::DatabaseDisk;
 use hastmon_harness::hosts::Hosts;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::process;
@@ -102,41 +103,40 @@ fn script(lab: &Lab, resource: &str) -> Vec<f64> {
     vec![count(disturbed), seconds(now_ns() - ended)]
 }
 
-fn start(manager: &Manager, disk: Disk, globals: &str, lines: &str) -> Database {
-    let db = Database::create_on(disk, &["a", "b", "w"], globals, lines).expect("figures need hosts of their own");
-    (manager.start)(db)
+fn start(manager: &Manager, globals: &str, lines: &str) -> Cluster {
+    (manager.start)(create(DatabaseDisk::Small, globals, lines))
 }
 
 /// Whether a fault ends the primary's server.
-fn is_stopped_by(db: &Database, fault: impl FnOnce()) -> bool {
-    let postmaster = db.pid(db.await_write(|_| true), "disk/data/postmaster.pid");
+fn is_stopped_by(db: &Cluster, fault: impl FnOnce()) -> bool {
+    let postmaster = db.postmaster(db.await_write(|_| true));
     fault();
     !process::alive(postmaster)
 }
 
-fn stops_in_blackouts(db: &Database, length: Duration) -> f64 {
+fn stops_in_blackouts(db: &Cluster, length: Duration) -> f64 {
     let blackout = || {
-        black_out(&db.hosts, length);
+        black_out(&db.site.hosts, length);
         pause(CALM);
     };
     count((0..BLACKOUTS).filter(|_| is_stopped_by(db, blackout)).count())
 }
 
-fn writable_after_blackout(db: &Database) -> f64 {
-    let ended = black_out(&db.hosts, LONG);
+fn writable_after_blackout(db: &Cluster) -> f64 {
+    let ended = black_out(&db.site.hosts, LONG);
     db.await_write(|_| true);
     seconds(now_ns() - ended)
 }
 
 fn database(manager: &Manager) -> Vec<f64> {
-    let db = start(manager, Disk::Memory, "", "only_copy_needs_quorum off");
+    let db = start(manager, "", "only_copy_needs_quorum off");
     let stops = stops_in_blackouts(&db, SHORT);
     let back = writable_after_blackout(&db);
     pause(CALM * 2);
     lose_standby(&db, db.await_write(|_| true));
     let is_stopped = is_stopped_by(&db, || {
         pause(CALM);
-        db.power_off("w");
+        db.switch_off("w");
         pause(WITHOUT_QUORUM);
     });
     vec![stops, back, f64::from(u8::from(is_stopped))]
@@ -145,8 +145,8 @@ fn database(manager: &Manager) -> Vec<f64> {
 /// Compares the two ways back for a database that a blackout has killed long after its last checkpoint.
 fn with_wal(line: &str) -> f64 {
     let lines = format!("pg_setting max_wal_size 3GB\npg_setting checkpoint_timeout 1h\n{line}");
-    let db = Database::create_on(Disk::Ext4, &["a", "b", "w"], "", &lines).expect("figures need hosts of their own");
-    db.nodes.iter().for_each(|node| db.start_daemon(node));
+    let mut db = create(DatabaseDisk::Real, "", &lines);
+    db.start_daemons();
     db.start_clients();
     let primary = db.await_write(|_| true);
     let senders = |filter: &str| sql(&db, primary, &format!("SELECT 1 FROM pg_stat_replication WHERE {filter}"));
@@ -161,8 +161,8 @@ fn with_wal(line: &str) -> f64 {
 }
 
 fn profile(line: &str, tolerated: Duration) -> Vec<f64> {
-    let db = start(&HASTMON, Disk::Memory, line, "");
+    let db = start(&HASTMON, line, "");
     let stops = stops_in_blackouts(&db, tolerated);
     let primary = db.settle();
-    [vec![stops], checked_gap(&db, || db.power_off(primary))].concat()
+    [vec![stops], checked_gap(&db, || db.switch_off(primary))].concat()
 }

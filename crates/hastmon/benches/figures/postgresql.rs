@@ -1,35 +1,37 @@
 //! Measures how long PostgreSQL takes no writes after a fault, under hastmon and under Patroni. Both run the same
 //! synchronous pair with the same clients.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
-use hastmon_harness::database::{Database, Disk};
+use hastmon_harness::cluster::machine::{DatabaseDisk, Machine};
+use hastmon_harness::cluster::postgresql::{self, TWO_COPIES, patroni};
+use hastmon_harness::cluster::settings::Settings;
+use hastmon_harness::cluster::site::address;
+use hastmon_harness::cluster::{self, Cluster};
 use hastmon_harness::process;
 use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::waiting::now;
 
 /// The operations that differ between the two products.
 pub(crate) struct Manager {
     /// Starts a cluster, and waits until the standby is synchronous.
-    pub(crate) start: fn(Database) -> Database,
-    boot: fn(&Database, &str),
-    switch_from: fn(&Database, &str),
+    pub(crate) start: fn(Cluster) -> Cluster,
+    /// Starts the manager on a host that has booted again.
+    start_on: fn(&Cluster, &str),
+    switch_from: fn(&Cluster, &str),
 }
 
 pub(crate) const HASTMON: Manager = Manager {
-    start: Database::boot,
-    boot: Database::start_daemon,
+    start: Cluster::start_and_settle,
+    start_on: |db, node| db.host(node).start_service(),
     switch_from: |db, node| assert_eq!(db.ctl(node, &["switchover", "db"]).code, 0),
 };
-pub(crate) const PATRONI: Manager = Manager {
-    start: hastmon_harness::patroni::start,
-    boot: hastmon_harness::patroni::boot,
-    switch_from: hastmon_harness::patroni::switch_from,
-};
+pub(crate) const PATRONI: Manager =
+    Manager { start: patroni::start, start_on: patroni::start_on, switch_from: patroni::switch_from };
 
 /// Patroni's shortest loop. It is a multiple of hastmon's heartbeat.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +39,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_LOOP: Duration = Duration::from_secs(10);
 /// Writes are observed for this long after they resume, in case they stop again.
 const AFTERMATH: Duration = Duration::from_secs(3);
+
+/// /var/log is on the disk of the temporary directory, so the syncs of the votes take real time.
+pub(crate) const STATE_ON_DISK: &str = "statedir /var/log/state";
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
@@ -92,39 +97,47 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         measure: |_| forced_checkpoint(&HASTMON),
         peer: Some((Peer::Patroni, |_| forced_checkpoint(&PATRONI))),
     },
+    Measurement {
+        figures: &[
+            Figure { name: "pgbench: with hastmon", unit: "1/s", goal: None },
+            Figure { name: "pgbench: the same pair without hastmon", unit: "1/s", goal: None },
+        ],
+        measure: |_| throughput(),
+        peer: None,
+    },
 ];
 
 fn hung_disk(manager: &Manager) -> Vec<f64> {
-    let (db, primary) = start(manager, Disk::Ext4);
+    let (db, primary) = start(manager, DatabaseDisk::Real);
     checked_gap(&db, || _ = db.while_frozen(primary, || db.await_write(|server| server != primary)))
 }
 
 fn full_disk(manager: &Manager) -> Vec<f64> {
-    let (db, primary) = start(manager, Disk::Ext4);
+    let (db, primary) = start(manager, DatabaseDisk::Real);
     // Each row needs a new page, so writes fail at once.
     sql(&db, primary, "ALTER TABLE written ADD pad text DEFAULT repeat('x', 7000)");
     sql(&db, primary, "ALTER TABLE written ALTER pad SET STORAGE plain");
     checked_gap(&db, || {
-        db.shell(primary, "! fallocate -l 4G disk/filler");
+        db.shell(primary, "! fallocate -l 4G filler");
         db.await_write(|server| server != primary);
     })
 }
 
 fn replay_backlog(manager: &Manager) -> Vec<f64> {
-    let (db, primary) = start(manager, Disk::Ext4);
-    slow_down(&db, db.data_nodes().find(|node| *node != primary).unwrap(), "startup", "pread64");
+    let (db, primary) = start(manager, DatabaseDisk::Real);
+    slow_down(&db, db.standby_of(primary), "startup", "pread64");
     sql(&db, primary, "SELECT pg_logical_emit_message(true, '', repeat('x', 100000)) FROM generate_series(1, 500)");
     checked_gap(&db, || (manager.switch_from)(&db, primary))
 }
 
 fn dirty_buffers(manager: &Manager) -> Vec<f64> {
-    let (db, primary) = start(manager, Disk::Ext4);
+    let (db, primary) = start(manager, DatabaseDisk::Real);
     change_buffers(&db, primary, 500);
     checked_gap(&db, || (manager.switch_from)(&db, primary))
 }
 
 fn forced_checkpoint(manager: &Manager) -> Vec<f64> {
-    let (db, primary) = start(manager, Disk::Ext4);
+    let (db, primary) = start(manager, DatabaseDisk::Real);
     change_buffers(&db, primary, 50);
     slow_down(&db, primary, "checkpointer", "pwrite64,pwritev");
     let mut session = db.session(primary).unwrap();
@@ -132,12 +145,31 @@ fn forced_checkpoint(manager: &Manager) -> Vec<f64> {
     checked_gap(&db, || lose_standby(&db, primary))
 }
 
-pub(crate) fn sql(db: &Database, node: &str, sql: &str) -> String {
+fn throughput() -> Vec<f64> {
+    let (mut db, primary) = start(&HASTMON, DatabaseDisk::Small);
+    db.stop_clients();
+    let pgbench = |arguments: &str| {
+        db.host("w").shell(&format!("pgbench -h{} -Upostgres {arguments} postgres", address(primary)))
+    };
+    let measure = || {
+        pgbench("-i");
+        let output = pgbench("-N -c4 -T10");
+        assert_eq!(sql(&db, primary, "SELECT sync_state FROM pg_stat_replication"), "sync");
+        output.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next()?.parse::<f64>().ok()).unwrap()
+    };
+    let with = measure();
+    db.site.members().for_each(Machine::disable_restarts);
+    let is_hastmon = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| it.ends_with("hastmon"));
+    process::kill_all(|| db.site.members().flat_map(Machine::processes).filter(is_hastmon).collect());
+    vec![with, measure()]
+}
+
+pub(crate) fn sql(db: &Cluster, node: &str, sql: &str) -> String {
     db.session(node).unwrap().query(sql).unwrap().concat()
 }
 
 /// Each row takes a page of 8 kB.
-fn change_buffers(db: &Database, primary: &str, megabytes: u32) {
+fn change_buffers(db: &Cluster, primary: &str, megabytes: u32) {
     sql(db, primary, "CREATE TABLE pages (pad text) WITH (fillfactor = 10, autovacuum_enabled = off)");
     for _ in 0..megabytes / 10 {
         sql(db, primary, "INSERT INTO pages SELECT repeat('x', 500) FROM generate_series(1, 1280)");
@@ -145,63 +177,70 @@ fn change_buffers(db: &Database, primary: &str, megabytes: u32) {
 }
 
 /// Adds 3 ms to these system calls in one process of a server, as a slow disk would.
-fn slow_down(db: &Database, node: &str, backend: &str, calls: &str) {
+fn slow_down(db: &Cluster, node: &str, backend: &str, calls: &str) {
     let pid = sql(db, node, &format!("SELECT pid FROM pg_stat_activity WHERE backend_type = '{backend}'"));
     let arguments = format!("-p{pid} -etrace={calls} -einject={calls}:delay_exit=3000");
-    let mut strace = db.hosts.command(node, "strace").args(arguments.split(' ')).stderr(Stdio::null()).spawn().unwrap();
-    std::thread::spawn(move || strace.wait());
-    let status = format!("/proc/{pid}/status");
-    wait_for("strace is attached", || !std::fs::read_to_string(&status).unwrap().contains("TracerPid:\t0"));
+    db.shell(node, &format!("setsid -f strace {arguments} >/dev/null 2>&1"));
+    wait_for("strace is attached", || !db.host(node).read(&format!("/proc/{pid}/status")).contains("TracerPid:\t0"));
 }
 
-fn kill_postmaster(db: &Database, primary: &str) {
-    process::signal(db.pid(primary, "disk/data/postmaster.pid"), Signal::KILL);
+fn kill_postmaster(db: &Cluster, primary: &str) {
+    process::signal(db.postmaster(primary), Signal::KILL);
 }
 
-pub(crate) fn lose_standby(db: &Database, primary: &str) {
-    db.power_off(db.data_nodes().find(|node| *node != primary).unwrap());
+pub(crate) fn lose_standby(db: &Cluster, primary: &str) {
+    db.switch_off(db.standby_of(primary));
+}
+
+/// The hosts have no control groups of their own, so that the idle figures can gather their processes in one.
+pub(crate) fn settings(disk: DatabaseDisk) -> Settings {
+    Settings { database_disk: Some(disk), has_groups: false, ..postgresql::settings(&TWO_COPIES) }
+}
+
+pub(crate) fn create(disk: DatabaseDisk, globals: &str, lines: &str) -> Cluster {
+    let globals = format!("{STATE_ON_DISK}\n{globals}");
+    postgresql::create_with(&settings(disk), &globals, lines).expect("figures need hosts of their own")
 }
 
 /// Returns a new cluster and its primary.
-fn start(manager: &Manager, disk: Disk) -> (Database, &'static str) {
-    let db = Database::create_on(disk, &["a", "b", "w"], "", "").expect("figures need hosts of their own");
-    let db = (manager.start)(db);
+fn start(manager: &Manager, disk: DatabaseDisk) -> (Cluster, &'static str) {
+    let db = (manager.start)(create(disk, "", ""));
     let primary = db.await_write(|_| true);
     (db, primary)
 }
 
 /// Injects a fault, and returns the longest time without writes.
-fn gap(db: &Database, fault: impl FnOnce()) -> f64 {
+fn gap(db: &Cluster, fault: impl FnOnce()) -> f64 {
     db.await_write(|_| true);
     pause(INTERVAL * 2);
-    await_moment(if hastmon_harness::patroni::is_tuned() { INTERVAL } else { DEFAULT_LOOP });
-    let began = now_ns();
+    await_moment(if patroni::is_tuned() { INTERVAL } else { DEFAULT_LOOP });
+    let began = now();
     fault();
     db.await_write(|_| true);
     pause(AFTERMATH);
     db.await_write(|_| true);
-    db.clients.longest_gap(began)
+    db.clients.rows.longest_gap(began).as_secs_f64()
 }
 
-pub(crate) fn checked_gap(db: &Database, fault: impl FnOnce()) -> Vec<f64> {
+pub(crate) fn checked_gap(db: &Cluster, fault: impl FnOnce()) -> Vec<f64> {
     let gap = gap(db, fault);
-    assert_eq!(db.lost(0).len(), 0, "acknowledged rows are lost");
+    assert_eq!(db.lost_rows(0).len(), 0, "acknowledged rows are lost");
     vec![gap]
 }
 
-fn outage(manager: &Manager, fault: fn(&Database, &str)) -> Vec<f64> {
-    let (db, primary) = start(manager, Disk::Memory);
+fn outage(manager: &Manager, fault: fn(&Cluster, &str)) -> Vec<f64> {
+    let (db, primary) = start(manager, DatabaseDisk::Small);
     checked_gap(&db, || fault(&db, primary))
 }
 
 fn power_loss(manager: &Manager) -> Vec<f64> {
-    let (db, old) = start(manager, Disk::Memory);
-    let gap = gap(&db, || db.power_off(old));
-    let lost = f64::from(u32::try_from(db.lost(0).len()).unwrap());
+    let (db, old) = start(manager, DatabaseDisk::Small);
+    let gap = gap(&db, || db.switch_off(old));
+    let lost = f64::from(u32::try_from(db.lost_rows(0).len()).unwrap());
     let mut session = db.session(db.await_write(|_| true)).unwrap();
-    db.hosts.heal();
+    cluster::boot(db.host(old), &db.settings);
     let began = now_ns();
-    (manager.boot)(&db, old);
+    (manager.start_on)(&db, old);
     let query = "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming' AND replay_lsn IS NOT NULL";
     wait_for("the old primary streams", || !session.query(query).unwrap().is_empty());
     vec![gap, lost, seconds(now_ns() - began)]

@@ -2,30 +2,29 @@
 
 use std::time::Duration;
 
-use crate::TWO_COPIES;
-use crate::tasks::{await_status, sql};
-use hastmon_harness::database::Database;
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::postgresql::{self, TWO_COPIES};
 use hastmon_harness::time::{pause, wait_some};
 
 const UNLOGGED: &str = "unlogged tables in database postgres have rows";
 
-fn issue(db: &Database, node: &str, days: u32) {
+fn issue(db: &Cluster, node: &str, days: u32) {
     let request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db";
     db.shell(
         node,
-        &format!("cd disk/data; runuser -u postgres -- {request} -keyout server.key -out server.crt -days {days}"),
+        &format!("cd data; runuser -u postgres -- {request} -keyout server.key -out server.crt -days {days}"),
     );
 }
 
 #[test]
 fn expiring_certificate_and_unlogged_rows_are_named_but_prevent_no_move() {
-    let Some(db) = Database::create(&TWO_COPIES, "remote_apply on", "") else { return };
+    let Some(db) = postgresql::create(&TWO_COPIES, "remote_apply on", "") else { return };
     issue(&db, "a", 90);
-    db.shell("a", "echo 'ssl = on' >>disk/data/postgresql.conf");
-    let db = db.boot();
-    sql(&db, "a", "CREATE UNLOGGED TABLE cache AS SELECT 1");
+    db.shell("a", "echo 'ssl = on' >>data/postgresql.conf");
+    let db = db.start_and_settle();
+    db.sql("a", "CREATE UNLOGGED TABLE cache AS SELECT 1");
     issue(&db, "b", 2);
-    sql(&db, "b", "SELECT pg_reload_conf()");
+    db.sql("b", "SELECT pg_reload_conf()");
     let shown = wait_some("cluster names both", || {
         pause(Duration::from_millis(300));
         let shown = db.ctl("w", &["cluster"]).stdout;
@@ -33,7 +32,7 @@ fn expiring_certificate_and_unlogged_rows_are_named_but_prevent_no_move() {
     });
     assert!(!shown.starts_with("OK") && !shown.contains("problem: unlogged"), "{shown}");
 
-    await_status(&db, "a", UNLOGGED);
+    db.await_status("a", UNLOGGED);
     let forecast = db.ctl("a", &["apply", "--dry-run", "--restart", "db"]);
     assert!(forecast.stderr.contains(UNLOGGED), "{forecast:?}");
     let moved = db.ctl("a", &["switchover", "db", "b"]);

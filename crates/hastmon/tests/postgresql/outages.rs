@@ -1,13 +1,12 @@
 //! The most common failures, as an administrator sees them: each is one problem, and its headline says first
 //! whether the database runs.
 
-use std::fs;
-
 use rustix::process::Signal;
 
-use super::TWO_COPIES;
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::postgresql::{self, TWO_COPIES, address_line};
+use hastmon_harness::cluster::site::address;
 use hastmon_harness::command::run;
-use hastmon_harness::database::{Database, address, bin};
 use hastmon_harness::process;
 use hastmon_harness::time::wait_for;
 
@@ -17,7 +16,7 @@ const ONLY_COPY: &str = "only_copy_needs_quorum off";
 /// Waits until `cluster` shows one problem under a short headline, and the probe names the same cause. `headline` and
 /// `probe` are the beginnings of those lines. Returns the output of `explain`.
 #[track_caller]
-fn await_one_problem(db: &Database, node: &str, headline: &str, probe: &str) -> String {
+fn await_one_problem(db: &Cluster, node: &str, headline: &str, probe: &str) -> String {
     let mut shown = String::new();
     wait_for(headline, || {
         let (cluster, line) = (db.ctl(node, &["cluster"]).stdout, db.ctl(node, &["status", "--probe"]).stdout);
@@ -39,7 +38,7 @@ fn await_one_problem(db: &Database, node: &str, headline: &str, probe: &str) -> 
 
 /// The same for a node that is off while the database runs on `node`.
 #[track_caller]
-fn await_dead_host(db: &Database, node: &str, dead: &str, [lack, probe_lack]: [&str; 2]) {
+fn await_dead_host(db: &Cluster, node: &str, dead: &str, [lack, probe_lack]: [&str; 2]) {
     let headline = format!("WARNING: db runs on {node}, without {lack}: {dead} is unreachable for ");
     await_one_problem(
         db,
@@ -57,58 +56,15 @@ fn await_dead_host(db: &Database, node: &str, dead: &str, [lack, probe_lack]: [&
 }
 
 #[test]
-fn each_dead_host_is_one_problem() {
-    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
-    let no_standby = ["a standby", ", without a standby"];
-    for (dead, lack) in [("b", no_standby), ("w", ["failover", ""])] {
-        db.power_off(dead);
-        await_dead_host(&db, "a", dead, lack);
-        db.power_on(dead);
-        assert_eq!(db.settle(), "a");
-    }
-    db.power_off("a");
-    await_dead_host(&db, "b", "a", no_standby);
-
-    // The only in-sync copy is lost, and the stale one returns.
-    db.power_off("b");
-    db.power_on("a");
-    let headline = "CRITICAL: db is not known to run: b is unreachable";
-    let text = await_one_problem(&db, "a", headline, "CRITICAL: 0 of 1 resource is known to run; b is unreachable");
-    assert!(text.split("\n\n").nth(1).unwrap().contains("No in-sync copy is available"), "{text}");
-    let (force, stop) = (db.ctl("a", &["role", "--force", "primary", "db"]), db.ctl("w", &["stop", "db"]));
-    for output in [force, stop] {
-        assert!(format!("{output:?}").contains("b is unreachable and MAY STILL BE SERVING"), "{output:?}");
-    }
-
-    // The only in-sync copy returns alone, so no other node can be running the database.
-    ["a", "w"].into_iter().for_each(|node| db.power_off(node));
-    db.power_on("b");
-    let (headline, probe) = (
-        "CRITICAL: db is down: a, w are unreachable, so there is no quorum",
-        "CRITICAL: 0 of 1 resource runs; a, w are",
-    );
-    let text = await_one_problem(&db, "b", headline, probe) + &db.ctl("b", &["cluster"]).stdout;
-    assert!(text.starts_with("Why:\n  - Nobody runs db") && !text.contains("elsewhere"), "{text}");
-
-    db.power_on("w");
-    wait_for("b learns of the stop", || db.ctl("b", &["status"]).stdout.contains("stopped: "));
-    assert_eq!(db.ctl("b", &["start", "db"]).code, 0);
-    wait_for("b runs it again", || db.ctl("b", &["status"]).stdout.contains("votes are kept"));
-    db.power_off("w");
-    await_one_problem(&db, "b", "WARNING: db runs on b, without a standby: a, w are unreachable", "WARNING");
-    assert!(db.ctl("b", &["stop", "db"]).stderr.contains("cannot start again until more nodes are back"));
-}
-
-#[test]
 fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
-    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+    let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
     let explain = |node| db.ctl(node, &["explain", "db"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
     assert!(explain("a").contains("If a fails during the pause, nobody takes over"), "{}", explain("a"));
     assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
     db.settle();
 
-    db.hosts.cut("a", "b");
+    db.site.hosts.cut("a", "b");
     wait_for("a continues alone", || db.ctl("a", &["status"]).stdout.contains("votes are kept"));
     for node in TWO_COPIES {
         let mut shown = String::new();
@@ -133,9 +89,9 @@ fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
     assert!(!text.contains("explain db on b") && !text.contains("2 are needed: no node on this side"), "{text}");
 
     // After a reboot, only the stored vote of w shows that a needs no quorum.
-    ["b", "w"].into_iter().for_each(|node| db.power_off(node));
-    db.hosts.isolate("a");
-    ["b", "w"].into_iter().for_each(|node| db.power_on(node));
+    ["b", "w"].into_iter().for_each(|node| db.switch_off(node));
+    db.site.hosts.isolate("a");
+    ["b", "w"].into_iter().for_each(|node| db.switch_on(node));
     wait_for("b reaches w", || db.ctl("b", &["cluster"]).stdout.contains(" up, witness "));
     wait_for("b hears of that vote", || explain("b").contains("a may run db") || explain("b").contains("a may still"));
     let text = db.ctl("b", &["cluster"]).stdout;
@@ -144,99 +100,144 @@ fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
 }
 
 #[test]
-fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
-    let lines = format!("{ONLY_COPY}\naddress 10.78.0.100/24");
-    let Some(db) = Database::create(&TWO_COPIES, "", &lines) else { return };
-    let log = |node| fs::read_to_string(db.path(node, "log")).unwrap();
-    // Debian's package has started the server already.
-    let start = "mount --bind run /run && runuser -u postgres -- $0/pg_ctl -w -D disk/data -l disk/first.log start";
-    let mut command = db.hosts.command("a", "sh");
-    assert_eq!(run(command.args(["-c", start]).arg(bin()).current_dir(db.path("a", ""))).code, 0);
-    // The nodes start one by one, as with `setup --deploy`.
-    db.start_daemon("w");
-    wait_for("w misses a primary", || log("w").contains("no primary runs"));
-    db.start_daemon("b");
-    wait_for("b misses a", || log("b").contains(&format!("no connection to {}", address("a"))));
-    db.start_daemon("a");
-    db.start_clients();
-    assert_eq!(db.settle(), "a");
-    for node in TWO_COPIES {
-        // The times of a busy test machine are not at issue.
-        let is_about_time = |line: &&str| line.contains(" late");
-        let log = log(node);
-        let mut lines = log.lines().filter(|line| !is_about_time(line));
-        assert_eq!(lines.find(|line| line.starts_with("[WARNING]") || line.starts_with("[ERROR]")), None, "{log}");
-    }
-
-    process::signal(db.pid("b", "run/pid"), Signal::TERM);
-    let headline = "WARNING: db runs on a, without a standby: hastmon does not run on b";
-    await_one_problem(
-        &db,
-        "a",
-        headline,
-        "WARNING: 1 of 1 resource runs, without a standby; hastmon does not run on b",
-    );
-    db.start_daemon("b");
-    db.settle();
-
-    db.hosts.isolate("b");
-    let headline = "CRITICAL: db is not known to run: a, w are unreachable";
-    await_one_problem(&db, "b", headline, "CRITICAL: 0 of 1 resource is known to run; a, w are unreachable");
-    db.hosts.heal();
-    db.settle();
-
-    assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
-    let headline = "WARNING: db runs on a, without failover: paused by root";
-    await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: paused by root");
-    process::signal(db.pid("a", "disk/data/postmaster.pid"), Signal::KILL);
-    let headline = "CRITICAL: db is down: paused by root on a until it is resumed, so nobody starts it";
-    for node in TWO_COPIES {
-        await_one_problem(&db, node, headline, "CRITICAL: 0 of 1 resource runs, 1 paused; db: paused by root");
-    }
-    assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
-    if db.settle() != "a" {
-        assert_eq!(db.ctl("a", &["switchover", "db", "a"]).code, 0);
-        db.settle();
-    }
-
-    let firewall = |verb| {
-        let rule = format!("-w {verb} INPUT -s {} -p tcp --dport 5432 -j REJECT --reject-with tcp-reset", address("b"));
-        assert_eq!(run(db.hosts.command("a", "iptables").args(rule.split(' '))).code, 0);
-    };
-    firewall("-I");
-    let headline = "WARNING: db runs on a, without failover: b is not ready: b cannot reach the server on a";
-    await_one_problem(
-        &db,
-        "a",
-        headline,
-        "WARNING: 1 of 1 resource runs; db: b is not ready: b cannot reach the server",
-    );
-    firewall("-D");
-    db.settle();
-
-    db.shell("b", "echo 'wrok_mem = 1' >>disk/data/postgresql.conf");
-    let headline = "WARNING: db runs on a, without failover: the copy on b has failed";
-    let text = await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
-    assert!(text.split("\n\n").nth(1).unwrap().contains("postgresql.conf"), "{text}");
-    assert!(text.contains("b is not ready: its copy has failed"), "{text}");
-}
-
-#[test]
 fn either_data_host_can_reboot_while_the_witness_is_down() {
-    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
-    db.power_off("w");
+    let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+    db.switch_off("w");
     let shut_down = |node, other| {
         let shows = |text| db.ctl(other, &["status"]).stdout.contains(text);
         wait_for("the standby is in sync", || shows("streaming, in sync") && !shows("votes are kept"));
-        let daemon = db.pid(node, "run/pid");
-        process::signal(daemon, Signal::TERM);
-        wait_for("the daemon exits", || !process::alive(daemon));
-        db.power_off(node);
+        db.stop_daemon(node);
+        db.host(node).shut_down();
         wait_for("the other node needs no quorum", || shows("votes are kept"));
         db.await_write(|server| server == other);
     };
     shut_down("b", "a");
-    db.power_on("b");
+    db.switch_on("b");
     shut_down("a", "b");
-    assert!(db.lost(0).is_empty());
+    assert!(db.lost_rows(0).is_empty());
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_dead_host_is_one_problem() {
+        let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+        let no_standby = ["a standby", ", without a standby"];
+        for (dead, lack) in [("b", no_standby), ("w", ["failover", ""])] {
+            db.switch_off(dead);
+            await_dead_host(&db, "a", dead, lack);
+            db.switch_on(dead);
+            assert_eq!(db.settle(), "a");
+        }
+        db.switch_off("a");
+        await_dead_host(&db, "b", "a", no_standby);
+
+        // The only in-sync copy is lost, and the stale one returns.
+        db.switch_off("b");
+        db.switch_on("a");
+        let headline = "CRITICAL: db is not known to run: b is unreachable";
+        let text = await_one_problem(&db, "a", headline, "CRITICAL: 0 of 1 resource is known to run; b is unreachable");
+        assert!(text.split("\n\n").nth(1).unwrap().contains("No in-sync copy is available"), "{text}");
+        let (force, stop) = (db.ctl("a", &["role", "--force", "primary", "db"]), db.ctl("w", &["stop", "db"]));
+        for output in [force, stop] {
+            assert!(format!("{output:?}").contains("b is unreachable and MAY STILL BE SERVING"), "{output:?}");
+        }
+
+        // The only in-sync copy returns alone, so no other node can be running the database.
+        ["a", "w"].into_iter().for_each(|node| db.switch_off(node));
+        db.switch_on("b");
+        let (headline, probe) = (
+            "CRITICAL: db is down: a, w are unreachable, so there is no quorum",
+            "CRITICAL: 0 of 1 resource runs; a, w are",
+        );
+        let text = await_one_problem(&db, "b", headline, probe) + &db.ctl("b", &["cluster"]).stdout;
+        assert!(text.starts_with("Why:\n  - Nobody runs db") && !text.contains("elsewhere"), "{text}");
+
+        db.switch_on("w");
+        wait_for("b learns of the stop", || db.ctl("b", &["status"]).stdout.contains("stopped: "));
+        assert_eq!(db.ctl("b", &["start", "db"]).code, 0);
+        wait_for("b runs it again", || db.ctl("b", &["status"]).stdout.contains("votes are kept"));
+        db.switch_off("w");
+        await_one_problem(&db, "b", "WARNING: db runs on b, without a standby: a, w are unreachable", "WARNING");
+        assert!(db.ctl("b", &["stop", "db"]).stderr.contains("cannot start again until more nodes are back"));
+    }
+
+    #[test]
+    fn first_start_logs_no_warning_and_each_later_fault_is_one_problem() {
+        let lines = format!("{ONLY_COPY}\n{}", address_line());
+        let Some(mut db) = postgresql::create(&TWO_COPIES, "", &lines) else { return };
+        db.start_clients();
+        let log = |node| db.host(node).console();
+        // Debian's package has started the server already.
+        db.shell("a", "runuser -u postgres -- pg_ctl -w -D data -l first.log start");
+        // The nodes start one by one, as with `setup --deploy`.
+        db.host("w").start_service();
+        wait_for("w misses a primary", || log("w").contains("no primary runs"));
+        db.host("b").start_service();
+        wait_for("b misses a", || log("b").contains(&format!("no connection to {}", address("a"))));
+        db.host("a").start_service();
+        assert_eq!(db.settle(), "a");
+        for node in TWO_COPIES {
+            // The times of a busy test machine are not at issue.
+            let is_about_time = |line: &&str| line.contains(" late");
+            let log = log(node);
+            let mut lines = log.lines().filter(|line| !is_about_time(line));
+            assert_eq!(lines.find(|line| line.contains(" [WARNING]") || line.contains(" [ERROR]")), None, "{log}");
+        }
+
+        db.stop_daemon("b");
+        let headline = "WARNING: db runs on a, without a standby: hastmon does not run on b";
+        await_one_problem(
+            &db,
+            "a",
+            headline,
+            "WARNING: 1 of 1 resource runs, without a standby; hastmon does not run on b",
+        );
+        db.host("b").enable_restarts();
+        db.settle();
+
+        db.site.hosts.isolate("b");
+        let headline = "CRITICAL: db is not known to run: a, w are unreachable";
+        await_one_problem(&db, "b", headline, "CRITICAL: 0 of 1 resource is known to run; a, w are unreachable");
+        db.site.hosts.heal();
+        db.settle();
+
+        assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
+        let headline = "WARNING: db runs on a, without failover: paused by root";
+        await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: paused by root");
+        process::signal(db.postmaster("a"), Signal::KILL);
+        let headline = "CRITICAL: db is down: paused by root on a until it is resumed, so nobody starts it";
+        for node in TWO_COPIES {
+            await_one_problem(&db, node, headline, "CRITICAL: 0 of 1 resource runs, 1 paused; db: paused by root");
+        }
+        assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
+        if db.settle() != "a" {
+            assert_eq!(db.ctl("a", &["switchover", "db", "a"]).code, 0);
+            db.settle();
+        }
+
+        let firewall = |verb| {
+            let rule =
+                format!("-w {verb} INPUT -s {} -p tcp --dport 5432 -j REJECT --reject-with tcp-reset", address("b"));
+            assert_eq!(run(db.site.hosts.command("a", "iptables").args(rule.split(' '))).code, 0);
+        };
+        firewall("-I");
+        let headline = "WARNING: db runs on a, without failover: b is not ready: b cannot reach the server on a";
+        await_one_problem(
+            &db,
+            "a",
+            headline,
+            "WARNING: 1 of 1 resource runs; db: b is not ready: b cannot reach the server",
+        );
+        firewall("-D");
+        db.settle();
+
+        db.shell("b", "echo 'wrok_mem = 1' >>data/postgresql.conf");
+        let headline = "WARNING: db runs on a, without failover: the copy on b has failed";
+        let text =
+            await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
+        assert!(text.split("\n\n").nth(1).unwrap().contains("postgresql.conf"), "{text}");
+        assert!(text.contains("b is not ready: its copy has failed"), "{text}");
+    }
 }

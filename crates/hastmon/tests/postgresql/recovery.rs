@@ -1,36 +1,34 @@
 //! An operator's recovery steps, which must not erase the better copy. Each test ends with the command that hastmon names.
 
-use std::fs;
-
-use super::TWO_COPIES;
-use hastmon_harness::database::Database;
+use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::postgresql::{self, TWO_COPIES};
 use hastmon_harness::time::{wait_for, wait_some};
 
 const ONLY_COPY: &str = "only_copy_needs_quorum off";
 const FORCE: [&str; 5] = ["role", "--force", "--yes", "primary", "db"];
 
 #[track_caller]
-fn await_text(db: &Database, node: &str, command: &[&str], text: &str) {
+fn await_text(db: &Cluster, node: &str, command: &[&str], text: &str) {
     let words = || db.ctl(node, command).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     wait_for(&format!("{command:?} on {node} says: {text}"), || words().contains(text));
 }
 
-fn query(db: &Database, node: &str, sql: &str) -> String {
+fn query(db: &Cluster, node: &str, sql: &str) -> String {
     wait_some(sql, || db.session(node).ok()?.query(sql).ok()).concat()
 }
 
 /// Commits a table that marks one side's history.
-fn mark(db: &Database, node: &str, table: &str) {
+fn mark(db: &Cluster, node: &str, table: &str) {
     db.await_write(|server| server == node);
     query(db, node, &format!("CREATE TABLE IF NOT EXISTS {table} ()"));
 }
 
-fn has_mark(db: &Database, node: &str, table: &str) -> bool {
+fn has_mark(db: &Cluster, node: &str, table: &str) -> bool {
     query(db, node, &format!("SELECT count(*) FROM pg_class WHERE relname = '{table}'")) == "1"
 }
 
 /// Waits until `cluster` names both choices for the copy on b.
-fn await_dispute(db: &Database) {
+fn await_dispute(db: &Cluster) {
     for text in [
         "it has acknowledged writes that the primary a lacks. Since they diverged, the log has grown by",
         "run on b: hastmonctl role --force primary db",
@@ -42,8 +40,8 @@ fn await_dispute(db: &Database) {
 
 #[test]
 fn forcing_that_is_taken_back_erases_neither_side() {
-    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
-    db.hosts.isolate("b");
+    let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+    db.site.hosts.isolate("b");
     await_text(&db, "a", &["status", "db"], "NOT in sync");
     await_text(&db, "b", &["explain", "db"], "run on b: hastmonctl role --force primary db");
     await_text(&db, "b", &["status", "db"], "lease: none");
@@ -52,53 +50,52 @@ fn forcing_that_is_taken_back_erases_neither_side() {
     assert_eq!(db.ctl("b", &["role", "secondary", "db"]).code, 0);
     await_text(&db, "b", &["status", "db"], "b: standby");
     mark(&db, "a", "later");
-    db.hosts.heal();
+    db.site.hosts.heal();
     await_dispute(&db);
     assert!(has_mark(&db, "a", "later") && has_mark(&db, "b", "forced"));
 
     assert_eq!(db.ctl("b", &["replica", "--yes", "rebuild", "db"]).code, 0);
     assert_eq!(db.settle(), "a");
-    assert!(db.lost(0).iter().all(|ack| ack.server == "b"));
+    assert!(db.lost_rows(0).iter().all(|ack| ack.server() == "b"));
 }
 
 #[test]
 fn restored_hosts_do_not_rewind_the_survivor() {
-    let Some(db) = Database::start(&TWO_COPIES, "", ONLY_COPY) else { return };
-    TWO_COPIES.into_iter().for_each(|node| db.power_off(node));
-    ["a", "w"].into_iter().for_each(|node| db.shell(node, "mkdir image; cp -a state disk image/"));
-    ["a", "w"].into_iter().for_each(|node| db.power_on(node));
+    let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+    TWO_COPIES.into_iter().for_each(|node| db.switch_off(node));
+    ["a", "w"].into_iter().for_each(|node| db.host(node).save_image());
+    ["a", "w"].into_iter().for_each(|node| db.switch_on(node));
     db.await_write(|server| server == "a");
-    db.power_on("b");
+    db.switch_on("b");
     assert_eq!(db.settle(), "a");
     mark(&db, "a", "today");
     let end: u64 = query(&db, "a", "SELECT pg_current_wal_lsn() - '0/0'").parse().unwrap();
     wait_for("b has recorded that the mark was acknowledged", || {
-        let record = fs::read_to_string(db.path("b", "state/vote.db")).unwrap();
+        let record = db.host("b").read("/var/lib/hastmon/vote.db");
         let line = record.lines().find(|line| line.starts_with("acknowledged "));
         line.is_some_and(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap() >= end)
     });
-    TWO_COPIES.into_iter().for_each(|node| db.power_off(node));
+    TWO_COPIES.into_iter().for_each(|node| db.switch_off(node));
     for node in ["a", "w"] {
-        // The control file keeps its inode, as in the image of a disk. Otherwise the copy would get a new ID.
-        db.shell(node, "find state disk ! -type d ! -name pg_control -delete; find disk -mindepth 1 -empty -delete; cp -a image/. .");
-        db.power_on(node);
+        db.host(node).restore_image();
+        db.switch_on(node);
     }
     mark(&db, "a", "restored");
     // The restored hosts have used the epoch and the timeline of b again. A restart takes them beyond both.
-    db.power_off("a");
-    db.power_on("a");
+    db.switch_off("a");
+    db.switch_on("a");
     db.await_write(|server| server == "a");
-    db.power_on("b");
+    db.switch_on("b");
     await_dispute(&db);
     assert!(has_mark(&db, "b", "today") && !has_mark(&db, "a", "today"));
 
-    let before = db.clients.count();
+    let before = db.clients.rows.count();
     let forced = db.ctl("b", &FORCE);
     assert!(forced.code == 0 && forced.stderr.contains("a is stopped first"), "{forced:?}");
     assert_eq!(db.settle(), "b");
     assert!(has_mark(&db, "a", "today") && !has_mark(&db, "a", "restored"));
     // Both sides have used the same timelines, so only the times show whether a stopped before b started.
-    let acks = db.clients.after(before);
-    let first = acks.iter().find(|ack| ack.server == "b").unwrap();
-    assert!(acks.iter().all(|ack| ack.server == "b" || ack.sent_ns < first.acked_ns));
+    let acks = db.clients.rows.after(before).all();
+    let first = acks.iter().find(|ack| ack.server() == "b").unwrap();
+    assert!(acks.iter().all(|ack| ack.server() == "b" || ack.sent < first.acked));
 }

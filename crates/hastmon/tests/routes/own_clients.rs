@@ -5,9 +5,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::providers::{Site, alias_line, mocked_lines, python};
+use crate::providers::{ADDRESS, Site, alias_line, mocked_lines, python};
 use hastmon_harness::cloud::{PORT, TOKEN};
-use hastmon_harness::database::address;
 
 /// Moves the route to b with hastmon, and then runs a client that must read that and send the same write.
 fn compare(site: &Site, line: &str, client: &mut Command) -> String {
@@ -24,23 +23,7 @@ fn compare(site: &Site, line: &str, client: &mut Command) -> String {
 }
 
 fn url() -> String {
-    format!("http://{}:{PORT}", address("x"))
-}
-
-#[test]
-#[ignore = "needs hcloud"]
-fn hetzner() {
-    let Some(site) = Site::new() else { return };
-    let mut client = site.command("sh");
-    client.args(["-ec", "hcloud floating-ip list -o noheader -o columns=ip,name; hcloud floating-ip describe 7 -o json; hcloud floating-ip assign db b"]);
-    client.envs([("HCLOUD_ENDPOINT", format!("{}/v1", url())), ("HCLOUD_TOKEN", TOKEN.into())]);
-    let output = compare(&site, &mocked_lines()[0], &mut client);
-    assert!(output.starts_with("203.0.113.9") && output.replace(' ', "").contains("\"server\":2"), "{output}");
-
-    let mut client = site.command("hcloud");
-    client.args(["server", "change-alias-ips", "--network", "4", "--alias-ips", "10.0.0.9", "b"]);
-    client.envs([("HCLOUD_ENDPOINT", format!("{}/v1", url())), ("HCLOUD_TOKEN", TOKEN.into())]);
-    compare(&site, &alias_line(), &mut client);
+    format!("http://{ADDRESS}:{PORT}")
 }
 
 const PYDO: &str = r#"
@@ -59,11 +42,31 @@ print(record.content == "10.78.0.2")
 api.edit(record.id, zone_id="z1", type="A", name=record.name, content=record.content, ttl=int(record.ttl))
 "#;
 
-#[test]
-#[ignore = "needs the providers' libraries"]
-fn digitalocean_and_cloudflare() {
-    for (line, program) in mocked_lines()[1..].iter().zip([PYDO, CLOUDFLARE]) {
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs hcloud"]
+    fn hetzner() {
         let Some(site) = Site::new() else { return };
-        assert_eq!(compare(&site, line, site.command(&python()).args(["-c", program, &url(), TOKEN])), "True\n");
+        let mut client = site.command("sh");
+        client.args(["-ec", "hcloud floating-ip list -o noheader -o columns=ip,name; hcloud floating-ip describe 7 -o json; hcloud floating-ip assign db b"]);
+        client.envs([("HCLOUD_ENDPOINT", format!("{}/v1", url())), ("HCLOUD_TOKEN", TOKEN.into())]);
+        let output = compare(&site, &mocked_lines()[0], &mut client);
+        assert!(output.starts_with("203.0.113.9") && output.replace(' ', "").contains("\"server\":2"), "{output}");
+
+        let mut client = site.command("hcloud");
+        client.args(["server", "change-alias-ips", "--network", "4", "--alias-ips", "10.0.0.9", "b"]);
+        client.envs([("HCLOUD_ENDPOINT", format!("{}/v1", url())), ("HCLOUD_TOKEN", TOKEN.into())]);
+        compare(&site, &alias_line(), &mut client);
+    }
+
+    #[test]
+    #[ignore = "needs the providers' libraries"]
+    fn digitalocean_and_cloudflare() {
+        for (line, program) in mocked_lines()[1..].iter().zip([PYDO, CLOUDFLARE]) {
+            let Some(site) = Site::new() else { return };
+            assert_eq!(compare(&site, line, site.command(&python()).args(["-c", program, &url(), TOKEN])), "True\n");
+        }
     }
 }

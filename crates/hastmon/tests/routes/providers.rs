@@ -1,7 +1,7 @@
 //! Each provider's two requests, made by the real helper process and the real clients.
 
 use std::fs;
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -12,11 +12,13 @@ use tempfile::TempDir;
 
 use hastmon_harness::cloud::{Cloud, PORT, TOKEN};
 use hastmon_harness::command::{Output, run};
-use hastmon_harness::database::address;
 use hastmon_harness::hosts::Hosts;
 use hastmon_harness::time::{wait_for, wait_some};
 
 const PAGE: &str = include_str!("../../../../docs/cloud.md");
+
+/// The address of the host `x`, in the subnet of the mock's private network.
+pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 5);
 
 /// The host `x`, which has the servers and makes the calls of all nodes.
 pub(crate) struct Site {
@@ -27,8 +29,8 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Option<Self> {
-        let hosts = Hosts::new(vec![("x".into(), address("x"))])?;
-        let site = Self { cloud: Cloud::start(&hosts, address("x")), hosts, directory: tempfile::tempdir().unwrap() };
+        let hosts = Hosts::new(vec![("x".into(), ADDRESS)])?;
+        let site = Self { cloud: Cloud::start(&hosts, ADDRESS), hosts, directory: tempfile::tempdir().unwrap() };
         site.save("token", &format!("{TOKEN}\r\n"));
         Some(site)
     }
@@ -113,17 +115,18 @@ pub(crate) fn mocked_lines() -> [String; 3] {
         ("digitalocean 203.0.113.9", "v2"),
         ("cloudflare db.example.com zone=z1", "client/v4"),
     ];
-    lines.map(|(line, path)| format!("{line} token_file=DIR/token api=http://{}:{PORT}/{path}", address("x")))
+    lines.map(|(line, path)| format!("{line} token_file=DIR/token api=http://{ADDRESS}:{PORT}/{path}"))
 }
 
 /// The first `route` line of the page.
 pub(crate) fn alias_line() -> String {
     let line = PAGE.lines().find_map(|line| line.trim().strip_prefix("route ")).unwrap();
-    format!("{} api=http://{}:{PORT}/v1", line.replace("/etc/hastmon/hetzner", "DIR/token"), address("x"))
+    format!("{} api=http://{ADDRESS}:{PORT}/v1", line.replace("/etc/hastmon/hetzner", "DIR/token"))
 }
 
 pub(crate) fn python() -> String {
-    std::env::var("HASTMON_TEST_CLOUD_PYTHON").expect("tests/run --long routes sets HASTMON_TEST_CLOUD_PYTHON")
+    std::env::var("HASTMON_TEST_CLOUD_PYTHON")
+        .expect("set HASTMON_TEST_CLOUD_PYTHON to a Python with moto and the providers' libraries")
 }
 
 #[test]
@@ -276,39 +279,46 @@ tables = [ec2.create_route_table(VpcId=vpc)["RouteTable"]["RouteTableId"] for _ 
 print(ec2.allocate_address(Domain="vpc")["PublicIp"], ",".join(tables), far)
 "#;
 
-#[test]
-#[ignore = "needs moto"]
-fn moto_moves_all_kinds_of_address_and_refuses_a_late_association() {
-    let Some(site) = Site::new() else { return };
-    site.serve(site.command(&python()).args(["-c", MOTO]), 5000);
-    let created = site.run(site.command(&python()).args(["-c", EC2_SETUP]));
-    assert_eq!(created.code, 0, "{created:?}");
-    site.save("aws", "[default]\naws_access_key_id = x\naws_secret_access_key = x\n");
-    let options = "region=eu-west-1 token_file=DIR/aws api=http://127.0.0.1:5000";
-    let [ip, tables, far] = created.stdout.split_whitespace().collect::<Vec<_>>()[..] else { panic!("{created:?}") };
-    let elastic = format!("aws_elastic {ip} {options}");
-    site.assert_late_write_is_refused(&elastic);
-    site.take(&elastic, ("a", 5));
-    site.assert_late_write_is_refused(&elastic);
-    [("a", 1), ("b", 2)]
-        .into_iter()
-        .for_each(|holder| site.take(&format!("aws_private 10.78.0.200 {options}"), holder));
-    assert_eq!(site.fault(&format!("aws_private 10.78.0.200 {options} a={far}")), FaultKind::Denied);
+mod extended {
+    use super::*;
 
-    let routed = format!("aws_route_table 192.168.0.9 table={tables} {options}");
-    assert_eq!(site.fault(&routed), FaultKind::Denied, "the instance a checks the destination of packets");
-    let routed = format!("{routed} a={far}");
-    [("b", 1), ("a", 2)].into_iter().for_each(|holder| site.take(&routed, holder));
-    let describe = "ec2 describe-route-tables --region eu-west-1 --endpoint-url http://127.0.0.1:5000";
-    let described = site.run(site.command("aws").args(describe.split(' ')).env("AWS_SHARED_CREDENTIALS_FILE", "aws"));
-    assert_eq!(described.stdout.matches(far).count(), 2, "{described:?}");
-    assert_eq!(site.fault(&routed.replace("192.168.0.9", "10.78.9.9")), FaultKind::Denied);
-    assert_eq!(site.fault(&elastic.replace("DIR/aws", "DIR/token")), FaultKind::Denied);
-    assert_eq!(site.fault(&format!("aws_elastic 203.0.113.8 {options}")), FaultKind::Denied);
-    assert_eq!(site.fault(&elastic.replace(":5000", ":1")), FaultKind::Unreachable);
+    #[test]
+    #[ignore = "needs moto"]
+    fn moto_moves_all_kinds_of_address_and_refuses_a_late_association() {
+        let Some(site) = Site::new() else { return };
+        site.serve(site.command(&python()).args(["-c", MOTO]), 5000);
+        let created = site.run(site.command(&python()).args(["-c", EC2_SETUP]));
+        assert_eq!(created.code, 0, "{created:?}");
+        site.save("aws", "[default]\naws_access_key_id = x\naws_secret_access_key = x\n");
+        let options = "region=eu-west-1 token_file=DIR/aws api=http://127.0.0.1:5000";
+        let [ip, tables, far] = created.stdout.split_whitespace().collect::<Vec<_>>()[..] else {
+            panic!("{created:?}")
+        };
+        let elastic = format!("aws_elastic {ip} {options}");
+        site.assert_late_write_is_refused(&elastic);
+        site.take(&elastic, ("a", 5));
+        site.assert_late_write_is_refused(&elastic);
+        [("a", 1), ("b", 2)]
+            .into_iter()
+            .for_each(|holder| site.take(&format!("aws_private 10.78.0.200 {options}"), holder));
+        assert_eq!(site.fault(&format!("aws_private 10.78.0.200 {options} a={far}")), FaultKind::Denied);
 
-    // Only AWS's own client can use this profile.
-    site.save("keys", r#"{"Version": 1, "AccessKeyId": "x", "SecretAccessKey": "x"}"#);
-    site.save("aws", "[default]\ncredential_process = cat keys\n");
-    site.take(&elastic, ("a", 6));
+        let routed = format!("aws_route_table 192.168.0.9 table={tables} {options}");
+        assert_eq!(site.fault(&routed), FaultKind::Denied, "the instance a checks the destination of packets");
+        let routed = format!("{routed} a={far}");
+        [("b", 1), ("a", 2)].into_iter().for_each(|holder| site.take(&routed, holder));
+        let describe = "ec2 describe-route-tables --region eu-west-1 --endpoint-url http://127.0.0.1:5000";
+        let described =
+            site.run(site.command("aws").args(describe.split(' ')).env("AWS_SHARED_CREDENTIALS_FILE", "aws"));
+        assert_eq!(described.stdout.matches(far).count(), 2, "{described:?}");
+        assert_eq!(site.fault(&routed.replace("192.168.0.9", "10.78.9.9")), FaultKind::Denied);
+        assert_eq!(site.fault(&elastic.replace("DIR/aws", "DIR/token")), FaultKind::Denied);
+        assert_eq!(site.fault(&format!("aws_elastic 203.0.113.8 {options}")), FaultKind::Denied);
+        assert_eq!(site.fault(&elastic.replace(":5000", ":1")), FaultKind::Unreachable);
+
+        // Only AWS's own client can use this profile.
+        site.save("keys", r#"{"Version": 1, "AccessKeyId": "x", "SecretAccessKey": "x"}"#);
+        site.save("aws", "[default]\ncredential_process = cat keys\n");
+        site.take(&elastic, ("a", 6));
+    }
 }

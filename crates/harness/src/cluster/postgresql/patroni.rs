@@ -1,25 +1,27 @@
 //! Runs a test database under Patroni in synchronous mode, with its shortest or its default timing. Each of the three
 //! hosts is a member of etcd.
 
-use std::fs::{self, File};
-use std::process::Stdio;
-
 use serde_json::json;
 
-use crate::command::run;
-use crate::database::{Database, address, bin};
+use crate::cluster::machine::{DATABASE_HOME, postgresql_bin};
+use crate::cluster::site::address;
+use crate::cluster::{Cluster, DATA};
+use crate::command::{Output, run};
 use crate::time::wait_for;
 
 /// If this variable is set, Patroni and its servers keep their default timing.
 pub const DEFAULTS_VAR: &str = "HASTMON_PATRONI_DEFAULTS";
 
+/// /var/log is on the disk of the temporary directory, so the syncs of etcd take real time.
+const DIRECTORY: &str = "/var/log";
+
 pub fn is_tuned() -> bool {
     std::env::var_os(DEFAULTS_VAR).is_none()
 }
 
-pub fn start(db: Database) -> Database {
-    let nodes = &db.nodes;
-    db.shell(nodes[0], "echo 'host replication postgres samenet trust' >>disk/data/pg_hba.conf");
+pub fn start(mut db: Cluster) -> Cluster {
+    let nodes = db.settings.members;
+    db.shell(nodes[0], "echo 'host replication postgres samenet trust' >>data/pg_hba.conf; sync -f .");
     nodes.iter().for_each(|node| spawn_etcd(&db, node));
     db.start_clients();
     // The node with the data must be first, or the other would create a new database.
@@ -28,23 +30,26 @@ pub fn start(db: Database) -> Database {
         spawn_patroni(&db, node);
         db.await_write(|_| true);
     }
-    wait_for("the standby is synchronous", || patronictl(&db, nodes[0], &["list"]).contains("Sync Standby"));
+    wait_for("the standby is synchronous", || shell(&db, nodes[0], "patronictl list").stdout.contains("Sync Standby"));
     db
 }
 
-pub fn boot(db: &Database, node: &str) {
+/// Starts etcd and Patroni on a host that has booted again.
+pub fn start_on(db: &Cluster, node: &str) {
     spawn_etcd(db, node);
     spawn_patroni(db, node);
 }
 
-pub fn switch_from(db: &Database, primary: &str) {
-    let standby = db.data_nodes().find(|node| *node != primary).unwrap();
-    patronictl(db, primary, &["switchover", "--force", "--candidate", standby]);
+pub fn switch_from(db: &Cluster, primary: &str) {
+    let standby = db.standby_of(primary);
+    shell(db, primary, &format!("patronictl switchover --force --candidate {standby}"));
     db.await_write(|server| server == standby);
 }
 
-fn patronictl(db: &Database, node: &str, arguments: &[&str]) -> String {
-    run(db.hosts.command(node, "patronictl").arg("-c").arg(db.path(node, "patroni.yml")).args(arguments)).stdout
+/// Runs a script on a host. It also finds the programs in this process's `PATH`, where Patroni and etcd are.
+pub fn shell(db: &Cluster, node: &str, script: &str) -> Output {
+    let script = format!("cd {DIRECTORY}; export PATH=$0:$PATH PATRONICTL_CONFIG_FILE=patroni.yml\n{script}");
+    db.host(node).output(&["sh", "-ec", &script, &std::env::var("PATH").unwrap()])
 }
 
 fn cluster_settings() -> serde_json::Value {
@@ -64,7 +69,7 @@ fn cluster_settings() -> serde_json::Value {
     settings
 }
 
-fn configure(db: &Database, node: &str) {
+fn configure(db: &Cluster, node: &str) {
     let (ip, user) = (address(node), json!({ "username": "postgres" }));
     let config = json!({
         "scope": "db",
@@ -76,20 +81,20 @@ fn configure(db: &Database, node: &str) {
         "postgresql": {
             "listen": format!("{ip}:5432"),
             "connect_address": format!("{ip}:5432"),
-            "data_dir": db.path(node, "disk/data"),
-            "bin_dir": bin(),
-            "pgpass": db.path(node, "disk/pgpass"),
+            "data_dir": DATA,
+            "bin_dir": postgresql_bin(),
+            "pgpass": format!("{DATABASE_HOME}/pgpass"),
             "authentication": { "superuser": user, "replication": user },
             "basebackup": { "checkpoint": "fast" },
         },
     });
-    fs::write(db.path(node, "patroni.yml"), format!("{config:#}")).unwrap();
+    db.host(node).save(&format!("{DIRECTORY}/patroni.yml"), &format!("{config:#}"));
 }
 
-fn spawn_patroni(db: &Database, node: &str) {
+fn spawn_patroni(db: &Cluster, node: &str) {
     // Patroni exits if etcd has not agreed on its version yet.
     wait_for("etcd is ready", || {
-        let answer = run(db.hosts.command(node, "curl").args([
+        let answer = run(db.site.hosts.command(node, "curl").args([
             "-sfm1",
             "--noproxy",
             "*",
@@ -97,25 +102,21 @@ fn spawn_patroni(db: &Database, node: &str) {
         ]));
         answer.code == 0 && !answer.stdout.contains("not_decided")
     });
-    spawn(db, node, "runuser", "-u postgres -- patroni patroni.yml");
+    spawn(db, node, "runuser -u postgres -- patroni patroni.yml");
 }
 
-fn spawn_etcd(db: &Database, node: &str) {
+fn spawn_etcd(db: &Cluster, node: &str) {
     let url = |node: &str, port: u16| format!("http://{}:{port}", address(node));
-    let members: Vec<String> = db.nodes.iter().map(|node| format!("{node}={}", url(node, 2380))).collect();
+    let members: Vec<String> = db.settings.members.iter().map(|node| format!("{node}={}", url(node, 2380))).collect();
     let (clients, peers, members) = (url(node, 2379), url(node, 2380), members.join(","));
     let arguments = format!(
         "--name {node} --data-dir etcd --initial-cluster {members} --listen-client-urls {clients} \
          --advertise-client-urls {clients} --listen-peer-urls {peers} --initial-advertise-peer-urls {peers}"
     );
-    spawn(db, node, "etcd", &arguments);
+    spawn(db, node, &format!("etcd {arguments}"));
 }
 
-fn spawn(db: &Database, node: &str, program: &str, arguments: &str) {
-    let log = File::options().append(true).create(true).open(db.path(node, "log")).unwrap();
-    let mut command = db.hosts.command(node, program);
-    command.args(arguments.split(' ')).current_dir(db.path(node, ""));
-    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
-    std::thread::spawn(move || child.wait());
+fn spawn(db: &Cluster, node: &str, command: &str) {
+    let output = shell(db, node, &format!("setsid -f {command} >>patroni.log 2>&1"));
+    assert_eq!(output.code, 0, "{output:?}");
 }
