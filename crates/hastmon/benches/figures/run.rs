@@ -120,7 +120,10 @@ fn measure_in_child(options: &Options, at: usize, what: &Measured, moment: f64) 
         }
         Measured::Peer(peer) => {
             command.args(["--peer", &peer.name()]);
-            command.envs((*peer == Peer::PatroniDefaults).then_some((hastmon_harness::patroni::DEFAULTS_VAR, "1")));
+            command.envs(
+                (*peer == Peer::PatroniDefaults)
+                    .then_some((hastmon_harness::cluster::postgresql::patroni::DEFAULTS_VAR, "1")),
+            );
             peer.name()
         }
     };
