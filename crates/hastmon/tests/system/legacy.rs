@@ -2,9 +2,7 @@
 //! run without the lease.
 
 mod adoption;
-mod commands;
 mod failover;
-mod hooks;
 mod hostile;
 mod known_faults;
 mod processes;
