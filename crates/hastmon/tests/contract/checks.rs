@@ -3,11 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::settings::{Limits, Settings};
-use hastmon_harness::cluster::{ASK_INTERVAL, Cluster};
+use hastmon_harness::cluster::{ASK_INTERVAL, Cluster, install_programs};
+use hastmon_harness::programs;
 use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_some};
 use hastmon_harness::waiting::{now, within};
 
@@ -35,9 +37,13 @@ pub(crate) struct Contract {
 }
 
 impl Contract {
-    /// Returns `None` if tests that need root are skipped.
-    pub(crate) fn start(kind: &'static Kind, members: &'static [&'static str]) -> Option<Self> {
-        let cluster = Cluster::start(&Settings::new(members, kind.resources))?;
+    /// Starts the programs of a directory. Returns `None` if tests that need root are skipped.
+    pub(crate) fn start(kind: &'static Kind, members: &'static [&'static str], programs: &Path) -> Option<Self> {
+        let mut cluster = Cluster::create(&Settings::new(members, kind.resources))?;
+        if programs != programs::directory() {
+            cluster.site.members().for_each(|member| install_programs(member, programs));
+        }
+        cluster.launch();
         let writers = Writers::start(&cluster.site, kind);
         Some(Self { writers, cluster, kind, risks: RefCell::default(), step_began: Cell::new(now()) })
     }

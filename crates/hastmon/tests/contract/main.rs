@@ -15,6 +15,7 @@
 
 mod checks;
 mod kinds;
+mod released;
 mod sabotage;
 mod steps;
 mod writers;
@@ -26,7 +27,7 @@ const WITH_WITNESS: &[&str] = &["a", "b", "w"];
 const TWO_HOSTS: &[&str] = &["a", "b"];
 
 fn fulfil(kind: &'static Kind, members: &'static [&'static str]) {
-    let Some(contract) = Contract::start(kind, members) else { return };
+    let Some(contract) = Contract::start(kind, members, &hastmon_harness::programs::directory()) else { return };
     steps::play(&contract);
     sabotage::play(&contract);
 }

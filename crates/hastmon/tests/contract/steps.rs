@@ -21,15 +21,20 @@ const STEPS: [(&str, Step); 5] = [
 
 pub(crate) fn play(contract: &Contract) {
     for (name, step) in STEPS {
-        let (began, (primary, standby)) = (now(), contract.roles());
-        contract.cluster.site.log(&format!("===== {name}"));
-        contract.begin_step();
-        step(contract, primary, standby);
-        contract.check_ok(WAIT_TIMEOUT).expect(name);
-        let lost = contract.check_writes(contract.roles().0).expect(name);
-        contract.check_one_writer().expect(name);
-        println!("{name}: {:.1?}; {lost} writes lost so far, as allowed", now() - began);
+        take(contract, name, step);
     }
+}
+
+/// Takes one step, and checks all promises after it.
+pub(crate) fn take(contract: &Contract, name: &str, step: impl FnOnce(&Contract, &Machine, &Machine)) {
+    let (began, (primary, standby)) = (now(), contract.roles());
+    contract.cluster.site.log(&format!("===== {name}"));
+    contract.begin_step();
+    step(contract, primary, standby);
+    contract.check_ok(WAIT_TIMEOUT).expect(name);
+    let lost = contract.check_writes(contract.roles().0).expect(name);
+    contract.check_one_writer().expect(name);
+    println!("{name}: {:.1?}; {lost} writes lost so far, as allowed", now() - began);
 }
 
 fn strike(contract: &Contract, fault: &str, primary: &Machine, standby: &Machine) {
@@ -77,7 +82,7 @@ fn await_advice(contract: &Contract, standby: &Machine) {
     wait_for("the standby asks the operator", || contract.cluster.ask(standby.name, "cluster").contains(&command));
 }
 
-fn cut_the_power(contract: &Contract, primary: &Machine, standby: &Machine) {
+pub(crate) fn cut_the_power(contract: &Contract, primary: &Machine, standby: &Machine) {
     let cluster = &contract.cluster;
     contract.at_risk(|| {
         strike(contract, "power", primary, standby);

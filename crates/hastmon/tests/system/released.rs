@@ -8,7 +8,7 @@ use hastmon_harness::time::wait_for;
 
 use crate::one_resource;
 
-test_releases!(client_holds_are_shared_with_the_release_and_its_record_is_taken_over: release_03cf0667, latest);
+test_releases!(client_holds_are_shared_with_the_release_and_its_record_is_taken_over: release_03cf0667, release_009cb54a, latest);
 fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over(release: &str) {
     let Some(lab) = &one_resource::create() else { return };
     let [script, calls, saved] = ["proxy", "proxy.calls", "proxy.saved"].map(|name| lab.dir().join(name));
