@@ -1,5 +1,5 @@
 //! The `exec` script of the benchmarks, written as a very cheap program. A resource is a file. Every run and state
-//! change is appended to the lab's event log, in the format of `crates/hastmon/tests/support/events.rs` but with
+//! change is appended to the lab's event log, in the format of `crates/harness/src/events.rs` but with
 //! nanoseconds. The program is run through a link `LAB/NODE/NAME`, which identifies the lab and node. `status` runs are
 //! logged only while the file `LAB/trace` exists.
 

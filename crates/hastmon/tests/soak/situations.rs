@@ -2,7 +2,7 @@
 //! cluster. After each, all faults are mended. The cluster must then become healthy without help, every node must have
 //! every acknowledged row, and the address must never have been on two hosts.
 //!
-//! `tests/lib/long mariadb` plays all. `HASTMON_SITUATIONS` selects files or situations by name, separated by commas.
+//! `tests/run --long mariadb` plays all. `HASTMON_SITUATIONS` selects files or situations by name, separated by commas.
 //!
 //! | Line | Meaning |
 //! |---|---|

@@ -10,7 +10,7 @@
 //! | harmless | The service has survived all steps with all its data. |
 //! | BAD | Anything else. The logs are kept, and the cluster is built again. |
 //!
-//! `tests/lib/long sweep` runs all cases, and prints one line for each. Several runs can work side by side.
+//! `tests/run --long sweep` runs all cases, and prints one line for each. Several runs can work side by side.
 //!
 //! | Variable | Meaning |
 //! |---|---|
