@@ -13,7 +13,7 @@ runs() { read -r pid 2>/dev/null <$group/cgroup.procs; }
 
 start() {
     ! runs || return 0
-    save wanted running
+    save has-run yes
     mkdir -p $group
     cd $stack/data
     # shellcheck disable=SC2016 # The inner shell expands these.
@@ -27,13 +27,12 @@ start() {
 }
 
 stop() {
-    ! exists || save wanted stopped
     while runs; do kill "$pid" 2>/dev/null || :; sleep 0.02; done
 }
 
 inspect() {
     read -r policy <$state/policy
-    if runs; then status=running; elif [ -e $state/wanted ]; then status=exited pid=0; else status=created pid=0; fi
+    if runs; then status=running; elif [ -e $state/has-run ]; then status=exited pid=0; else status=created pid=0; fi
     cat <<END
 [{"Id": "$id", "Name": "/stack-web-1", "Image": "web:1",
   "State": {"Status": "$status", "Pid": $pid, "ExitCode": 137},
@@ -48,7 +47,8 @@ create() { exists || save policy "$(sed -n 's/^ *restart: //p' $stack/compose.ya
 
 [ "${0##*/}" = docker ] || set -- compose "$@"
 case $* in
-boot) if exists && ! grep -qx no $state/policy && grep -qsx running $state/wanted; then start; fi ;;
+# With the policy `always`, even a container that was stopped starts.
+boot) if [ -e $state/has-run ] && grep -qx always $state/policy; then start; fi ;;
 "ps -aq --filter=label=com.docker.compose.project.working_dir=$stack") ! exists || echo $id ;;
 "container inspect $id") inspect ;;
 "image inspect -- web:1") echo '[{"Id": "web:1", "RootFS": {"Layers": ["only"]}}]' ;;

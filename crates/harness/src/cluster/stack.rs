@@ -1,9 +1,12 @@
 //! The resource stack: a Compose stack with one container and a replicated bind mount. The engine is the mock
 //! engine.sh, and the container runs stack.py.
 
+use std::collections::BTreeSet;
 use std::{fs, io};
 
 use crate::cluster::machine::Machine;
+use crate::cluster::site::Site;
+use crate::time::WAIT_TIMEOUT;
 
 pub const LINES: &str = "directory /var/lib/stack\ncompose /var/lib/stack engine=docker";
 pub const PORT: u16 = 8082;
@@ -49,4 +52,11 @@ pub fn stored(node: &Machine) -> io::Result<Vec<String>> {
         }
     }
     Ok(numbers)
+}
+
+/// The numbers of the files that are anywhere on a node's disk, including those that were set aside.
+pub fn files_anywhere(site: &Site) -> BTreeSet<u64> {
+    let find = |node: &Machine| node.run(&["find", "/var/lib", "-regex", ".*/data/[0-9]+"], WAIT_TIMEOUT).1;
+    let paths: String = site.nodes().filter(|node| node.is_on()).map(find).collect();
+    paths.lines().filter_map(|path| path.rsplit_once("/data/")?.1.parse().ok()).collect()
 }

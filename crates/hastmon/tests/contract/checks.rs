@@ -72,17 +72,17 @@ impl Contract {
         self.writers.first_on(node.name, since).unwrap().sent
     }
 
-    /// Runs a fault, which returns when the service accepts writes again. With an asynchronous copy, it first waits
+    /// Runs a fault, which returns the time until which it may have lost writes. With an asynchronous copy, it first waits
     /// until the standby has all writes so far, so that only later ones may be lost. The speed of the machine then has
     /// no effect on the result.
     pub(crate) fn at_risk(&self, fault: impl FnOnce() -> Duration) {
-        let Loss::NotCopied(read) = self.kind.loss else {
+        let Loss::NotCopied { copied, .. } = self.kind.loss else {
             fault();
             return;
         };
         let (standby, began, mut lacking) = (self.roles().1, now(), Vec::new());
         let has_arrived = within(WAIT_TIMEOUT, || {
-            lacking = self.missing(&read(standby).unwrap_or_default(), began).0;
+            lacking = self.missing(&copied(standby).unwrap_or_default(), began).0;
             lacking.is_empty()
         });
         assert!(has_arrived, "the standby {} lacks the writes {lacking:?}", standby.name);
@@ -90,18 +90,22 @@ impl Contract {
         self.risks.borrow_mut().push(began..ended);
     }
 
-    /// The promised writes from before `until` that are not `stored`, and the number of other such writes.
-    fn missing(&self, stored: &[String], until: Duration) -> (Vec<u64>, usize) {
+    /// The promised writes from before `until` that are not `stored`, and the other such writes.
+    fn missing(&self, stored: &[String], until: Duration) -> (Vec<u64>, Vec<u64>) {
         let stored: BTreeSet<u64> = stored.iter().map(|number| number.parse().unwrap()).collect();
         let mut writes: Vec<_> = self.writers.all().iter().map(|write| (write.number, write.acked)).collect();
-        writes.extend(self.cluster.clients.of(self.resource()).all().iter().map(|ack| (ack.number, ack.acked)));
-        let (mut promised, mut allowed) = (Vec::new(), 0);
+        // The databases also have a client on each node that keeps its session.
+        let clients = &self.cluster.clients;
+        for acks in [clients.of(self.resource()), &clients.rows, &clients.orders] {
+            writes.extend(acks.all().iter().map(|ack| (ack.number, ack.acked)));
+        }
+        let (mut promised, mut allowed) = (Vec::new(), Vec::new());
         for (number, acked) in writes {
             if acked >= until || stored.contains(&number) {
                 continue;
             }
             if self.risks.borrow().iter().any(|risk| risk.contains(&acked)) {
-                allowed += 1;
+                allowed.push(number);
             } else {
                 promised.push(number);
             }
@@ -109,8 +113,8 @@ impl Contract {
         (promised, allowed)
     }
 
-    /// Returns how many writes were lost so far within the kind's allowance.
-    pub(crate) fn check_writes(&self, primary: &Machine) -> Verdict<usize> {
+    /// Returns the writes that were lost so far within the kind's allowance.
+    pub(crate) fn check_writes(&self, primary: &Machine) -> Verdict<Vec<u64>> {
         let until = now();
         let stored = (self.kind.read)(primary);
         let stored = stored.map_err(|error| (Breach::LostWrite, format!("cannot read {}: {error}", primary.name)))?;
@@ -121,11 +125,24 @@ impl Contract {
         Err((Breach::LostWrite, format!("{} lacks the acknowledged writes {promised:?}", primary.name)))
     }
 
+    /// Files that a failover has lost must still be on the old host. All hosts must be on.
+    pub(crate) fn check_kept(&self, lost: &[u64]) -> Verdict {
+        let Loss::NotCopied { kept: Some(find), .. } = self.kind.loss else { return Ok(()) };
+        let kept = find(&self.cluster.site);
+        match lost.iter().find(|number| !kept.contains(number)) {
+            Some(number) => Err((Breach::LostWrite, format!("no host has kept the lost file {number}"))),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn check_one_writer(&self) -> Verdict {
         let mut writes = self.writers.all();
         writes.retain(|write| write.acked > self.step_began.get());
         if let Some(proof) = overlap(&writes) {
             return Err((Breach::TwoWriters, format!("two nodes accepted writes: {proof:?}")));
+        }
+        if let Some(proof) = self.cluster.clients.rows.two_primaries() {
+            return Err((Breach::TwoWriters, proof));
         }
         match self.cluster.watch.take().sightings.into_iter().next() {
             Some(sighting) => Err((Breach::TwoWriters, sighting.what)),
@@ -133,8 +150,9 @@ impl Contract {
         }
     }
 
-    pub(crate) fn says_ok(&self, node: &Machine) -> bool {
-        self.cluster.view(node.name)["level"] == "ok"
+    /// Whether `cluster` says OK on a node; `None` if it gives no answer.
+    pub(crate) fn says_ok(&self, node: &Machine) -> Option<bool> {
+        self.cluster.view(node.name)["level"].as_str().map(|level| level == "ok")
     }
 
     /// Waits for an OK. The client of the floating address must then be served within `limit`, in which it may first
@@ -144,7 +162,7 @@ impl Contract {
         let is_ok = within(Limits::PATIENT.recovery, || {
             self.cluster.recover_files(&self.cluster.view("a"));
             pause(ASK_INTERVAL);
-            self.cluster.site.nodes().all(|node| self.says_ok(node))
+            self.cluster.site.nodes().all(|node| self.says_ok(node) == Some(true))
         });
         assert!(is_ok, "the cluster does not recover: {}", self.cluster.summary());
         let since = now();

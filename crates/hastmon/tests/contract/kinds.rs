@@ -1,5 +1,6 @@
 //! The kinds of data. Each has a resource of the harness's cluster, a client, and the loss that its manual allows.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::protocols::{Postgresql, Redis, tcp};
 use hastmon_harness::cluster::shop::{self, Mariadb};
+use hastmon_harness::cluster::site::Site;
 use hastmon_harness::cluster::{stack, wiki};
 use hastmon_harness::time::WAIT_TIMEOUT;
 
@@ -18,8 +20,13 @@ type Read = fn(&Machine) -> io::Result<Vec<String>>;
 /// The acknowledged writes that a fault may take. A switchover may take none.
 pub(crate) enum Loss {
     None,
-    /// Those that had not reached the standby, whose numbers this function reads.
-    NotCopied(Read),
+    /// Those that had not reached the standby.
+    NotCopied {
+        /// Reads the numbers that a standby has.
+        copied: Read,
+        /// If the old primary must keep such writes: finds the numbers that are anywhere on the hosts.
+        kept: Option<fn(&Site) -> BTreeSet<u64>>,
+    },
 }
 
 pub(crate) struct Kind {
@@ -62,7 +69,7 @@ const READ_REDIS: Read = |node| Redis::on(node, WAIT_TIMEOUT)?.call("SMEMBERS wr
 
 pub(crate) const REDIS: Kind = Kind {
     resources: &["cache"],
-    loss: Loss::NotCopied(READ_REDIS),
+    loss: Loss::NotCopied { copied: READ_REDIS, kept: None },
     write: |node, number| Redis::on(node, WRITE_TIMEOUT)?.call(&format!("SADD written {number}")).map(drop),
     read: READ_REDIS,
     delete: "redis-cli -s /run/redis/socket SREM written $0",
@@ -71,7 +78,10 @@ pub(crate) const REDIS: Kind = Kind {
 
 pub(crate) const DIRECTORY: Kind = Kind {
     resources: &["wiki"],
-    loss: Loss::NotCopied(|standby| wiki::copied(standby, WAIT_TIMEOUT).map(Vec::from_iter)),
+    loss: Loss::NotCopied {
+        copied: |standby| wiki::copied(standby, WAIT_TIMEOUT).map(Vec::from_iter),
+        kept: Some(wiki::uploads_anywhere),
+    },
     write: |_, number| send_number(wiki::PORT, number),
     read: |primary| match wiki::damaged_database(primary).or_else(|| wiki::damaged_upload(primary)) {
         Some(damage) => Err(io::Error::other(damage)),
@@ -83,7 +93,7 @@ pub(crate) const DIRECTORY: Kind = Kind {
 
 pub(crate) const COMPOSE: Kind = Kind {
     resources: &["stack"],
-    loss: Loss::NotCopied(stack::stored),
+    loss: Loss::NotCopied { copied: stack::stored, kept: Some(stack::files_anywhere) },
     write: |_, number| send_number(stack::PORT, number),
     read: stack::stored,
     delete: "rm /var/lib/stack/data/$0",

@@ -8,10 +8,12 @@ use hastmon_harness::time::wait_for;
 use hastmon_harness::waiting::now;
 
 use crate::checks::{Breach, Contract, Verdict};
+use crate::kinds::Loss;
 use crate::writers::overlap;
 
 /// The firewall keeps the client out for good, so any limit will be exceeded.
 const SHORT: Duration = Duration::from_secs(1);
+const NEVER_WRITTEN: u64 = u64::MAX;
 
 /// The cluster is of no use afterwards.
 pub(crate) fn play(contract: &Contract) {
@@ -24,6 +26,10 @@ pub(crate) fn play(contract: &Contract) {
     let first = contract.writers.all()[0].number;
     run(primary, contract.kind.delete, &first.to_string());
     expect(Breach::LostWrite, contract.check_writes(primary));
+
+    if matches!(contract.kind.loss, Loss::NotCopied { kept: Some(_), .. }) {
+        expect(Breach::LostWrite, contract.check_kept(&[NEVER_WRITTEN]));
+    }
 
     contract.check_one_writer().expect("before the second instance");
     contract.cluster.suspend_hastmon();

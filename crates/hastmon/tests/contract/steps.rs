@@ -1,9 +1,11 @@
 //! The sequence of the contract.
 
+use std::time::Duration;
+
 use hastmon_harness::cluster::faults::{self, Target};
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::settings::Limits;
-use hastmon_harness::time::{WAIT_TIMEOUT, wait_for};
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some};
 use hastmon_harness::waiting::now;
 
 use crate::checks::Contract;
@@ -33,8 +35,9 @@ pub(crate) fn take(contract: &Contract, name: &str, step: impl FnOnce(&Contract,
     step(contract, primary, standby);
     contract.check_ok(WAIT_TIMEOUT).expect(name);
     let lost = contract.check_writes(contract.roles().0).expect(name);
+    contract.check_kept(&lost).expect(name);
     contract.check_one_writer().expect(name);
-    println!("{name}: {:.1?}; {lost} writes lost so far, as allowed", now() - began);
+    println!("{name}: {:.1?}; {} writes lost so far, as allowed", now() - began, lost.len());
 }
 
 fn strike(contract: &Contract, fault: &str, primary: &Machine, standby: &Machine) {
@@ -48,15 +51,18 @@ fn switch_over(contract: &Contract, primary: &Machine, standby: &Machine) {
     let output = contract.cluster.ctl(primary.name, &["switchover", contract.resource(), standby.name]);
     assert_eq!(output.code, 0, "{output:?}");
     contract.await_write_on(standby);
+    // Later the operator would recover files that were set aside, and hide their loss.
+    contract.check_writes(standby).expect("right after the switchover");
 }
 
-/// hastmon may restart the server or move the service.
+/// hastmon may restart the server or move the service. Only a move may lose writes.
 fn kill_the_server(contract: &Contract, primary: &Machine, standby: &Machine) {
     contract.at_risk(|| {
         strike(contract, "kill-server", primary, standby);
         let killed = now();
-        wait_for("a node accepts writes again", || contract.writers.all().iter().any(|write| write.sent > killed));
-        now()
+        let first = || contract.writers.all().into_iter().find(|write| write.sent > killed);
+        let write = wait_some("a node accepts writes again", first);
+        if write.node == primary.name { Duration::ZERO } else { write.sent }
     });
 }
 
@@ -67,7 +73,7 @@ fn cut_off(contract: &Contract, primary: &Machine, standby: &Machine) {
         strike(contract, "silence", primary, standby);
         contract.await_write_on(serving)
     });
-    wait_for("the standby reports the loss", || !contract.says_ok(standby));
+    wait_for("the standby reports the loss", || contract.says_ok(standby) == Some(false));
     if contract.cluster.settings.is_pair() {
         await_advice(contract, standby);
         contract.await_write_on(primary);
@@ -93,7 +99,7 @@ pub(crate) fn cut_the_power(contract: &Contract, primary: &Machine, standby: &Ma
     });
     let since = now();
     wait_for("the client follows the service", || cluster.clients.unserved(since).is_empty());
-    assert!(!contract.says_ok(standby), "`cluster` says OK without a standby");
+    assert_eq!(contract.says_ok(standby), Some(false), "the verdict of `cluster` without a standby");
     contract.check_writes(standby).expect("while the old primary is off");
     cluster.mend();
 }

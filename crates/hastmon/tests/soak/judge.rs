@@ -15,7 +15,7 @@ use hastmon_harness::cluster::report::{Check, Finding, Report, seconds};
 use hastmon_harness::cluster::settings::Limits;
 use hastmon_harness::cluster::site::{SHARED, Site};
 use hastmon_harness::cluster::{alerts, shop, stack, wiki};
-use hastmon_harness::time::{WAIT_TIMEOUT, pause};
+use hastmon_harness::time::pause;
 use hastmon_harness::waiting::{now, within};
 
 /// Redis, wiki and stack acknowledge a write before a standby has it. Writes may be lost from this long before a fault.
@@ -63,7 +63,7 @@ pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
             "shop" => findings.extend([judge.check_orders(), judge.check_standbys("shop", shop::stored)]),
             "stack" => {
                 let stored: Reader = |node, _| stack::stored(node);
-                findings.push(judge.check_files("stack", stored, stack_files_anywhere));
+                findings.push(judge.check_files("stack", stored, stack::files_anywhere));
                 findings.extend([judge.check_standbys("stack", stored), judge.check_one_instance("stack")]);
             }
             "job" => findings.push(judge.check_one_instance("job")),
@@ -352,13 +352,6 @@ impl Judge<'_, '_> {
             self.report.findings.push((same[0].check, format!("{} {period}", same[0].what)));
         }
     }
-}
-
-/// The numbers of the files of stack that are anywhere on a node's disk, including those that were set aside.
-fn stack_files_anywhere(site: &Site) -> BTreeSet<u64> {
-    let find = |node: &Machine| node.run(&["find", "/var/lib", "-regex", ".*/data/[0-9]+"], WAIT_TIMEOUT).1;
-    let paths: String = site.nodes().filter(|node| node.is_on()).map(find).collect();
-    paths.lines().filter_map(|path| path.rsplit_once("/data/")?.1.parse().ok()).collect()
 }
 
 /// Reads all stored numbers from a node, within a time limit.
