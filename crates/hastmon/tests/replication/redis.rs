@@ -564,6 +564,11 @@ fn replica_that_rejects_a_command_is_not_in_sync_until_it_is_rebuilt() {
     assert!(numbers(cluster, replica).contains("77"));
 }
 
+#[test]
+fn newest_append_only_file_wins_after_all_hosts_lost_power() {
+    check_newest_data_wins("appendonly yes");
+}
+
 mod slow {
     use super::*;
 
@@ -632,10 +637,5 @@ mod slow {
             assert_eq!(wait_in_sync(cluster), primary);
             assert!(call(cluster, replica, "DBSIZE").contains(keys));
         }
-    }
-
-    #[test]
-    fn newest_append_only_file_wins_after_all_hosts_lost_power() {
-        check_newest_data_wins("appendonly yes");
     }
 }

@@ -23,16 +23,11 @@ fn play(cluster: &Cluster, round: &Round) -> Report {
 
 #[test]
 fn a_few_rounds() {
-    let settings = Settings {
-        two_faults_percent: 0,
-        power_loss_percent: 0,
-        limits: Limits::PATIENT,
-        ..Settings::from_environment()
-    };
+    let settings = Settings { two_faults_percent: 0, limits: Limits::PATIENT, ..Settings::from_environment() };
     let Some(cluster) = Cluster::start(&settings) else { return };
-    let rounds = [("restart", "slow-starts-cut"), ("apply", "kill-daemon")];
-    for ((command, fault), number) in rounds.into_iter().zip(1..) {
-        let only = Settings { commands: command.into(), faults: fault.into(), ..settings.clone() };
+    let rounds = [("switchover", "power", 0), ("restart", "slow-starts-cut", 0), ("apply", "kill-daemon", 100)];
+    for ((command, fault, power_loss_percent), number) in rounds.into_iter().zip(1..) {
+        let only = Settings { commands: command.into(), faults: fault.into(), power_loss_percent, ..settings.clone() };
         assert!(!play(&cluster, &Round::draw(&only, number)).is_bad());
     }
 }

@@ -40,11 +40,7 @@ fn lets_go(kills_worker: bool) {
     assert_eq!(wait_in_sync(cluster), other(cluster, old));
 }
 
-mod slow {
-    use super::*;
-
-    #[test]
-    fn daemon_does_so_if_a_stalled_start_outlives_the_worker() {
-        lets_go(true);
-    }
+#[test]
+fn daemon_does_so_if_a_stalled_start_outlives_the_worker() {
+    lets_go(true);
 }
