@@ -236,18 +236,25 @@ fn hanging_stop_marks_the_resource_failed_and_is_retried() {
 #[test]
 fn primary_whose_starts_fail_gives_up_and_holds_off() {
     let lab = plan(&["a", "b", "w"]).set("attempts", "2").loopback();
+    lab.run_standard();
+    // A primary keeps trying until it knows of a standby that is ready.
+    let checks = lab.count("b", "status res");
+    lab.wait_call("b", "status res", checks + 2);
+    wait_for("a knows that b can take over", || {
+        let status = lab.ctl("a", &["status"]).stdout;
+        status.contains("3 of 3 votes") && !status.contains("lacks:")
+    });
     lab.before_hook("a", "start", "exit 1");
-    lab.start_all();
-    lab.standard_roles();
+    lab.kill_service("a", "res");
     lab.wait_runs("b");
-    assert_eq!(lab.count("a", "start res"), 2);
+    assert_eq!(lab.count("a", "start res"), 1 + 2);
     lab.wait_status("a", "secondary", "stopped");
     lab.wait_call("a", "role res primary secondary", 1);
     // a is the preferred node, but must not take over again just after its starts have failed.
     let calls = lab.count("a", "status res");
     lab.wait_call("a", "status res", calls + 5);
     assert_eq!((lab.res("a").role.as_str(), lab.res("b").role.as_str()), ("secondary", "primary"));
-    assert_eq!(lab.count("a", "start res"), 2);
+    assert_eq!(lab.count("a", "start res"), 1 + 2);
 }
 
 #[test]

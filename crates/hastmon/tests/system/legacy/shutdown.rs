@@ -5,8 +5,8 @@ use hastmon_harness::time::wait_for;
 
 #[test]
 fn no_node_takes_over_while_the_worker_of_a_killed_daemon_stops() {
-    let lab =
-        Plan::new(&["a", "b", "w"]).set("complaint_count", "2").in_resource("stop_timeout 10").legacy().loopback();
+    let plan = Plan::new(&["a", "b", "w"]).legacy().set("lease", "1h").set("complaint_count", "2");
+    let lab = plan.in_resource("stop_timeout 10").loopback();
     // This is longer than b tolerates silence and complaints.
     lab.before_hook("a", "stop", "sleep 5");
     lab.run_standard();
