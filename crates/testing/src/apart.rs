@@ -32,7 +32,8 @@ pub fn is_isolated(namespaces: &[&str]) -> bool {
     let output = again.output().unwrap();
     let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
     for line in text.lines().filter(|line| line.contains("NOT TESTED")) {
-        writeln!(std::io::stderr(), "{line}").unwrap();
+        // `cargo test` would capture `eprintln!`.
+        let _ = writeln!(std::io::stderr(), "{line}");
     }
     // The prefix sets the inner result lines apart.
     text.lines().for_each(|line| println!("| {line}"));

@@ -193,7 +193,7 @@ pub(crate) fn reload_files(at: &Target) -> Option<String> {
     files.rotate_left(at.lot % 4);
     for (text, is_good) in files.iter().chain([&(original, true)]) {
         at.host.save(CONFIG, text);
-        if at.lot % 3 == 0 {
+        if at.lot.is_multiple_of(3) {
             process::signal(daemon(at.cluster, at.host), Signal::HUP);
         }
         expect_reload(at.cluster, at.host, *is_good);
