@@ -8,6 +8,10 @@ musl=$(uname -m)-unknown-linux-musl
 export HASTMON_BIN=$built/$musl/release
 export HASTMON_TEST_PROGRAMS=$HASTMON_BIN
 
+# The lines that a run prints at its end.
+summary=''
+
+# A failure ends the whole run, because the steps would test outdated programs.
 build_package() {
     sh tests/lib/tools dpkg-deb:dpkg rpmbuild:rpm
     rm -rf target/packages
@@ -16,11 +20,12 @@ build_package() {
         # The wording and the exit code of ldd depend on its version.
         { ldd "$HASTMON_BIN/$program" 2>&1 || :; } | grep -E "statically linked|not a dynamic executable"
     done
+    summary="$(clock $SECONDS) min  building $("$HASTMON_BIN/hastmon" --version)"$'\n'
 }
 
 # The simulator and the models share one optimised build.
 optimised() { cargo "$1" --locked --profile simulation -p hastmon-simulator -p hastmon-core --features hastmon-simulator/mutations "${@:2}"; }
-build_searches() { optimised build --bin hastmon-simulator --test model_check --test in_sync_model --test only_copy_model; }
+build_searches() { optimised build --bin hastmon-simulator --test in_sync_model --test only_copy_model; }
 models() { optimised test "$@" -- --ignored --test-threads=1; }
 
 simulate() { # HOURS OPTION...
@@ -49,7 +54,7 @@ check_steps() { # ALL_STEPS STEP...
 
 # Runs the steps one at a time, and prints their times. A step ends at its first failure, and the next one still runs.
 run_steps() { # STEP...
-    local step began code summary='' failed=''
+    local step began code failed=''
     echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED HASTMON_TEST_SEED=$HASTMON_TEST_SEED"
     # Bash would ignore -e within a step that stood in a condition.
     set +e

@@ -71,51 +71,55 @@ mod slow {
         db.assert_safe(since);
     }
 
-    #[test]
-    fn pgbackrest_clones_a_standby_and_restores_the_database() {
-        let Some(db) = postgresql::create(&TWO_COPIES, "", "") else { return };
-        let root = db.site.shared("backups");
-        db.shell("a", &format!("install -d -o postgres {root}"));
-        let settings = format!(
-            "[global]\nrepo1-path={root}/repo\nlock-path={root}\nspool-path={root}\nlog-level-file=off\nstart-fast=y\ncompress-type=none\nrepo1-bundle=y\n[db]\npg1-socket-path=/run/postgresql\n"
-        );
-        fs::write(format!("{root}/conf"), settings).unwrap();
-        let tool = format!("pgbackrest --config={root}/conf --stanza=db");
-        let restore = format!("{tool} --pg1-path=$PGDATA restore");
-        db.edit_config(|text| text.replace(" bin=", &format!(" clone=\"{restore}\" bin=")));
-        let archive = format!(
-            "archive_mode = on\narchive_command = '{tool} --pg1-path=$PWD archive-push %p'\nrestore_command = '{tool} --pg1-path=$PWD archive-get %f %p'"
-        );
-        db.shell("a", &format!("cat >>data/postgresql.conf <<'END'\n{archive}\nEND"));
-        let db = db.start_and_settle();
-        assert_eq!(db.settle(), "a");
-        assert!(db.host("b").console().contains("so the primary is copied instead"), "there is no backup yet");
+    mod pgbackrest {
+        use super::*;
 
-        db.sql("a", "CREATE TABLE notes AS SELECT 'saved' AS note");
-        db.shell(
+        #[test]
+        fn pgbackrest_clones_a_standby_and_restores_the_database() {
+            let Some(db) = postgresql::create(&TWO_COPIES, "", "") else { return };
+            let root = db.site.shared("backups");
+            db.shell("a", &format!("install -d -o postgres {root}"));
+            let settings = format!(
+                "[global]\nrepo1-path={root}/repo\nlock-path={root}\nspool-path={root}\nlog-level-file=off\nstart-fast=y\ncompress-type=none\nrepo1-bundle=y\n[db]\npg1-socket-path=/run/postgresql\n"
+            );
+            fs::write(format!("{root}/conf"), settings).unwrap();
+            let tool = format!("pgbackrest --config={root}/conf --stanza=db");
+            let restore = format!("{tool} --pg1-path=$PGDATA restore");
+            db.edit_config(|text| text.replace(" bin=", &format!(" clone=\"{restore}\" bin=")));
+            let archive = format!(
+                "archive_mode = on\narchive_command = '{tool} --pg1-path=$PWD archive-push %p'\nrestore_command = '{tool} --pg1-path=$PWD archive-get %f %p'"
+            );
+            db.shell("a", &format!("cat >>data/postgresql.conf <<'END'\n{archive}\nEND"));
+            let db = db.start_and_settle();
+            assert_eq!(db.settle(), "a");
+            assert!(db.host("b").console().contains("so the primary is copied instead"), "there is no backup yet");
+
+            db.sql("a", "CREATE TABLE notes AS SELECT 'saved' AS note");
+            db.shell(
             "a",
             &format!(
                 "for step in stanza-create backup; do runuser -u postgres -- {tool} --pg1-path=$PWD/data $step; done"
             ),
         );
-        assert_eq!(db.ctl("b", &["replica", "--yes", "rebuild", "db"]).code, 0);
-        wait_some("the old data is set aside", || {
-            db.host("b").path(&format!("{DATA}.hastmon/kept/1")).exists().then_some(())
-        });
-        db.settle();
-        assert!(db.host("b").read(&format!("{DATA}/backup_label.old")).contains("pgBackRest"));
-        db.assert_safe(0);
+            assert_eq!(db.ctl("b", &["replica", "--yes", "rebuild", "db"]).code, 0);
+            wait_some("the old data is set aside", || {
+                db.host("b").path(&format!("{DATA}.hastmon/kept/1")).exists().then_some(())
+            });
+            db.settle();
+            assert!(db.host("b").read(&format!("{DATA}/backup_label.old")).contains("pgBackRest"));
+            db.assert_safe(0);
 
-        db.sql("a", "DROP TABLE notes");
-        let server = db.postmaster("a");
-        let failed = task(&db, "a", &["restore", "db", &format!("{restore} --type=name --target=missing")]);
-        assert!(failed.code != 0 && failed.stderr.contains("Nothing was changed"));
-        assert_eq!(db.postmaster("a"), server);
-        assert_eq!(task(&db, "a", &["restore", "db", &format!("{restore} --type=immediate")]).code, 0);
-        let since = db.clients.rows.count();
-        db.settle();
-        assert_eq!(db.sql("b", "TABLE notes"), ["saved"]);
-        db.await_status("a", "kept: a: old data");
-        db.assert_safe(since);
+            db.sql("a", "DROP TABLE notes");
+            let server = db.postmaster("a");
+            let failed = task(&db, "a", &["restore", "db", &format!("{restore} --type=name --target=missing")]);
+            assert!(failed.code != 0 && failed.stderr.contains("Nothing was changed"));
+            assert_eq!(db.postmaster("a"), server);
+            assert_eq!(task(&db, "a", &["restore", "db", &format!("{restore} --type=immediate")]).code, 0);
+            let since = db.clients.rows.count();
+            db.settle();
+            assert_eq!(db.sql("b", "TABLE notes"), ["saved"]);
+            db.await_status("a", "kept: a: old data");
+            db.assert_safe(since);
+        }
     }
 }

@@ -70,7 +70,7 @@ impl Site {
         let own_id = route.own_id(node, &resource.own_addresses);
         let call =
             Call { id: 1, resource: resource.name, node: node.into(), route, own_id, epoch: Some(epoch), replaces };
-        let mut command = self.command(env!("CARGO_BIN_EXE_hastmon"));
+        let mut command = self.command(hastmon_harness::programs::hastmon().to_str().unwrap());
         let output =
             self.run(command.arg0("hastmon route").env("HASTMON_ROUTE_CALL", serde_json::to_string(&call).unwrap()));
         assert!(!output.stdout.contains(TOKEN), "{output:?}");
@@ -184,7 +184,7 @@ fn check_compares_the_provider_with_the_host() {
             "control DIR/control\nstatedir DIR\nnode a 10.78.0.1\nnode b 10.78.0.2\nresource db {{\nexec /bin/false\nroute {line}\n}}"
         );
         site.save("conf", &text.replace("DIR", site.directory.path().to_str().unwrap()));
-        let mut check = site.command(env!("CARGO_BIN_EXE_hastmonctl"));
+        let mut check = site.command(hastmon_harness::programs::hastmonctl().to_str().unwrap());
         let output = site.run(check.args(["-c", "conf", "--node", "a", "check", "--run"]));
         assert!(output.stdout.contains(finding) || output.stderr.contains(finding), "{line}: {output:?}");
     }

@@ -297,7 +297,7 @@ fn reload_refuses_an_unusable_part_and_the_resource_keeps_running() {
     lab.write_config(&text.replace(&format!("{FLOATING}/24"), &format!("{FLOATING}/24 eth7")));
     let refused = run(lab
         .hosts()
-        .command(first, env!("CARGO_BIN_EXE_hastmonctl"))
+        .command(first, hastmon_harness::programs::hastmonctl().to_str().unwrap())
         .args(["reload", "-n", first, "-c"])
         .arg(lab.config()));
     assert_eq!(refused.code, 78, "{refused:?}");
