@@ -32,11 +32,4 @@ impl Random {
     pub fn bytes(&mut self, count: usize) -> Vec<u8> {
         (0..count).map(|_| self.next().to_le_bytes()[0]).collect()
     }
-
-    /// The numbers below `end` in a random order.
-    pub fn shuffled(&mut self, end: usize) -> Vec<usize> {
-        let mut all: Vec<usize> = (0..end).collect();
-        (1..end).for_each(|at| all.swap(at, self.below(at + 1)));
-        all
-    }
 }
