@@ -30,7 +30,7 @@ use hastmon_host::store::leftover;
 use tokio::sync::mpsc;
 
 pub(super) use self::adopt::FoundWorker;
-use self::adopt::search;
+use self::adopt::{LateWorkers, search};
 use self::channel::WorkerChannel;
 use self::task::WorkerTask;
 use super::LoopEvent;
@@ -47,6 +47,7 @@ pub(super) struct Workers {
     spawn_limiter: Rc<SpawnLimiter>,
     /// The previous daemon's workers that wait to be adopted, by resource.
     waiting: BTreeMap<String, FoundWorker>,
+    late: Rc<LateWorkers>,
     keepalive: Keepalive,
     is_stopping: bool,
     feeder: Option<PathBuf>,
@@ -97,6 +98,7 @@ impl Workers {
         realtime: bool,
     ) -> Self {
         Self {
+            late: Rc::new(LateWorkers::new(to_loop.clone())),
             to_loop,
             running: HashMap::new(),
             spawn_limiter: Rc::new(SpawnLimiter::new()),
@@ -179,7 +181,7 @@ impl Workers {
         let mut locks = locks_beside(&self.pidfile);
         locks.extend(config.resources.iter().map(|resource| lock_path(&self.pidfile, &resource.name)));
         let mut noted = if has_leases { locks.clone() } else { BTreeSet::new() };
-        for (lock, (met, waiting)) in search(locks, &self.to_loop).await {
+        for (lock, (met, waiting)) in search(locks, &self.late).await {
             if has_leases && config.resource(&waiting.resource).is_some() {
                 noted.remove(&lock);
             } else {
@@ -277,7 +279,7 @@ impl Workers {
         let (lock, channel) = (lock_path(&self.pidfile, resource), Rc::new(WorkerChannel::new(resource.to_owned())));
         let timer = has_lease.then(lease_timer::create).and_then(Result::ok);
         let (theirs, timer) = timer.and_then(|timer| Some((timer.try_clone().ok()?, timer))).unzip();
-        let task = WorkerTask::new(id, lock.clone(), Rc::clone(&channel), self.to_loop.clone());
+        let task = WorkerTask::new(id, lock.clone(), Rc::clone(&channel), self.to_loop.clone(), Rc::clone(&self.late));
         (WorkerEntry { lock, channel, timer, until: None, waits: false }, task, theirs)
     }
 

@@ -169,6 +169,27 @@ fn worker_that_replies_late_is_adopted() {
 }
 
 #[test]
+fn worker_that_takes_its_lock_after_the_search_is_adopted() {
+    let lab = plan().set("lease", "600s").loopback();
+    lab.run_standard();
+    let old = worker(&lab);
+    lab.kill("a");
+    // The search finds neither a pid in the lock nor a socket, as if the worker were still starting.
+    let socket = wait_some("it waits", || adoption_socket(&lab.node_dir("a")));
+    let (lock, hidden) = (format!("{}.res", lab.pidfile("a").display()), lab.dir().join("hidden"));
+    let pid = fs::read_to_string(&lock).unwrap();
+    fs::write(&lock, "").unwrap();
+    fs::rename(&socket, &hidden).unwrap();
+    lab.start("a");
+    lab.role("a", "primary");
+    wait_for("the new worker waits", || lab.log_text("a").contains("an earlier worker (pid ?) has not ended"));
+    fs::rename(hidden, socket).unwrap();
+    fs::write(lock, pid).unwrap();
+    lab.wait_status("a", "primary", "run");
+    assert_eq!((lab.res("a").worker, lab.count("a", "stop res")), (Some(old), 0));
+}
+
+#[test]
 fn hung_daemon_is_replaced_before_its_lease_expires() {
     let lab = in_background(plan());
     let (first, worker) = (daemon_after(&lab, None), worker(&lab));

@@ -1,6 +1,7 @@
 //! Finds the workers that earlier daemons left behind. Their leases run out meanwhile, so all are contacted at once,
 //! and the daemon starts without those that are late. It adopts each of them when it answers.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// loses little more of its lease than its own delay.
 const LATE_POLL_DIVISOR: u32 = 32;
 /// The limit of that interval, for a worker that hangs for good.
-const MAX_LATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const MAX_LATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A worker that is connected but has not been sent anything.
 #[derive(Debug)]
@@ -57,10 +58,40 @@ pub(super) fn holder_of(lock: &Path) -> Option<Pid> {
     Pid::from_raw(Pidfile::owner(lock).filter(|found| found.is_held)?.pid.try_into().ok()?)
 }
 
-/// Returns the workers that wait for a daemon, by lock path. Workers that reply later are sent to the main loop.
+/// The holder of a lock that has not replied, the lock, and the connection to it if there is one.
+type SilentWorker = (Pid, PathBuf, Option<FoundWorker>);
+
+/// The workers of earlier daemons that the search has missed. Each is sent to the main loop when it replies.
+#[derive(Debug)]
+pub(super) struct LateWorkers {
+    to_loop: mpsc::Sender<LoopEvent>,
+    /// The pids and locks that have been polled. A worker talks to only one caller at a time.
+    polled: RefCell<BTreeSet<(i32, PathBuf)>>,
+}
+
+impl LateWorkers {
+    pub(super) fn new(to_loop: mpsc::Sender<LoopEvent>) -> Self {
+        Self { to_loop, polled: RefCell::default() }
+    }
+
+    /// Polls any other process that keeps the new worker `own` from its lock. A worker whose daemon died just after
+    /// starting it can take the lock after the search.
+    pub(super) fn poll_predecessor(&self, lock: &Path, own: Pid) {
+        if let Some(holder) = holder_of(lock).filter(|holder| *holder != own) {
+            self.poll(vec![(holder, lock.to_owned(), None)]);
+        }
+    }
+
+    fn poll(&self, mut silent: Vec<SilentWorker>) {
+        silent.retain(|(holder, lock, _)| self.polled.borrow_mut().insert((holder.as_raw_pid(), lock.clone())));
+        spawn_local(await_late(silent, self.to_loop.clone()));
+    }
+}
+
+/// Returns the workers that wait for a daemon, by lock path. Those that are still silent are left to `late`.
 pub(super) async fn search(
     locks: BTreeSet<PathBuf>,
-    to_loop: &mpsc::Sender<LoopEvent>,
+    late: &LateWorkers,
 ) -> BTreeMap<PathBuf, (FoundWorker, WaitingWorker)> {
     let mut silent: Vec<(PathBuf, Option<FoundWorker>)> = locks.into_iter().map(|lock| (lock, None)).collect();
     let (mut found, mut shortest, mut last_reply) = (BTreeMap::new(), FOREVER, clock::now());
@@ -85,8 +116,7 @@ pub(super) async fn search(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let late = silent.into_iter().filter_map(|(lock, worker)| Some((holder_of(&lock)?, lock, worker)));
-    spawn_local(await_late(late.collect(), to_loop.clone()));
+    late.poll(silent.into_iter().filter_map(|(lock, worker)| Some((holder_of(&lock)?, lock, worker))).collect());
     found
 }
 
@@ -131,7 +161,7 @@ fn poll_worker(lock: &Path, worker: Option<FoundWorker>) -> PollResult {
 
 /// Polls the workers that were silent during the search, until each has replied or has let go of its lock. Each must be
 /// adopted or dismissed: the worker of a paused resource would wait forever, and block the next worker on its lock.
-async fn await_late(mut silent: Vec<(Pid, PathBuf, Option<FoundWorker>)>, to_loop: mpsc::Sender<LoopEvent>) {
+async fn await_late(mut silent: Vec<SilentWorker>, to_loop: mpsc::Sender<LoopEvent>) {
     let began = clock::now();
     while !silent.is_empty() {
         let asked_at = clock::now();

@@ -15,7 +15,7 @@ use hastmon_host::script::adopted;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc;
 
-use super::adopt::holder_of;
+use super::adopt::{LateWorkers, MAX_LATE_POLL_INTERVAL, holder_of};
 use super::channel::WorkerChannel;
 use crate::daemon::LoopEvent;
 use crate::daemon::fork_server::WorkerSpawner;
@@ -34,6 +34,7 @@ pub(super) struct WorkerTask {
     lock: PathBuf,
     worker: Rc<WorkerChannel>,
     to_loop: mpsc::Sender<LoopEvent>,
+    late: Rc<LateWorkers>,
     was_killed: Cell<bool>,
 }
 
@@ -43,8 +44,9 @@ impl WorkerTask {
         lock: PathBuf,
         worker: Rc<WorkerChannel>,
         to_loop: mpsc::Sender<LoopEvent>,
+        late: Rc<LateWorkers>,
     ) -> Self {
-        Self { id, lock, worker, to_loop, was_killed: Cell::new(false) }
+        Self { id, lock, worker, to_loop, late, was_killed: Cell::new(false) }
     }
 
     /// Runs the task for a new worker, which is started once it gets a slot.
@@ -118,13 +120,19 @@ impl WorkerTask {
                 }
             }
         };
-        let frees_slot = async {
-            let _ = tokio::time::timeout(START_TIME, first_message.notified()).await;
-            slot.into_iter().for_each(SpawnSlot::end);
+        let starting = async {
+            let Some(slot) = slot else { return };
+            let begins_within = async |time| tokio::time::timeout(time, first_message.notified()).await.is_ok();
+            let mut has_begun = begins_within(START_TIME).await;
+            slot.end();
+            while !has_begun {
+                self.late.poll_predecessor(&self.lock, pid);
+                has_begun = begins_within(MAX_LATE_POLL_INTERVAL).await;
+            }
         };
         tokio::select! {
             () = receiving => {}
-            _ = async { tokio::join!(frees_slot, self.worker.catch_up()) } => {}
+            _ = async { tokio::join!(starting, self.worker.catch_up()) } => {}
         }
         orderly
     }
