@@ -88,6 +88,13 @@ impl Daemon {
         legacy
             .or_else(|| self.why_not_change_nodes(config))
             .or_else(|| self.why_not_rename(now, &Definition::all(config)))
+            .or_else(|| self.why_not_move_parts(config))
+    }
+
+    /// Refuses to give a part to another resource while its present one may run on any node.
+    fn why_not_move_parts(&self, config: &Config) -> Option<String> {
+        let mut moved = self.moved_parts(config).into_iter();
+        moved.find(|(owner, _)| !owner.is_stopped() && !owner.is_legacy()).map(|(_, why)| why)
     }
 
     /// Handles a newly loaded configuration.

@@ -99,6 +99,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.routes = routes::collect(supervisor);
     detail.replication = replication::collect(now, supervisor);
     detail.unseen_primaries = supervisor.unseen_primaries(now).into_iter().map(String::from).collect();
+    detail.unseen_primaries.extend(supervisor.unseen_pinned_holder(now).map(String::from));
     if let Some(hastmon_replica::Refusal::OnlyCopy(act)) = supervisor.copy_report().and_then(|report| report.refused) {
         detail.pending_loss = Some(act);
     }

@@ -49,6 +49,16 @@ impl Supervisor {
         (holder != self.inbound.me() && !has_stopped).then_some(holder)
     }
 
+    /// Without replicated data: the silent node that may still run the resource on this node's pinned vote. Votes go by
+    /// name, so a host that replaces it could use or release them.
+    pub(crate) fn unseen_pinned_holder(&self, now: Instant) -> Option<&str> {
+        let holder = self.inbound.bound(now).filter(|bound| bound.pinned || bound.is_timed)?.holder;
+        let is_silent = holder != self.inbound.me() && self.inbound.state_on(holder).is_none();
+        let has_successor =
+            self.runs_here() || self.inbound.runs_on_now(now, &self.settings).is_some_and(|node| node != holder);
+        (self.settings.replication.is_none() && is_silent && !has_successor).then_some(holder)
+    }
+
     /// Whether the resource is paused.
     pub const fn is_paused(&self) -> bool {
         self.inbound.pause().is_paused()

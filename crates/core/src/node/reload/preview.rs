@@ -43,7 +43,7 @@ impl Daemon {
         self.why_not_reload(now, config).map_or(Ok(()), Err)?;
         let mut wanted: BTreeMap<&str, &Resource> = config.resources.iter().map(|new| (&*new.name, new)).collect();
         let mut preview = Preview {
-            hazards: self.moved_parts(&wanted),
+            hazards: self.moved_parts(config).into_iter().map(|(_, why)| why).collect(),
             new_services: self.new_services(config),
             secrets: config.resources.iter().map(|new| (new.name.clone(), secret_hash(new, salt))).collect(),
             changes_addresses: (&config.control, &config.listen) != (&self.config.control, &self.config.listen),
@@ -58,7 +58,7 @@ impl Daemon {
                 None => add_removed(&mut preview, now, old),
             }
         }
-        self.add_renames(&mut preview, config, &wanted);
+        self.add_rename_obstacles(&mut preview);
         for new in wanted.into_values() {
             let starts =
                 new.role_on_start == Role::Primary || (new.role_on_start == Role::Secondary && new.auto_takeover);
@@ -85,18 +85,10 @@ impl Daemon {
         found
     }
 
-    /// Adds the renames that also change some parts, and the state that each rename would lose.
-    fn add_renames(&self, preview: &mut Preview, config: &Config, added: &BTreeMap<&str, &Resource>) {
-        let owners = added
-            .values()
-            .flat_map(|new| parts(&new.exec).iter().filter_map(|part| Some((part.exclusive_key()?, &new.name))));
-        let owners: BTreeMap<_, _> = owners.collect();
-        for old in self.resources.iter().filter(|old| !added.is_empty() && !old.is_leaving()) {
+    /// Adds the state that each rename would lose.
+    fn add_rename_obstacles(&self, preview: &mut Preview) {
+        for old in self.resources.iter() {
             let name = &old.settings().name;
-            let heir = parts(old.program()).iter().find_map(|part| owners.get(&part.exclusive_key()?));
-            preview
-                .renames
-                .extend(heir.filter(|_| config.resource(name).is_none()).map(|new| (name.clone(), (*new).clone())));
             let obstacle = match old.settings().replication {
                 _ if !preview.renames.contains_key(name) => continue,
                 Some(_) => RenameObstacle::Replicated,
@@ -109,20 +101,22 @@ impl Daemon {
     }
 
     /// The parts that move to another resource while their old one remains. Each resource has its own lease, so such a
-    /// part could be started on one node before it is stopped on another.
-    fn moved_parts(&self, wanted: &BTreeMap<&str, &Resource>) -> Vec<String> {
+    /// part could be started on one node before it is stopped on another. Returns the old resource and the refusal of each.
+    pub(super) fn moved_parts(&self, config: &Config) -> Vec<(&Supervisor, String)> {
+        let wanted: BTreeMap<&str, &Resource> = config.resources.iter().map(|new| (&*new.name, new)).collect();
         let mut dropped = BTreeMap::new();
         for old in self.resources.iter() {
             let Some(new) = wanted.get(&*old.settings().name) else { continue };
             let gone = parts(old.program()).iter().filter(|part| !parts(&new.exec).contains(part));
             // One script may serve many resources.
-            dropped.extend(gone.filter(|part| !matches!(part, Part::Exec(_))).map(|part| (part, &new.name)));
+            dropped.extend(gone.filter(|part| !matches!(part, Part::Exec(_))).map(|part| (part, old)));
         }
         let all = wanted.values().flat_map(|new| parts(&new.exec).iter().map(move |part| (part, &new.name)));
         let hazard = |(part, to): (&Part, &String)| {
-            let from = dropped.get(part)?;
+            let owner = *dropped.get(part)?;
+            let from = &owner.settings().name;
             let had_it = self.find(to).is_some_and(|(_, old)| parts(old.program()).contains(part));
-            (!had_it).then(|| format!("{part} would move from resource {from} to {to}, and could run twice meanwhile. Remove it with one apply, and add it with the next"))
+            (!had_it).then(|| (owner, format!("{part} would move from resource {from} to {to}, and could run twice meanwhile. Remove it on all nodes with one change, and add it with the next")))
         };
         all.filter_map(hazard).collect()
     }
@@ -151,7 +145,7 @@ fn add_lost_primaries(preview: &mut Preview, now: Instant, old: &Supervisor, new
     if let Some(node) = holder(now, old).filter(|node| is_removed(node) && !unseen.contains(node)) {
         preview.hazards.push(format!("node {node} would be removed, but runs {name}. Next: hastmonctl drain {node}"));
     }
-    for node in unseen {
+    for node in unseen.into_iter().chain(old.unseen_pinned_holder(now).filter(|node| !is_removed(node))) {
         let mut addresses = old.settings().peer_names.iter().filter(|(_, peer)| peer == node);
         if is_removed(node) {
             preview.hazards.push(cannot_remove(name, node));

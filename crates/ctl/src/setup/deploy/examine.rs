@@ -125,7 +125,7 @@ fn unseen_primaries(control: &Path) -> Result<Vec<(String, String)>, String> {
     for entry in client::status(control, &[ALL_RESOURCES.to_owned()])? {
         let Some(detail) = entry.outcome.ok().and_then(|status| status.detail) else { continue };
         // After an interrupted first deployment, no copy has been in sync yet.
-        if detail.replication.iter().flat_map(|data| &data.copies).any(|copy| copy.is_in_sync) {
+        if detail.replication.as_ref().is_none_or(|data| data.copies.iter().any(|copy| copy.is_in_sync)) {
             all.extend(detail.unseen_primaries.into_iter().map(|node| (entry.resource.clone(), node)));
         }
     }

@@ -1,13 +1,17 @@
-//! Tests for reloads that rename a resource.
+//! Tests for reloads that rename a resource, move a part or replace a host.
 
-use alloc::string::ToString;
+use alloc::format;
+use alloc::string::{String, ToString};
 
+use crate::config::{NodeName, load};
 use crate::lease::VoteKind;
 use crate::node::Action;
 use crate::testing::lease::lease_config;
+use crate::testing::net::{A, B, C, Net};
 use crate::testing::supervised::daemon_in_role;
-use crate::testing::{DaemonBench, RESOURCE, s};
+use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
+use crate::wire::request::Request;
 
 #[test]
 fn renamed_resource_gets_no_vote_until_the_old_one_has_ended() {
@@ -75,5 +79,84 @@ fn renamed_resource_waits_for_the_old_vote_regardless_of_its_own_record() {
         let left =
             bench.daemon.resources()[0].inbound().voter().unwrap().why_waiting(bench.now).and_then(|why| why.left());
         assert_eq!(left, waits.then(|| with_drift(hold)), "{others:?} {hold:?}");
+    }
+}
+
+fn file(resources: &str) -> String {
+    format!("secret \"a text that is long enough\"\nnode a 10.0.0.1\nnode b 10.0.0.2\nwitness c 10.0.0.3\n{resources}")
+}
+
+fn running(resources: &str) -> Net {
+    let mut net = Net::of([file(resources).as_str(); 3]);
+    net.wait(s(15));
+    assert!(net.runs(A, "old"));
+    net
+}
+
+fn pause(net: &mut Net) {
+    net.control(A, &Request::Pause { resources: ["old".into()].into(), by: "root".into(), span: None });
+    net.wait(s(3));
+}
+
+#[test]
+fn rename_that_also_changes_parts_starts_only_after_the_old_stop() {
+    for common in ["unit web", "process /web"] {
+        let mut net = running(&format!("stop_timeout 20\nresource old {{\n{common}\n}}"));
+        net.nodes[A].host.slow = Some((crate::hooks::Hook::Stop, s(15)));
+        let renamed = file(&format!("stop_timeout 20\nresource new {{\n{common}\nunit other\n}}"));
+        [A, B, C].into_iter().for_each(|at| net.reload(at, &renamed));
+        let runs = |net: &Net| net.runs(A, "new") || net.runs(B, "new");
+        while net.runs(A, "old") {
+            assert!(!runs(&net), "{common}");
+            net.wait(ms(100));
+        }
+        net.wait(s(30));
+        assert!(runs(&net), "{common}");
+    }
+}
+
+#[test]
+fn rename_that_also_changes_parts_is_refused_on_a_standby_during_a_pause() {
+    let mut net = running("resource old {\nunit web\n}");
+    pause(&mut net);
+    net.reload(B, &file("resource new {\nunit web\nunit other\n}"));
+    assert!(format!("{:?}", net.events(B)).contains("old looks renamed to new"));
+}
+
+#[test]
+fn reload_that_moves_a_part_is_refused_unless_its_resource_is_stopped() {
+    use crate::restriction::Scope;
+    use crate::wire::operation::Operation;
+
+    let mut net = running("resource old {\nunit x\nunit web\n}\nresource other {\nunit y\n}");
+    let moved = file("resource old {\nunit x\n}\nresource other {\nunit y\nunit web\n}");
+    let is_refused = |net: &mut Net| {
+        net.clear_logs();
+        net.reload(B, &moved);
+        format!("{:?}", net.events(B)).contains("would move from resource old to other")
+    };
+    assert!(is_refused(&mut net));
+    let operation = Operation::Restrict(Scope::Everywhere);
+    net.control(A, &Request::Operate { resources: ["old".into()].into(), operation, by: "root".into() });
+    net.wait(s(5));
+    assert!(!is_refused(&mut net));
+}
+
+#[test]
+fn silent_holder_of_pinned_votes_is_replaced_only_once_it_is_stated_to_be_off() {
+    for is_paused in [false, true] {
+        let resources = "resource old {\nunit web\n}";
+        let mut net = running(resources);
+        if is_paused {
+            pause(&mut net);
+        }
+        net.cut_off(A);
+        net.wait(s(30));
+        assert_eq!(net.runs(A, "old"), is_paused);
+        let replaced = load(&file(resources).replace("10.0.0.1", "10.0.0.9"), &NodeName::new("b").unwrap());
+        let preview = net.daemon(B).preview(net.now, &replaced.config.unwrap(), 0).unwrap();
+        let faults = |off: &[String]| crate::rollout::replacement_faults(&[("b", &preview)].into(), off).len();
+        assert_eq!((faults(&[]), faults(&["a".into()])), (usize::from(is_paused), 0));
+        assert_eq!(net.detail(C, "old").unseen_primaries.len(), usize::from(is_paused));
     }
 }
