@@ -93,6 +93,7 @@ impl Supervisor {
             self.force_now(cx, reason);
         }
         self.step_replicas(cx.now, Replicas::sample_files);
+        self.step_replicas(cx.now, Replicas::check_paused_primary);
         let missed_member = self.replicas.as_ref()?.misses_member();
         let step = self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))?;
         if !missed_member && self.replicas.as_ref()?.misses_member() {

@@ -64,6 +64,8 @@ pub(super) struct Replicas {
     removed: BTreeMap<String, (Instant, Duration)>,
     /// When another node was last known to be the writable primary, and its name.
     last_leader: Option<(Instant, String)>,
+    /// The primary that has not been heard since a pause, in which it may have taken any amount of writes.
+    lost_in_pause: Option<String>,
     /// When this node's copy was last found unfit for promotion.
     barred_at: Instant,
     /// Set from the decision to promote this copy.

@@ -153,6 +153,11 @@ impl InSyncVoter {
             // A node of an earlier release passes a version on without these two.
             known.forced_epoch = known.forced_epoch.max(set.forced_epoch);
             known.overrides = known.overrides.max(set.overrides);
+            // The version before this one is published until a write succeeds, and must not hide the lag meanwhile.
+            let is_earlier = |old: &&mut InSyncSet| old.epoch == set.epoch && old.version < set.version;
+            if let Some(old) = self.recorded.as_mut().filter(is_earlier).filter(|old| !old.is_synchronous) {
+                (old.floor, old.files_floor) = (old.floor.max(set.floor), old.files_floor.max(set.files_floor));
+            }
         } else if replaces(set, known, is_from_holder, forcing) {
             let overrides = set.overrides.map(|id| id.max(known.regular_id()));
             *known = InSyncSet { is_retired, overrides, own_floor: known.own_floor, ..set.clone() };

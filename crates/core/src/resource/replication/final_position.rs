@@ -91,9 +91,23 @@ impl Replicas {
         }
     }
 
+    /// Notes a primary that is silent during a pause. Its pinned votes let it write on, while the floor stands still.
+    pub(in crate::resource) fn check_paused_primary(&mut self, facts: &Facts<'_>) {
+        let is_silent =
+            |node: &str| node != facts.me && self.status_within(facts, node, facts.settings.lease).is_none();
+        let lost = facts.supported_primary.filter(|_| facts.is_paused).or(self.lost_in_pause.as_deref());
+        let has_primary = self.lead.is_some() || self.leader(facts).is_some();
+        self.lost_in_pause = lost.filter(|node| is_silent(node) && !has_primary).map(String::from);
+    }
+
     /// Asynchronous replication: a holder is not promoted while a reachable member has more data. A switchover therefore
     /// loses nothing: if the target cannot get the rest, the resource returns to the old primary.
     pub(super) fn check_final_position(&self, facts: &Facts<'_>, set: &InSyncSet) -> Result<(), Obstacle> {
+        if let Some(node) = &self.lost_in_pause {
+            return Err(Obstacle::Unfit(format!(
+                "its copy of the data is not known to be within max_lag, because {node} was out of contact during the pause"
+            )));
+        }
         let Some((since, reason)) = facts.since.filter(|_| facts.role == Role::Primary && facts.holds_lease) else {
             return Ok(());
         };

@@ -178,13 +178,24 @@ impl MemberFacts<'_> {
         }
         if self.has_no_asynchronous_member(set) {
             let describe = |why| Obstacle::Unfit(format!("{}, and {why}", describe_veto(veto, set)));
-            return self.check_all_copies(true).map_err(describe);
+            return self.check_all_copies(true).and_then(|()| self.check_lag(set, own)).map_err(describe);
         }
         // A DRBD copy takes the primary's counter a moment after it has caught up.
         if veto == Veto::BehindFloor && set.is_synchronous && own.state == CopyState::Streaming {
             return Err(Obstacle::Unfit("its copy of the data is still catching up".into()));
         }
         Err(Obstacle::Unfit(describe_veto(veto, set)))
+    }
+
+    /// Even the best copy must be within `max_lag`, because a member's disk may only be unmounted. A restart is no failover,
+    /// and what a store in memory has lost cannot return. Files have a floor of their own.
+    fn check_lag(&self, set: &InSyncSet, own: &Report) -> Result<(), String> {
+        let is_restart = set.members.iter().all(|member| Some(member.copy) == own.copy);
+        let is_on_disk = self.settings.exec.replicated_part().is_some_and(|part| part.properties().survives_restart);
+        if is_on_disk && !is_restart && !self.has_only_files && own.position.is_some_and(|at| at.offset < set.floor) {
+            return Err("no copy that is left is within it".into());
+        }
+        Ok(())
     }
 
     /// A store in memory is a new copy after a restart. If the primary has kept its data, it need not wait for the nodes

@@ -84,20 +84,22 @@ impl Replicas {
         let (own, heartbeat) = (report.position?.offset, facts.settings.heartbeat_interval);
         let lead = self.lead.as_mut()?;
         lead.followers.take_sample(facts.now, heartbeat, own);
-        let (id, me) = (lead.holder.settled()?.id(), lead.holder.me().clone());
+        let (id, me) = (lead.holder.latest()?.id(), lead.holder.me().clone());
         let set = facts.in_sync.newest().filter(|set| set.id() == id)?.clone();
+        if lead.holder.settled().is_none() {
+            // Asynchronous writes do not wait for a commit, which a full state directory delays for good.
+            let is_asynchronous = !set.is_synchronous && !facts.settings.is_synchronous();
+            return is_asynchronous.then(|| self.with_raised_floors(facts, set, &[], report));
+        }
         if set.is_synchronous != facts.settings.is_synchronous() {
             self.lead.as_mut()?.holder.set_joining(BTreeSet::new());
             return self.propose_set(facts, Some(&set), Vec::new());
         }
         let members: Vec<Member> = set.members.iter().filter(|member| **member != me).cloned().collect();
-        let files_floor = self.next_files_floor(facts, set.files_floor);
-        if files_floor < set.files_floor && self.hears_quorum(facts) {
+        if self.next_files_floor(facts, set.files_floor) < set.files_floor && self.hears_quorum(facts) {
             return self.propose_set(facts, Some(&set), members);
         }
-        let floor =
-            if facts.has_only_files() { Some(files_floor.offset) } else { self.next_floor(facts, &members, report) };
-        let set = InSyncSet { floor: floor.unwrap_or(0).max(set.floor), files_floor, ..set };
+        let set = self.with_raised_floors(facts, set, &members, report);
         let mut wanted: Vec<Member> =
             members.iter().filter(|member| !self.must_leave(facts, &set, member)).cloned().collect();
         if report.has_unlogged_writes {
@@ -114,6 +116,13 @@ impl Replicas {
             return Some(set);
         }
         self.propose_set(facts, Some(&set), wanted).or(Some(set))
+    }
+
+    fn with_raised_floors(&self, facts: &Facts<'_>, set: InSyncSet, members: &[Member], report: &Report) -> InSyncSet {
+        let files_floor = self.next_files_floor(facts, set.files_floor);
+        let floor =
+            if facts.has_only_files() { Some(files_floor.offset) } else { self.next_floor(facts, members, report) };
+        InSyncSet { floor: floor.unwrap_or(0).max(set.floor), files_floor, ..set }
     }
 
     fn choose_synchronous(

@@ -1,6 +1,7 @@
 //! Tests of replication with whole daemons and an ideal store. The simulator has the random faults.
 
 mod departure;
+mod max_lag;
 mod waits;
 
 use alloc::format;
