@@ -49,6 +49,8 @@ pub struct Trial {
     starting: BTreeSet<String>,
     forced: BTreeSet<String>,
     renames: BTreeMap<String, String>,
+    /// The nodes that have the new configuration already, as after a reboot with an edited file. No undo changes them.
+    ahead: BTreeSet<String>,
     /// The connections that did not work before the change.
     unreached: BTreeMap<String, BTreeSet<String>>,
     /// The holder of each removed resource.
@@ -102,7 +104,10 @@ impl Trial {
             trial.terms.volatile.extend(volatile.map(|(name, _)| name.clone()));
             trial.renames.extend(preview.renames.clone());
         }
-        for (node, Report { preview, .. }) in reports {
+        for (node, Report { preview, diff, .. }) in reports {
+            if preview.is_same && diff.is_empty() {
+                trial.ahead.insert(node.to_string());
+            }
             let names = preview.effects.keys().chain(forced).filter(|name| interrupted.contains(*name));
             trial.changed.insert(node.to_string(), names.cloned().collect());
         }
@@ -337,6 +342,20 @@ impl Trial {
         notes.extend(down.map(|name| format!("\n{name} is NOT known to be healthy again: hastmonctl explain {name}")));
         if !notes.is_empty() && now.since(self.active_at) < GRACE * 2 && now.since(self.since) < WORK_TIME {
             return;
+        }
+        let is_split = !self.is_resumed && self.ahead.len() < terms.nodes.len();
+        let (ahead, done): (Vec<&str>, Vec<&str>) =
+            done.into_iter().partition(|node| is_split && self.ahead.contains(*node));
+        if !ahead.is_empty() {
+            notes += &format!(
+                "\nThe new configuration was in effect on {} before this command, and stays.",
+                ahead.join(", ")
+            );
+            // A witness has no apply key.
+            let is_data_node = |node: &&&str| terms.before.all().any(|(on, _, it)| on == **node && it.may_run);
+            if let Some(node) = done.iter().find(is_data_node) {
+                notes += &format!(" To return to the previous one, run on {node}: hastmonctl apply --overwrite");
+            }
         }
         let mut text = why.to_string();
         if !done.is_empty() {

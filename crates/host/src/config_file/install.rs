@@ -98,6 +98,10 @@ impl<'a> Installation<'a> {
     /// Writes all new files beside the old ones, and then renames them. The main file is last.
     pub fn write(&self) -> Result<(), String> {
         let mut changed: Vec<_> = self.changed().collect();
+        // The operator's own edits need no write, but may still be only in the cache.
+        for path in self.wanted.keys().filter(|path| changed.iter().all(|(other, _)| other != path)) {
+            sync(path).map_err(cannot_write(path))?;
+        }
         changed.sort_by_key(|(path, _)| *path == self.main);
         let staged = changed.into_iter().map(|(path, text)| stage(path, text).map(|file| (path, file)));
         for (path, file) in staged.collect::<Result<Vec<_>, _>>()? {
@@ -137,6 +141,15 @@ fn stage(path: &Path, text: &str) -> Result<StagedFile, String> {
     fs::create_dir_all(directory(path))
         .and_then(|()| StagedFile::new(path, text.as_bytes(), how))
         .map_err(cannot_write(path))
+}
+
+/// Makes a file and its name durable. A read-only file system may not support that, and does not need it.
+fn sync(path: &Path) -> io::Result<()> {
+    let path = behind_link(path);
+    match fs::File::open(&path)?.sync_all().and_then(|()| sync_directory(directory(&path))) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::ReadOnlyFilesystem) => Ok(()),
+        outcome => outcome,
+    }
 }
 
 fn cannot_write(path: &Path) -> impl Fn(io::Error) -> String {

@@ -216,7 +216,8 @@ impl World {
         let report = |node| {
             let effects = (!self.nodes[index(node)].has_new).then(|| ("db".into(), Effect::Restarted));
             let copies = effects.iter().map(|_| ("db".into(), CopyEffect::Emptied)).collect();
-            let preview = Preview { copies, effects: effects.into_iter().collect(), ..Preview::default() };
+            let is_same = effects.is_none();
+            let preview = Preview { copies, is_same, effects: effects.into_iter().collect(), ..Preview::default() };
             (node, Report { preview, ..Report::default() })
         };
         let plan = Plan { stops: BTreeMap::new(), order: NODES.into() };
@@ -241,13 +242,18 @@ impl World {
         None
     }
 
-    /// Runs the command, and then the daemons until they are done. Checks that they agree with it and with each other.
-    fn run(mut self, id: u64) -> Self {
-        let outcome = self.apply(id);
+    /// Runs the daemons until all are up and have ended their trials.
+    fn settle(&mut self) {
         self.is_command_dead = true;
         while self.nodes.iter().any(|node| node.dead_until.is_some() || node.stored.phase.is_open()) {
             self.tick();
         }
+    }
+
+    /// Runs the command, and then the daemons until they are done. Checks that they agree with it and with each other.
+    fn run(mut self, id: u64) -> Self {
+        let outcome = self.apply(id);
+        self.settle();
         let (is_kept, case) = (self.nodes[0].has_new, format!("{:?} {:?}: {outcome:?}", self.change, self.faults));
         assert!(self.nodes.iter().all(|node| (node.has_new, node.has_files) == (is_kept, is_kept)), "split: {case}");
         assert!(!is_kept || self.change == Change::Works, "{case}");
@@ -310,6 +316,37 @@ fn nodes_agree_after_any_fault_at_any_step() {
                 }
             }
         }
+    }
+}
+
+/// A host that boots before it has stored the trial loads the operator's edit. `cluster` then advises an apply there.
+#[test]
+fn power_loss_of_the_edited_host_at_any_step_ends_in_agreement_or_names_the_way_out() {
+    for change in [Change::Works, Change::BreaksPrimary] {
+        let mut splits = 0;
+        for step in 1..=world(change, 1, &[]).run(1).steps {
+            let mut world = world(change, 1, &[(step, Fault::Host)]);
+            world.nodes[1].has_files = true;
+            world.apply(1);
+            world.settle();
+            let new_on = |world: &World| world.nodes.each_ref().map(|node| node.has_new);
+            assert!(world.nodes.iter().all(|node| node.has_new == node.has_files), "{step}");
+            if world.nodes[1].stored.terms.id == 1 {
+                assert_eq!(new_on(&world), [world.nodes[0].has_new; 3], "{change:?} {step}");
+                continue;
+            }
+            splits += 1;
+            assert_eq!(new_on(&world), [false, true, false], "{change:?} {step}");
+            match world.apply(2).unwrap() {
+                Ok(()) => assert_eq!((change, new_on(&world)), (Change::Works, [true; 3])),
+                Err(text) => {
+                    assert_eq!(change, Change::BreaksPrimary, "{text}");
+                    assert!(text.contains("the previous configuration is in effect on a, w."), "{text}");
+                    assert!(text.ends_with("run on a: hastmonctl apply --overwrite"), "{text}");
+                }
+            }
+        }
+        assert!(splits > 0);
     }
 }
 

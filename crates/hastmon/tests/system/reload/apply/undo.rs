@@ -126,3 +126,23 @@ mod released {
         NODES.into_iter().for_each(|node| assert!(text(&lab, node).contains("attempts 6")));
     }
 }
+
+mod slow {
+    use std::io::Write as _;
+
+    use hastmon_harness::cluster::settings::Settings;
+    use hastmon_harness::cluster::{CONFIG, Cluster};
+
+    #[test]
+    fn applied_edit_survives_a_power_loss_although_the_editor_did_not_sync_it() {
+        let Some(cluster) = Cluster::start(&Settings::new(&["a", "b", "w"], &["web"])) else { return };
+        let b = cluster.site.machine("b");
+        let mut file = std::fs::File::options().append(true).open(b.path(CONFIG)).unwrap();
+        file.write_all(b"\nmax_hooks 77\n").unwrap();
+        drop(file);
+        assert_eq!(cluster.order("b", "apply --yes"), Some(0));
+        b.power_off();
+        cluster.power_on(b);
+        assert_eq!(b.read(CONFIG), cluster.site.machine("a").read(CONFIG));
+    }
+}
