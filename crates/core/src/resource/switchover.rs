@@ -176,11 +176,14 @@ impl Supervisor {
             }
         };
         let (here, runs_on, why_not) = (self.current.state(), self.inbound.runs_on(), why_not.as_deref());
-        let route = match self.switchover.partner() {
-            Some(Partner::To(to)) => self.awaited_route(to),
-            _ => self.awaited_route(self.inbound.me()),
+        let (route, replies) = match self.switchover.partner() {
+            Some(Partner::To(to)) => {
+                (self.awaited_route(to), self.current.quorum().is_some_and(|it| it.is_connected(to)))
+            }
+            _ => (self.awaited_route(self.inbound.me()), false),
         };
-        let facts = Facts { now: cx.now, role: self.role, here, there, runs_on, why_not, route: route.as_ref() };
+        let (is_connected, route) = (replies || there.is_some(), route.as_ref());
+        let facts = Facts { now: cx.now, role: self.role, here, there, is_connected, runs_on, why_not, route };
         cx.out.extend(self.switchover.step(&facts));
     }
 }

@@ -61,6 +61,8 @@ pub(super) struct Facts<'a> {
     pub(super) here: Option<State>,
     /// The role and state of the partner.
     pub(super) there: Option<(Role, State)>,
+    /// This node is in contact with the partner.
+    pub(super) is_connected: bool,
     /// Another node that runs the resource.
     pub(super) runs_on: Option<&'a str>,
     /// Why the target would not take over now.
@@ -74,6 +76,10 @@ pub(super) struct Progress {
     conn: ConnId,
     began: Instant,
     deadline: Instant,
+    /// How long a lost target may take to return, or another node to take its place.
+    patience: Duration,
+    /// When that time ends, while the target is lost.
+    give_up_at: Option<Instant>,
     last_step_at: Instant,
     partner: Partner,
     phase: Phase,
@@ -95,6 +101,8 @@ impl Progress {
             conn,
             began: now,
             deadline,
+            patience: settings.lease + settings.stop_budget() + TIMEOUT_MARGIN,
+            give_up_at: None,
             last_step_at: now,
             partner,
             phase: Phase::Requested,
@@ -107,8 +115,8 @@ impl Progress {
         &self.partner
     }
 
-    pub(super) const fn deadline(&self) -> Instant {
-        self.deadline
+    pub(super) fn deadline(&self) -> Instant {
+        self.give_up_at.map_or(self.deadline, |at| at.min(self.deadline))
     }
 
     /// The step that has not finished. `me` is this node.
@@ -238,6 +246,8 @@ impl Progress {
         let Facts { now, role, here, there, runs_on, why_not, .. } = *facts;
         self.follow_stop(now, here, "here");
         let to = target.unwrap_or_default();
+        let is_lost = target.is_some() && !facts.is_connected && role != Role::Primary;
+        self.give_up_at = is_lost.then(|| self.give_up_at.unwrap_or(now + self.patience));
         if let Some((Role::Primary, state)) = there {
             self.advance(now, Phase::Starting, format!("{to} holds the lease"));
             if state == State::Run {
@@ -258,6 +268,11 @@ impl Progress {
         if let Some(elsewhere) = runs_on.filter(|node| target.is_some_and(|to| to != *node)) {
             self.add_step(now, format!("runs on {elsewhere}"));
             return Some(self.reply(Err(format!("{elsewhere} took over instead of {to}"))));
+        }
+        if self.give_up_at.is_some_and(|at| now >= at) {
+            let why =
+                format!("the resource has stopped here, but {to} no longer answers, and no other node runs it yet");
+            return Some(self.reply(Err(why)));
         }
         (now >= self.deadline).then(|| {
             let state = there.map_or("its state on the target node is unknown".to_string(), |(role, state)| {

@@ -60,6 +60,26 @@ fn each_step_is_reported_with_its_duration() {
 }
 
 #[test]
+fn switchover_ends_soon_after_the_loss_of_its_target_if_no_node_takes_over() {
+    use crate::testing::net::{A, B, C, Net};
+
+    for is_lost in [true, false] {
+        let mut net = Net::steady(&[RESOURCE]);
+        net.nodes[B].host.slow = Some((Hook::Start, s(50)));
+        net.control(A, &Request::Switchover { resource: RESOURCE.into(), to: Some("b".into()) });
+        net.wait(s(2));
+        [B, C].into_iter().filter(|_| is_lost).for_each(|at| net.cut_off(at));
+        net.wait(s(30));
+        let replies = net.nodes[A].log.iter().filter_map(|action| match action {
+            Action::Reply { message, .. } => Some(SwitchoverReply::decode(message).unwrap().outcome.unwrap_err()),
+            _ => None,
+        });
+        let replies: String = replies.collect();
+        assert_eq!((replies.contains("b no longer answers"), replies.is_empty()), (is_lost, !is_lost), "{replies}");
+    }
+}
+
+#[test]
 fn node_without_the_lease_names_the_holder() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
@@ -214,7 +234,7 @@ fn switchover_times_out() {
     let mut bench = primary();
     let conn = ask(&mut bench, Some("b"));
     handed_over(&mut bench);
-    bench.lose("b c", "no answer");
+    bench.on("b c", |other| other.bind_to("b"));
     // Stop 2 s, start 60 s, two status runs of 5 s, and the margin.
     bench.wait(s(80));
     assert_eq!(reply(&bench, conn), None);
