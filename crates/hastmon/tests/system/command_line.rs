@@ -371,3 +371,26 @@ fn reloading_an_invalid_configuration_changes_nothing() {
     assert_eq!(status(), before);
     assert_eq!((lab.count("a", "stop res"), lab.count("a", "start res")), (0, 1));
 }
+
+#[test]
+fn deploy_names_the_host_that_it_waits_for() {
+    use std::io::{BufRead as _, BufReader};
+
+    // This ssh logs in, and then delays each step until its file is removed.
+    let directory = tempfile::tempdir().unwrap();
+    let ssh = directory.path().join("ssh");
+    let delay = "for _ in $(seq 300); do [ -e \"$0\" ] && sleep 0.1; done";
+    fs::write(&ssh, format!("#!/bin/sh\ncase $* in *deploy-step*) {delay} ;; *) echo root ;; esac\n")).unwrap();
+    fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut child = Command::new(programs::hastmonctl())
+        .args("setup --deploy --yes x=192.0.2.1 y=192.0.2.2 --witness z=192.0.2.3 --unit nginx".split(' '))
+        .env("PATH", format!("{}:/usr/bin:/bin", directory.path().display()))
+        .stderr(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let reason = lines.find(|line| line.contains("waiting:"));
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(reason.as_ref().is_some_and(|line| line.ends_with("has not sent its configuration yet")), "{reason:?}");
+}

@@ -41,6 +41,22 @@ pub(super) enum Step {
     Run(Vec<String>),
 }
 
+impl Step {
+    /// The words that follow "has not" while this step lasts. `None` if the host prints its own reasons.
+    pub(super) const fn unfinished(&self) -> Option<&'static str> {
+        match self {
+            Self::Read => Some("sent its configuration"),
+            Self::Examine(_) => Some("checked its services and data"),
+            Self::WriteTokens(_) => Some("written the token files"),
+            Self::Prepare { .. } => Some("installed and checked the configuration"),
+            Self::Start { .. } => Some("started hastmon"),
+            Self::YieldFiles(_) => Some("set its files aside"),
+            Self::Run(_) => Some("finished the command"),
+            Self::Apply { .. } | Self::Await(_) => None,
+        }
+    }
+}
+
 /// The last line of the standard output.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Reply {

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
 use super::protocol::{Reply, Request, Step, VERSION};
+use crate::waiting::Wait;
 
 /// An unreachable host fails after 10 s, and a connection that has died after 30 s.
 const SSH_OPTIONS: [&str; 5] = ["-T", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"];
@@ -87,6 +88,7 @@ impl<'a> Login<'a> {
 
     /// Sends a request to hastmonctl on the host.
     pub(super) fn ask<T: DeserializeOwned>(&self, step: Step) -> Result<T, String> {
+        let _wait = step.unfinished().map(|what| Wait::new(format!("{} has not {what} yet", self.node)));
         let request = serde_json::to_vec(&Request { node: self.node.clone(), step });
         let request = Zeroizing::new(request.map_err(|error| error.to_string())?);
         // printf is built into the shell, so the request does not become a command line.
@@ -113,6 +115,7 @@ impl<'a> Login<'a> {
 
     pub(super) fn install(&mut self) -> Result<(), String> {
         let Some(Package { content, install, .. }) = self.package else { return Ok(()) };
+        let _wait = Wait::new(format!("{} has not installed the package yet", self.node));
         let output = self.run(&format!("{PROLOGUE}; {RECEIVE}; {install} 2>&1"), &[b"\n", content])?;
         if !output.status.success() {
             return Err(format!("the package was not installed:\n{}", printable::lines(&output.stdout).join("\n")));
