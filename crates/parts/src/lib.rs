@@ -38,6 +38,8 @@ pub mod marker;
 mod named;
 mod names;
 pub mod ocf;
+#[cfg(target_os = "linux")]
+mod packages;
 pub mod pgbouncer;
 #[cfg(target_os = "linux")]
 pub mod pidfile;

@@ -12,7 +12,7 @@
 //! | Access that cannot leave a tree | `dir`, `roots`, `content`, `blocks`, `meta` |
 //! | Finding and recording changes | `notify`, `scan`, `store`, `log`, `sqlite` |
 //! | The writer finds a moment | `serve`, `send`, `pause` |
-//! | The standby receives it | `upstream`, `follow`, `stage`, `staged` |
+//! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
 //! | Between nodes | `wire`, `trouble`, `compare`, `recover` |
 //! | With a node that runs 0014a6ba | `per_file` |
@@ -36,6 +36,7 @@ mod key;
 mod log;
 mod meta;
 mod notify;
+mod packaged;
 mod pause;
 mod per_file;
 mod recover;

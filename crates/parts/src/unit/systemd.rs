@@ -6,6 +6,7 @@
 mod boot;
 mod restarts;
 mod stop_commands;
+mod upgrades;
 mod upkeep;
 
 use std::ffi::OsString;
@@ -202,6 +203,9 @@ impl Part for Systemd {
         if guard.permits() && family.unit.get("ActiveState") == "activating" {
             return Ok(());
         }
+        if self.awaits_upgrade(&family, &guard) {
+            return Ok(());
+        }
         self.keep_containers_on_record(&guard, &family);
         guard.permit(&Containers::of(&family).lines())?;
         let names: Vec<&str> = family.not_running().into_iter().map(UnitProperties::id).collect();
@@ -330,6 +334,9 @@ impl Part for Systemd {
             Ok(both) => both,
             Err(why) => return PartState::Unclear(why),
         };
+        if self.awaits_upgrade(&family, &guard) {
+            return PartState::Running;
+        }
         match family.state() {
             PartState::Running => {}
             PartState::Stopped => {

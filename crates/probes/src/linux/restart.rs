@@ -1,20 +1,26 @@
 //! Finds out whether a service fails its check because somebody has run `systemctl restart` for one of its units.
-//! A stop and a restart after a crash do not count.
+//! A restart after a crash does not count, and a stop counts only while packages are being installed.
 
+use std::fs::File;
 use std::time::Duration;
 
+use rustix::process::{FlockType, fcntl_getlk};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::unit::{Properties, job_of, systemctl};
 use crate::context::Context;
 use crate::outcome::Step;
 
-const PROPERTIES: &str = "--property=Id,ActiveState,SubState,NRestarts,Job,ActiveEnterTimestampMonotonic,ConsistsOf";
+const PROPERTIES: &str =
+    "--property=Id,ActiveState,SubState,Result,NRestarts,Job,ActiveEnterTimestampMonotonic,ConsistsOf";
 /// How often the units are read if a job has ended between two queries. A restart ends once.
 const READS: usize = 2;
 /// The time that systemd has to answer. It allows for a `daemon-reload` or a slow host, but a systemd that hangs must
 /// not hold up a failover for long.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// dpkg or rpm holds one of these while it installs packages.
+const PACKAGE_LOCKS: [&str; 3] =
+    ["/var/lib/dpkg/lock-frontend", "/var/lib/rpm/.rpm.lock", "/usr/lib/sysimage/rpm/.rpm.lock"];
 
 /// How long ago one of these units, or a unit that is `PartOf=` one, was last started on request. Zero during a restart.
 /// `None` if there was no such start, or systemd does not say.
@@ -26,6 +32,9 @@ async fn query(context: &Context, names: &[String]) -> Step<Option<Duration>> {
     let mut units = Vec::new();
     for _ in 0..READS {
         units = show(context, names.iter().map(String::as_str)).await?;
+        if units.iter().any(is_stopped) && context.blocking(|| Ok(PACKAGE_LOCKS.into_iter().any(is_locked))).await? {
+            return Ok(Some(Duration::ZERO));
+        }
         let members = show(context, units.iter().flat_map(|unit| unit.get("ConsistsOf").split_whitespace())).await?;
         units.extend(members);
         let changing: Vec<&Properties> = units.iter().filter(|unit| unit.has_job() && !unit.awaits_restart()).collect();
@@ -50,6 +59,14 @@ async fn show(context: &Context, names: impl Iterator<Item = &str>) -> Step<Vec<
     }
     let output = systemctl(context, &[&["show", PROPERTIES, "--"], names.as_slice()].concat()).await?;
     Ok(output.split("\n\n").map(|unit| Properties(unit.to_owned())).collect())
+}
+
+fn is_stopped(unit: &Properties) -> bool {
+    matches!(unit.get("ActiveState"), "inactive" | "deactivating") && unit.get("Result") == "success"
+}
+
+fn is_locked(path: &str) -> bool {
+    File::open(path).is_ok_and(|file| fcntl_getlk(&file, &FlockType::WriteLock.into()).is_ok_and(|held| held.is_some()))
 }
 
 /// systemd counts its automatic restarts, and resets the count when it begins a requested start.

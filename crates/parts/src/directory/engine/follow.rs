@@ -1,6 +1,6 @@
 //! The standby's side: asks the primary for moments, and installs each one whole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::net::UnixStream;
@@ -14,6 +14,7 @@ use super::decide::Record;
 use super::index::{Entry, Kind, State, Version};
 use super::install::Installer;
 use super::key::Key;
+use super::packaged::{Packaged, Treatment};
 use super::shared::Shared;
 use super::stage::Stage;
 use super::store::{MAX_CHANGED, Store};
@@ -60,6 +61,9 @@ struct Receiver {
     queued: usize,
     stage: Stage,
     twins: Twins,
+    packaged: Packaged,
+    /// The local changes that wait for the end of an installation of packages.
+    postponed: BTreeSet<Key>,
 }
 
 impl Receiver {
@@ -168,12 +172,22 @@ impl Receiver {
         if local.has_overflowed {
             self.listing = Some(None);
         }
-        for key in local.keys.into_keys() {
+        self.packaged = Packaged::default();
+        for key in local.keys.into_keys().chain(std::mem::take(&mut self.postponed)) {
             let is_changed =
                 |own: Entry| own.state != State::Clean && self.common.includes(&key, own.kind == Kind::Directory);
             if store.index.get(&key).is_some_and(is_changed) {
-                self.want(store, key);
+                self.undo(store, key);
             }
+        }
+    }
+
+    /// Asks for the primary's state of a file that was changed on this node.
+    fn undo(&mut self, store: &Store, key: Key) {
+        match self.packaged.treatment(store, &key) {
+            Treatment::Undo => self.want(store, key),
+            Treatment::Postpone => _ = self.postponed.insert(key),
+            Treatment::Keep => {}
         }
     }
 
@@ -207,7 +221,12 @@ impl Receiver {
                 return;
             }
         }
-        if self.common.includes(&key, is_directory) {
+        if !self.common.includes(&key, is_directory) {
+            return;
+        }
+        if version.is_none() && own.is_some_and(|own| own.version == Version::default()) {
+            self.undo(store, key);
+        } else {
             self.want(store, key);
         }
     }
@@ -269,6 +288,8 @@ impl Follower {
             queued: 0,
             stage: Stage::new(seed),
             twins: Twins::of(&shared.store().index),
+            packaged: Packaged::default(),
+            postponed: BTreeSet::new(),
         };
         let (work, due, max_lag) = (Work::Idle(Box::new(receiver)), Duration::ZERO, shared.roots.max_lag());
         Self { peer, bell, hello, work, due, not_before: due, lack: None, has_paused: false, max_lag }

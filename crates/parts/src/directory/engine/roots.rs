@@ -16,6 +16,7 @@ use super::key::Key;
 use crate::directory::Tree;
 use crate::directory::exclude::Excludes;
 use crate::names::resource_file_name;
+use crate::packages;
 use crate::place::Place;
 
 pub(super) fn other_mount() -> io::Error {
@@ -43,6 +44,9 @@ impl Root {
             if let Some(inner) = other.strip_prefix(&tree.path).ok().filter(|_| other != tree.path) {
                 tree.options.excludes.push(format!("/{}", glob::Pattern::escape(&inner.to_string_lossy())));
             }
+        }
+        if packages::root_of(&tree.path).is_some() {
+            tree.options.excludes.extend(packages::TEMPORARY.map(str::to_owned));
         }
         let key = Key::default().join(resource_file_name(&tree.name).as_bytes());
         Self { key, excludes: Excludes::new(&tree.options.excludes), tree }

@@ -167,6 +167,25 @@ fn restart_job_counts_as_running_for_a_while_but_stop_job_does_not() {
 }
 
 #[test]
+fn unit_that_a_package_has_stopped_is_awaited_but_a_crashed_one_is_not() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+    let (nginx, mut installer) = (nginx(&programs), crate::packages::tests::lock(programs.directory(), "unpacked"));
+    let status = |shown: &str, result: &str| {
+        programs.put("shown", &format!("{shown}Result={result}\n"));
+        nginx.status()
+    };
+    assert_eq!(status(INACTIVE, "success"), PartState::Stopped, "on a standby");
+    nginx.guard().unwrap().permit(&[]).unwrap();
+    assert_eq!(status(ACTIVE, "success"), PartState::Running);
+    assert_eq!(status(INACTIVE, "signal"), PartState::Stopped);
+    for _ in 0..2 {
+        assert_eq!(status(INACTIVE, "success"), PartState::Running);
+    }
+    installer.wait().unwrap();
+    assert_eq!(status(INACTIVE, "success"), PartState::Stopped, "the package has not started it");
+}
+
+#[test]
 fn unit_is_not_stopped_while_its_container_may_run() {
     let script = "case $* in show*) cat $dir/shown ;; stop*) cp $dir/stopped $dir/shown ;; esac";
     let (programs, engine) = (MockPrograms::new("systemctl", script), engine());
