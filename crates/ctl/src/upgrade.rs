@@ -85,9 +85,10 @@ fn upgraded_on(me: &str, pause: Option<&(String, PauseDetails)>) -> Option<Strin
 /// Runs the command and returns the process exit code. `no_pause`: do nothing if the upgrade would need a pause.
 pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError> {
     let source = ConfigSource::new(&args.common)?;
-    let (config, checked) = crate::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
+    let (config, mut checked) = crate::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
         log::error!("Nothing was done, and the daemon keeps running: hastmon {VERSION} cannot use the configuration.");
     })?;
+    checked.excuse(&crate::check::ErrorKind::Lockout);
     if checked.has_errors() {
         print(&checked.text())?;
         log::error!("Nothing was done, and the daemon keeps running: fix the errors first.");

@@ -7,7 +7,8 @@ mod plugin;
 mod review;
 mod servers;
 
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
 
 use hastmon_config::directory::DirectoryOptions;
 use hastmon_replica::Replica;
@@ -36,6 +37,17 @@ pub struct Tree {
 #[must_use]
 pub fn hooks(resource: &str, node: &str) -> Box<dyn Part> {
     Box::new(mark(resource, node))
+}
+
+/// Whether `part` is a `directory` line that copies this path.
+#[must_use]
+pub fn copies(part: &hastmon_config::Part, path: &Path) -> bool {
+    let hastmon_config::Part::Replicated { path: top, options, .. } = part else { return false };
+    let top = crate::volume::resolve(top);
+    let real = top.canonicalize().unwrap_or_else(|_| top.clone());
+    let Ok(name) = path.strip_prefix(&top).or_else(|_| path.strip_prefix(&real)) else { return false };
+    let excludes = exclude::Excludes::new(&DirectoryOptions::of(options).excludes);
+    part.has_files() && !excludes.covers(name.as_os_str().as_bytes(), path.is_dir())
 }
 
 fn mark(resource: &str, node: &str) -> Marker {

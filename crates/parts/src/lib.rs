@@ -33,6 +33,7 @@ mod idle;
 mod job;
 pub mod journal;
 mod kept;
+pub mod lockout;
 mod mariadb;
 pub mod marker;
 mod named;

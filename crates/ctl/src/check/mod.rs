@@ -51,6 +51,8 @@ const OTHERS_MAY_WRITE: u32 = 0o002;
 pub(crate) enum ErrorKind {
     /// The part with this line cannot work on this node.
     Part(String),
+    /// A line would lock the operator out of a standby, or let others in. Earlier releases accept it.
+    Lockout,
     /// The token file with this path is unusable.
     TokenFile(String),
     Other,

@@ -8,8 +8,8 @@ use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_host::helper::parts;
 use hastmon_host::helper::parts::server_lines_fault;
-use hastmon_parts::plugin_of;
 use hastmon_parts::sequence::Named;
+use hastmon_parts::{lockout, plugin_of};
 
 use super::{ErrorKind, Findings, files, prefix};
 
@@ -40,7 +40,9 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
     check_programs(resource, parts, locations, found);
     // Scripts and programs are checked in more detail elsewhere.
     let is_checked_elsewhere = |part: &&Part| matches!(part.plain(), Part::Exec(_) | Part::Process(_));
-    let text: Vec<String> = parts.iter().filter(is_checked_elsewhere).map(ToString::to_string).collect();
+    let mut text: Vec<String> = parts.iter().filter(is_checked_elsewhere).map(ToString::to_string).collect();
+    // The other faults of such a unit would advise disabling it.
+    text.extend(check_lockouts(name, parts, locations, found));
     let mut named = match parts::named(parts, node, std::slice::from_ref(name)) {
         Ok(named) => named,
         Err(why) => return found.error(format!("{name}: on {node}: {why}")),
@@ -78,6 +80,19 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
     for plugin in parts.iter().filter_map(plugin_of) {
         found.notes.extend(plugin.planned_changes().iter().map(|change| format!("{name}: hastmon will {change}")));
     }
+}
+
+/// Reports the lines that would lock the operator out or let others in, and returns them.
+fn check_lockouts(resource: &str, parts: &[Part], locations: &SourceLocations, found: &mut Findings) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (part, why) in parts.iter().filter_map(|part| Some((part, lockout::fault(part)?))) {
+        found.error_of(
+            ErrorKind::Lockout,
+            format!("{}{resource}: {part}: {why}", location_prefix(locations, resource, part)),
+        );
+        lines.push(part.to_string());
+    }
+    lines
 }
 
 /// Reports the parts' own warnings, and time limits that are shorter than the parts advise.

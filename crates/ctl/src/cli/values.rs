@@ -153,7 +153,17 @@ impl SetupArgs {
                 ReplicatedKind::Drbd => self.drbd.as_slice(),
                 ReplicatedKind::Directory => self.directories.as_slice(),
             };
-            parts.extend(paths.iter().map(|path| Part::Replicated { kind, path: path.clone(), options: Vec::new() }));
+            for mut path in paths.iter().map(String::as_str) {
+                let mut options = Vec::new();
+                while kind == ReplicatedKind::Directory
+                    && let Some((rest, last)) = path.rsplit_once(' ')
+                    && let Some((name @ ("exclude" | "max_lag" | "keep" | "owners"), value)) = last.split_once('=')
+                {
+                    options.insert(0, (name.to_owned(), value.to_owned()));
+                    path = rest;
+                }
+                parts.push(Part::Replicated { kind, path: path.to_owned(), options });
+            }
         }
         parts
     }
