@@ -1,55 +1,117 @@
-//! Names the data and the configuration that a move of a resource would leave on a host, each with its remedy. They
-//! are found from what the service declares and does. Changes nothing.
+//! Names the data, the configuration and the accounts that a move of a resource would leave on a host, each with its
+//! remedy. Changes nothing.
+//!
+//! The places that a service declares or has open are named on any host. Everything else is found by a comparison: each
+//! host makes an [`Inventory`], and [`compare`] lists what the primary has and a standby lacks.
 
+mod accounts;
+mod compare;
+mod inventory;
 mod places;
-mod settings;
-mod traces;
+mod references;
+mod usual;
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::{Part, word};
-use hastmon_parts::footprint::{Footprint, Sign, Store};
-use hastmon_parts::volume;
+use hastmon_core::config::{Part, Program, ReplicatedKind, Resource, word};
+use hastmon_parts::footprint::{Footprint, Sign, Store, written_files};
+use hastmon_parts::{lockout, volume};
+use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
-use self::places::Database;
-pub use self::settings::{Settings, differences};
+pub use self::compare::{Comparison, Entry, Rank, compare, listed};
+pub use self::inventory::{Inventory, Order, Scope};
+use self::places::{Database, Mounts};
 
-/// The call that asks a node for its [`Survey`], and the event of the helper that makes it.
+/// The call that asks a node for its [`Survey`], and the event of the helper that makes an [`Inventory`].
 pub const OP: &str = "left-behind";
+/// The environment variable that passes an [`Order`] to that helper.
+pub const ORDER_VARIABLE: &str = "HASTMON_INVENTORY";
 const DATABASE_STEPS: &str = "see \"A database in a container\" in /usr/share/doc/hastmon/docs/compose.md";
 
-/// The files of one resource that stay on one host.
+/// The reply of a node. It has no digests, so that a witness may get it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Survey {
-    /// The warning for each place with data.
+    /// The warning for each place that the service declares or has open on that node.
     pub data: BTreeMap<String, String>,
-    /// The configuration, which should be equal on all hosts.
-    pub settings: Settings,
+    /// Always empty. Earlier releases need the field, in which they exchange digests of configuration.
+    pub settings: BTreeMap<String, Option<String>>,
+    /// `None` in the reply of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Comparison>,
 }
 
-impl Survey {
-    /// Searches this host. `footprint` is that of `parts`.
-    pub fn of(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> Self {
-        let (mut data, mut settled) = (BTreeMap::new(), settled(parts, local_paths));
-        for store in stranded(traces::stores(footprint), parts, local_paths) {
-            if let Sign::Unnamed(container) = &store.sign {
-                data.insert(format!("{container}:{}", store.seen_as.display()), describe(&store));
-            } else {
-                settled.push(real(&store.name));
-                data.insert(store.name.clone(), describe(&store));
+/// Whether the hosts of a resource are compared. A database alone has its server checks, and hastmon does not know
+/// whether a script runs a service at all.
+pub fn is_compared(resource: &Resource) -> bool {
+    let Program::Parts(parts) = &resource.exec else { return false };
+    let has_files =
+        |part: &Part| part.has_files() || matches!(part.plain(), Part::Unit(_) | Part::Compose(_) | Part::Process(_));
+    resource.nodes.len() > 1 && parts.iter().any(has_files)
+}
+
+/// The paths that other resources than `own` move or mark as local, and those that the server checks compare.
+pub fn elsewhere<'a>(own: &str, resources: impl IntoIterator<Item = &'a Resource>) -> Vec<String> {
+    let mut paths = Vec::new();
+    for resource in resources {
+        let parts = if let Program::Parts(parts) = &resource.exec { parts.as_slice() } else { &[] };
+        if resource.name != own {
+            paths.extend(parts.iter().filter_map(moved_by).map(str::to_owned).chain(resource.local_paths.clone()));
+        }
+        let of_server: &[&str] = match resource.exec.database() {
+            Some(Part::Replicated { kind: ReplicatedKind::Postgresql, .. }) => &["/etc/postgresql"],
+            Some(Part::Replicated { kind: ReplicatedKind::Mariadb, .. }) => {
+                &["/etc/mysql", "/etc/my.cnf", "/etc/my.cnf.d"]
+            }
+            Some(Part::Replicated { kind: ReplicatedKind::Redis, .. }) => {
+                &["/etc/redis", "/etc/valkey", "/var/lib/redis", "/var/lib/valkey"]
+            }
+            _ => &[],
+        };
+        paths.extend(of_server.iter().map(|path| (*path).to_owned()));
+    }
+    paths.sort_unstable();
+    paths.dedup();
+    paths
+}
+
+/// The warning for each place that the service declares or has open, and the paths of those places on this host.
+fn stores(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> (BTreeMap<String, String>, Vec<PathBuf>) {
+    let (mut all, settled) = (footprint.stores.clone(), settled(parts, local_paths));
+    let host_files = usual::HostFiles::new();
+    for process in footprint.processes.iter().filter(|process| sees_host_files(**process)) {
+        for (file, open) in written_files(*process) {
+            let is_same = file.metadata().is_ok_and(|found| (found.dev(), found.ino()) == (open.dev(), open.ino()));
+            if is_same && !places::is_disposable(&file) && !settled.iter().any(|top| file.starts_with(top)) {
+                // A package's other files in /var/lib/NAME belong with the open one.
+                let package = usual::place_of(&file).filter(|place| place.starts_with("/var") && *place != file);
+                let package = package.filter(|place| !host_files.has(place));
+                let directory = package.or(file.parent()).filter(|path| places::can_replicate(&path.to_string_lossy()));
+                all.push(Store::on_host(directory.unwrap_or(&file).to_owned(), Sign::Open(file.clone())));
             }
         }
-        let replicated = parts.iter().filter(|part| part.has_files()).filter_map(Part::data_location);
-        let mut paths = footprint.settings.clone();
-        paths.extend(replicated.chain(data.keys().map(String::as_str)).filter_map(settings::of_package));
-        Self { data, settings: settings::survey(&paths, &settled) }
     }
+    let (mut warnings, mut paths) = (BTreeMap::new(), Vec::new());
+    for store in stranded(all, parts, local_paths) {
+        if let Sign::Unnamed(container) = &store.sign {
+            warnings.insert(format!("{container}:{}", store.seen_as.display()), describe(&store));
+        } else {
+            paths.push(real(&store.name));
+            warnings.insert(store.name.clone(), describe(&store));
+        }
+    }
+    (warnings, paths)
+}
+
+fn sees_host_files(process: Pid) -> bool {
+    let identity = |path: &str| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    identity(&format!("/proc/{process}/root")) == identity("/")
 }
 
 /// The `directory` lines that the Compose stacks among these parts lack: their own directories, and the `stores` that
-/// they mount.
+/// they mount. The directories of the host itself and homes with ssh keys are left to the operator.
 pub fn directories_of_stacks(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> Vec<String> {
     for part in parts {
         if let Part::Compose(line) = part {
@@ -64,7 +126,8 @@ pub fn directories_of_stacks(mut stores: Vec<Store>, parts: &[Part], local_paths
         let is_inside = others.any(|other| other != name && Path::new(name).starts_with(other));
         if is_inside { real(name).display().to_string() } else { name.clone() }
     };
-    names.iter().map(without_link).filter(|name| places::can_replicate(name)).collect()
+    let is_safe = |path: &Path| !path.is_file() && !places::is_shared_with_host(path) && !lockout::has_keys(path);
+    names.iter().map(without_link).filter(|name| places::can_replicate(name) && is_safe(&real(name))).collect()
 }
 
 /// The paths that move, or are marked as local.
@@ -94,17 +157,17 @@ fn stranded(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> V
     let mut settled = settled(parts, local_paths);
     let marked: Vec<PathBuf> = local_paths.iter().map(PathBuf::from).collect();
     stores.sort_by_cached_key(|store| real(&store.name));
-    let mut unnamed: Vec<Store> = Vec::new();
+    let (mut unnamed, mounts) = (Vec::<Store>::new(), Mounts::read());
     stores.retain(|store| {
         if matches!(store.sign, Sign::Unnamed(_)) {
             // A path in a container has nothing to do with the same path on the host, or in another container.
             let is_marked = marked.iter().any(|path| store.seen_as.starts_with(path));
             let is_new = !unnamed.contains(store);
             unnamed.push(store.clone());
-            return is_new && !is_marked && places::holds_data(store, &store.seen_as);
+            return is_new && !is_marked && places::holds_data(store, &store.seen_as, &mounts);
         }
         let path = real(&store.name);
-        let is_named = places::holds_data(store, &path) && !places::is_within(&path, &settled);
+        let is_named = places::holds_data(store, &path, &mounts) && !places::is_within(&path, &settled);
         if is_named {
             settled.push(path);
         }
@@ -119,8 +182,6 @@ fn describe(store: &Store) -> String {
         Sign::Declared(unit) => format!("{unit} declares it"),
         Sign::Mounted(container) => format!("{container} mounts it at {seen_as}"),
         Sign::Open(file) => format!("{} is open for writing", file.display()),
-        Sign::Owned(user) => format!("the service's user {user} owns it"),
-        Sign::Created(user) => format!("the service's user {user} has created files in it"),
         Sign::Unnamed(container) => {
             let remedy = if places::database_in(&path).is_some() { DATABASE_STEPS } else { "give it a named volume" };
             return format!(
@@ -131,19 +192,45 @@ fn describe(store: &Store) -> String {
         }
     };
     let name = if store.name.starts_with('/') { path.display().to_string() } else { store.name.clone() };
-    let line = |keyword: &str, path: &Path| format!("`{keyword} {}`", word(&path.to_string_lossy()));
-    let remedy = match places::database_in(&path) {
-        Some(_) if matches!(store.sign, Sign::Mounted(_)) => format!("it holds a database; {DATABASE_STEPS}"),
-        Some((Database::Postgresql, data)) => format!("replace its server's line with {}", line("postgresql", &data)),
-        Some((Database::Mariadb, data)) => format!("replace its server's line with {}", line("mariadb", &data)),
-        Some((Database::Other, _)) => "it holds a database, so put it on `drbd`".to_owned(),
-        None if places::can_replicate(&name) => format!("add {} before the service", line("directory", name.as_ref())),
-        None => "move the data into a directory of its own, with a `directory` line".to_owned(),
+    let database = places::database_in(&path).map(|(kind, data)| (kind, data.display().to_string()));
+    let remedy = if database.is_some() && matches!(store.sign, Sign::Mounted(_)) {
+        format!("it holds a database; {DATABASE_STEPS}")
+    } else {
+        remedy(&name, &Shape { is_file: path.is_file(), has_keys: lockout::has_keys(&path), database })
     };
-    let local = line("local_path", name.as_ref());
+    warning(&store.name, &name, &evidence, &remedy)
+}
+
+/// The facts about a place that decide how it can be replicated.
+struct Shape {
+    is_file: bool,
+    /// It contains a directory `.ssh`.
+    has_keys: bool,
+    /// A database in it, with its data directory.
+    database: Option<(Database, String)>,
+}
+
+fn remedy(name: &str, shape: &Shape) -> String {
+    match &shape.database {
+        Some((Database::Postgresql, data)) => format!("replace its server's line with `postgresql {}`", word(data)),
+        Some((Database::Mariadb, data)) => format!("replace its server's line with `mariadb {}`", word(data)),
+        Some((Database::Other, _)) => "it holds a database, so put it on `drbd`".to_owned(),
+        None if shape.is_file || !places::can_replicate(name) => {
+            "move the data into a directory of its own, with a `directory` line".to_owned()
+        }
+        None => {
+            // Any user in /home may get keys later.
+            let exclude = if shape.has_keys || name == "/home" { " exclude=.ssh" } else { "" };
+            format!("add `directory {}{exclude}` before the service", word(name))
+        }
+    }
+}
+
+/// `name` is the place as the service names it, and `path` as a line of the configuration takes it.
+fn warning(name: &str, path: &str, evidence: &str, remedy: &str) -> String {
     format!(
-        "{} would stay behind in a move ({evidence}): {remedy}, or add {local} if each host has its own",
-        store.name
+        "{name} would stay behind in a move ({evidence}): {remedy}, or add `local_path {}` if each host has its own",
+        word(path)
     )
 }
 
@@ -181,9 +268,11 @@ mod tests {
         let found = stranded(mounts.map(store).into(), &parts, &["/srv/own".into()]);
         let mut names: Vec<&str> = found.iter().map(|store| store.name.as_str()).collect();
         names.sort_unstable();
-        assert_eq!(names, ["/srv/x-app", "/srv/x-blog", "docker:s_data"]);
+        assert_eq!(names, ["/srv/x-app", "/srv/x-blog", "docker:s_data", "docker:s_model-cache", "docker:s_other"]);
         let unnamed = |name: &str| Store { sign: Sign::Unnamed(name.into()), ..store(("", "/srv/disk")) };
         assert_eq!(stranded(["redis", "web", "web"].map(unnamed).into(), &parts, &[]).len(), 2);
+        let of_host = [("/var/log", "/logs"), ("/root", "/a"), ("/home", "/a"), ("/srv/x-cache", "/tmp")].map(store);
+        assert_eq!(directories_of_stacks(of_host.into(), &parts, &[]), ["/srv/x-cache"]);
         assert!(describe(&store(("docker:s_data", "/data"))).contains("add `directory docker:s_data`"));
     }
 }

@@ -28,7 +28,7 @@ pub struct Store {
     pub sign: Sign,
 }
 
-/// The evidence that a place holds data. Each variant names the unit, container or user.
+/// The evidence that a place holds data. Each variant names the unit, container or file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sign {
     /// A unit declares it as writable.
@@ -39,10 +39,6 @@ pub enum Sign {
     Unnamed(String),
     /// A process has this file open for writing.
     Open(PathBuf),
-    /// A user of the service owns it.
-    Owned(String),
-    /// A user of the service has created files in it, but does not own it.
-    Created(String),
 }
 
 impl Store {

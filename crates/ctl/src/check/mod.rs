@@ -39,7 +39,7 @@ use serde_json::{Value, json};
 use self::network::ResolvedNames;
 use self::probes::{Attempt, ListedProbe};
 use crate::client;
-use crate::left_behind::Search;
+use crate::left_behind::{Search, compare_hosts};
 
 /// The schema version of `check --json`.
 const SCHEMA: u32 = 1;
@@ -378,12 +378,15 @@ impl CheckReport {
         self.search_other_hosts(control);
     }
 
-    /// Adds the files that would stay behind on the other hosts. Their daemons do not know the lines of an edited file.
+    /// Compares the hosts. Their daemons do not know the lines of an edited file. [`text`](Self::text) reports a missing
+    /// daemon.
     fn search_other_hosts(&mut self, control: &Path) {
-        for search in self.searches.values_mut().filter(|_| self.daemon_answers && !self.is_edited) {
-            search.ask_others(control);
-            search.file_warnings().into_iter().for_each(|text| self.found.warning(text));
+        if self.is_edited {
+            self.searches.values_mut().for_each(|search| search.skip("the edited file is not in effect yet"));
+        } else if self.daemon_answers {
+            compare_hosts(self.searches.values_mut(), control);
         }
+        self.searches.values().flat_map(Search::file_warnings).for_each(|text| self.found.warning(text));
     }
 
     /// Drops the errors of one kind and subject.
@@ -416,6 +419,9 @@ impl CheckReport {
             let _ = write_forecast(&mut text, name, found, self.may_fail_now.get(name).copied());
             if let Some(progress) = self.progress.get(name) {
                 let _ = writeln!(text, "  have these nodes in their file          {progress}");
+            }
+            if let Some(standbys) = self.searches.get(name).map(Search::standbys).filter(|all| !all.is_empty()) {
+                let _ = writeln!(text, "  files and accounts compared with        {}", standbys.join(" "));
             }
             text.extend(self.probes_of(name).map(ListedProbe::text));
         }

@@ -1,6 +1,7 @@
 //! `hastmonctl drill`: switches a resource to another node and back, for a given number of rounds. It only requests
 //! ordinary switchovers, so all their safety checks apply. `report` formats the output.
 
+mod content;
 mod report;
 mod routes;
 
@@ -21,6 +22,7 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus, SwitchoverReply};
 use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::history::reader::{EventFilter, HistoryReader};
+use hastmon_host::left_behind::Scope;
 use hastmon_host::os::{clock, sysexits, thread};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -90,7 +92,7 @@ trait DrillCluster {
     fn verdict(&mut self) -> Result<(), String>;
     /// Makes the standby `from` connect through the routes, if the resource has any.
     fn test_routes(&mut self, tests: &mut RouteTests, from: &str, primary: &str);
-    /// Searches the other hosts for files that would stay behind.
+    /// Lists the places that the service writes to on the node where it runs now.
     fn search_files(&mut self);
     /// Sleeps briefly and returns the time that passed.
     fn pause(&mut self) -> Duration;
@@ -443,7 +445,7 @@ impl DrillCluster for HomeDaemon {
     }
 
     fn search_files(&mut self) {
-        self.search.ask_others(&self.control);
+        self.search.ask(&self.control, Scope::Stores);
     }
 
     fn pause(&mut self) -> Duration {
@@ -501,8 +503,10 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
         (report.from, report.runs_on, report.end) = (Some(before.node), before.runs_on, DrillOutcome::Refused(why));
         return show(&report, options);
     }
-    daemon.search = begin_search(args, &options.resource).unwrap_or_default();
-    daemon.search_files();
+    let checks;
+    (daemon.search, checks) = begin_search(args, &options.resource);
+    daemon.search.ask(&daemon.control, Scope::Host);
+    let content = content::verdict(&checks, &daemon.search.ports());
     let known = daemon.search.warnings();
     known.iter().for_each(|line| log::warn!("{line}"));
     unlogged::warn(&options.resource, detail.as_ref());
@@ -511,8 +515,13 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
         return Ok(sysexits::USAGE);
     }
     watch_signals(Arc::clone(&daemon.is_interrupted))?;
-    let result = show(&DrillRun { cluster: &mut daemon, report }.run_all(&before), options);
+    let mut report = DrillRun { cluster: &mut daemon, report }.run_all(&before);
     let all = daemon.search.warnings();
+    (report.content_checks, report.left_behind) = (checks, all.clone());
+    if report.end == DrillOutcome::Done {
+        report.coverage = format!("\n{}\n{content}\n", daemon.search.coverage());
+    }
+    let result = show(&report, options);
     all.iter().filter(|line| !known.contains(line)).for_each(|line| log::warn!("{line}"));
     if result.is_ok() && !all.is_empty() {
         log::warn!("{} moves, but may be incomplete on the other node: see the warnings above.", options.resource);
@@ -520,10 +529,13 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
     result
 }
 
-/// Searches this host. `check` reports a file that cannot be read.
-fn begin_search(args: &CtlArgs, name: &str) -> Option<Search> {
-    let (config, _) = ConfigSource::new(&args.common).ok()?.read().ok()?;
-    config.resource(name).map(|resource| Search::begin(resource, resource.own_name(&config.node)))
+/// Searches this host, and lists the checks that read the application's content.
+fn begin_search(args: &CtlArgs, name: &str) -> (Search, Vec<String>) {
+    let config = ConfigSource::new(&args.common).and_then(|source| source.read()).map(|(config, _)| config);
+    match config.as_ref().ok().and_then(|config| Some((config.resource(name)?, &config.node))) {
+        Some((resource, node)) => (Search::begin(resource, resource.own_name(node)), content::checks(resource)),
+        None => (Search::unreadable(name), Vec::new()),
+    }
 }
 
 /// The verdict on a target with another version of an image. A drill would upgrade the data, and then go back.
@@ -539,7 +551,13 @@ fn show(report: &DrillReport, options: &DrillArgs) -> Result<u8, ControlError> {
         print(&report.json())?;
     } else if !report.legs.is_empty() {
         print(&report.routes.text())?;
-        print(&format!("{}\n{done} of {} rounds. {}\n", report.summary(), report.rounds, report.state()))?;
+        print(&format!(
+            "{}{}\n{done} of {} rounds. {}\n",
+            report.summary(),
+            report.coverage,
+            report.rounds,
+            report.state()
+        ))?;
     }
     Err(ControlError::Refused(match &report.end {
         DrillOutcome::Done => return Ok(sysexits::OK),

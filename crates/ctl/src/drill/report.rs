@@ -136,6 +136,12 @@ pub(crate) struct DrillReport {
     /// The node that runs the resource at the end, if known.
     pub(crate) runs_on: Option<String>,
     pub(crate) routes: RouteTests,
+    /// The checks that read the application's content.
+    pub(crate) content_checks: Vec<String>,
+    /// The warnings about anything that a move leaves behind, or that was not compared.
+    pub(crate) left_behind: Vec<String>,
+    /// The lines that say what a drill that has passed has covered.
+    pub(crate) coverage: String,
 }
 
 impl DrillReport {
@@ -223,6 +229,8 @@ impl DrillReport {
             "outcome": outcome,
             "error": error,
             "runs_on": self.runs_on,
+            "content_checks": self.content_checks,
+            "left_behind": self.left_behind,
             "legs": self.legs.iter().map(Leg::json).collect::<Vec<_>>(),
             "interruption": { "there": of(Direction::There), "back": of(Direction::Back) },
         });

@@ -33,8 +33,10 @@ use crate::client::{ControlError, confirm, done, print};
 const READY: &str = "\nA failover would work now. To test it: hastmonctl drill RESOURCE\n";
 const READY_BY_COMMAND: &str =
     "\nA takeover by command would work now. To test a move: hastmonctl switchover RESOURCE\n";
-const INCOMPLETE: &str = "\nThe service would move, but WITHOUT THE FILES ABOVE. Copy them, or add their lines to the \
-    resource and run: hastmonctl apply\n";
+const INCOMPLETE: &str = "\nThe service would move, but WITHOUT THE FILES ABOVE. Follow the advice of each warning. If \
+    you add lines to the resource, run: hastmonctl apply\n";
+const UNKNOWN: &str =
+    "\nThe service would move, but it is unknown whether anything stays behind. To compare again: hastmonctl check\n";
 
 /// Enough to clone a database of some gigabytes. The cluster carries on after the wait has ended.
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
@@ -115,9 +117,10 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         print(&format!("warning: {}\n", printable::line(line)))?;
     }
     if outcome.is_ready && !outcome.left_behind.is_empty() {
-        return done(INCOMPLETE);
+        return done(if outcome.is_incomplete { INCOMPLETE } else { UNKNOWN });
     }
     if outcome.is_ready {
+        print(&format!("\n{}\n", printable::text(&outcome.coverage.join("\n"))))?;
         return done(if outcome.is_manual { READY_BY_COMMAND } else { READY });
     }
     log::error!(
@@ -299,7 +302,7 @@ fn carry_out(
             login.ask(Step::Apply { files: files.clone(), off: options.host_is_off.clone() })
         })?;
     }
-    let _ = print("Waiting until a failover would work.\n");
+    let _ = print("Waiting until the standbys are ready.\n");
     let first = logins.first().ok_or("there is no host")?;
     first.ask(Step::Await(options.wait.unwrap_or(DEFAULT_WAIT))).map_err(|why| format!("{}: {why}", first.node))
 }

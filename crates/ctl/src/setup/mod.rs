@@ -327,6 +327,7 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         add(format!("     systemctl enable --now hastmon-witness@{instance}"));
         add("   Each cluster needs its own port there: see the `witness` line.".to_string());
     }
+    add("Then compare the files and accounts of the hosts: hastmonctl check".to_string());
     if advice(wanted).iter().any(|advice| advice.needs_init) {
         add(format!("Finally, when all hosts run: hastmonctl replica init {}", shell_quote(&wanted.resource)));
     }
@@ -374,6 +375,12 @@ mod tests {
         let outcome = config::load(&text_of(&wanted, "a secret that nobody guesses", ""), &NodeName::new("b").unwrap());
         let found = outcome.config.unwrap().resources.remove(0).exec.to_string();
         assert_eq!(found, "address 192.0.2.10/24; address 2001:db8::10/64; unit \"getty@1\"");
+    }
+
+    #[test]
+    fn directory_takes_the_options_of_its_line() {
+        let wanted = SetupArgs { directories: vec!["/home exclude=.ssh".into(), "/srv/a b=c".into()], ..wanted(None) };
+        assert_eq!(parts(&wanted), ["directory /home exclude=.ssh", "directory \"/srv/a b=c\""]);
     }
 
     #[test]

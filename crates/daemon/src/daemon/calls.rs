@@ -98,7 +98,9 @@ impl Shell {
             hastmon_host::cluster::apply::OP => self.on_apply(daemon, call),
             hastmon_host::cluster::trial::OP => self.on_trial(daemon, call),
             hastmon_host::route::reach::OP => super::clients::try_routes(daemon, call),
-            hastmon_host::left_behind::OP => super::left_behind::on_call(daemon, Rc::clone(&self.starter), call),
+            hastmon_host::left_behind::OP => {
+                super::left_behind::on_call(daemon, Rc::clone(&self.starter), resolver, call)
+            }
             call::REPORT => {
                 _ = call.reply.send(
                     NodeReport::of(clock::now(), daemon, self.apply.revision.lineage(), self.events.alerts.notes())

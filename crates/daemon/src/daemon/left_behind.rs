@@ -1,4 +1,7 @@
-//! Answers the call with which `check`, `drill` and `setup` search this host for files that a move would leave behind.
+//! Answers the call with which `check`, `drill` and `setup` look for files and accounts that a move would leave behind.
+//!
+//! The node that gets the call sends its inventory to each other data node, which compares it with its own. No reply
+//! has an inventory, because a witness has the secret and could ask under any name.
 
 use std::io;
 use std::rc::Rc;
@@ -6,35 +9,134 @@ use std::time::Duration;
 
 use hastmon_core::config::{Program, Resource};
 use hastmon_core::node::Daemon;
+use hastmon_core::resource::Supervisor;
+use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{Call, failure, with_json};
-use hastmon_host::left_behind::{OP, Survey};
+use hastmon_host::cluster::call::{Call, CallError, checked, failure, json_of, op, with_json};
+use hastmon_host::cluster::peer::Peer;
+use hastmon_host::left_behind::{
+    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Rank, Scope, Survey, compare, elsewhere,
+};
+use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
+use hastmon_host::os::thread;
 use hastmon_host::script::prepare;
 
 /// Leaves time for the slowest answers of a container engine.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// Longer than the other node's own limit.
+const CALL_TIMEOUT: Duration = Duration::from_secs(35);
+/// The fields of a request from another data node: its inventory, and its name.
+const INVENTORY: &str = "inventory";
+const PRIMARY: &str = "primary";
 
-pub(super) fn on_call(daemon: &Daemon, starter: Rc<Starter>, Call { message, reply, .. }: Call) {
-    let Some(of) = message.str("resource0").and_then(|name| daemon.resource(name)) else {
+/// One call.
+struct Search {
+    starter: Rc<Starter>,
+    resolver: Resolver,
+    resource: Resource,
+    node: String,
+    elsewhere: Vec<String>,
+    /// The other nodes that may run the resource.
+    standbys: Vec<Peer>,
+}
+
+pub(super) fn on_call(daemon: &Daemon, starter: Rc<Starter>, resolver: Resolver, Call { message, reply, .. }: Call) {
+    let Some(resource) = message.str("resource0").and_then(|name| daemon.resource(name)).map(Supervisor::settings)
+    else {
         return drop(reply.send(failure("there is no such resource")));
     };
-    let (resource, node) = (Box::new(of.settings().clone()), daemon.config().node.clone());
+    let mut standbys = Peer::all(daemon.config(), [resource]);
+    standbys.retain(|peer| resource.remotes.iter().any(|address| resource.node_at(address) == Some(&peer.name)));
+    let search = Box::new(Search {
+        starter,
+        resolver,
+        node: resource.own_name(&daemon.config().node).to_owned(),
+        elsewhere: elsewhere(&resource.name, daemon.resources().iter().map(Supervisor::settings)),
+        resource: resource.clone(),
+        standbys,
+    });
     spawn_local(async move {
-        let _ = reply.send(match survey(&starter, &resource, &node).await {
+        let _ = reply.send(match search.answer(&message).await {
             Ok(survey) => with_json(List::new(), &survey),
             Err(error) => failure(&error.to_string()),
         });
     });
 }
 
-async fn survey(starter: &Starter, resource: &Resource, node: &str) -> io::Result<Survey> {
-    let Resource { exec: exec @ Program::Parts(_), name, .. } = resource else { return Ok(Survey::default()) };
-    let reason = "hastmon looks for files that a move would leave behind";
-    let mut command =
-        prepare((exec, name, false), resource.own_name(node), resource.role_on_start, (OP, TIME_LIMIT), reason)?;
-    command.arg(OP).arg(name).args(&resource.local_paths);
-    let output = super::part_checks::run(starter, command, TIME_LIMIT).await?.ok_or(io::ErrorKind::TimedOut)?;
-    Ok(serde_json::from_slice(&output.stdout)?)
+impl Search {
+    async fn answer(&self, message: &List) -> io::Result<Survey> {
+        let Ok(order) = json_of::<Order>(message) else {
+            let mut survey = self.compare_with_standbys(&Order::default()).await?;
+            let why = format!("the files of {} were not compared: upgrade hastmon on this host", self.node);
+            survey.data.insert(why.clone(), why);
+            return Ok(survey);
+        };
+        if let (Some(primary), Some(theirs)) = (message.str(PRIMARY), message.u8s(INVENTORY)) {
+            return self.compare_with_primary(primary.to_owned(), theirs.to_vec(), &order).await;
+        }
+        let mut key = [0; 16];
+        getrandom::fill(&mut key).map_err(|error| io::Error::other(error.to_string()))?;
+        let mut order =
+            Order { scope: order.scope, key: format!("{:x}", u128::from_be_bytes(key)), ..Order::default() };
+        let survey = self.compare_with_standbys(&order).await?;
+        order.deep = survey.comparison.iter().flat_map(|found| found.unfinished.clone()).collect();
+        if order.deep.is_empty() { Ok(survey) } else { self.compare_with_standbys(&order).await }
+    }
+
+    async fn compare_with_primary(&self, primary: String, theirs: Vec<u8>, order: &Order) -> io::Result<Survey> {
+        let (own, node) = (self.inventory(order).await?, self.node.clone());
+        let work = move || {
+            let (theirs, own): (Inventory, Inventory) =
+                (serde_json::from_slice(&theirs)?, serde_json::from_slice(&own)?);
+            let comparison = Some(compare((&primary, &theirs), (&node, &own)));
+            Ok(Survey { data: own.stores, comparison, ..Survey::default() })
+        };
+        thread::run("compare", work).await?
+    }
+
+    async fn compare_with_standbys(&self, order: &Order) -> io::Result<Survey> {
+        let (own, mut all) = (self.inventory(order).await?, Comparison::default());
+        let request = op(OP).with_str("resource0", &self.resource.name).with_str(PRIMARY, &self.node);
+        let request = with_json(request.with_u8s(INVENTORY, &own), order);
+        if order.scope > Scope::Stores && self.standbys.len() < self.resource.remotes.len() {
+            all.gaps.push("a node was not compared, because no `node` line gives its name and address".into());
+        }
+        for peer in self.standbys.iter().filter(|_| order.scope > Scope::Stores) {
+            let reply = peer.call(&self.resolver, "hastmon", &request, CALL_TIMEOUT).await.and_then(checked);
+            let found =
+                reply.and_then(|reply| json_of::<Survey>(&reply)).and_then(|Survey { data, comparison, .. }| {
+                    Ok((data, comparison.ok_or_else(|| CallError::too_old(&peer.name))?))
+                });
+            match found {
+                Ok((stores, found)) => {
+                    all.entries.extend(found.entries);
+                    all.entries.extend(stores.into_iter().map(|(subject, text)| Entry {
+                        rank: Rank::USED_DATA,
+                        subject,
+                        text: format!("on {}: {text}", peer.name),
+                    }));
+                    all.unfinished.extend(found.unfinished);
+                    all.standbys.push(peer.name.clone());
+                }
+                Err(why) => all.gaps.push(format!("the files and accounts of {} were not compared: {why}", peer.name)),
+            }
+        }
+        let own: Inventory = thread::run("compare", move || serde_json::from_slice(&own)).await??;
+        Ok(Survey { data: own.stores, comparison: Some(all), ..Survey::default() })
+    }
+
+    /// The inventory of this host, as JSON.
+    async fn inventory(&self, order: &Order) -> io::Result<Vec<u8>> {
+        let Resource { exec, name, role_on_start, local_paths, .. } = &self.resource;
+        if !matches!(exec, Program::Parts(_)) || *role_on_start == Role::Witness {
+            return Err(io::Error::other(format!("{} does not run the parts of {name}", self.node)));
+        }
+        let reason = "hastmon looks for files that a move would leave behind";
+        let mut command = prepare((exec, name, false), &self.node, *role_on_start, (OP, TIME_LIMIT), reason)?;
+        let order = Order { elsewhere: self.elsewhere.clone(), ..order.clone() };
+        command.arg(OP).arg(name).args(local_paths).env(ORDER_VARIABLE, serde_json::to_string(&order)?);
+        Ok(super::part_checks::run(&self.starter, command, TIME_LIMIT).await?.ok_or(io::ErrorKind::TimedOut)?.stdout)
+    }
 }

@@ -231,6 +231,60 @@ mod slow {
     }
 
     #[test]
+    fn check_compares_the_hosts_and_never_takes_an_absent_one_for_equal() {
+        let Some(cluster) = &create(PAIR) else { return };
+        configure(cluster, &["uploads"]);
+        start_all(cluster);
+        let primary = wait_in_sync(cluster);
+        let (standby, said) = (other(cluster, primary), || cluster.ctl("w", &["check"]).stdout);
+        let clean = said();
+        assert!(clean.contains(&format!("compared with        {standby}\n")) && !clean.contains("behind"), "{clean}");
+        // The difference lies beyond the names that are read at first.
+        let fill = "mkdir -p /var/lib/share/z; cd /var/lib/share; touch $(seq 400); hostname >z/letter";
+        [primary, standby].iter().for_each(|node| _ = cluster.site.machine(node).shell(fill));
+        let entry =
+            format!("/var/lib/share would stay behind in a move ({standby} lacks 1 of its files, such as z/letter)");
+        assert!(said().contains(&entry), "{}", said());
+        stop(cluster, standby);
+        assert!(said().contains(&format!("the files and accounts of {standby} were not compared")), "{}", said());
+    }
+
+    #[test]
+    fn unit_that_the_hosts_need_is_refused() {
+        let Some(cluster) = &create(PAIR) else { return };
+        let configure = |line: &str| {
+            cluster.configure(&format!(
+                "remote_apply on\nresource {NAME} {{\ndirectory {ROOT}/uploads\n{line}\n{LEASE}\n}}\n"
+            ));
+        };
+        configure("");
+        start_all(cluster);
+        let primary = wait_in_sync(cluster);
+        configure("optional unit sshd");
+        for command in [&["check"][..], &["apply", "--yes"], &["reload"]] {
+            let output = cluster.ctl(primary, command);
+            let said = format!("{}{}", output.stdout, output.stderr);
+            assert!(output.code != 0 && said.contains("each host needs this unit for logins"), "{output:?}");
+        }
+    }
+
+    #[test]
+    fn standby_keeps_the_new_configuration_file_of_a_package() {
+        let Some(cluster) = &create(PAIR) else { return };
+        let on = |node: &str, line: &str| _ = cluster.site.machine(node).shell(&format!("cd {ROOT}; {line}"));
+        ["a", "b"].iter().for_each(|node| on(node, "mkdir -p etc/app var/lib/dpkg"));
+        configure(cluster, &["etc/app"]);
+        start_all(cluster);
+        let primary = wait_in_sync(cluster);
+        let standby = other(cluster, primary);
+        on(standby, "echo ' /etc/app/d/new.conf 0' >var/lib/dpkg/status; mkdir etc/app/d");
+        on(standby, "echo -n new >etc/app/d/new.conf; echo >etc/app/d/stray");
+        wait_for("the other file is set aside", || !path(cluster, standby, "etc/app/d/stray").exists());
+        order(cluster, primary, &["switchover"]);
+        [standby, primary].iter().for_each(|node| wait_file(cluster, node, "etc/app/d/new.conf", "new"));
+    }
+
+    #[test]
     fn lines_change_without_a_restart_and_stale_files_are_promoted_only_by_force() {
         let Some(cluster) = &create(PAIR) else { return };
         configure(cluster, &[]);

@@ -56,6 +56,7 @@ fn three_round_trips_leave_the_resource_on_its_original_node() {
         "  this node holds the lease: ",
         "  runs here: ",
         "Interruption, from stopped to running again:\n  there  least ",
+        "The hosts' other files and accounts were not compared.\nThe application's content was not tested.",
         "3 of 3 rounds. res runs on a, where it was.\n",
     ] {
         assert!(output.stdout.contains(part), "{part}: {output:?}");

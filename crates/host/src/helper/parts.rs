@@ -110,8 +110,9 @@ pub fn main() -> ExitCode {
     if event == left_behind::OP {
         let (resource, local_paths) = args.split_at(args.len().min(1));
         let footprint = footprint(&parts, &std::env::var(NODE).unwrap_or_default(), &resource.concat());
-        let survey = left_behind::Survey::of(&footprint, &parts, local_paths);
-        return ExitCode::from(u8::from(serde_json::to_writer(io::stdout(), &survey).is_err()));
+        let order = serde_json::from_str(&std::env::var(left_behind::ORDER_VARIABLE).unwrap_or_default());
+        let inventory = left_behind::Inventory::of(&footprint, &parts, local_paths, &order.unwrap_or_default());
+        return ExitCode::from(u8::from(serde_json::to_writer(io::stdout(), &inventory).is_err()));
     }
     let limit = time_limit();
     let mark = DetachMark::new(args.first().map_or("", String::as_str), &std::env::var(NODE).unwrap_or_default());

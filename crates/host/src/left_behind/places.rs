@@ -1,10 +1,14 @@
 //! Tells data from logs, caches and the files of the system.
 
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use hastmon_core::config::{Program, word};
-use hastmon_parts::footprint::Store;
-use hastmon_parts::volume;
+use hastmon_parts::footprint::{Sign, Store};
+use rustix::fs::{Mode, OFlags};
+use serde::{Deserialize, Serialize};
 
 /// Everything below these belongs to the host, or is lost at a boot anyway.
 const HOST_TREES: [&str; 21] = [
@@ -35,7 +39,8 @@ const HOST_ROOTS: [&str; 7] = ["/", "/etc", "/usr", "/var", "/var/lib", "/var/li
 /// The names of directories whose content can be lost, and the last words of such files and volumes.
 const DISPOSABLE: [&str; 9] = ["cache", "caches", "lck", "lock", "log", "logs", "pid", "temp", "tmp"];
 /// The types of file systems that are in memory, or that all hosts can mount.
-const NOT_ON_DISK: [&str; 12] = [
+const NOT_ON_DISK: [&str; 13] = [
+    "autofs",
     "tmpfs",
     "nfs",
     "nfs4",
@@ -53,9 +58,14 @@ const NOT_ON_DISK: [&str; 12] = [
 const DATABASE_DEPTH: usize = 2;
 /// The entries that are examined in one directory. A directory with more holds data, and no installations.
 const MAX_ENTRIES: usize = 200;
+/// Only this much of a file is read. It covers most configuration, and the header of a database.
+const HEAD_BYTES: u64 = 64 << 10;
+/// A stack may mount these, but a copy would replace files of the host itself.
+const SHARED_WITH_HOST: [&str; 8] =
+    ["/home", "/mnt", "/root", "/tmp", "/var/cache", "/var/log", "/var/spool", "/var/tmp"];
 
 /// A server whose files cannot be copied while it runs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Database {
     Postgresql,
     Mariadb,
@@ -69,20 +79,21 @@ const DATABASE_FILES: [(&str, Database); 4] = [
     ("WiredTiger", Database::Other),
 ];
 
-/// `path` is that of the store on this host.
-pub(super) fn holds_data(store: &Store, path: &Path) -> bool {
-    let is_special = path.metadata().is_ok_and(|found| !found.is_dir() && !found.is_file());
-    !is_special
-        && !HOST_ROOTS.iter().any(|root| path == Path::new(root))
-        && ![Path::new(&store.name), store.seen_as.as_path()].into_iter().any(is_disposable)
-        && !file_system_of(path).is_some_and(|kind| NOT_ON_DISK.contains(&kind.as_str()))
+/// `path` is that of the store on this host. The name of a mount says nothing, because somebody has chosen to keep it.
+pub(super) fn holds_data(store: &Store, path: &Path, mounts: &Mounts) -> bool {
+    let is_dropped = match store.sign {
+        Sign::Mounted(_) => HOST_TREES.iter().any(|tree| Path::new(&store.name).starts_with(tree)),
+        Sign::Unnamed(_) if !store.name.is_empty() => return true,
+        Sign::Unnamed(_) => return !is_disposable(&store.seen_as),
+        Sign::Declared(_) | Sign::Open(_) => is_disposable(&store.seen_as),
+    };
+    let is_special = || path.metadata().is_ok_and(|found| !found.is_dir() && !found.is_file());
+    !is_dropped && !HOST_ROOTS.iter().any(|root| path == Path::new(root)) && mounts.is_on_disk(path) && !is_special()
 }
 
-/// Whether a path that a service reads says nothing about its configuration, or is shared by the hosts.
+/// Whether a path that a service reads says nothing about its configuration.
 pub(super) fn is_of_host(path: &Path) -> bool {
-    HOST_ROOTS.iter().any(|root| path == Path::new(root))
-        || is_disposable(path)
-        || file_system_of(path).is_some_and(|kind| NOT_ON_DISK.contains(&kind.as_str()))
+    HOST_ROOTS.iter().any(|root| path == Path::new(root)) || is_disposable(path)
 }
 
 pub(super) fn is_disposable(path: &Path) -> bool {
@@ -101,12 +112,16 @@ pub(super) fn is_within(path: &Path, directories: &[PathBuf]) -> bool {
         && entries(path).all(|entry| entry.is_symlink() || is_disposable(&entry) || is_within(&entry, directories))
 }
 
-/// Whether a `directory` line would take this path or volume.
-pub(super) fn can_replicate(name: &str) -> bool {
-    !volume::resolve(name).is_file() && Program::from_lines(&format!("directory {}", word(name))).is_some()
+pub(super) fn is_shared_with_host(path: &Path) -> bool {
+    SHARED_WITH_HOST.iter().any(|shared| path == Path::new(shared))
 }
 
-pub(super) fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+/// Whether a `directory` line would take this path or volume, if it is no file.
+pub(super) fn can_replicate(name: &str) -> bool {
+    Program::from_lines(&format!("directory {}", word(name))).is_some()
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     directory.read_dir().into_iter().flatten().flatten().take(MAX_ENTRIES).map(|entry| entry.path())
 }
 
@@ -122,22 +137,37 @@ pub(super) fn database_in(directory: &Path) -> Option<(Database, PathBuf)> {
     if directory.is_dir() { search(directory, DATABASE_DEPTH) } else { None }
 }
 
-/// The mount points with the types of their file systems.
-fn mounts() -> Vec<(PathBuf, String)> {
-    let mount = |line: &str| {
-        let mut fields = line.split(' ').skip(1);
-        Some((fields.next()?.replace("\\040", " ").into(), fields.next()?.to_owned()))
-    };
-    std::fs::read_to_string("/proc/self/mounts").unwrap_or_default().lines().filter_map(mount).collect()
+/// The kind of database that has a file of this name in its data directory.
+pub(super) fn database_with(file: &Path) -> Option<Database> {
+    DATABASE_FILES.iter().find(|(name, _)| file.ends_with(name)).map(|(_, kind)| *kind)
 }
 
-/// The mount points that a search leaves out, also because their servers may hang.
-pub(super) fn foreign_mounts() -> Vec<PathBuf> {
-    let is_foreign = |kind: &str| kind == "autofs" || NOT_ON_DISK.contains(&kind);
-    mounts().into_iter().filter(|(_, kind)| is_foreign(kind)).map(|(point, _)| point).collect()
+/// The beginning of a regular file.
+pub(super) fn head_of(path: &Path) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    // Opening a device can have an effect, and the file may be replaced with a pipe meanwhile.
+    if path.metadata()?.is_file() {
+        let file = rustix::fs::open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
+        File::from(file).take(HEAD_BYTES).read_to_end(&mut content)?;
+    }
+    Ok(content)
 }
 
-fn file_system_of(path: &Path) -> Option<String> {
-    let around = mounts().into_iter().filter(|(point, _)| path.starts_with(point));
-    around.max_by_key(|(point, _)| point.as_os_str().len()).map(|(_, kind)| kind)
+/// The mount points, each with whether its file system is on a disk of this host.
+#[derive(Default)]
+pub(super) struct Mounts(BTreeMap<String, bool>);
+
+impl Mounts {
+    pub(super) fn read() -> Self {
+        let mount = |line: &str| {
+            let mut fields = line.split(' ').skip(1);
+            Some((fields.next()?.replace("\\040", " "), !NOT_ON_DISK.contains(&fields.next()?)))
+        };
+        Self(std::fs::read_to_string("/proc/self/mounts").unwrap_or_default().lines().filter_map(mount).collect())
+    }
+
+    /// Reads no file, because the server of a network file system may hang.
+    pub(super) fn is_on_disk(&self, path: &Path) -> bool {
+        path.ancestors().find_map(|point| self.0.get(point.to_str()?)).is_none_or(|is_on_disk| *is_on_disk)
+    }
 }

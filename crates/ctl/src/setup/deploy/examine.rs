@@ -11,6 +11,8 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError};
+use hastmon_host::helper::parts::footprint;
+use hastmon_host::left_behind::{Inventory, Order, Scope, elsewhere, is_compared};
 use hastmon_host::os::host::host_name;
 use hastmon_parts::plugin_of;
 
@@ -59,8 +61,8 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
         checked.excuse(&check::ErrorKind::Part(Part::Optional(Part::Unit(unit.clone()).into()).to_string()));
     }
     if facts.voters.is_none() {
-        facts.settings =
-            checked.searches.iter().filter_map(|(name, it)| Some((name.clone(), it.settings()?.clone()))).collect();
+        let compared = config.resources.iter().filter(|it| is_compared(it) && it.role_on_start != Role::Witness);
+        facts.inventories = compared.map(|resource| (resource.name.clone(), inventory(config, resource))).collect();
     }
     let (errors, remarks) = checked.errors_and_remarks();
     facts.errors.splice(..0, errors);
@@ -74,6 +76,14 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
         facts.errors.extend(peers.filter_map(|(address, name)| why_blocked(name, address, None)));
     }
     Ok(facts)
+}
+
+/// The plan may be shown on a witness, so this has no key, and thus no passwords. The daemons compare those at the end.
+fn inventory(config: &Config, resource: &Resource) -> Inventory {
+    let order =
+        Order { scope: Scope::Host, elsewhere: elsewhere(&resource.name, &config.resources), ..Order::default() };
+    let footprint = footprint(parts(resource), resource.own_name(&config.node), &resource.name);
+    Inventory::of(&footprint, parts(resource), &resource.local_paths, &order)
 }
 
 pub(super) fn is_installed() -> bool {

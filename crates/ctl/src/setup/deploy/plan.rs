@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hastmon_core::lease::unseen::{cannot_remove, require_off};
-use hastmon_host::left_behind::differences;
+use hastmon_host::left_behind::compare;
 
 use super::members::Member;
 use super::protocol::{Database, Facts, VERSION};
 use super::trees::{self, Replacement};
+use crate::left_behind::ranked;
 
 /// A member with its facts. The data nodes come first, in order of preference.
 pub(super) struct Host {
@@ -189,6 +190,21 @@ impl Plan {
         self.replacements.iter().filter(|it| it.host == host).map(|it| it.resource.clone()).collect()
     }
 
+    /// The warnings about what the first primary has and other new hosts lack.
+    fn left_behind(&self, hosts: &[Host]) -> Vec<String> {
+        let keeper = hosts.iter().find(|host| self.keep.iter().any(|(name, _)| name == host.name()));
+        let Some(first) = keeper.or(hosts.first()) else { return Vec::new() };
+        let (mut lines, mut named) = (Vec::new(), BTreeSet::new());
+        for (resource, own) in &first.facts.inventories {
+            let others = hosts.iter().filter(|host| host.name() != first.name());
+            let others = others.filter_map(|host| Some((host.name(), host.facts.inventories.get(resource)?)));
+            let entries = others.flat_map(|other| compare((first.name(), own), other).entries);
+            let texts = ranked(entries.filter(|entry| named.insert(entry.subject.clone())).collect());
+            lines.extend(texts.iter().map(|text| format!("warning: {resource}: {text}")));
+        }
+        lines
+    }
+
     /// The plan for the user, with one line for each change.
     pub(super) fn text(&self, hosts: &[Host]) -> String {
         let mut lines = Vec::new();
@@ -227,11 +243,7 @@ impl Plan {
                     .map(|path| format!("{name}: copy the token file {path} from this host")),
             );
         }
-        for resource in hosts.iter().take(1).flat_map(|host| host.facts.settings.keys()) {
-            let all: Vec<_> =
-                hosts.iter().filter_map(|it| Some((it.name(), it.facts.settings.get(resource)?))).collect();
-            lines.extend(differences(&all).iter().map(|text| format!("warning: {resource}: {text}")));
-        }
+        lines.extend(self.left_behind(hosts));
         lines.extend(self.replacements.iter().filter_map(|it| it.text.clone()));
         lines.extend((!self.start.is_empty()).then(|| format!("start hastmon on {}", self.start.join(", then "))));
         if let Some(name) = &self.apply_on {

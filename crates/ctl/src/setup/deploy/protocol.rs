@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hastmon_host::left_behind::Settings;
+use hastmon_host::left_behind::Inventory;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -101,9 +101,9 @@ pub(super) struct Facts {
     pub(super) replicates: bool,
     pub(super) databases: Vec<Database>,
     pub(super) trees: Vec<Tree>,
-    /// The configuration of each resource that is not replicated.
+    /// For each resource, the files and accounts of a new host that it would not take with it.
     #[serde(default)]
-    pub(super) settings: BTreeMap<String, Settings>,
+    pub(super) inventories: BTreeMap<String, Inventory>,
     /// Its daemon knows of files that a primary has had.
     pub(super) has_served: bool,
 }
@@ -152,9 +152,15 @@ pub(super) struct Outcome {
     /// A takeover needs an operator's command.
     #[serde(default)]
     pub(super) is_manual: bool,
-    /// The warnings about files that a move would leave behind.
+    /// The warnings about files and accounts that a move would leave behind, or that were not compared.
     #[serde(default)]
     pub(super) left_behind: Vec<String>,
+    /// One of them names something that stays behind.
+    #[serde(default)]
+    pub(super) is_incomplete: bool,
+    /// For each resource, how much of the hosts was compared.
+    #[serde(default)]
+    pub(super) coverage: Vec<String>,
     /// The cluster's own description.
     pub(super) text: String,
 }

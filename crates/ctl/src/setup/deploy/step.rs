@@ -25,7 +25,7 @@ use super::examine::{examine, is_installed, parts};
 use super::protocol::{Outcome, Reply, Request, Step, Stored, VERSION};
 use super::ssh::INSTALLED;
 use crate::client::{self, ControlError, done};
-use crate::left_behind::Search;
+use crate::left_behind::{Search, compare_hosts};
 use crate::waiting::Wait;
 use crate::{check, cluster, forward};
 
@@ -247,16 +247,14 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         lines.extend(resource.no_takeover.clone().into_iter().chain(standbys).chain([why]));
     }
     let is_manual = view.resources.iter().any(|resource| resource.manual_takeover_node.is_some());
-    let mut left_behind = Vec::new();
-    for resource in &config.resources {
-        let mut search = Search::begin(resource, resource.own_name(&config.node));
-        search.ask_others(&control);
-        left_behind.extend(search.file_warnings());
-    }
+    let mut searches: Vec<_> = config.resources.iter().map(|it| Search::begin(it, it.own_name(&config.node))).collect();
+    compare_hosts(&mut searches, &control);
     Ok(Outcome {
         is_ready: ready_since.is_some(),
         is_manual,
-        left_behind,
+        left_behind: searches.iter().flat_map(Search::file_warnings).collect(),
+        is_incomplete: searches.iter().any(Search::has_entries),
+        coverage: searches.iter().map(Search::coverage).collect(),
         text: lines.join("\n").trim_end().to_string() + "\n",
     })
 }

@@ -1,0 +1,145 @@
+//! Lists the local accounts of a host, and compares those of two hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::compare::{Entry, Rank, listed};
+use super::inventory::digest;
+
+/// The numbers that `useradd` gives to people. Packages create their own accounts below them.
+const REGULAR: Range<u32> = 1000..60_000;
+const GUIDE: &str = "see \"Accounts and ssh keys\" in /usr/share/doc/hastmon/docs/application.md";
+
+pub(super) type Accounts = BTreeMap<String, Account>;
+
+/// One line of /etc/passwd, with its groups and its password.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Account {
+    pub(super) number: u32,
+    pub(super) home: String,
+    pub(super) shell: String,
+    groups: BTreeSet<String>,
+    /// A keyed digest of the password's hash. It includes the salt, so it is of no use for guessing the password.
+    password: Option<u64>,
+    /// A person, an account with a shell or a password, or a user of the service. Other accounts come with their packages.
+    pub(super) matters: bool,
+}
+
+/// Reads the files in `etc`. Without a `key`, passwords are left out. `local_paths` exempt all accounts, all passwords,
+/// or the account with that home. root is always left out, because each host has its own.
+pub(super) fn read(etc: &Path, key: &str, users: &BTreeSet<String>, local_paths: &[PathBuf]) -> Accounts {
+    let is_local = |path: &Path| local_paths.iter().any(|local| local == path);
+    let text = |name: &str| {
+        let path = etc.join(name);
+        let bytes = if is_local(&path) { Vec::new() } else { std::fs::read(path).unwrap_or_default() };
+        String::from_utf8_lossy(&bytes).into_owned()
+    };
+    let (mut accounts, mut members) = (Accounts::new(), BTreeMap::<&str, Vec<&str>>::new());
+    let (passwd, group, shadow) = (text("passwd"), text("group"), text("shadow"));
+    for line in passwd.lines() {
+        if let [name, _, number, group, _, home, shell] = line.split(':').collect::<Vec<_>>()[..]
+            && let Ok(number @ 1..) = number.parse()
+        {
+            let has_shell = shell.ends_with("sh") || shell.ends_with("-shell");
+            let matters = (REGULAR.contains(&number) || has_shell || users.contains(name)) && !is_local(home.as_ref());
+            let account = Account { number, home: home.into(), shell: shell.into(), matters, ..Account::default() };
+            accounts.insert(name.into(), account);
+            members.entry(group).or_default().push(name);
+        }
+    }
+    for line in group.lines() {
+        let [group, _, number, others] = line.split(':').collect::<Vec<_>>()[..] else { continue };
+        for name in others.split(',').chain(members.get(number).into_iter().flatten().copied()) {
+            accounts.entry(name.into()).and_modify(|account| _ = account.groups.insert(group.into()));
+        }
+    }
+    for line in shadow.lines() {
+        if let [name, hash, ..] = line.split(':').collect::<Vec<_>>()[..]
+            && let Some(account) = accounts.get_mut(name)
+        {
+            let is_locked = hash.starts_with(['!', '*']);
+            account.matters |= !is_locked && !is_local(account.home.as_ref());
+            account.password =
+                (!key.is_empty()).then(|| digest(key, &[if is_locked { b"!" } else { hash.as_bytes() }]));
+        }
+    }
+    accounts
+}
+
+/// One entry for each kind of difference. `needs_numbers`: the hosts mount the same disk, which stores only numbers.
+pub(super) fn compare(own: &Accounts, (standby, theirs): (&str, &Accounts), needs_numbers: bool) -> Vec<Entry> {
+    let [mut missing, mut groups, mut passwords, mut others] = [const { Vec::new() }; 4];
+    for (name, account) in own.iter().filter(|(_, account)| account.matters) {
+        let Some(other) = theirs.get(name) else {
+            missing.push(name.clone());
+            continue;
+        };
+        groups.extend(account.groups.difference(&other.groups).map(|group| format!("{name} in {group}")));
+        if account.password.is_some() && account.password != other.password {
+            passwords.push(name.clone());
+        }
+        if (&account.home, &account.shell) != (&other.home, &other.shell)
+            || needs_numbers && account.number != other.number
+        {
+            others.push(name.clone());
+        }
+    }
+    let kinds = [
+        ("accounts are missing", missing, "create them there", "passwd"),
+        ("memberships of groups are missing", groups, "add them there", "group"),
+        ("accounts have another password", passwords, "copy the passwords", "shadow"),
+        ("accounts have another home, shell or number", others, "change them there", "passwd"),
+    ];
+    let entry = |(what, names, remedy, file): (&str, Vec<String>, &str, &str)| Entry {
+        rank: Rank::ACCOUNTS,
+        subject: format!("{what} on {standby}"),
+        text: format!(
+            "{what} on {standby} ({}): {remedy} ({GUIDE}), or add `local_path /etc/{file}` if each host has its own",
+            listed(&names)
+        ),
+    };
+    kinds.into_iter().filter(|(_, names, ..)| !names.is_empty()).map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(passwd: &str, group: &str, shadow: &str, local: &[&str]) -> Accounts {
+        let etc = tempfile::tempdir().unwrap();
+        for (name, text) in [("passwd", passwd), ("group", group), ("shadow", shadow)] {
+            std::fs::write(etc.path().join(name), text).unwrap();
+        }
+        let local: Vec<PathBuf> = local.iter().map(|name| etc.path().join(name)).collect();
+        read(etc.path(), "key", &BTreeSet::new(), &local)
+    }
+
+    #[test]
+    fn missing_accounts_and_groups_and_changed_passwords_are_named_without_their_hashes() {
+        let both = "root:x:0:0::/root:/bin/sh\nann:x:1000:100::/home/ann:/bin/sh\n";
+        let more = format!(
+            "{both}bob:x:1001:100::/home/bob:/bin/sh\nntp:x:102:102::/:/bin/false\ngit:x:103:100::/srv:/bin/git-shell"
+        );
+        let primary = |local| host(&more, "users:x:100:\nsales:x:900:ann", "root:$y$r1:\nann:$y$new:\nntp:!:", local);
+        let standby = host(&both.replace("1000", "1005"), "users:x:100:", "root:$y$r2:\nann:$y$old:", &[]);
+        let found = |local, needs_numbers| {
+            let entries = compare(&primary(local), ("b", &standby), needs_numbers);
+            entries.iter().map(|entry| entry.text.split(':').next().unwrap().to_owned()).collect::<Vec<_>>()
+        };
+        let expected = [
+            "accounts are missing on b (bob, git)",
+            "memberships of groups are missing on b (ann in sales)",
+            "accounts have another password on b (ann)",
+        ];
+        assert_eq!(found(&[], false), expected);
+        assert_eq!(
+            found(&["shadow", "group", "/home/bob", "/srv"], true),
+            ["accounts have another home, shell or number on b (ann)"]
+        );
+        assert!(found(&["passwd"], true).is_empty() && compare(&standby, ("b", &standby), true).is_empty());
+        assert!(!serde_json::to_string(&primary(&[])).unwrap().contains("$y$"));
+    }
+}
