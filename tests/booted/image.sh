@@ -15,11 +15,12 @@ prepare() { # NODE
     on "$1" systemctl enable -q --now ssh
 }
 
-boot_image_hosts() {
+# shellcheck disable=SC2120 # Most scripts use the default image.
+boot_image_hosts() { # [IMAGE]
     say "hosts"
     sh tests/lib/tools debootstrap:debootstrap systemd-nspawn:systemd-container ip:iproute2 pgrep:procps
     [ -n "${HASTMON_BIN:-}" ] || cargo build --locked -p hastmon --bins
-    HASTMON_HOSTS_BASE=$(tests/booted/image)
+    HASTMON_HOSTS_BASE=$(tests/booted/image "${1:-}")
     export HASTMON_HOSTS_BASE
     tag=${HASTMON_HOSTS##*/}
     trap '$hosts down >/dev/null 2>&1' EXIT
