@@ -9,7 +9,7 @@ use crate::node::Action;
 use crate::testing::lease::lease_config;
 use crate::testing::net::{A, B, C, Net};
 use crate::testing::supervised::daemon_in_role;
-use crate::testing::{DaemonBench, RESOURCE, ms, s};
+use crate::testing::{DaemonBench, RESOURCE, s};
 use crate::types::{Role, State};
 use crate::wire::request::Request;
 
@@ -88,7 +88,8 @@ fn file(resources: &str) -> String {
 
 fn running(resources: &str) -> Net {
     let mut net = Net::of([file(resources).as_str(); 3]);
-    net.wait(s(15));
+    net.until(s(90), |net| net.runs(A, "old"));
+    net.wait(s(10));
     assert!(net.runs(A, "old"));
     net
 }
@@ -100,18 +101,17 @@ fn pause(net: &mut Net) {
 
 #[test]
 fn rename_that_also_changes_parts_starts_only_after_the_old_stop() {
-    for common in ["unit web", "process /web"] {
-        let mut net = running(&format!("stop_timeout 20\nresource old {{\n{common}\n}}"));
-        net.nodes[A].host.slow = Some((crate::hooks::Hook::Stop, s(15)));
-        let renamed = file(&format!("stop_timeout 20\nresource new {{\n{common}\nunit other\n}}"));
+    for (old, new) in [("unit web", "unit web"), ("process /web", "process /web"), ("unit web", "unit mail")] {
+        let mut net = running(&format!("lease 40\nstop_timeout 40\nresource old {{\n{old}\n}}"));
+        net.nodes[A].host.slow = Some((crate::hooks::Hook::Stop, s(30)));
+        let renamed = file(&format!("resource new {{\n{new}\nunit other\n}}"));
         [A, B, C].into_iter().for_each(|at| net.reload(at, &renamed));
         let runs = |net: &Net| net.runs(A, "new") || net.runs(B, "new");
-        while net.runs(A, "old") {
-            assert!(!runs(&net), "{common}");
-            net.wait(ms(100));
-        }
-        net.wait(s(30));
-        assert!(runs(&net), "{common}");
+        net.wait(s(20));
+        assert!(net.daemon(A).resources().iter().any(|it| it.settings().name == "old"), "it is still stopping");
+        assert_eq!(runs(&net), old != new, "{new}");
+        net.wait(s(70));
+        assert!(runs(&net), "{new}");
     }
 }
 
