@@ -90,6 +90,10 @@ fn paths_in(text: &str) -> impl Iterator<Item = (&str, bool)> {
     words.filter(|word| word.starts_with('/') && !word.starts_with("//")).filter_map(|word| {
         let Some(at) = word.find(['%', '$', '*', '?', '{', '[']) else { return Some((word, false)) };
         let (before, variable) = word.split_at_checked(at)?;
+        // A pattern such as `/home/*/public_html` is a rule for directories that need not exist.
+        if variable.starts_with("*/") {
+            return None;
+        }
         Some((before.rsplit_once('/')?.0, variable.starts_with('%'))).filter(|(path, _)| !path.is_empty())
     })
 }
