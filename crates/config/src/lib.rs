@@ -115,6 +115,7 @@ pub use format::{is_deceptive, is_one_line, quote as word};
 pub use key::{Algorithm, Key, NotAnAlgorithm, Secret, SecretMatch};
 pub use limits::*;
 pub use locations::SourceLocations;
+pub use mask::output::masked_output;
 pub use masked_text::masked_text;
 pub use pair::{PairMode, PairSettings};
 pub use params::ReplicatedKind;

@@ -1,6 +1,7 @@
 //! Finds passwords inside a word of the configuration: in a list of mount options, a connection string, a URL or a whole
 //! command. [`shown`] is the rule for everything that is displayed.
 
+pub(super) mod output;
 pub(super) mod short_options;
 
 use alloc::format;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{format_duration, in_quotes, quote};
 use super::limits::{DEFAULT_PROBE_FALL, DEFAULT_PROBE_INTERVAL, DEFAULT_PROBE_RISE, DEFAULT_PROBE_TIMEOUT};
+use super::mask::output::masked_output;
 use super::mask::{masked_arguments, remove_arguments, short_options};
 use super::url::Url;
 use crate::time::Duration;
@@ -179,9 +180,13 @@ impl Probe {
         }
     }
 
-    /// An error of this probe, with the passwords in a command's arguments masked.
+    /// An error of this probe, with the passwords in a command's arguments and output masked.
     pub fn without_secrets(&self, error: String) -> String {
-        if let ProbeTarget::Command(words) = &self.target { remove_arguments(error, words) } else { error }
+        if let ProbeTarget::Command(words) = &self.target {
+            masked_output(&remove_arguments(error, words), &[])
+        } else {
+            error
+        }
     }
 
     /// The configuration text after `check` or `require`. With `masked`, possible secrets are hidden.

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use hastmon_core::config::Part;
 use hastmon_core::config::directory::DirectoryOptions;
+use hastmon_core::config::{Part, masked_output};
 use hastmon_host::helper::parts;
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
@@ -243,7 +243,11 @@ pub(crate) fn failed(why: String) -> Report {
 }
 
 fn without_secrets(setup: &HelperSetup, text: &str) -> String {
-    setup.password.iter().fold(setup.part.without_secrets(text), |text, password| text.replace(password, "********"))
+    let text = setup
+        .password
+        .iter()
+        .fold(setup.part.without_secrets(text), |text, password| text.replace(password, "********"));
+    masked_output(&text, &[])
 }
 
 fn open(setup: &HelperSetup, disk: &DiskWatch, channel: &Channel) -> Result<(File, Box<dyn Replica>), String> {

@@ -210,7 +210,7 @@ impl StatusRunner {
         // `reap` waits for this child together with all others.
         let child = command.into_std().spawn()?;
         let Some(pid) = Pid::from_raw(child.id().cast_signed()) else { return Err(io::ErrorKind::NotFound.into()) };
-        let output = HookOutput::new(reader.into(), &probe.resource, Hook::Status);
+        let output = HookOutput::new(reader.into(), &probe.resource, Hook::Status).of(&probe.exec);
         self.running.insert(pid, StatusRun { id, began, output });
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The text of an alert, and its form as a mail or a chat message. Names and program output never become markup.
 
 use hastmon_core::alert::{Fact, Record};
+use hastmon_core::config::masked_output;
 
 use super::facts::{MOVE, is_minority, is_moving, remedies};
 use crate::cluster::causes::roughly;
@@ -135,9 +136,9 @@ impl Message {
     }
 }
 
-/// Escapes control characters, and limits the length.
+/// Escapes control characters, and limits the length. A node of an earlier release may have left passwords unmasked.
 fn line(text: &str) -> String {
-    let mut line = clean(text);
+    let mut line = masked_output(&clean(text), &[]);
     if let Some((cut, _)) = line.char_indices().find(|(at, _)| *at >= MAX_LINE_BYTES) {
         line.replace_range(cut.., " ...");
     }
@@ -168,6 +169,13 @@ mod tests {
         let view = ClusterView { level: Severity::Warning, causes: vec![cause], ..ClusterView::default() };
         let text = Message::of(&view, &Record::default(), &[]).text();
         assert!(text.contains(remedy) && !text.contains("votes"), "{text}");
+    }
+
+    #[test]
+    fn password_in_a_cause_is_masked() {
+        let mut message = Message::test("a", 0);
+        message.add("Cause: start: bad line DB_PASSWORD=hunter2 in .env");
+        assert!(message.text().contains("bad line DB_PASSWORD=******** in .env"), "{}", message.text());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use hastmon_core::config::{Part, ProcessLine, Program, Resource};
+use hastmon_core::config::{Part, ProcessLine, Program, Resource, masked_output};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_core::worker::CutOff;
@@ -305,7 +305,7 @@ fn faults_by(
         };
         found.extend(fault.map(|(why, may_resolve)| PartFault {
             part: named.name.clone(),
-            why: part.without_secrets(&why),
+            why: masked_output(&part.without_secrets(&why), &[]),
             may_resolve,
         }));
         // A script or an agent may provide what later parts need, such as a volume group or a replicated disk.
@@ -379,7 +379,7 @@ fn mount_point_around<'p>(part: &'p Part, path: &str) -> Option<&'p str> {
 pub fn without_secrets(parts: &[Part], message: &str) -> String {
     let name = parts.iter().map(Part::to_string).find(|name| message.starts_with(name)).unwrap_or_default();
     let rest = message.strip_prefix(&name).unwrap_or(message).to_string();
-    name + &parts.iter().fold(rest, |rest, part| part.without_secrets(&rest))
+    name + &masked_output(&parts.iter().fold(rest, |rest, part| part.without_secrets(&rest)), &[])
 }
 
 /// Applies an event to the parts, and returns an exit code as a script would. `role` is the new role, for a role

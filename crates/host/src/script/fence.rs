@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::Stdio;
 use std::time::Duration;
 
-use hastmon_core::config::{Address, Config, FenceAgent, Host, Resource};
+use hastmon_core::config::{Address, Config, FenceAgent, Host, Resource, masked_output};
 use hastmon_core::hooks::Exit;
 use hastmon_core::types::Role;
 use hastmon_parts::address;
@@ -81,7 +81,7 @@ pub async fn wait(
         }
     };
     let (ended, stderr) = one_shot::wait(child, cut).await;
-    (ended.unwrap_or_else(Exit::NotStarted), stderr)
+    (ended.unwrap_or_else(Exit::NotStarted), stderr.iter().map(|line| masked_output(line, &[])).collect())
 }
 
 /// The agents that this node may have to call for other nodes, each with its time limit. A witness calls none.
@@ -119,7 +119,7 @@ pub async fn monitor_result(started: io::Result<Child>, limit: Duration) -> Resu
     let child = started.map_err(|error| format!("cannot start a process: {error}"))?;
     match one_shot::wait(child, tokio::time::sleep(limit)).await {
         (Ok(Exit::Code(0)), warnings) => Ok(warnings),
-        (Ok(_), mut output) => Err(output.pop().unwrap_or_else(|| "it ended without a message".to_owned())),
+        (Ok(_), output) => Err(masked_output(output.last().map_or("it ended without a message", String::as_str), &[])),
         (Err(()), _) => Err(format!("no answer within {limit:?} (fence_timeout)")),
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use hastmon_core::config::Program;
+use hastmon_core::config::{Program, masked_output};
 use hastmon_core::hooks::Hook;
 use hastmon_core::hooks::failures::{is_part_fault, part_names};
 use tokio::net::unix::pipe;
@@ -49,7 +49,7 @@ impl HookOutput {
             resource: resource.to_string(),
             hook,
             before: before.unwrap_or_default(),
-            reported_at_end: Vec::new(),
+            parts: Vec::new(),
             line: Vec::new(),
             cut: false,
             logged: 0,
@@ -59,12 +59,9 @@ impl HookOutput {
         Self { reader, is_over: Cell::default(), lines: RefCell::new(lines) }
     }
 
-    /// Skips logging the errors of parts that fail to start or stop. The result of the run reports them.
+    /// Recognizes the lines of these parts.
     pub fn of(mut self, exec: &Program) -> Self {
-        let lines = self.lines.get_mut();
-        if matches!(lines.hook, Hook::Start | Hook::Stop | Hook::Kill) {
-            lines.reported_at_end = part_names(exec);
-        }
+        self.lines.get_mut().parts = part_names(exec);
         self
     }
 
@@ -141,8 +138,8 @@ struct Lines {
     hook: Hook,
     /// The last lines of the previous run, if they must not be logged again.
     before: Vec<String>,
-    /// The names of the parts whose faults are reported when the run ends.
-    reported_at_end: Vec<String>,
+    /// The names of the resource's parts.
+    parts: Vec<String>,
     line: Vec<u8>,
     cut: bool,
     logged: u64,
@@ -175,8 +172,11 @@ impl Lines {
     }
 
     fn log_line(&mut self) {
-        let text = sanitized(&self.line);
-        if self.before.contains(&clipped(&text)) || is_part_fault(&self.reported_at_end, &text) {
+        let text = self.sanitized(&self.line);
+        // The result of the run reports the parts that fail to start or stop.
+        let is_reported =
+            matches!(self.hook, Hook::Start | Hook::Stop | Hook::Kill) && is_part_fault(&self.parts, &text);
+        if self.before.contains(&clipped(&text)) || is_reported {
             return;
         }
         let cut = if self.cut { " [...]" } else { "" };
@@ -190,7 +190,7 @@ impl Lines {
     /// The last lines, including an unfinished one.
     fn tail(&self) -> Vec<String> {
         let open = (!self.line.is_empty()).then_some(&self.line);
-        let all: Vec<String> = self.tail.iter().chain(open).map(|line| clipped(&sanitized(line))).collect();
+        let all: Vec<String> = self.tail.iter().chain(open).map(|line| clipped(&self.sanitized(line))).collect();
         all.into_iter().rev().take(TAIL_LINES).rev().collect()
     }
 
@@ -205,10 +205,12 @@ impl Lines {
             LAST_STATUS_OUTPUT.with_borrow_mut(|outputs| outputs.insert(self.resource.clone(), self.tail()));
         }
     }
-}
 
-fn sanitized(line: &[u8]) -> String {
-    printable::line(&String::from_utf8_lossy(line))
+    /// The line of a part is masked already, and its name must stay as it is.
+    fn sanitized(&self, line: &[u8]) -> String {
+        let text = printable::line(&String::from_utf8_lossy(line));
+        if self.parts.iter().any(|name| text.starts_with(name)) { text } else { masked_output(&text, &[]) }
+    }
 }
 
 fn clipped(line: &str) -> String {
@@ -219,6 +221,17 @@ fn clipped(line: &str) -> String {
 mod tests {
     use super::*;
     use std::io::Write as _;
+
+    #[test]
+    fn password_in_the_output_of_a_script_is_masked() {
+        let (reader, mut writer) = io::pipe().unwrap();
+        writeln!(writer, "cannot reach postgres://app:hunter2@db").unwrap();
+        drop(writer);
+        assert_eq!(
+            HookOutput::new(reader.into(), "web", Hook::Start).tail(),
+            ["cannot reach postgres://app:********@db"]
+        );
+    }
 
     #[test]
     fn repeated_status_output_is_not_logged_again() {

@@ -29,6 +29,23 @@ pub(super) struct Environment<'a> {
     variables: BTreeMap<String, String>,
 }
 
+/// The variables that a unit sets, and those of its environment files.
+pub(super) fn declared_variables(unit: &UnitProperties) -> Result<BTreeMap<String, String>, String> {
+    let mut variables = BTreeMap::new();
+    let assignments = unit.values(&["Environment"]);
+    variables.extend(assignments.filter_map(|both| both.split_once('=').map(|(a, b)| (a.into(), b.into()))));
+    for entry in unit.get("EnvironmentFiles").split_inclusive(')') {
+        let Some((file, flag)) = entry.trim().rsplit_once(" (ignore_errors=") else { continue };
+        // systemd, too, reads these files as root and follows links. A FIFO must not delay a kill.
+        match files::read_text(file.as_ref()) {
+            Ok(text) => variables.extend(parse_file(&text)),
+            Err(_) if flag == "yes)" => {}
+            Err(error) => return Err(format!("cannot read its environment file {file}: {error}")),
+        }
+    }
+    Ok(variables)
+}
+
 impl<'a> Environment<'a> {
     /// Looks up the unit's user and reads its environment files.
     pub(super) fn of(unit: &UnitProperties, path: &'a OsStr, until: Duration) -> Result<Self, String> {
@@ -40,17 +57,7 @@ impl<'a> Environment<'a> {
             "~" => this.directory = home,
             directory => directory.clone_into(&mut this.directory),
         }
-        let assignments = unit.values(&["Environment"]);
-        this.variables.extend(assignments.filter_map(|both| both.split_once('=').map(|(a, b)| (a.into(), b.into()))));
-        for entry in unit.get("EnvironmentFiles").split_inclusive(')') {
-            let Some((file, flag)) = entry.trim().rsplit_once(" (ignore_errors=") else { continue };
-            // systemd, too, reads these files as root and follows links. A FIFO must not delay a kill.
-            match files::read_text(file.as_ref()) {
-                Ok(text) => this.variables.extend(parse_file(&text)),
-                Err(_) if flag == "yes)" => {}
-                Err(error) => return Err(format!("cannot read its environment file {file}: {error}")),
-            }
-        }
+        this.variables.extend(declared_variables(unit)?);
         this.variables.retain(|name, _| is_variable(name));
         // Answers of the engine are compared with English text.
         this.variables.insert("LC_ALL".into(), "C".into());

@@ -15,6 +15,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_config::masked_output;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
@@ -23,6 +24,7 @@ use super::command::{CommandOutput, now, run, search_path, sleep, stop_deadlines
 use super::containers::{self, Containers, Ending, survey};
 use super::dependencies::{self, BootChain};
 use super::drop_in::UnitGuard;
+use super::environment::declared_variables;
 use super::family::{PROPERTIES, UnitFamily, UnitProperties};
 use crate::container::CHECK_INTERVAL;
 use crate::footprint::Footprint;
@@ -770,12 +772,13 @@ impl Systemd {
         format!("{why}: journalctl -u {id} -n 20{tail}")
     }
 
-    /// The program's last lines in the journal.
+    /// The program's last lines in the journal, without the values of its variables, which may be passwords.
     fn journal_tail(&self, unit: &UnitProperties) -> Option<String> {
         let run_of_it = format!("_SYSTEMD_INVOCATION_ID={}", unit.get("InvocationID"));
         let args = ["--no-pager", "--quiet", "--output=cat", "--lines", JOURNAL_LINES, &run_of_it];
         let output = run(&self.path, "journalctl", &args, Some(now() + JOURNAL_TIMEOUT)).ok()?;
-        let lines: Vec<&str> = output.text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        let text = masked_output(&output.text, &Vec::from_iter(declared_variables(unit).ok()?.into_values()));
+        let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         (output.status.success() && !lines.is_empty()).then(|| lines.join(" / "))
     }
 }

@@ -111,6 +111,13 @@ fn unexpected_exit_is_reported_with_the_journal_command() {
 }
 
 #[test]
+fn last_output_has_no_value_of_a_variable() {
+    let programs = MockPrograms::new("journalctl", "echo 'the login with hunter2 has failed'");
+    let unit = UnitProperties::parse("Id=nginx.service\nEnvironment=DB_PW=hunter2\n");
+    assert_eq!(nginx(&programs).journal_tail(&unit[0]).unwrap(), "the login with ******** has failed");
+}
+
+#[test]
 fn automatic_restart_after_a_crash_is_reported_once() {
     let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     let nginx = nginx(&programs);

@@ -1,0 +1,106 @@
+//! Masks passwords in the output of other programs, which reaches logs, alerts and witnesses. Unlike a word of the
+//! configuration, such a text is mostly prose, so a value ends at the next space.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::{MASK, is_like_secret, remove_value, replace, url_password};
+
+/// The endings of names whose value follows a colon or a space. Fewer words count than before `=`, because a unit or a
+/// resource may be named keycloak.
+const ENDINGS: [&str; 5] = ["password", "passwd", "secret", "token", "_key"];
+
+/// The text with a mask in place of each of the `known` values, and of whatever looks like a password.
+#[must_use]
+pub fn masked_output(text: &str, known: &[String]) -> String {
+    // A value may contain another one.
+    let mut known: Vec<&String> = known.iter().collect();
+    known.sort_by_key(|value| core::cmp::Reverse(value.len()));
+    let text = known.into_iter().fold(String::from(text), |text, value| remove_value(&text, value));
+    let mut found: Vec<Range<usize>> =
+        text.match_indices(['=', ':', ' ']).filter_map(|(at, sign)| value_after(&text, at, sign)).collect();
+    let mut offset = 0;
+    for word in text.split(|letter: char| letter.is_ascii_whitespace()) {
+        found.extend(credentials(word).map(|secret| offset + secret.start..offset + secret.end));
+        offset += word.len() + 1;
+    }
+    found.retain(|secret| !secret.is_empty());
+    found.sort_by_key(|secret| secret.start);
+    replace(&text, found)
+}
+
+/// The value after the `sign` at this offset, if the name before it is that of a secret.
+fn value_after(text: &str, at: usize, sign: &str) -> Option<Range<usize>> {
+    let (before, after) = (text.get(..at)?, text.get(at + 1..)?);
+    let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-');
+    let name = before.trim_end_matches('"').rsplit(|letter| !is_in_name(letter)).next()?;
+    let has_ending = || ENDINGS.iter().any(|ending| name.to_ascii_lowercase().ends_with(ending));
+    let is_secret = match sign {
+        "=" => is_like_secret(name) || name.to_ascii_lowercase().ends_with("pwd"),
+        ":" if name.eq_ignore_ascii_case("authorization") => {
+            return Some(at + 1..at + 1 + after.find('\n').unwrap_or(after.len()));
+        }
+        // In "cannot set the password: no such user" the next word is no secret.
+        ":" => (before.ends_with('"') || !name.contains(|letter: char| letter.is_ascii_lowercase())) && has_ending(),
+        _ => name.starts_with("--") && !after.starts_with('-') && has_ending(),
+    };
+    let rest = if sign == ":" { after.trim_start_matches(' ') } else { after };
+    // The path of a key file is no secret, and an error about that file needs it.
+    if !is_secret || rest.starts_with('/') || rest.starts_with(MASK) {
+        return None;
+    }
+    let quote = rest.chars().next().filter(|first| matches!(first, '"' | '\''));
+    let start = text.len() - rest.len() + usize::from(quote.is_some());
+    let is_end = |letter: char| quote.map_or(letter.is_whitespace(), |quote| letter == quote || letter == '\n');
+    Some(start..text.get(start..)?.find(is_end).map_or(text.len(), |end| start + end))
+}
+
+/// The password of a URL or of a connection string such as `user:SECRET@tcp(host)`, or a token in place of the user.
+fn credentials(word: &str) -> Option<Range<usize>> {
+    if !word.contains("://") && !word.contains("@tcp(") {
+        return None;
+    }
+    url_password(word).or_else(|| {
+        let start = word.find("https://")? + "https://".len();
+        Some(start..start + word.get(start..)?.split('/').next()?.rfind('@')?)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_masked_and_the_rest_of_the_message_stays() {
+        for (text, shown) in [
+            ("bad line DB_PASSWORD=hunter2 in .env", "bad line DB_PASSWORD=* in .env"),
+            ("host=db password='two words' failed", "host=db password='*' failed"),
+            ("unterminated: API_KEY=\"a b\nnext", "unterminated: API_KEY=\"*\nnext"),
+            ("{\"user\": \"x\", \"token\": \"a b\"}", "{\"user\": \"x\", \"token\": \"*\"}"),
+            ("SMTP_PASSWORD: hunter2 is too short", "SMTP_PASSWORD: * is too short"),
+            ("é postgres://x:hunter2@db/web: refused", "é postgres://x:*@db/web: refused"),
+            ("dial x:hunter2@tcp(db)/web", "dial x:*@tcp(db)/web"),
+            ("fetch https://hunter2@git/x failed", "fetch https://*@git/x failed"),
+            ("app --db-password hunter2 failed", "app --db-password * failed"),
+            ("sent Authorization: Bearer hunter2", "sent Authorization:*"),
+            ("invalid value known-too, known", "invalid value *, *"),
+        ] {
+            let masked = masked_output(text, &["known".into(), "known-too".into()]);
+            assert_eq!(masked.replace(MASK, "*"), shown);
+            assert_eq!(masked_output(&masked, &[]), masked);
+        }
+    }
+
+    #[test]
+    fn prose_paths_and_names_stay() {
+        for text in [
+            "unit keycloak: cannot set the password: no such user",
+            "Access denied for user 'x'@'db' (using password: YES)",
+            "sslkey=/etc/x.key cannot be read; run apply --make-key on a",
+            "image shop:2@sha256:ab, https://host:8080/@me, postgres://app@db",
+        ] {
+            assert_eq!(masked_output(text, &[]), text);
+        }
+    }
+}
