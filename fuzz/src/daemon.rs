@@ -507,6 +507,7 @@ impl LegacyDaemonHarness {
                 | Action::Send { .. }
                 | Action::RecordVote { .. }
                 | Action::RecordPause { .. }
+                | Action::RecordImages { .. }
                 | Action::OpenLink(..)
                 | Action::SendOnLink(..)
                 | Action::CloseLink(_)

@@ -226,6 +226,13 @@ impl ProbeTracker {
         self.failures_before_start = self.failures;
     }
 
+    /// Gives a check that has not passed since the start more time.
+    pub(crate) fn extend_start(&mut self, starts_by: Instant) {
+        if self.report.state == ProbeState::Pending && self.starts_by.is_some() {
+            self.starts_by = Some(starts_by);
+        }
+    }
+
     /// Withdraws a pass, which says nothing about a service that has changed since.
     pub(crate) fn await_new_result(&mut self) {
         if self.report.state == ProbeState::Passing {

@@ -15,6 +15,7 @@ pub mod fence;
 pub mod health;
 pub mod hooks;
 pub mod hosts;
+pub mod images;
 pub mod io;
 pub mod lease;
 mod legacy;

@@ -205,7 +205,7 @@ impl Daemon {
             Input::NextStartChecked(why) => self.for_each_resource(step, |of, _| of.set_next_start(why.as_deref())),
             Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(step, armed),
             Input::ImagesChecked { resource, images } => {
-                self.with_named(step, &resource, |of, _| of.set_images(&images))
+                self.with_named(step, &resource, |of, cx| of.set_images(cx, &images))
             }
             Input::FoundRunning(resource) => self.reloads.found_running.push(resource),
             Input::PartsChecked { resource, result } => {
@@ -288,6 +288,7 @@ impl Daemon {
         self.for_each_resource(step, |supervisor, _| supervisor.set_state_dir_writable(&writable));
         if writable.is_ok() {
             self.for_each_resource(step, |supervisor, cx| supervisor.retry_pause_record(cx));
+            self.for_each_resource(step, |supervisor, cx| supervisor.record_images(cx));
         }
         let event = match &writable {
             Err(why) => Some(Event::NotRecorded { why: why.clone() }),

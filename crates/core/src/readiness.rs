@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::health::ProbeReport;
+use crate::images::LastStart;
 use crate::lease::Refusal;
 use crate::reason::message::{Message, public};
 use crate::reason::{Kind, Reason};
@@ -141,6 +142,8 @@ pub struct Readiness {
     pub routes: Vec<RouteReport>,
     /// The container images that the node runs or would start, each as `SERVICE=VERSION`.
     pub images: Vec<String>,
+    /// The images that have last begun to start on any node, as far as this one knows.
+    pub last_start: LastStart,
     /// The node has just given the resource up, because it did not start or kept exiting there.
     pub has_given_up: bool,
     /// The service ran on the node before it became a resource, and the node awaits its first lease.
@@ -170,12 +173,6 @@ impl Readiness {
     pub(crate) fn has(&self, kind: NoTakeover) -> bool {
         self.takeover.as_ref().is_some_and(|why| why.kind == kind)
     }
-}
-
-/// Limits a list of images, because each heartbeat carries it, and makes it safe to show.
-pub(crate) fn clean_images<'a>(images: impl Iterator<Item = &'a str>) -> Vec<String> {
-    const MAX_IMAGES: usize = 64;
-    images.take(MAX_IMAGES).map(crate::reason::sanitize::sanitize).collect()
 }
 
 /// Why a standby is not ready. The names appear in JSON and in metrics.

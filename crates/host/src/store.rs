@@ -17,6 +17,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use hastmon_core::hosts::{self, HostRecords};
+use hastmon_core::images::{self, LastStart};
 use hastmon_core::lease::record::{MAX_TEXT_LEN, RecordError, VoteRecord};
 use hastmon_core::pause::{self, PauseRecord};
 use hastmon_core::transport::dns_cache::{self, DnsCache};
@@ -39,6 +40,8 @@ const LOCK: &str = "lock";
 const PREFIX: &str = "vote.";
 /// The prefix of a pause record's file name.
 const PAUSE_PREFIX: &str = "pause.";
+/// The prefix of the file with the container images that have last begun to start.
+const IMAGES_PREFIX: &str = "images.";
 /// The file with the cached addresses of the configured host names.
 const NAMES: &str = "names";
 /// The file with the present and former hosts.
@@ -271,6 +274,29 @@ impl Store {
             }
         }
         Ok((found, damaged))
+    }
+
+    /// Records the container images of a resource, as [`write`](Self::write) does.
+    ///
+    /// # Errors
+    /// Fails if any step fails.
+    pub(crate) fn write_images(&self, resource: &str, start: &LastStart) -> Result<(), StoreError> {
+        self.replace(&self.images_path(resource), &start.to_text(), images::MAX_TEXT_LEN)
+    }
+
+    /// The container images that have last begun to start. An unusable record is logged: the peers have it too.
+    pub fn read_images(&self, resource: &str) -> Option<LastStart> {
+        let path = self.images_path(resource);
+        let text = read_file(&path, images::MAX_TEXT_LEN).inspect_err(|error| log::error!("{error}")).ok()??;
+        let found = str::from_utf8(&text).ok().and_then(LastStart::from_text);
+        if found.is_none() {
+            log::error!("{} is damaged: the versions of the images are taken from the other nodes", path.display());
+        }
+        found
+    }
+
+    fn images_path(&self, resource: &str) -> PathBuf {
+        self.directory.join(IMAGES_PREFIX.to_string() + &file_name(resource))
     }
 
     /// Records the cached host names, as [`write`](Self::write) does.

@@ -342,6 +342,8 @@ impl DaemonProcess {
                 kernel.log(self.host, "daemon", || format!("writes {id}: {record:?}"));
                 kernel.write_pause(self.host, self.pid, (ResourceId::of(&record.resource), id), record);
             }
+            // No simulated resource has containers.
+            Action::RecordImages { .. } => {}
             Action::SaveHosts(text) => {
                 kernel.host_mut(self.host).disk.hosts = HostRecords::from_text(&text).unwrap();
                 kernel.deliver_now(self.pid, ProcessEvent::HostsSaved);

@@ -182,13 +182,17 @@ impl Program {
         self.file_parts().next().is_some()
     }
 
+    /// Whether a part is a Compose stack.
+    pub fn has_stack(&self) -> bool {
+        matches!(self, Self::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
+    }
+
     /// The `directory` parts as they are copied. Beside a stack, the default is `owners=numbers`, because a container's
     /// user has the same number on all hosts, whatever they call it.
     pub fn copied_directories(&self) -> Vec<Part> {
-        let has_stack = matches!(self, Self::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))));
         let mut directories: Vec<Part> = self.file_parts().cloned().collect();
         for part in &mut directories {
-            if has_stack
+            if self.has_stack()
                 && let Part::Replicated { options, .. } = part
                 && options.iter().all(|(name, _)| name != "owners")
             {

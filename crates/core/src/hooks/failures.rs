@@ -314,6 +314,11 @@ impl Failures {
         self.status.as_ref().map_or(&[], Failure::warnings)
     }
 
+    /// Whether the last `status` reported a Compose stack whose start is not over.
+    pub(crate) fn has_starting_stack(&self) -> bool {
+        self.warnings().iter().any(|line| line.ends_with(ComposeLine::STILL_STARTS))
+    }
+
     /// If the resource exits before the first `status` after its `start`, only that `status` shows the cause. Adds the
     /// cause to the `start` failure.
     fn add_exit_cause(&mut self, exec: &Program, output: &[String]) {

@@ -11,6 +11,7 @@ use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Address, Key, Program};
 use crate::event::Event;
 use crate::health::ProbeRun;
+use crate::images::LastStart;
 use crate::io::session::SessionId;
 use crate::lease::record::VoteRecord;
 use crate::legacy::action::LegacyAction;
@@ -74,6 +75,14 @@ pub enum Action {
         id: u64,
         /// The record to write.
         record: PauseRecord,
+    },
+    /// Durably writes the record of the container images that have last begun to start. A failure is only logged,
+    /// because the peers have the record too.
+    RecordImages {
+        /// The name of the resource.
+        resource: String,
+        /// The record to write.
+        start: LastStart,
     },
     /// Writes the DNS cache for the next daemon. The result arrives as
     /// [`Input::DnsCacheSaved`](crate::node::Input::DnsCacheSaved).

@@ -128,7 +128,7 @@ impl Supervisor {
         machine.base.lacks_pin_record = !self.pause_state.has_pin_record;
         let actions = machine.finish_step();
         self.after_role_step(cx);
-        self.note_images(cx.now);
+        self.note_images(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));
         let state = self.current.state()?;
         let holds = self.role == Role::Primary && self.held_until().is_some_and(|until| cx.now < until);

@@ -116,6 +116,10 @@ impl Supervisor {
 
     /// Handles the outcome of one attempt.
     pub(crate) fn on_probe_outcome(&mut self, cx: &mut Context<'_>, id: u64, outcome: ProbeOutcome) {
+        if self.role_machine().is_some_and(|machine| machine.failure_record().has_starting_stack()) {
+            // A restart or a move could interrupt a migration. The stack limits this time.
+            self.health.checks.iter_mut().for_each(|check| check.extend_start(cx.now + self.settings.start_timeout));
+        }
         let mut trackers = self.health.checks.iter_mut().chain(&mut self.health.requirements);
         let Some(tracker) = trackers.find(|tracker| tracker.run.as_ref().is_some_and(|run| run.id == id)) else {
             return;

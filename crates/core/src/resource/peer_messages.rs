@@ -56,11 +56,6 @@ impl Supervisor {
         self.inbound.has_slow_disk = is_slow;
     }
 
-    /// Records the container images of this node.
-    pub(crate) fn set_images(&mut self, images: &[String]) {
-        self.inbound.images = crate::readiness::clean_images(images.iter().map(String::as_str));
-    }
-
     /// Records why the daemon would not start again, if so.
     pub(crate) fn set_next_start(&mut self, fault: Option<&str>) {
         self.inbound.next_start = fault.map(|why| crate::reason::sanitize::sanitize(why).into());
@@ -245,6 +240,7 @@ impl Supervisor {
         if state == State::Run {
             self.switchover.forget_handover();
         }
+        self.poll_for_images(cx, state);
         match self.role {
             _ if self.active_worker().is_none() => {}
             Role::Secondary if self.primary != Some(conn) && holds => self.follow_primary(cx, conn),

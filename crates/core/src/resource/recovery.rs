@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use crate::hooks::started_by::StartedBy;
 use crate::hosts::HostRecords;
+use crate::images::LastStart;
 use crate::pause::PauseRecord;
 use crate::resource::recovery::saved_roles::{SavedRole, SavedRoles};
 use crate::transport::dns_cache::DnsCache;
@@ -38,6 +39,8 @@ pub struct RecoveredState {
     pub names: DnsCache,
     /// The present and former hosts, as the previous daemon knew them.
     pub hosts: HostRecords,
+    /// The container images that have last begun to start, by resource.
+    pub images: BTreeMap<String, LastStart>,
 }
 
 /// The recovered state of one resource.
@@ -47,6 +50,7 @@ pub(crate) struct RecoveredResource {
     pub(crate) waiting: Option<WaitingWorker>,
     pub(crate) leftover: Option<LeftoverResource>,
     pub(crate) role: Option<SavedRole>,
+    pub(crate) images: LastStart,
 }
 
 impl RecoveredState {
@@ -60,6 +64,7 @@ impl RecoveredState {
         self.waiting.into_iter().for_each(|(name, waiting)| all.entry(name).or_default().waiting = Some(waiting));
         self.leftovers.into_iter().for_each(|(name, leftover)| all.entry(name).or_default().leftover = Some(leftover));
         self.roles.0.into_iter().for_each(|(name, role)| all.entry(name).or_default().role = Some(role));
+        self.images.into_iter().for_each(|(name, start)| all.entry(name).or_default().images = start);
         all
     }
 }

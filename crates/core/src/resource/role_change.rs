@@ -46,8 +46,9 @@ impl Supervisor {
     /// Restores the state from before the daemon started: a pause that still lasts, with the role of that time, and a
     /// running resource, with or without a waiting primary worker.
     pub(crate) fn recover(&mut self, cx: &mut Context<'_>, recovered: RecoveredResource) {
-        let RecoveredResource { pause: found, waiting, leftover, role } =
+        let RecoveredResource { pause: found, waiting, leftover, role, images } =
             if self.is_legacy() { RecoveredResource::default() } else { recovered };
+        self.carryover.last_images.start = images;
         let mut leftover = leftover.map(|leftover| leftover.started_by);
         let configured =
             if self.carryover.found_running_until.is_some() { Role::Primary } else { self.settings.role_on_start };

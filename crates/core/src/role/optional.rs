@@ -78,7 +78,10 @@ impl RoleMachine {
             }
         }
         let has_lease = self.quorum.is_none() || self.base.worker.may_start(now);
-        let is_free = self.base.state == State::Run && !self.base.is_paused() && !self.base.is_handing_over;
+        // The checks of a stack that is starting may pass only once its other containers run.
+        let is_up = self.base.state == State::Run
+            || (self.base.state == State::Starting && self.base.failures.has_starting_stack());
+        let is_free = is_up && !self.base.is_paused() && !self.base.is_handing_over;
         if !failed.is_empty() && has_lease && is_free && now >= outage.next_start {
             outage.delay = (outage.delay * 2).clamp(FIRST_DELAY, MAX_DELAY);
             (outage.next_start, outage.is_starting) = (now + outage.delay, true);

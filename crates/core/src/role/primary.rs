@@ -486,7 +486,8 @@ impl Primary {
         quorum: Option<&Quorum>,
     ) -> Option<GiveUpReason> {
         let times = self.crash_loop_exits(now).filter(|_| core::mem::take(&mut self.has_just_exited))?;
-        let has_service = base.failures.remains.has_service || has_stack(&base.resource.exec);
+        // The other containers of a stack keep serving when one exits.
+        let has_service = base.failures.remains.has_service || base.resource.exec.has_stack();
         if quorum.is_some_and(|quorum| self.may_move(now, base, has_service, quorum)) {
             return Some(GiveUpReason::EndsOften { times, within: CRASH_LOOP_WINDOW });
         }
@@ -567,11 +568,6 @@ impl Primary {
 fn has_application(exec: &Program) -> bool {
     let is_application = |part: &Part| part.properties().is_killable && !part.is_address() && !part.is_replicated();
     matches!(exec, Program::Parts(parts) if parts.iter().any(is_application))
-}
-
-/// Whether the resource has a Compose stack, whose other containers keep serving when one exits.
-fn has_stack(exec: &Program) -> bool {
-    matches!(exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
 }
 
 /// Records which part has ended the run of the resource.

@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 
 use super::*;
 use crate::hosts::HostRecords;
+use crate::images::LastStart;
 use crate::lease::Voters;
 use crate::lease::record::{RecordLoadError, VoteRecord};
 use crate::node::{Action, Input};
@@ -56,6 +57,7 @@ pub(crate) struct Node {
     daemon: Option<Daemon>,
     pub(crate) name: Option<&'static str>,
     hosts: HostRecords,
+    images: BTreeMap<String, LastStart>,
     /// The further network delay of this node's replies.
     pub(crate) reply_delay: Duration,
     /// Incremented whenever the node's daemon exits.
@@ -130,6 +132,7 @@ impl Net {
         let found = RecoveredState {
             pauses,
             hosts: self.nodes[at].hosts.clone(),
+            images: self.nodes[at].images.clone(),
             waiting,
             leftovers,
             ..RecoveredState::default()
@@ -221,7 +224,7 @@ impl Net {
     }
 
     fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {
-        let Node { daemon, records, hosts, found_record, .. } = &mut self.nodes[at];
+        let Node { daemon, records, hosts, images, found_record, .. } = &mut self.nodes[at];
         Some(match action {
             Action::LoadVoteRecord(resource) => {
                 let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
@@ -249,6 +252,10 @@ impl Net {
             Action::SaveHosts(text) => {
                 *hosts = HostRecords::from_text(text).unwrap();
                 Input::HostsSaved(Ok(()))
+            }
+            Action::RecordImages { resource, start } => {
+                images.insert(resource.clone(), start.clone());
+                return None;
             }
             Action::DrainWorker(id) => Input::WorkerDrained(*id),
             _ => return None,

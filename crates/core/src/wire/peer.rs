@@ -18,6 +18,7 @@ use super::replication;
 use super::routes::{route, with_route};
 use super::sentences::{self, NO_TAKEOVER, NO_VOTE};
 use crate::config::{MAX_NAME_LEN, MAX_PROBES, MAX_ROUTES, MAX_SHARED, SharedSettings};
+use crate::images::{self, LastStart};
 use crate::lease::{Release, VoteReply, VoteRequest, Voters};
 use crate::pause::{MAX_VERSION, Pause, PauseDetails, sanitize_operator};
 use crate::readiness::Readiness;
@@ -444,6 +445,8 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let routes = reasons.routes.iter().enumerate();
     let list = routes.fold(list, |list, (at, report)| with_route(list, &at.to_string(), report));
     let list = if reasons.images.is_empty() { list } else { list.with_str("images", &reasons.images.join("\n")) };
+    let last_start = Some(&reasons.last_start).filter(|start| start.is_known());
+    let list = list.with_some(last_start, |list, start| list.with_str("last_start", &start.to_lines()));
     let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
     let list = list
         .with_some(vote, |list, text| list.with_str("no_vote", &text))
@@ -477,7 +480,8 @@ fn decode_readiness(list: &List) -> Readiness {
         probes: (0..2 * MAX_PROBES).map_while(|at| probe(list.fields(), &at.to_string())).collect(),
         routes: (0..MAX_ROUTES).map_while(|at| route(list.fields(), &at.to_string())).collect(),
         recorded_restrictions: list.u64("recorded"),
-        images: crate::readiness::clean_images(list.str("images").unwrap_or_default().lines()),
+        images: images::clean(list.str("images").unwrap_or_default().lines()),
+        last_start: list.str("last_start").and_then(LastStart::from_lines).unwrap_or_default(),
         check_failed: list.flag("check_failed"),
         script: message("script"),
         parts: message("parts"),

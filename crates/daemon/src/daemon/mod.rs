@@ -487,7 +487,7 @@ impl Shell {
         if matches!(event, Event::RoleChanged { .. }) {
             self.housekeeping_due = self.housekeeping_due.min(roles::due(daemon.resources().len()));
         }
-        if part_checks::may_be_part_fault(&event) {
+        if part_checks::may_be_part_fault(&event) || part_checks::may_change_images(daemon, resource, &event) {
             self.parts_changed.notify_one();
         }
         self.events.emit(daemon, resource, event);
@@ -560,6 +560,7 @@ impl Shell {
                     let text = record.to_text(clock::unix_time_s());
                     self.votes.write(id, record.resource, WriteContent::Pause(text));
                 }
+                Action::RecordImages { resource, start } => self.votes.write(0, resource, WriteContent::Images(start)),
                 Action::SaveHosts(text) => self.votes.write(0, String::new(), WriteContent::Hosts(text)),
                 Action::SaveDnsCache(text) => self.votes.write(0, String::new(), WriteContent::Names(text)),
                 Action::Event(resource, event) => self.emit(daemon, resource.as_deref(), event),

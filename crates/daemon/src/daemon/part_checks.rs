@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::event::{Event, GiveUpReason, RoleReason};
+use hastmon_core::hooks::Hook;
 use hastmon_core::node::{Daemon, Input};
 use hastmon_core::restriction::Maintenance;
 use hastmon_core::types::Role;
@@ -100,6 +101,13 @@ fn forgotten_detach(target: &CheckTarget) -> Option<String> {
 /// and ends the hold-off.
 pub(super) const fn may_be_part_fault(event: &Event) -> bool {
     matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUpReason::StartsFailed(_)), .. })
+}
+
+/// Whether a stack begins to start or has stopped. Its names may refer to other images than those that ran, and the
+/// peers must learn that before a new version has failed.
+pub(super) fn may_change_images(daemon: &Daemon, resource: Option<&str>, event: &Event) -> bool {
+    matches!(event, Event::Starting { attempt: 1, .. } | Event::HookEnded { hook: Hook::Stop | Hook::Kill, .. })
+        && resource.and_then(|name| daemon.resource(name)).is_some_and(|of| of.settings().exec.has_stack())
 }
 
 /// Asks the main loop for the current [`check_targets`]. Returns `None` when the daemon exits.

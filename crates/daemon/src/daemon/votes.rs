@@ -79,7 +79,7 @@ impl VoteStore {
     pub(super) fn write(&self, id: u64, resource: String, content: WriteContent) {
         if let Some(job) = self.writer.write(WriteJob { id, resource, content }) {
             let to_loop = self.to_loop.clone();
-            spawn_local(async move { to_loop.send(LoopEvent::Input(input((job, Err(StoreError::Busy))))).await });
+            spawn_local(async move { forward((job, Err(StoreError::Busy)), &to_loop).await });
         }
     }
 }
@@ -143,16 +143,23 @@ async fn watch_speed(store: Arc<Store>, to_loop: mpsc::Sender<LoopEvent>) {
 /// Forwards the write results to the main loop.
 async fn forward_results(mut written: mpsc::Receiver<Written>, to_loop: mpsc::Sender<LoopEvent>) {
     while let Some(written) = written.recv().await {
-        let _ = to_loop.send(LoopEvent::Input(input(written))).await;
+        forward(written, &to_loop).await;
     }
 }
 
-fn input((WriteJob { id, resource, content }, result): Written) -> Input {
+async fn forward((WriteJob { id, resource, content }, result): Written, to_loop: &mpsc::Sender<LoopEvent>) {
     let result = result.map_err(|error| error.to_string());
-    match content {
+    let input = match content {
         WriteContent::Vote(_) => Input::VoteRecorded { resource, id, result },
         WriteContent::Pause(_) => Input::PauseRecorded { resource, id, result },
         WriteContent::Hosts(_) => Input::HostsSaved(result),
         WriteContent::Names(_) => Input::DnsCacheSaved(result),
-    }
+        WriteContent::Images(_) => {
+            if let Err(why) = result {
+                log::error!(target: &resource, "the versions of the images were not recorded: {why}");
+            }
+            return;
+        }
+    };
+    let _ = to_loop.send(LoopEvent::Input(input)).await;
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 
+use hastmon_core::images::LastStart;
 use hastmon_core::lease::record::VoteRecord;
 use tokio::sync::mpsc;
 
@@ -44,6 +45,7 @@ pub enum WriteContent {
     Vote(Box<VoteRecord>),
     /// The text of a pause record.
     Pause(String),
+    Images(LastStart),
     /// The text of the cached host names, which belong to no resource.
     Names(String),
     /// The text of the record of hosts, which covers all resources.
@@ -86,6 +88,7 @@ fn work(store: &Store, waiting: &Receiver<WriteJob>, results: &mpsc::Sender<Writ
         let result = match &job.content {
             WriteContent::Vote(record) => store.write(&job.resource, record),
             WriteContent::Pause(text) => store.write_pause(&job.resource, text),
+            WriteContent::Images(start) => store.write_images(&job.resource, start),
             WriteContent::Hosts(text) => store.write_hosts(text),
             WriteContent::Names(text) => store.write_names(text),
         };

@@ -291,6 +291,7 @@ impl Fuzz {
                 | Action::LoadConfig
                 | Action::CommitConfig
                 | Action::LoadVoteRecord(_)
+                | Action::RecordImages { .. }
                 | Action::SaveHosts(_)
                 | Action::SaveDnsCache(_) => {}
                 Action::Leave | Action::CountStatus(..) => {}

@@ -1,50 +1,107 @@
-//! Keeps a standby from starting another version of a container image by itself. An older version may damage data
-//! that a newer one has migrated, and a newer one may migrate it for good. Only an operator decides on that.
+//! Keeps a node from starting another version of a container image by itself. An older version may damage data that a
+//! newer one has migrated, and a newer one may migrate it for good. Only an operator decides on that.
+//!
+//! A version counts from the beginning of its start, because one that fails may have migrated the data first.
 
 use alloc::string::String;
-use alloc::vec::Vec;
 
+use crate::images::{self, LastStart};
+use crate::io::action::Action;
 use crate::reason::message::{Message, public};
-use crate::resource::Supervisor;
+use crate::resource::{Context, Supervisor};
+use crate::role::RoleMachine;
 use crate::time::Instant;
 use crate::types::{Role, State};
 
-/// The images that have last worked on the data, if another node ran them.
+/// The images that have last worked on the data, and whether this node may start others.
 #[derive(Debug, Default)]
 pub(in crate::resource) struct LastImages {
-    /// Each as `SERVICE=VERSION`.
-    images: Vec<String>,
+    pub(in crate::resource) start: LastStart,
+    /// This daemon has learned the versions of this node.
+    are_own_known: bool,
+    /// This node has begun a start since it became primary, so its versions are those that count.
+    has_begun: bool,
+    /// An operator has stopped the resource after it last ran here. The next `start` is an order for this node's
+    /// versions, as `restart` is.
+    was_stopped: bool,
     /// A switchover has named this node, which may start its own versions until this time.
     pub(super) waived_until: Instant,
 }
 
+const fn has_begun(role: Role, state: State) -> bool {
+    matches!((role, state), (Role::Primary, State::Starting | State::Run))
+}
+
 impl Supervisor {
-    /// Records the images of a peer that runs the resource. A failed start of a new version leaves the way back open.
-    pub(in crate::resource) fn note_images(&mut self, now: Instant) {
-        if self.role == Role::Primary && self.holds_lease(now) {
-            self.carryover.last_images = LastImages::default();
-        } else if let Some(quorum) = self.current.quorum()
-            && let Some((_, reply)) = quorum.replies().find(|(_, it)| (it.role, it.state) == (Role::Primary, State::Run))
-            // A primary whose engine hangs reports no images.
-            && !reply.readiness.images.is_empty()
-        {
-            self.carryover.last_images.images.clone_from(&reply.readiness.images);
+    /// Records the container images of this node.
+    pub(crate) fn set_images(&mut self, cx: &mut Context<'_>, found: &[String]) {
+        self.inbound.images = images::clean(found.iter().map(String::as_str));
+        self.carryover.last_images.are_own_known = true;
+        self.note_images(cx);
+    }
+
+    /// Adopts a later start from the peers, and records a start on this node.
+    pub(in crate::resource) fn note_images(&mut self, cx: &mut Context<'_>) {
+        let replies = || self.current.quorum().into_iter().flat_map(|quorum| quorum.replies());
+        let known = &self.carryover.last_images.start;
+        let mut start = replies().map(|(_, reply)| &reply.readiness.last_start).fold(known, Ord::max).clone();
+        for (node, reply) in replies() {
+            // A primary of an earlier release keeps no record.
+            if has_begun(reply.role, reply.state) && !reply.readiness.last_start.is_known() {
+                start.advance(node, &reply.readiness.images);
+            }
+        }
+        let holds = self.role == Role::Primary && self.holds_lease(cx.now);
+        let begins =
+            holds && self.current.acts_as_primary && self.state().is_some_and(|state| has_begun(self.role, state));
+        let is_stopped = self.restrictions().stop().is_some();
+        let last = &mut self.carryover.last_images;
+        last.has_begun = begins || (last.has_begun && self.role == Role::Primary);
+        if last.has_begun && holds {
+            start.advance(self.inbound.me(), &self.inbound.images);
+            (last.waived_until, last.was_stopped) = (Instant::default(), false);
+        }
+        last.was_stopped = (last.was_stopped || is_stopped) && start.node == self.inbound.me();
+        if start != last.start {
+            last.start = start;
+            self.record_images(cx);
+        }
+    }
+
+    /// Writes the last start to the disk.
+    pub(crate) fn record_images(&self, cx: &mut Context<'_>) {
+        let start = &self.carryover.last_images.start;
+        if start.is_known() {
+            cx.out.push(Action::RecordImages { resource: self.settings.name.clone(), start: start.clone() });
+        }
+    }
+
+    /// Asks a primary that is starting for its images at once, because it may be lost in the middle of a migration.
+    pub(in crate::resource) fn poll_for_images(&mut self, cx: &mut Context<'_>, state: State) {
+        if state == State::Starting && self.role != Role::Primary && self.carryover.last_images.start.is_known() {
+            self.update_active_role(cx, RoleMachine::poll_peers);
         }
     }
 
     /// Why this node's images may not be started, with the commands that overrule it.
     pub(crate) fn other_image(&self, now: Instant) -> Option<Message> {
         let last = &self.carryover.last_images;
-        if now < last.waived_until {
+        let is_ordered = now < last.waived_until || last.was_stopped;
+        if !last.start.is_known() || is_ordered || last.has_begun || self.was_found_running(now) {
             return None;
         }
-        let own = self.inbound.images.iter().filter(|image| !last.images.contains(image));
-        let mut services = own.filter_map(|image| service_of(image));
-        let service = services.find(|service| last.images.iter().any(|image| service_of(image) == Some(*service)))?;
+        if !last.are_own_known && self.program().has_stack() {
+            let head = public!("its versions are not known yet");
+            return Some(self.parts_fault().into_iter().fold(head, |head, why| head + ": " + why));
+        }
+        let LastStart { node, images, .. } = &last.start;
+        let mut services =
+            self.inbound.images.iter().filter(|own| !images.contains(own)).filter_map(|it| service_of(it));
+        let service = services.find(|service| images.iter().any(|image| service_of(image) == Some(*service)))?;
         let (name, me) = (&self.settings.name, self.inbound.me());
         Some(public!(
-            "its version of {service} could damage the data. Load the primary's, or start it anyway: hastmonctl \
-             switchover {name} {me}, or on {me} if there is no primary: hastmonctl role primary {name}"
+            "its version of {service} could damage the data. Load the one that {node} has last started, or start it \
+             anyway: hastmonctl switchover {name} {me}, or on {me} if there is no primary: hastmonctl role primary {name}"
         ))
     }
 }
@@ -55,30 +112,56 @@ fn service_of(image: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use crate::hooks::Hook;
     use crate::node::Input;
-    use crate::testing::net::{A, B, Net};
-    use crate::testing::{RESOURCE, s};
+    use crate::restriction::Scope;
+    use crate::testing::net::{A, B, C, Net};
+    use crate::testing::{RESOURCE, ms, s};
     use crate::types::Role;
+    use crate::wire::operation::Operation;
     use crate::wire::request::Request;
 
-    const FILE: &str = "heartbeat_interval 1 timeout 2
+    const FILE: &str = "heartbeat_interval 1 timeout 2 secret \"a secret that nobody guesses\"
         node a 10.0.0.1
         node b 10.0.0.2
         witness c 10.0.0.3
-        resource r { address 10.0.0.100/24 }";
+        resource r { compose /srv/shop }";
 
     fn load(net: &mut Net, at: usize, image: &str) {
         net.give(at, Input::ImagesChecked { resource: RESOURCE.into(), images: [image.into()].into() });
         net.wait(s(10));
     }
 
+    /// Version 1 runs on a, and b has this one.
+    fn running(on_b: &str) -> Net {
+        let mut net = Net::of([FILE; 3]);
+        net.wait(s(10));
+        load(&mut net, A, "web=1");
+        load(&mut net, B, on_b);
+        assert!(net.runs(A, RESOURCE));
+        net.clear_logs();
+        net
+    }
+
+    fn switch_to(net: &mut Net, at: usize, to: &str) {
+        net.control(at, &Request::Switchover { resource: RESOURCE.into(), to: Some(to.into()) });
+    }
+
+    fn operate(net: &mut Net, operation: Operation) {
+        net.control(A, &Request::Operate { resources: [RESOURCE.into()].into(), operation, by: "root".into() });
+        net.wait(s(10));
+    }
+
+    fn restart_daemon(net: &mut Net, at: usize) {
+        net.kill(at);
+        net.wait(s(30));
+        net.start(at, FILE);
+    }
+
     #[test]
     fn another_version_starts_only_by_command() {
         for is_repaired in [false, true] {
-            let mut net = Net::of([FILE; 3]);
-            net.wait(s(10));
-            load(&mut net, A, "web=1");
-            load(&mut net, B, "web=2");
+            let mut net = running("web=2");
             assert_eq!([A, B].map(|at| net.daemon(at).conditions(net.now)[RESOURCE].may_run), [true, false]);
             for (to, primary) in [(None, A), (Some("b".into()), B)] {
                 net.control(A, &Request::Switchover { resource: RESOURCE.into(), to });
@@ -95,5 +178,69 @@ mod tests {
             }
             net.until(s(30), |net| net.runs(A, RESOURCE));
         }
+    }
+
+    #[test]
+    fn old_version_returns_only_by_command_after_a_failed_start() {
+        let mut net = running("web=2");
+        net.nodes[B].host.cannot_start.insert(RESOURCE.into());
+        switch_to(&mut net, A, "b");
+        net.wait(s(120));
+        assert!(net.calls(B, Hook::Start) > 0 && net.calls(A, Hook::Start) == 0, "{:?}", net.events(A));
+        switch_to(&mut net, B, "a");
+        net.until(s(30), |net| net.runs(A, RESOURCE));
+    }
+
+    #[test]
+    fn version_counts_if_its_node_is_lost_at_the_beginning_of_the_start() {
+        let mut net = running("web=2");
+        net.nodes[B].host.slow = Some((Hook::Start, s(20)));
+        switch_to(&mut net, A, "b");
+        net.until(s(10), |net| net.calls(B, Hook::Start) == 1);
+        net.wait(ms(10));
+        net.kill(B);
+        net.wait(s(120));
+        assert_eq!(net.calls(A, Hook::Start), 0);
+    }
+
+    #[test]
+    fn restarted_daemons_remember_the_version_of_a_lost_primary() {
+        let mut net = running("web=2");
+        net.kill(A);
+        net.kill(C);
+        restart_daemon(&mut net, B);
+        net.start(C, FILE);
+        // The check of its own images takes long.
+        net.wait(s(30));
+        load(&mut net, B, "web=2");
+        assert_eq!(net.calls(B, Hook::Start), 0);
+        load(&mut net, B, "web=1");
+        assert!(net.runs(B, RESOURCE));
+    }
+
+    #[test]
+    fn node_that_has_missed_an_upgrade_learns_of_it_from_the_witness() {
+        let mut net = running("web=1");
+        net.kill(B);
+        load(&mut net, A, "web=2");
+        net.kill(A);
+        net.start(B, FILE);
+        load(&mut net, B, "web=1");
+        net.wait(s(60));
+        assert_eq!(net.calls(B, Hook::Start), 0);
+    }
+
+    #[test]
+    fn last_primary_starts_another_version_after_a_stop_but_not_after_a_boot() {
+        let mut net = running("web=2");
+        operate(&mut net, Operation::Restrict(Scope::Everywhere));
+        assert!(!net.runs(A, RESOURCE));
+        load(&mut net, A, "web=3");
+        operate(&mut net, Operation::Lift(Scope::Everywhere));
+        assert!(net.runs(A, RESOURCE));
+        restart_daemon(&mut net, A);
+        load(&mut net, A, "web=4");
+        net.wait(s(60));
+        assert!(!net.runs(A, RESOURCE) && !net.runs(B, RESOURCE));
     }
 }

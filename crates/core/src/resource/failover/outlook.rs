@@ -107,6 +107,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         has_slow_disk: supervisor.inbound().has_slow_disk(),
         next_start: supervisor.inbound().next_start.clone(),
         images: supervisor.inbound().images.clone(),
+        last_start: supervisor.carryover.last_images.start.clone(),
         is_unstopped: supervisor.owes_stop(),
         unstopped_peer: unstopped_peer(now, supervisor).map(Into::into),
         reaches_network: supervisor.carryover.network.is_reached,

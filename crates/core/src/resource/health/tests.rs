@@ -64,6 +64,18 @@ fn checks_run_only_on_the_primary_and_requirements_not_on_the_witness() {
 }
 
 #[test]
+fn check_waits_for_a_stack_that_is_still_starting() {
+    let mut net = Net::of([&file(CHECK).replace("exec /r", "compose /srv/shop"); 3].map(String::as_str));
+    fail(&mut net, &[A], URL);
+    let line = format!("compose /srv/shop: container web is slow{}", crate::config::ComposeLine::STILL_STARTS);
+    net.nodes[A].host.output.push(line);
+    net.wait(s(120));
+    assert!(net.runs(A, RESOURCE) && count(&net, A, "probe_failed") == 0, "{:?}", net.events(A));
+    net.nodes[A].host.output.clear();
+    net.until(s(30), |net| net.runs(B, RESOURCE));
+}
+
+#[test]
 fn failed_check_moves_the_resource_and_the_old_primary_stays_a_standby() {
     let mut net = running(CHECK);
     fail(&mut net, &[A], URL);

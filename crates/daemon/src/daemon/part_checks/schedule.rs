@@ -34,10 +34,6 @@ pub(in crate::daemon) struct CheckTarget {
 }
 
 impl CheckTarget {
-    fn has_images(&self) -> bool {
-        matches!(&self.exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
-    }
-
     fn has_address(&self) -> bool {
         matches!(&self.exec, Program::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Address { .. })))
     }
@@ -55,7 +51,7 @@ struct Entry {
 impl Entry {
     /// Parts are checked until they work, and from then on only on a standby or for their images.
     fn is_wanted(&self) -> bool {
-        !self.has_passed || self.target.role == Role::Secondary || self.target.has_images()
+        !self.has_passed || self.target.role == Role::Secondary || self.target.exec.has_stack()
     }
 }
 
@@ -126,7 +122,7 @@ impl Schedule {
         self.idle_until = now + (took * IDLE_FACTOR).min(MAX_IDLE);
         let Some(entry) = self.entries.get_mut(resource) else { return };
         self.was_routine = std::mem::replace(&mut entry.has_passed, has_passed);
-        let usual = if entry.target.has_images() { IMAGE_INTERVAL } else { CHECK_INTERVAL };
+        let usual = if entry.target.exec.has_stack() { IMAGE_INTERVAL } else { CHECK_INTERVAL };
         entry.due = now + if has_passed { usual } else { RECHECK_INTERVAL };
         entry.limit = next_limit(took);
     }
