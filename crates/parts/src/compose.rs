@@ -1,9 +1,10 @@
 //! A Compose stack of Docker or Podman as a part. Its containers have no restart policy while hastmon controls them,
 //! so that an engine never starts one by itself.
 //!
-//! - `stack`: the operations; `judge`: the state that the containers amount to
+//! - `stack`: the operations; `judge`: the state that the containers amount to; `phases`: how far their start has come
 //! - `engine`: runs the programs; `model`: the Compose file; `images`: their presence and versions
-//! - `record`: the facts that a kill needs without the engine; `origin`: how the user has started the stack
+//! - `record`: the facts that a kill needs without the engine
+//! - `origin`: whether the containers are those of the file; `access`: who can change the file
 
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use hastmon_config as config;
 
 use crate::Part;
 
+#[cfg(target_os = "linux")]
+mod access;
 #[cfg(target_os = "linux")]
 mod engine;
 #[cfg(test)]
@@ -24,6 +27,8 @@ mod judge;
 mod model;
 #[cfg(target_os = "linux")]
 mod origin;
+#[cfg(target_os = "linux")]
+mod phases;
 #[cfg(target_os = "linux")]
 mod record;
 #[cfg(target_os = "linux")]

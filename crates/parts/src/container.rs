@@ -12,7 +12,7 @@ mod inspect;
 #[cfg(target_os = "linux")]
 pub(crate) use call::{Call, Kind, shell_script};
 #[cfg(target_os = "linux")]
-pub(crate) use inspect::{Container, Health, State, text};
+pub(crate) use inspect::{Container, Health, Mount, State, host_address, text};
 
 /// The time between two questions to an engine. Neither a failed health check nor a start by others causes an event,
 /// and each question takes about a tenth of a second of processor time.

@@ -1,11 +1,13 @@
 #!/bin/sh
 # A mock of Docker with Compose, for one stack with one container. The container is a real process in its own control group.
 # Like the real engine, the mock keeps the container and its restart policy on disk. `docker boot` starts it as the engine does after a boot.
+# With the file stray in its state, it also lists a container that a manager has started. stack.rs names the other files that tests can write.
 set -eu
 id=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
 group=/sys/fs/cgroup/docker-$id.scope
 state=/var/lib/engine
 stack=/var/lib/stack
+version=$(cat $stack.version 2>/dev/null || echo 1)
 
 save() { mkdir -p $state && echo "$2" >"$state/new.$$" && sync "$state/new.$$" && mv "$state/new.$$" "$state/$1" && sync $state; }
 exists() { [ -e $state/policy ]; }
@@ -13,11 +15,14 @@ runs() { read -r pid 2>/dev/null <$group/cgroup.procs; }
 
 start() {
     ! runs || return 0
-    save has-run yes
+    address=$(sed -n "s/^ *ports: ..\([0-9]*\.[0-9.]*\):.*/\1/p" $stack/compose.yaml)
+    if [ -n "$address" ] && ! ip -o address | grep -qF " $address/"; then echo "cannot assign requested address" >&2 && return 1; fi
+    save has-run "$(date +%s%N)"
     mkdir -p $group
+    [ ! -e $stack.migration ] || touch /run/migrating
     cd $stack/data
     # shellcheck disable=SC2016 # The inner shell expands these.
-    setsid -f sh -c 'echo 0 >"$0/cgroup.procs" && exec python3 /var/lib/stack.py' $group </dev/null >>/var/log/container.log 2>&1
+    setsid -f sh -c 'echo 0 >"$0/cgroup.procs" && { [ ! -e $1.migration ] || . $1.migration; rm -f /run/migrating; exec python3 $1.py; }' $group $stack </dev/null >>/var/log/container.log 2>&1
     for _ in $(seq 500); do
         ! runs || return 0
         sleep 0.01
@@ -33,9 +38,10 @@ stop() {
 inspect() {
     read -r policy <$state/policy
     if runs; then status=running; elif [ -e $state/has-run ]; then status=exited pid=0; else status=created pid=0; fi
+    if [ -e /run/migrating ]; then health=unhealthy; else health=healthy; fi
     cat <<END
-[{"Id": "$id", "Name": "/stack-web-1", "Image": "web:1",
-  "State": {"Status": "$status", "Pid": $pid, "ExitCode": 137},
+[{"Id": "$id", "Name": "/stack-web-1", "Image": "web@$(cat $state/image)",
+  "State": {"Status": "$status", "Pid": $pid, "ExitCode": 137, "StartedAt": "$(cat $state/has-run 2>/dev/null)", "Health": {"Status": "$health"}},
   "HostConfig": {"RestartPolicy": {"Name": "$policy"}},
   "Mounts": [{"Type": "bind", "Source": "$stack/data", "Destination": "/data", "RW": true}],
   "Config": {"Labels": {"com.docker.compose.project": "stack", "com.docker.compose.service": "web",
@@ -43,7 +49,13 @@ inspect() {
 END
 }
 
-create() { exists || save policy "$(sed -n 's/^ *restart: //p' $stack/compose.yaml)"; }
+create() { # ARGUMENTS
+    case $* in *--no-recreate*) exists || save image "$version" ;; *) grep -qsx "$version" $state/image || save image "$version" ;; esac
+    exists || save policy "$(sed -n 's/^ *restart: //p' $stack/compose.yaml)"
+}
+
+# Like Compose, this quotes a value that lacks its closing quote.
+config() { if grep -s '="[^"]*$' .env >&2; then return 1; else cat compose.yaml; fi; }
 
 [ "${0##*/}" = docker ] || set -- compose "$@"
 case $* in
@@ -51,12 +63,17 @@ case $* in
 boot) if [ -e $state/has-run ] && grep -qx always $state/policy; then start; fi ;;
 "ps -aq --filter=label=com.docker.compose.project.working_dir=$stack") ! exists || echo $id ;;
 "container inspect $id") inspect ;;
-"image inspect -- web:1") echo '[{"Id": "web:1", "RootFS": {"Layers": ["only"]}}]' ;;
+"ps -q --filter=label=com.docker.compose.project=stack") [ ! -e $state/stray ] || echo stray ;;
+"container inspect stray") echo '[{"Name": "/files", "Mounts": [{"Type": "volume", "Name": "stack_files", "RW": true}]}]' ;;
+"image inspect -- web:1") echo "[{\"Id\": \"web@$version\", \"RootFS\": {\"Layers\": [$version]}}]" ;;
+"image inspect -- web@"*) echo "[{\"Id\": \"$4\", \"RootFS\": {\"Layers\": [${4#*@}]}}]" ;;
+"exec $id") [ ! -e /run/migrating ] ;;
+is-running) runs && echo yes ;;
 "update --restart="*" $id") save policy "${2#*=}" ;;
 "restart $id") stop && start ;;
-"compose config") cat compose.yaml ;;
-"compose up --no-start"*) create ;;
-"compose up --detach"*) create && start ;;
+"compose config") config ;;
+"compose up --no-start"*) create "$@" ;;
+"compose up --detach"*) create "$@" && start ;;
 "compose stop") stop ;;
 *) echo "the mock does not know: docker $*" | tee -a /var/log/container.log >&2 && exit 125 ;;
 esac

@@ -14,6 +14,11 @@ pub const PORT: u16 = 8082;
 pub const DATA: &str = "/var/lib/stack/data";
 /// The container's program.
 pub const PROGRAM: &str = "/var/lib/stack.py";
+pub const FILE: &str = "/var/lib/stack/compose.yaml";
+/// The version that the image's name refers to on a host. Without this file, it is 1.
+pub const IMAGE: &str = "/var/lib/stack.version";
+/// Shell commands that the container runs first, if a host has this file. It is unhealthy meanwhile.
+pub const MIGRATION: &str = "/var/lib/stack.migration";
 
 const COMPOSE_FILE: &str = "name: stack
 services:
@@ -37,7 +42,7 @@ pub fn install(node: &Machine) {
     node.shell("mkdir /var/lib/stack");
     if node.name == "a" {
         node.shell(&format!("mkdir {DATA}"));
-        node.save("/var/lib/stack/compose.yaml", COMPOSE_FILE);
+        node.save(FILE, COMPOSE_FILE);
     }
 }
 

@@ -22,6 +22,9 @@ mod released;
 mod sabotage;
 mod scripts;
 mod servers;
+mod stack {
+    mod slow;
+}
 mod steps;
 mod writers;
 

@@ -4,13 +4,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use hastmon_config::{ComposeLine, ContainerEngine};
+use hastmon_config::{ComposeLine, ContainerEngine, masked_output, word};
 
 use crate::container::{Container, DEFAULT_FILES};
-use crate::program::{self, PATH, RunOutput, now};
+use crate::files;
+use crate::program::{self, PATH, RunOutput, last_lines, now};
 
 /// The label in which every implementation of Compose records the stack's directory.
 const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
+/// The label with the name of the stack's project.
+const PROJECT_LABEL: &str = "com.docker.compose.project";
 /// The directories in which Docker looks for its Compose plugin.
 const PLUGIN_PATH: &str = "/usr/libexec/docker/cli-plugins:/usr/lib/docker/cli-plugins:\
     /usr/local/lib/docker/cli-plugins:/usr/local/libexec/docker/cli-plugins:/root/.docker/cli-plugins";
@@ -57,18 +60,49 @@ impl Engine {
         self.paths().any(|path| path.exists())
     }
 
-    /// Runs the engine's client, and returns its output.
-    pub(super) fn run(&self, args: &[&str], ids: &[String], until: Option<Duration>) -> Result<String, String> {
-        Ok(finish(command(self.name()).args(args).args(ids), until)?.output)
+    /// The text of .env; empty if there is none.
+    pub(super) fn env_text(&self) -> String {
+        files::read_text(&self.directory().join(".env")).unwrap_or_default()
     }
 
-    /// Runs Compose. `extra` is a file that is merged last.
+    /// Runs the engine's client, and returns its output.
+    pub(super) fn run(&self, args: &[&str], ids: &[String], until: Option<Duration>) -> Result<String, String> {
+        let ran = finish(command(self.name()).args(args).args(ids), until)?;
+        if ran.succeeded() { Ok(ran.output) } else { Err(format!("{}: {}", self.name(), ran.reason())) }
+    }
+
+    /// The output of `compose config`. Its errors are not passed on, because they quote the files, passwords included.
+    pub(super) fn config(&self, until: Duration) -> Result<String, String> {
+        let mut command = self.compose_command(None);
+        let ran = finish(command.arg("config"), Some(until))?;
+        if ran.succeeded() {
+            return Ok(ran.output);
+        }
+        let words = [command.get_program()].into_iter().chain(command.get_args()).map(|word| word.to_string_lossy());
+        let files = self.0.files.as_ref().map(|files| format!("COMPOSE_FILE={} ", word(files))).unwrap_or_default();
+        let (directory, words) = (word(&self.0.directory), words.collect::<Vec<_>>().join(" "));
+        Err(format!("Compose cannot read the stack's files. To see why: cd {directory} && {files}{words}"))
+    }
+
+    /// Runs Compose, and returns its last line of errors. `extra` is a file that is merged last. Neither that line nor an
+    /// error has a value of .env or one of the `secrets`.
     pub(super) fn compose(
         &self,
         args: &[&str],
         extra: Option<&Path>,
+        secrets: &[String],
         until: Option<Duration>,
-    ) -> Result<RunOutput, String> {
+    ) -> Result<String, String> {
+        let ran = finish(self.compose_command(extra).args(args), until)?;
+        let env = self.env_text();
+        let known: Vec<String> = variables(&env).map(|(_, value)| value.to_owned()).chain(secrets.to_vec()).collect();
+        // Earlier lines are progress, and warnings that quote pieces of values.
+        let errors = masked_output(&ran.errors, &known);
+        let last = last_lines(errors.trim_end().lines().last().unwrap_or_default());
+        if ran.succeeded() { Ok(last) } else { Err(format!("{} compose has failed: {last}", self.name())) }
+    }
+
+    fn compose_command(&self, extra: Option<&Path>) -> Command {
         let (program, first) = if self.is_podman() {
             ("podman-compose", None)
         } else if exists_in(PATH, "docker-compose") && !exists_in(PLUGIN_PATH, "docker-compose") {
@@ -82,7 +116,12 @@ impl Engine {
         } else if let Some(files) = &self.0.files {
             command.env("COMPOSE_FILE", files);
         }
-        finish(command.current_dir(self.directory()).env("PWD", self.directory()).args(first).args(args), until)
+        command.current_dir(self.directory()).env("PWD", self.directory()).args(first);
+        if self.is_podman() {
+            // podman-compose up to 1.5 ignores this variable.
+            command.args(profiles(&self.env_text()).map(|name| format!("--profile={name}")));
+        }
+        command
     }
 
     /// All containers of the stack, also stopped ones. This needs no Compose file.
@@ -90,6 +129,14 @@ impl Engine {
         let ids = self.ids(until)?;
         // A container may have been removed since it was listed.
         self.inspect(&ids, until).or_else(|_| self.inspect(&self.ids(until)?, until))
+    }
+
+    /// The running containers that belong to the project, but were not created by Compose.
+    pub(super) fn strays(&self, project: &str, until: Option<Duration>) -> Result<Vec<Container>, String> {
+        let listed = self.run(&["ps", "-q", &format!("--filter=label={PROJECT_LABEL}={project}")], &[], until)?;
+        let mut all = self.inspect(&Vec::from_iter(listed.split_whitespace().map(str::to_owned)), until)?;
+        all.retain(|container| container.directory.is_empty());
+        Ok(all)
     }
 
     fn ids(&self, until: Option<Duration>) -> Result<Vec<String>, String> {
@@ -127,13 +174,38 @@ fn command(program: &str) -> Command {
     command
 }
 
+/// Runs a program to its end, whether it succeeds or not.
 fn finish(command: &mut Command, until: Option<Duration>) -> Result<RunOutput, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let ran = program::run(command, until.map(|until| until.saturating_sub(now())))
         .map_err(|error| format!("cannot run {name}: {error}"))?;
-    match ran.status {
-        None => Err(format!("{name} does not answer")),
-        Some(status) if status.success() => Ok(ran),
-        Some(_) => Err(format!("{name}: {}", ran.reason())),
+    if ran.status.is_some() { Ok(ran) } else { Err(format!("{name} does not answer")) }
+}
+
+/// The names and values in the text of .env, even if Compose would refuse it.
+fn variables(env: &str) -> impl Iterator<Item = (&str, &str)> {
+    env.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
+        let (name, value) = line.split_once('=')?;
+        Some((name.split_whitespace().last()?, value.split(" #").next()?.trim().trim_matches(['"', '\''])))
+    })
+}
+
+fn profiles(env: &str) -> impl Iterator<Item = &str> {
+    let list = variables(env).filter(|(name, _)| *name == "COMPOSE_PROFILES").last().unwrap_or_default().1;
+    list.split(',').map(str::trim).filter(|name| !name.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn podman_compose_gets_the_profiles_of_the_env_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let env = "export COMPOSE_PROFILES=\"mail, cron\" # both\n#COMPOSE_PROFILES=old\n";
+        std::fs::write(directory.path().join(".env"), env).unwrap();
+        let (directory, engine) = (directory.path().display().to_string(), Some(ContainerEngine::Podman));
+        let command = Engine(ComposeLine { directory, engine, ..ComposeLine::default() }).compose_command(None);
+        assert_eq!(command.get_args().collect::<Vec<_>>(), ["--profile=mail", "--profile=cron"]);
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::engine::Engine;
-use crate::container::text;
+use crate::container::{Container, text};
 
 /// The properties that make up a version. The ID is unsuitable: it depends on the engine's image store.
 const CONTENT: [&str; 4] = ["/RootFS/Layers", "/Config/Entrypoint", "/Config/Cmd", "/Config/Env"];
@@ -26,6 +26,12 @@ pub(super) fn find(engine: &Engine, names: &[String], until: Option<Duration>) -
     })?;
     let all: Vec<Value> = serde_json::from_str(&output).map_err(|_| "the engine's answer is no list of images")?;
     Ok(all.iter().map(|image| Image { id: text(image, "/Id").to_owned(), version: version(image) }).collect())
+}
+
+/// Whether a container has another image than its service. `images` are by service.
+pub(super) fn has_other_image(container: &Container, images: &[(String, Image)]) -> bool {
+    let differs = |(service, image): &(String, Image)| *service == container.service && image.id != container.image_id;
+    !container.is_one_off && images.iter().any(differs)
 }
 
 fn version(image: &Value) -> String {

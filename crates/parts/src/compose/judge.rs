@@ -2,7 +2,7 @@
 
 use hastmon_config::ComposeLine;
 
-use super::model::Service;
+use super::model::{Condition, Dependency, Service};
 use crate::PartState;
 use crate::container::{Container, Health, State};
 
@@ -13,35 +13,91 @@ pub(super) struct Judgement<'a> {
     pub(super) missing: Vec<&'a str>,
     /// The containers that need a restart.
     pub(super) failed: Vec<&'a Container>,
-    /// The containers that need one too, but are no reason to move: they are optional, or have ended in order.
+    /// The containers that need one too, but are no reason to move: they are optional, have ended in order, or may
+    /// only lack another one that is still starting.
     pub(super) minor: Vec<&'a Container>,
-    /// The containers that run, but are not known to be healthy.
+    /// Those among both lists that have not started yet, and wait for no other container any more.
+    pub(super) due: Vec<&'a Container>,
+    /// The containers that are not known to be healthy, or wait for another one.
     doubtful: Vec<&'a Container>,
     pub(super) any_is_alive: bool,
+    /// A container may be migrating data, so nothing may stop the stack.
+    pub(super) is_starting: bool,
+    /// A job has ended well, and the containers that have waited for it have not started yet.
+    pub(super) is_halfway: bool,
+}
+
+fn of_service<'a>(name: &str, containers: &'a [Container]) -> impl Iterator<Item = &'a Container> {
+    containers.iter().filter(move |container| container.service == name && !container.is_one_off)
+}
+
+/// How far a container is with a condition that another one waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Met,
+    Underway,
+    /// The container has not started, or has failed.
+    Stalled,
+}
+
+fn progress(dependency: &Dependency, state: State) -> Progress {
+    match (dependency.condition, state) {
+        (_, State::Created) => Progress::Stalled,
+        (Condition::Started, _)
+        | (Condition::Healthy, State::Running(Health::Good))
+        | (Condition::Completed, State::Exited(Some(0))) => Progress::Met,
+        (Condition::Healthy, State::Running(Health::Starting) | State::Paused)
+        | (Condition::Completed, State::Running(_) | State::Paused | State::Exited(None)) => Progress::Underway,
+        _ if dependency.is_required => Progress::Stalled,
+        _ => Progress::Met,
+    }
+}
+
+/// The progress of each container that a service waits for.
+fn awaited(service: &Service, containers: &[Container]) -> Vec<Progress> {
+    let mut all = Vec::new();
+    for dependency in &service.awaits {
+        all.extend(of_service(&dependency.service, containers).map(|it| progress(dependency, it.state)));
+    }
+    all
 }
 
 impl<'a> Judgement<'a> {
     pub(super) fn of(services: &'a [Service], containers: &'a [Container], line: &ComposeLine) -> Self {
-        let mut this = Self { any_is_alive: containers.iter().any(Container::is_alive), ..Self::default() };
+        let is_starting = services.iter().filter(|service| !line.optional.contains(&service.name)).any(|service| {
+            of_service(&service.name, containers).any(|container| match container.state {
+                State::Created => awaited(service, containers).contains(&Progress::Underway),
+                state => state == State::Running(Health::Starting),
+            })
+        });
+        let mut this =
+            Self { any_is_alive: containers.iter().any(Container::is_alive), is_starting, ..Self::default() };
+        let mut has_finished_job = false;
         for service in services {
-            let own: Vec<_> = containers.iter().filter(|it| it.service == service.name && !it.is_one_off).collect();
             // `prune` removes the container of a finished job.
-            if own.is_empty() && !service.may_finish {
+            if of_service(&service.name, containers).next().is_none() && !service.may_finish {
                 this.missing.push(&service.name);
             }
-            for container in own {
+            let is_minor = is_starting || line.optional.contains(&service.name);
+            let waits = awaited(service, containers).iter().any(|progress| *progress != Progress::Met);
+            for container in of_service(&service.name, containers) {
+                this.due.extend((container.state == State::Created && !waits).then_some(container));
                 match container.state {
                     State::Running(Health::Good) => {}
-                    State::Exited(Some(0) | None) if service.may_finish => {}
+                    State::Exited(Some(0) | None) if service.may_finish => has_finished_job = true,
                     // Backup scripts pause containers.
                     State::Running(Health::Starting) | State::Paused => this.doubtful.push(container),
                     State::Running(Health::Failing) if line.keeps_unhealthy => this.doubtful.push(container),
+                    State::Created if waits && is_minor => this.doubtful.push(container),
                     State::Exited(Some(0)) if this.any_is_alive => this.minor.push(container),
-                    _ if line.optional.contains(&service.name) => this.minor.push(container),
+                    _ if is_minor => this.minor.push(container),
                     _ => this.failed.push(container),
                 }
             }
         }
+        this.is_halfway = has_finished_job
+            && (is_starting || !this.due.is_empty())
+            && this.failed.iter().all(|container| container.state == State::Created);
         this
     }
 
@@ -63,12 +119,13 @@ impl<'a> Judgement<'a> {
         if !self.any_is_alive {
             return PartState::Stopped;
         }
+        let end = if self.is_starting { ComposeLine::STILL_STARTS } else { "" };
         match (self.failure(engine), self.minor.first(), self.doubtful.first()) {
             (Some(why), ..) => PartState::Unclear(why),
             (None, Some(container), _) => {
-                PartState::Degraded(format!("{}{}", ComposeLine::RUNS_IN_PART, container.describe()))
+                PartState::Degraded(format!("{}{}{end}", ComposeLine::RUNS_IN_PART, container.describe()))
             }
-            (None, None, Some(container)) => PartState::Degraded(container.describe()),
+            (None, None, Some(container)) => PartState::Degraded(container.describe() + end),
             (None, None, None) => PartState::Running,
         }
     }
@@ -77,6 +134,38 @@ impl<'a> Judgement<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn container_waits_for_its_dependency_and_nothing_fails_meanwhile() {
+        let container = |(name, state): (&str, _)| Container {
+            name: name.into(),
+            service: name.into(),
+            state,
+            ..Container::default()
+        };
+        let judge = |condition, db, other| {
+            let awaits = vec![Dependency { service: "db".into(), condition, is_required: true }];
+            let services = [
+                Service { name: "web".into(), awaits, ..Service::default() },
+                Service { name: "db".into(), may_finish: condition == Condition::Completed, ..Service::default() },
+                Service { name: "other".into(), ..Service::default() },
+            ];
+            let containers = [("web", State::Created), ("db", db), ("other", other)].map(container);
+            let found = Judgement::of(&services, &containers, &ComposeLine::default());
+            let starts =
+                matches!(found.state(""), PartState::Degraded(why) if why.ends_with(ComposeLine::STILL_STARTS));
+            (starts, found.due.len(), found.is_halfway)
+        };
+        let (good, crashed) = (State::Running(Health::Good), State::Exited(Some(1)));
+        for other in [good, crashed] {
+            assert_eq!(judge(Condition::Completed, good, other), (true, 0, false));
+            assert_eq!(judge(Condition::Healthy, State::Running(Health::Starting), other), (true, 0, false));
+        }
+        assert_eq!(judge(Condition::Completed, State::Exited(Some(0)), good), (false, 1, true));
+        assert_eq!(judge(Condition::Healthy, good, good), (false, 1, false));
+        assert_eq!(judge(Condition::Completed, crashed, good), (false, 0, false));
+        assert_eq!(judge(Condition::Healthy, State::Running(Health::Failing), good), (false, 0, false));
+    }
 
     #[test]
     fn only_a_job_may_finish_and_health_counts() {

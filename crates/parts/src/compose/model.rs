@@ -1,12 +1,15 @@
 //! The output of `compose config`: the user's files after merging and with their variables filled in. Docker prints the
 //! long form of every entry, and podman-compose the form that the user wrote.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use yaml_rust2::{Yaml, YamlLoader};
 
-use crate::footprint::{Sign, Store};
+use crate::container::{Mount, host_address};
 
 /// A service that `up` starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +20,37 @@ pub(super) struct Service {
     pub(super) restart: String,
     /// The service may be a job, such as a migration, whose successful exit is no failure.
     pub(super) may_finish: bool,
+    /// The services that it waits for. Empty if no service of the stack waits for more than a start.
+    #[serde(default)]
+    pub(super) awaits: Vec<Dependency>,
+}
+
+/// An entry of `depends_on`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Dependency {
+    pub(super) service: String,
+    pub(super) condition: Condition,
+    /// Otherwise a failure of the service ends the wait too.
+    pub(super) is_required: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Condition {
+    Started,
+    Healthy,
+    Completed,
+}
+
+/// The settings that the containers of a service get. Unlike a [`Service`], they may be secret and are never stored.
+#[derive(Debug, Default)]
+pub(super) struct Definition {
+    /// Each mount that has a source. A writable one on this host's disks comes with its name in a `directory` line.
+    pub(super) mounts: Vec<(Mount, Option<String>)>,
+    /// It also gets the mounts of another container.
+    pub(super) inherits_mounts: bool,
+    /// The ports on the host, each with its address unless it is on all.
+    pub(super) ports: Vec<(Option<IpAddr>, RangeInclusive<u16>)>,
+    pub(super) environment: Vec<(String, String)>,
 }
 
 #[derive(Debug, Default)]
@@ -26,16 +60,12 @@ pub(super) struct Model {
     /// The networks that the services use, and that Compose does not create.
     pub(super) external_networks: Vec<String>,
     pub(super) services: Vec<Service>,
-    /// A service waits for the health or the end of another.
-    pub(super) has_conditions: bool,
+    /// By the name of the service.
+    pub(super) definitions: BTreeMap<String, Definition>,
     /// A service has a `pull_policy`, with which `up` may download an image that the host has. Compose 1 ignores it.
     pub(super) may_pull: bool,
-    /// The writable volumes and directories that are on this host's disks.
-    pub(super) stores: Vec<Store>,
     /// The files and directories that the containers only read.
     pub(super) settings: Vec<PathBuf>,
-    /// Each service with a path in its container for which the file names a source.
-    pub(super) targets: Vec<(String, PathBuf)>,
 }
 
 /// The facts that the output may lack.
@@ -62,9 +92,6 @@ impl Model {
             let copies = service["deploy"]["replicas"].as_i64().or(service["scale"].as_i64());
             let Some(name) = name.as_str().filter(|_| copies != Some(0)) else { continue };
             model.external_networks.extend(external_networks(service, &file["networks"]));
-            let mut awaited = service["depends_on"].as_hash().into_iter().flatten();
-            model.has_conditions |=
-                awaited.any(|(_, it)| it["condition"].as_str().is_some_and(|it| it != "service_started"));
             model.may_pull |= !service["pull_policy"].is_badvalue() && (separator == '-' || project.engine != "docker");
             let restart = restart_policy(service);
             let is_awaited = services().any(|(_, other)| {
@@ -77,25 +104,97 @@ impl Model {
                 image: service["image"].as_str().map_or_else(|| format!("{prefix}{separator}{name}"), str::to_owned),
                 restart: restart.to_owned(),
                 may_finish: is_awaited || !is_server,
+                awaits: dependencies(service),
             });
-            for (source, target, is_writable) in service["volumes"].as_vec().into_iter().flatten().filter_map(mount) {
-                model.targets.push((name.to_owned(), target.into()));
-                if is_writable && let Some(place) = place_of(source, &file["volumes"][source], prefix, project) {
-                    model.stores.push(Store {
-                        name: place,
-                        seen_as: target.into(),
-                        sign: Sign::Mounted(name.to_owned()),
-                    });
-                } else if source.starts_with(['/', '.', '~']) {
-                    model.settings.push(absolute(source, project.directory).into());
-                }
-            }
+            let definition = Definition::of(service, &file["volumes"], prefix, project);
+            let read_only = definition.mounts.iter().filter(|(it, _)| !it.is_writable && it.source.starts_with('/'));
+            model.settings.extend(read_only.map(|(mount, _)| PathBuf::from(&mount.source)));
+            model.definitions.insert(name.to_owned(), definition);
+        }
+        // Compose itself keeps the order of such a stack, in one call and without waiting.
+        if model.services.iter().flat_map(|service| &service.awaits).all(|it| it.condition == Condition::Started) {
+            model.services.iter_mut().for_each(|service| service.awaits.clear());
         }
         let declared = ["configs", "secrets"].into_iter().filter_map(|kind| file[kind].as_hash()).flatten();
         let files = declared.filter_map(|(_, entry)| entry["file"].as_str());
         model.settings.extend(files.map(|path| PathBuf::from(absolute(path, project.directory))));
         if model.services.is_empty() { Err("the Compose file has no service to start".to_owned()) } else { Ok(model) }
     }
+
+    /// Each service with an address on which it publishes a port. Every host has the loopback addresses.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
+        self.definitions.iter().flat_map(|(service, definition)| {
+            let addresses = definition.ports.iter().filter_map(|(address, _)| *address);
+            addresses.filter(|address| !address.is_loopback()).map(move |address| (service.as_str(), address))
+        })
+    }
+
+    /// The values of all variables.
+    pub(super) fn values(&self) -> Vec<String> {
+        let all = self.definitions.values().flat_map(|definition| &definition.environment);
+        all.map(|(_, value)| unescaped(value)).collect()
+    }
+}
+
+/// Docker doubles each dollar sign in its output.
+pub(super) fn unescaped(value: &str) -> String {
+    value.replace("$$", "$")
+}
+
+impl Definition {
+    fn of(service: &Yaml, volumes: &Yaml, prefix: &str, project: &Project<'_>) -> Self {
+        let list = |key: &str| service[key].as_vec().into_iter().flatten();
+        let with_place = |(source, target, is_writable): (&str, &str, bool)| {
+            let (source, place) = resolve(source, &volumes[source], prefix, project);
+            (Mount { source, target: target.into(), is_writable }, place.filter(|_| is_writable))
+        };
+        let pairs = service["environment"].as_hash().into_iter().flatten();
+        let pairs = pairs.filter_map(|(name, value)| name.as_str().zip(value.as_str()));
+        let pairs = pairs.chain(list("environment").filter_map(|entry| entry.as_str()?.split_once('=')));
+        Self {
+            mounts: list("volumes").filter_map(mount).map(with_place).collect(),
+            inherits_mounts: list("volumes_from").next().is_some(),
+            ports: list("ports").map(port).collect(),
+            environment: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        }
+    }
+
+    pub(super) fn mount_at(&self, target: &Path) -> Option<&Mount> {
+        self.mounts.iter().map(|(mount, _)| mount).find(|mount| mount.target == target)
+    }
+}
+
+fn dependencies(service: &Yaml) -> Vec<Dependency> {
+    let listed = service["depends_on"].as_vec().into_iter().flatten().map(|name| (name, &Yaml::Null));
+    let dependency = |(name, options): (&Yaml, &Yaml)| {
+        let condition = match options["condition"].as_str() {
+            Some("service_healthy") => Condition::Healthy,
+            Some("service_completed_successfully") => Condition::Completed,
+            _ => Condition::Started,
+        };
+        let is_required = options["required"].as_bool() != Some(false);
+        Some(Dependency { service: name.as_str()?.to_owned(), condition, is_required })
+    };
+    service["depends_on"].as_hash().into_iter().flatten().chain(listed).filter_map(dependency).collect()
+}
+
+/// The address and the numbers that a port may get on the host. Without a number, the engine chooses any.
+fn port(entry: &Yaml) -> (Option<IpAddr>, RangeInclusive<u16>) {
+    let (address, numbers) = match entry.as_str() {
+        Some(short) => {
+            let mut fields = short.rsplitn(3, ':').skip(1);
+            let numbers = fields.next().map(str::to_owned);
+            (fields.next(), numbers)
+        }
+        None => {
+            let number = entry["published"].as_i64().map(|number| number.to_string());
+            (entry["host_ip"].as_str(), number.or(entry["published"].as_str().map(str::to_owned)))
+        }
+    };
+    let numbers = numbers.unwrap_or_default();
+    let (first, last) = numbers.split_once('-').unwrap_or((&numbers, &numbers));
+    let last = last.parse().ok().filter(|last| *last > 0);
+    (address.and_then(host_address), first.parse().unwrap_or(0)..=last.unwrap_or(u16::MAX))
 }
 
 /// The `env_file` entries in the text of a Compose file. In the output of `config`, Docker has replaced them.
@@ -132,7 +231,7 @@ fn restart_policy(service: &Yaml) -> &str {
 fn mount(entry: &Yaml) -> Option<(&str, &str, bool)> {
     let Some(short) = entry.as_str() else {
         return Some((
-            entry["source"].as_str()?,
+            entry["source"].as_str().filter(|_| matches!(entry["type"].as_str(), None | Some("bind" | "volume")))?,
             entry["target"].as_str()?,
             entry["read_only"].as_bool() != Some(true),
         ));
@@ -142,28 +241,30 @@ fn mount(entry: &Yaml) -> Option<(&str, &str, bool)> {
     Some((source, target, fields.flat_map(|options| options.split(',')).all(|option| option != "ro")))
 }
 
-/// A source as a `directory` line takes it. `None` for a volume in memory or on a server.
-fn place_of(source: &str, volume: &Yaml, prefix: &str, project: &Project<'_>) -> Option<String> {
+/// A source as the engine names it, and as a `directory` line does. No such line takes a volume in memory or on a server.
+fn resolve(source: &str, volume: &Yaml, prefix: &str, project: &Project<'_>) -> (String, Option<String>) {
     if source.starts_with(['/', '.', '~']) {
-        return Some(absolute(source, project.directory));
+        let path = absolute(source, project.directory);
+        return (path.clone(), Some(path));
     }
-    if let Some(device) = volume["driver_opts"]["device"].as_str() {
+    let name = match volume["name"].as_str().or(volume["external"]["name"].as_str()) {
+        Some(name) => name.to_owned(),
+        None if volume["external"].as_bool() == Some(true) => source.to_owned(),
+        None => format!("{prefix}_{source}"),
+    };
+    let place = if let Some(device) = volume["driver_opts"]["device"].as_str() {
         let is_bind = volume["driver_opts"]["o"].as_str().is_some_and(|options| options.contains("bind"));
-        return is_bind.then(|| absolute(device, project.directory));
-    }
-    if volume["driver"].as_str().is_some_and(|driver| driver != "local") {
-        return None;
-    }
-    let engine = project.engine;
-    Some(match volume["name"].as_str().or(volume["external"]["name"].as_str()) {
-        Some(name) => format!("{engine}:{name}"),
-        None if volume["external"].as_bool() == Some(true) => format!("{engine}:{source}"),
-        None => format!("{engine}:{prefix}_{source}"),
-    })
+        is_bind.then(|| absolute(device, project.directory))
+    } else {
+        volume["driver"].as_str().is_none_or(|driver| driver == "local").then(|| format!("{}:{name}", project.engine))
+    };
+    (name, place)
 }
 
 fn absolute(source: &str, directory: &Path) -> String {
-    let joined = source.strip_prefix("~/").map_or_else(|| directory.join(source), |rest| Path::new("/root").join(rest));
+    let joined = Path::new(source)
+        .strip_prefix("~")
+        .map_or_else(|_| directory.join(source), |rest| Path::new("/root").join(rest));
     let mut path = PathBuf::new();
     for component in joined.components() {
         if component == Component::ParentDir {
@@ -186,6 +287,7 @@ services:
     env_file: [../a.env, {path: /b.env}]
     networks: [proxy, own]
     restart: always
+    ports: [80, '81:80/udp', '[::1]:82-83:80-81', '192.0.2.1::80', {host_ip: 0.0.0.0, published: '84', target: 80}]
     depends_on: {migrate: {condition: service_completed_successfully}}
     volumes: ['data:/a', '../up:/b:z', './conf:/c:z,ro', /d, 'nfs:/e', 'disk:/f', {source: old, target: /g}]
   migrate: {image: x, expose: [80], pull_policy: always}
@@ -204,9 +306,14 @@ volumes:
         let model = Model::parse(FILE, &project).unwrap();
         let services: Vec<_> = model.services.iter().map(|it| (it.image.as_str(), it.may_finish)).collect();
         assert_eq!(services, [("myshop_web", false), ("x", true)]);
-        let stores: Vec<_> = model.stores.iter().map(|store| store.name.as_str()).collect();
+        let stores: Vec<_> = model.definitions["web"].mounts.iter().filter_map(|(_, place)| place.as_deref()).collect();
         assert_eq!(stores, ["podman:myshop_data", "/srv/up", "/mnt/x", "podman:old"]);
         assert!(model.may_pull);
+        let numbers: Vec<_> = model.definitions["web"].ports.iter().map(|(_, numbers)| numbers.clone()).collect();
+        assert_eq!(numbers, [0..=u16::MAX, 81..=81, 82..=83, 0..=u16::MAX, 84..=84]);
+        assert_eq!(model.addresses().collect::<Vec<_>>(), [("web", IpAddr::from([192, 0, 2, 1]))]);
+        let awaited = Dependency { service: "migrate".into(), condition: Condition::Completed, is_required: true };
+        assert_eq!(model.services[0].awaits, [awaited]);
         assert_eq!(model.external_networks, ["proxy", "lan"]);
         assert_eq!(model.settings, [Path::new("/srv/My.Shop/conf")]);
         assert_eq!(env_files(FILE, project.directory), ["/srv/a.env", "/b.env"].map(PathBuf::from));

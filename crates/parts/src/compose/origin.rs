@@ -1,8 +1,13 @@
 //! Compares the way in which a user has started a stack with the way in which hastmon would. With another project name
-//! or other files, the stack would come up on new, empty volumes. Does no I/O.
+//! or other files, the stack would come up on new, empty volumes. The same goes for `~` and the variables of a shell.
 
-use super::model::Model;
+use std::net::SocketAddr;
+
+use super::model::{Definition, Model, unescaped};
 use crate::container::Container;
+
+/// The end of each message about a container that its file does not describe.
+const REMEDY: &str = "Correct the file or .env, or run compose up -d as root if they are right";
 
 /// The first difference, with its remedy. `files` are those that hastmon uses, and `env` is the text of .env.
 pub(super) fn difference(container: &Container, model: &Model, files: &str, env: &str) -> Option<String> {
@@ -24,8 +29,67 @@ pub(super) fn difference(container: &Container, model: &Model, files: &str, env:
     } else if model.services.iter().all(|known| known.name != *service) {
         Some(format!("service {service} would not be started: set COMPOSE_PROFILES in .env, or stop that container"))
     } else {
-        None
+        let definition = model.definitions.get(service)?;
+        let found = missing_mount(container, definition)
+            .or_else(|| other_port(container, definition))
+            .or_else(|| other_variable(container, definition));
+        found.map(|what| format!("container {} {what}. {REMEDY}", container.name))
     }
+}
+
+/// A mount that the container would lose at its next start, which leaves the data behind.
+pub(super) fn lost_mount(container: &Container, model: &Model) -> Option<String> {
+    let definition = model.definitions.get(&container.service).filter(|_| !container.is_one_off)?;
+    container.named_mounts().find_map(|actual| {
+        let instead = match definition.mount_at(&actual.target) {
+            Some(own) if own.has_source_of(&actual) => return None,
+            Some(own) if own.source.starts_with("/root") => format!("{}, because `~` and $HOME are root's", own.source),
+            Some(own) => own.source.clone(),
+            // Secrets and configs are read-only mounts too.
+            None if actual.is_writable && !definition.inherits_mounts => "nothing".to_owned(),
+            None => return None,
+        };
+        let (name, source, target) = (&container.name, &actual.source, actual.target.display());
+        Some(format!("container {name} has {source} at {target}, but hastmon would mount {instead}. {REMEDY}"))
+    })
+}
+
+/// The containers of the project that its file does not have, such as those that a manager has started.
+pub(super) fn strays(containers: &[Container]) -> Option<String> {
+    let describe = |container: &Container| {
+        let data: Vec<String> = container.named_mounts().filter(|it| it.is_writable).map(|it| it.source).collect();
+        if data.is_empty() { container.name.clone() } else { format!("{} (with {})", container.name, data.join(", ")) }
+    };
+    let all: Vec<String> = containers.iter().map(describe).collect();
+    (!all.is_empty()).then(|| {
+        format!(
+            "the project has containers that Compose has not created, and a move would leave them running here with their \
+             data: {}. Write them into the Compose file, or remove them",
+            all.join(", ")
+        )
+    })
+}
+
+fn missing_mount(container: &Container, definition: &Definition) -> Option<String> {
+    let mut own = definition.mounts.iter().map(|(mount, _)| mount);
+    let missing = own.find(|own| container.named_mounts().all(|actual| actual.target != own.target))?;
+    Some(format!("lacks {} at {}, which hastmon would mount", missing.source, missing.target.display()))
+}
+
+fn other_port(container: &Container, definition: &Definition) -> Option<String> {
+    let (address, number) = container.ports.iter().find(|(address, number)| {
+        !definition.ports.iter().any(|(own, numbers)| own == address && numbers.contains(number))
+    })?;
+    let port = address.map_or(number.to_string(), |address| SocketAddr::new(address, *number).to_string());
+    Some(format!("publishes the port {port}, which it would not under hastmon"))
+}
+
+/// Names no value, because it may be a password.
+fn other_variable(container: &Container, definition: &Definition) -> Option<String> {
+    let has = |name: &str, value: &str| container.environment.contains(&format!("{name}={value}"));
+    let (name, _) =
+        definition.environment.iter().find(|(name, value)| !has(name, value) && !has(name, &unescaped(value)))?;
+    Some(format!("has another value of {name} than it would get from hastmon, which has no variables of your shell"))
 }
 
 /// Engines record paths in different forms, so only the last names count.
@@ -35,8 +99,48 @@ fn file_names(list: &str) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::model::Service;
+    use serde_json::json;
+
+    use super::super::model::{Project, Service};
     use super::*;
+
+    #[test]
+    fn container_that_differs_from_its_file_is_named_with_the_difference() {
+        let inspected = json!([{
+            "Name": "/web-1",
+            "Config": {
+                "Labels": {"com.docker.compose.project": "shop", "com.docker.compose.service": "web"},
+                "Env": ["PW=hunter$2"],
+            },
+            "HostConfig": {"PortBindings": {"80/tcp": [{"HostIp": "192.0.2.1", "HostPort": "8080"}]}},
+            "Mounts": [
+                {"Type": "bind", "Source": "/home/app/notes", "Destination": "/notes", "RW": true},
+                {"Type": "volume", "Name": "shop_db", "Destination": "/db", "RW": true},
+                {"Type": "volume", "Name": "0a".repeat(32), "Destination": "/unnamed", "RW": true},
+                {"Type": "bind", "Source": "/srv/shop/pw", "Destination": "/run/secrets/pw", "RW": false},
+            ],
+        }]);
+        let container = Container::parse_all(&inspected.to_string()).unwrap().remove(0);
+        let file = "services: {web: {ports: ['192.0.2.1:8080:80'], environment: {PW: hunter$$2},
+            volumes: ['/home/app/notes:/notes', 'db:/db']}}";
+        for (old, new, named) in [
+            ("", "", ""),
+            ("/home/app", "~", "has /home/app/notes at /notes, but hastmon would mount /root/notes, because `~`"),
+            ("'db:", "'other:", "has shop_db at /db, but hastmon would mount shop_other"),
+            (", 'db:/db'", "", "has shop_db at /db, but hastmon would mount nothing"),
+            ("'db:/db'", "'db:/db', 'new:/unnamed'", "lacks shop_new at /unnamed"),
+            ("192.0.2.1:", "", "publishes the port 192.0.2.1:8080"),
+            ("8080", "8081", "publishes the port 192.0.2.1:8080"),
+            ("hunter$$2", "''", "another value of PW"),
+        ] {
+            let project = Project { directory: "/srv/shop".as_ref(), engine: "docker", name: None };
+            let model = Model::parse(&file.replace(old, new), &project).unwrap();
+            let found = difference(&container, &model, "", "");
+            let found = lost_mount(&container, &model).or(found).unwrap_or_default();
+            assert!(found.contains(named) && found.is_empty() == named.is_empty(), "{new}: {found}");
+            assert!(!found.contains("hunter"), "{found}");
+        }
+    }
 
     #[test]
     fn stack_that_was_started_with_options_is_not_taken_over() {

@@ -15,6 +15,8 @@ pub(super) enum Fact {
     Ids,
     /// The services of the running stack.
     Services,
+    /// How far each container has come in the present start.
+    Phases,
     /// hastmon controls the stack, so it removes every restart policy that it sees.
     Controlled,
     /// The engine may start a container: a start is under way, or a restart policy is left.
@@ -34,6 +36,7 @@ impl Record {
         self.0.join(match fact {
             Fact::Ids => "ids",
             Fact::Services => "services",
+            Fact::Phases => "phases",
             Fact::Controlled => "controlled",
             Fact::MayStart => "may-start",
             Fact::Override => "override.json",

@@ -1,0 +1,133 @@
+//! Upgrades, slow starts and faulty files of a Compose stack, with the mock engine of the harness.
+
+use std::time::Duration;
+
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::settings::{Limits, Settings};
+use hastmon_harness::cluster::site::address;
+use hastmon_harness::cluster::stack::{DATA, FILE, IMAGE, MIGRATION};
+use hastmon_harness::cluster::{CONFIG, Cluster};
+use hastmon_harness::time::{assert_stays, wait_some_within};
+
+use crate::WITH_WITNESS;
+
+fn create() -> Option<Cluster> {
+    Cluster::create(&Settings::new(WITH_WITNESS, &["stack"]))
+}
+
+#[track_caller]
+fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    wait_some_within(Limits::PATIENT.recovery, what, || condition().then_some(()));
+}
+
+/// Returns the primary and the standby.
+fn launch(cluster: &mut Cluster) -> (&'static str, &'static str) {
+    cluster.launch();
+    if cluster.site.holders("stack") == ["a"] { ("a", "b") } else { ("b", "a") }
+}
+
+fn runs(node: &Machine) -> bool {
+    node.shell("/usr/local/sbin/docker is-running || :").contains("yes")
+}
+
+#[test]
+fn check_refuses_a_stack_that_differs_from_its_file_or_is_open_to_all() {
+    let Some(cluster) = create() else { return };
+    let a = cluster.site.machine("a");
+    a.shell("/usr/local/sbin/docker compose up --detach");
+    let errors = || {
+        let said = cluster.ask("a", "check");
+        said.lines().filter(|line| line.starts_with("error") && line.contains("compose")).collect::<String>()
+    };
+    for (fault, repair, named) in [
+        (
+            &*format!("sed -i 's|[.]/data|~/data|' {FILE}"),
+            &*format!("sed -i 's|~|.|' {FILE}"),
+            "would mount /root/data",
+        ),
+        (&format!("echo 2 >{IMAGE}"), &format!("rm {IMAGE}"), "runs another image"),
+        ("touch /var/lib/engine/stray", "rm /var/lib/engine/stray", "files (with stack_files)"),
+        ("chmod o+w /var/lib/stack", "chmod o-w /var/lib/stack", "chmod o-w /var/lib/stack"),
+        (
+            &format!("sed -i 's|8082:|203.0.113.7:&|' {FILE}"),
+            &format!("sed -i 's|203.0.113.7:||' {FILE}"),
+            "203.0.113.7",
+        ),
+    ] {
+        a.shell(fault);
+        assert!(errors().contains(named), "{fault}: {}", errors());
+        a.shell(repair);
+    }
+    assert_eq!(errors(), "");
+}
+
+#[test]
+fn old_version_gets_no_migrated_data_also_after_a_boot() {
+    let Some(mut cluster) = create() else { return };
+    let (old, new) = launch(&mut cluster);
+    let [primary, standby] = [old, new].map(|name| cluster.site.machine(name));
+    standby.save(IMAGE, "2");
+    standby.save(MIGRATION, "echo 2 >schema; sleep 0.5; exit 1");
+    eventually("the versions differ", || cluster.ask(old, "cluster").contains("image"));
+    let _switchover = cluster.begin(old, &format!("switchover stack {new}"));
+    eventually("the migrated data arrives", || primary.read(&format!("{DATA}/schema")) == "2\n");
+    let is_barred = || cluster.ask(old, "status stack").contains(&format!("that {new} has last started"));
+    eventually("the old version is barred", is_barred);
+
+    // Only its own disk has the record when the old primary returns.
+    primary.sync();
+    WITH_WITNESS.iter().for_each(|name| cluster.site.machine(name).power_off());
+    cluster.power_on(primary);
+    eventually("it says why", is_barred);
+    cluster.power_on(cluster.site.machine("w"));
+    assert_stays(Duration::from_secs(15), "the old version is stopped", || !runs(primary));
+}
+
+#[test]
+fn crash_after_a_pull_starts_the_same_version() {
+    let Some(mut cluster) = create() else { return };
+    let (primary, _) = launch(&mut cluster);
+    let node = cluster.site.machine(primary);
+    node.save(IMAGE, "2");
+    node.shell("/usr/local/sbin/docker compose stop");
+    eventually("it runs again", || runs(node));
+    assert_eq!(node.read("/var/lib/engine/image"), "1\n");
+    cluster.wait_until_healthy();
+    assert_eq!(cluster.order(primary, "restart stack"), Some(0));
+    assert_eq!(node.read("/var/lib/engine/image"), "2\n");
+}
+
+#[test]
+fn migration_outlasts_the_start_and_the_check() {
+    let Some(mut cluster) = create() else { return };
+    cluster.edit_config(|text| text.replace("compose /", "start_timeout 8\ncheck tcp://127.0.0.1:8082\ncompose /"));
+    let (_, standby) = launch(&mut cluster);
+    let node = cluster.site.machine(standby);
+    node.save(MIGRATION, "echo begun >>steps; sleep 30; echo done >>steps");
+    let _switchover = cluster.begin(standby, &format!("switchover stack {standby}"));
+    eventually("it is reported", || cluster.ask("w", "explain stack").contains("the stack is still starting"));
+    let steps = || node.read(&format!("{DATA}/steps"));
+    eventually("the migration ends", || steps().lines().count() > 1);
+    assert_eq!(steps(), "begun\ndone\n");
+    cluster.wait_until_healthy();
+    assert!(runs(node));
+}
+
+#[test]
+fn port_on_the_floating_address_moves_and_a_broken_env_file_is_not_quoted() {
+    let Some(mut cluster) = create() else { return };
+    cluster.site.machine("a").shell(&format!("sed -i 's|8082:|{}:&|' {FILE}", address("stack")));
+    let (old, new) = launch(&mut cluster);
+    assert_eq!(cluster.order(old, &format!("switchover stack {new}")), Some(0));
+    cluster.wait_until_healthy();
+
+    let primary = cluster.site.machine(new);
+    primary.shell("chmod o+w /var/lib/stack");
+    let said = primary.output(&["hastmonctl", "-c", CONFIG, "check"]).stdout;
+    assert!(said.lines().any(|line| line.starts_with("warning") && line.contains("chmod o-w")), "{said}");
+
+    primary.save("/var/lib/stack/.env", "DB_PW=\"hunter2\n");
+    let status = || cluster.ask("w", "cluster") + &cluster.ask("w", "status stack");
+    eventually("the witness shows the fault", || status().contains("cannot read the stack's files"));
+    assert!(!status().contains("hunter2"), "{}", status());
+}
