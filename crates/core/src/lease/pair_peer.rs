@@ -33,6 +33,12 @@ impl<'a> PeerVote<'a> {
             Self::Asked | Self::Pinned(_) => None,
         }
     }
+
+    /// Whether a new holder may write its first version of the in-sync set (R7). A peer that has only pinned its vote may
+    /// not know this epoch. If it took over, the versions that it commits could rank below this one.
+    pub const fn allows_first_version(self) -> bool {
+        !matches!(self, Self::Pinned(_))
+    }
 }
 
 /// The knowledge of one node about the other one of two.
@@ -59,6 +65,12 @@ impl PairPeer {
             Some(node) if self.casting_vote.is_held() => PeerVote::Outvoted(node),
             Some(node) => PeerVote::Pinned(node),
         }
+    }
+
+    /// Whether this node may change the in-sync set before it next hears the peer, which each of its messages must say
+    /// (R7). A new role machine assumes the vote again until the peer is known to be back, whatever the present one does.
+    pub fn may_go_alone(&self, vote: PeerVote<'_>, has_fenced: bool) -> bool {
+        vote.excluded().is_some() || self.left.is_some() || has_fenced
     }
 
     /// The vote that a new role machine assumes. `off` is the peer, if it was fenced or has shut down.

@@ -59,6 +59,7 @@ impl Supervisor {
                 .current
                 .quorum()
                 .map_or(PeerVote::Asked, |quorum| self.inbound.pair.vote(&quorum.lease.claim.peer)),
+            has_fenced_peer: self.inbound.fence.fenced_node().is_some() && self.assumed_peer().is_some(),
             silent_at: self.silent_at(),
         }
     }

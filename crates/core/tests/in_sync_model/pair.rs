@@ -261,7 +261,8 @@ impl PairModel {
     fn send_status(&self, from: &Host, to: &mut Host) {
         let set = from.record.voter.published();
         let may_be_outvoted = self.pair == Pair::PrimaryContinues && to.memory.lease.is_none();
-        to.memory.peer.on_status(set.is_some(), from.peer_vote().excluded().is_some(), may_be_outvoted);
+        let is_alone = from.memory.peer.may_go_alone(from.peer_vote(), from.memory.has_fenced);
+        to.memory.peer.on_status(set.is_some(), is_alone, may_be_outvoted);
         to.memory.peer.casting_vote.on_contact();
         to.memory.has_fenced = false;
         let Some(set) = set else { return };
@@ -336,7 +337,7 @@ impl PairModel {
         self.with_facts(me, (delivery == Delivery::Answered).then_some(peer), check_member).ok()?;
         me.memory.peer.on_promotion();
         me.memory.lead = Some(InSyncHolder::new(me.member()));
-        me.propose(self.data == Data::Synchronous, Vec::new())
+        Some(())
     }
 
     fn reboot(&self, host: &mut Host, budget: &mut u8) -> Option<()> {
@@ -412,6 +413,9 @@ impl PairModel {
         let known = &me.memory.peer;
         if self.pair == Pair::PrimaryContinues && !known.casting_vote.is_held() && known.left().is_none() {
             me.memory.assumption.clear();
+        }
+        if me.memory.lead.as_ref().is_some_and(InSyncHolder::is_new) && me.peer_vote().allows_first_version() {
+            me.propose(self.data == Data::Synchronous, Vec::new());
         }
         me.commit_and_write(peer);
     }
@@ -502,32 +506,28 @@ const TWO_ELECTIONS: Budget = Budget { max_epoch: 3, outages: 2, lost_records: 1
 const SLOW_SERVERS: Budget = Budget { max_epoch: 2, has_slow_servers: true, ..TWO_ELECTIONS };
 const PAIRS: [Pair; 2] = [Pair::Fenced, Pair::PrimaryContinues];
 
-fn search(data: Data, pair: Pair, budget: Budget) {
-    let checker = PairModel::new(data, pair, budget).checker().spawn_bfs().join();
-    println!("{} states: {data:?}, {pair:?}, {budget:?}", checker.unique_state_count());
-    checker.assert_properties();
+fn search(data: Data, budget: Budget) {
+    for pair in PAIRS {
+        let checker = PairModel::new(data, pair, budget).checker().spawn_bfs().join();
+        println!("{} states: {data:?}, {pair:?}, {budget:?}", checker.unique_state_count());
+        checker.assert_properties();
+    }
 }
 
-/// Expects the three losses of `crates/simulator/src/assumed_vote_tests.rs`, and the first with asynchronous data.
+/// Expects the three losses of `crates/simulator/src/assumed_vote_tests.rs`.
 fn assert_loses_writes(trusts_own_set: bool) {
-    let [fenced, continuing] = PAIRS;
-    let losses = [
-        (Data::Synchronous, fenced, SAFE_ALONE),
-        (Data::Synchronous, fenced, SAFE_TOGETHER),
-        (Data::Synchronous, continuing, SAFE_ALONE),
-        (Data::Asynchronous, fenced, SAFE_ALONE),
-    ];
-    for (data, pair, property) in losses {
+    let (fenced, continuing) = (Pair::Fenced, Pair::PrimaryContinues);
+    for (pair, property) in [(fenced, SAFE_ALONE), (fenced, SAFE_TOGETHER), (continuing, SAFE_ALONE)] {
         let budget = Budget { has_slow_servers: property == SAFE_TOGETHER, ..SLOW_SERVERS };
-        let model = PairModel { trusts_own_set, ..PairModel::new(data, pair, budget) };
+        let model = PairModel { trusts_own_set, ..PairModel::new(Data::Synchronous, pair, budget) };
         let checker = model.checker().finish_when(HasDiscoveries::AnyOf([property].into())).spawn_bfs().join();
         println!("{pair:?}: {:?}", checker.assert_any_discovery(property).into_actions());
     }
 }
 
 #[test]
-fn synchronous_pair_without_fencing_loses_no_acknowledged_write() {
-    search(Data::Synchronous, Pair::PrimaryContinues, TWO_ELECTIONS);
+fn synchronous_pair_loses_no_acknowledged_write() {
+    search(Data::Synchronous, TWO_ELECTIONS);
 }
 
 #[test]
@@ -539,9 +539,12 @@ mod extended {
     use super::*;
 
     #[test]
-    #[ignore = "a larger search, which needs an optimised build"]
-    fn pair_without_fencing_loses_no_write_with_slow_servers() {
-        search(Data::Synchronous, Pair::PrimaryContinues, Budget { has_slow_servers: true, ..TWO_ELECTIONS });
+    #[ignore = "takes minutes, and needs an optimised build"]
+    fn pair_loses_no_write_with_more_faults() {
+        for data in [Data::Synchronous] {
+            search(data, Budget { outages: 3, lost_records: 2, joins: 1, ..TWO_ELECTIONS });
+            search(data, Budget { has_slow_servers: true, ..TWO_ELECTIONS });
+        }
     }
 
     #[test]

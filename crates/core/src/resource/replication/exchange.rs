@@ -64,7 +64,7 @@ impl Replicas {
             is_disputed: self.is_disputed(),
             is_chosen: self.forced.is_chosen(),
             is_first_start: self.member_facts(facts).may_start_first(),
-            is_alone: facts.peer_vote.excluded().is_some(),
+            is_alone: facts.peer.may_go_alone(facts.peer_vote, facts.has_fenced_peer),
             needs_operator: self.report().and_then(|report| report.refused).is_some_and(|why| why.needs_operator()),
             wants_rebuild: self.rebuild.is_some(),
             is_departing: self.announces_departure(facts.now),

@@ -245,6 +245,9 @@ impl Replicas {
     /// Proposes this holder's first version. It keeps the members that can follow at once, so that writes need not wait
     /// for the old primary.
     fn propose_first_set(&mut self, facts: &Facts<'_>) -> Option<InSyncSet> {
+        if !facts.peer_vote.allows_first_version() && !facts.runs_by_force {
+            return None;
+        }
         let lead = self.lead.as_ref()?;
         let me = lead.holder.me();
         let known = facts.in_sync.newest().filter(|set| {
