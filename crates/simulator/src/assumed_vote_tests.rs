@@ -14,12 +14,17 @@ use crate::trace::TraceLevel;
 use crate::world::World;
 
 const SEEDS: u64 = 3;
+const MODES: [ReplicationMode; 2] = [ReplicationMode::Sync, ReplicationMode::Async];
 const B_LOSES_ITS_RECORD: [Fault; 3] = [PowerLoss(B), LoseRecords(B), Boot(B)];
 
+fn runs() -> impl Iterator<Item = (ReplicationMode, u64)> {
+    MODES.into_iter().flat_map(|mode| (0..SEEDS).map(move |seed| (mode, seed)))
+}
+
 /// Two hosts in sync, with `a` as the primary. Without a `pair` mode, they fence each other.
-fn running(pair: Option<PairMode>, seed: u64) -> World {
+fn running(pair: Option<PairMode>, mode: ReplicationMode, seed: u64) -> World {
     let mut cluster = Cluster::new(&[Node::new("a", Role::Primary), Node::new("b", Role::Secondary)]).with_lease();
-    (cluster.replication, cluster.kill_timeout) = (Some(ReplicationMode::Sync), Some(cluster.heartbeat));
+    (cluster.replication, cluster.kill_timeout) = (Some(mode), Some(cluster.heartbeat));
     (cluster.pair, cluster.uses_node_lines) = (pair, pair.is_some());
     cluster.fence = pair.is_none().then_some(" fence /bin/fence\n");
     let mut world = cluster.build(seed, TraceLevel::Normal);
@@ -62,9 +67,9 @@ fn recover_as_advised(world: &mut World) {
 
 #[test]
 fn outdated_copy_waits_when_its_peer_returns_without_a_record() {
-    for seed in 0..SEEDS {
+    for (mode, seed) in runs() {
         for [leaves, returns] in [[PowerLoss(B), Boot(B)], [StopDaemon(B), StartDaemon(B)]] {
-            let world = &mut running(None, seed);
+            let world = &mut running(None, mode, seed);
             expect_write(world, &[PowerLoss(A)]);
             expect_a_to_wait(world, &B_LOSES_ITS_RECORD);
             expect_a_to_wait(world, &[Boot(A), leaves, returns, Fault::SetRole(A, Role::Primary)]);
@@ -75,8 +80,8 @@ fn outdated_copy_waits_when_its_peer_returns_without_a_record() {
 
 #[test]
 fn outdated_copy_does_not_win_while_its_server_starts() {
-    for seed in 0..SEEDS {
-        let world = &mut running(None, seed);
+    for (mode, seed) in runs() {
+        let world = &mut running(None, mode, seed);
         expect_write(world, &[PowerLoss(A)]);
         expect_a_to_wait(world, &B_LOSES_ITS_RECORD);
         boot_with_slow_server(world, A, LONG * 5);
@@ -91,8 +96,8 @@ fn outdated_copy_does_not_win_while_its_server_starts() {
 
 #[test]
 fn cut_off_standby_waits_when_the_primary_shuts_down_without_a_record() {
-    for seed in 0..SEEDS {
-        let world = &mut running(Some(PairMode::PrimaryContinues), seed);
+    for (mode, seed) in runs() {
+        let world = &mut running(Some(PairMode::PrimaryContinues), mode, seed);
         expect_write(world, &[Fault::Switchover(A, Some(B))]);
         expect_write(world, &[Cut(A, B), Cut(B, A)]);
         expect_a_to_wait(world, &B_LOSES_ITS_RECORD);
@@ -104,8 +109,8 @@ fn cut_off_standby_waits_when_the_primary_shuts_down_without_a_record() {
 /// New times need a new election, which the primary wins with the pinned vote of its lost peer.
 #[test]
 fn running_primary_outlasts_a_restart_of_its_daemon_without_hearing_its_peer() {
-    for seed in 0..SEEDS {
-        let world = &mut running(None, seed);
+    for (mode, seed) in runs() {
+        let world = &mut running(None, mode, seed);
         world.apply(PowerLoss(B));
         world.apply(Fault::KillDaemon(A));
         world.apply(Fault::ChangeTimes(A));

@@ -531,6 +531,16 @@ fn synchronous_pair_loses_no_acknowledged_write() {
 }
 
 #[test]
+fn asynchronous_pair_loses_no_write_beyond_max_lag() {
+    search(Data::Asynchronous, SLOW_SERVERS);
+}
+
+#[test]
+fn pair_with_a_store_in_memory_loses_no_write_beyond_max_lag() {
+    search(Data::InMemory, Budget { has_slow_servers: false, ..SLOW_SERVERS });
+}
+
+#[test]
 fn host_that_trusts_its_own_set_loses_writes() {
     assert_loses_writes(true);
 }
@@ -541,7 +551,7 @@ mod extended {
     #[test]
     #[ignore = "takes minutes, and needs an optimised build"]
     fn pair_loses_no_write_with_more_faults() {
-        for data in [Data::Synchronous] {
+        for data in [Data::Synchronous, Data::Asynchronous, Data::InMemory] {
             search(data, Budget { outages: 3, lost_records: 2, joins: 1, ..TWO_ELECTIONS });
             search(data, Budget { has_slow_servers: true, ..TWO_ELECTIONS });
         }

@@ -5,6 +5,7 @@ use hastmon_replica::{CopyId, Position};
 use super::{InSyncSet, OwnFloor, Veto};
 use crate::config::Resource;
 use crate::lease::rules::{Rule, is_disabled};
+use crate::lease::two_node::is_pair;
 
 /// The in-sync set as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -36,8 +37,10 @@ pub fn is_first_start<'a>(candidate: &str, sets: impl IntoIterator<Item = Option
 
 /// Whether a voter without a set must abstain (R5).
 pub fn needs_set(settings: &Resource) -> bool {
-    // A lost record may have held a pin.
-    settings.is_synchronous() || (settings.pins_only_copy() && !is_disabled(Rule::LostPin))
+    // One of two nodes may have served alone for any time, and its lost record was the only one of that.
+    let may_have_served_alone = settings.replication.is_some() && is_pair(settings.nodes.len());
+    let may_have_had_pin = settings.pins_only_copy() && !is_disabled(Rule::LostPin);
+    settings.is_synchronous() || may_have_served_alone || may_have_had_pin
 }
 
 /// The state of any forcing, as a voter knows it when it receives a version.

@@ -113,7 +113,7 @@ pub fn check_member(facts: &MemberFacts<'_>) -> Result<(), Obstacle> {
     facts.check_outside_writes(set, own)?;
     match set.admits(facts.me, copy, position.offset) {
         Ok(()) if set.is_synchronous => facts.check_verified(own).and(facts.check_absent_peer()),
-        Ok(()) => facts.last_writes.clone(),
+        Ok(()) => facts.check_absent_peer().and(facts.last_writes.clone()),
         Err(veto) => facts.check_outsider(set, own, veto),
     }
 }
@@ -148,7 +148,7 @@ impl MemberFacts<'_> {
     /// A primary campaigns before its copy is ready. If it won, a peer without a record would accept its set.
     fn check_early_campaign(&self) -> Result<(), Obstacle> {
         let is_candidate = !self.holds_lease && !self.runs_by_force && !self.is_service_running;
-        if is_candidate && self.set.is_some_and(|set| set.is_synchronous) { self.check_absent_peer() } else { Ok(()) }
+        if is_candidate && self.set.is_some() { self.check_absent_peer() } else { Ok(()) }
     }
 
     /// Whether the copy takes writes under the lease already. A directory can be added to a resource while that runs.
