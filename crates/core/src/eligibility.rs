@@ -11,7 +11,7 @@
 //!
 //! A standby sends the result with every heartbeat reply. A primary reads it for a switchover or a drill
 //! (`why_not_ready` in `role/quorum/report.rs`) and before it gives the resource up ([`is_eligible_peer`]).
-//! Only `role --force primary` skips the test. A primary that restarts its own resource is not tested again.
+//! Only a takeover by an operator skips the test. A primary that restarts its own resource is not tested again.
 
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;

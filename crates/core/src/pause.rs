@@ -98,7 +98,7 @@ impl Pause {
             "{me} keeps its vote for {holder}{span} until {holder} is back, releases the vote or is fenced. While \
              a majority of the votes is kept, no other node starts {resource}: if it no longer runs on {holder}, it \
              stays down. Start hastmon on {holder}. If {holder} is off for good, make sure that it is off, and run \
-             this on the node that should run {resource}: {first}hastmonctl role --force primary {resource}"
+             this on the node that should run {resource}: {first}hastmonctl takeover {resource}"
         )
     }
 

@@ -203,8 +203,14 @@ pub struct ReplicationDetail {
     pub copies: Vec<CopyDetail>,
     /// The directories on the same nodes, if they stand beside a database.
     pub files: Vec<CopyDetail>,
-    /// The data that `role primary --force` on this node would or might lose, in whole sentences.
+    /// The data that a takeover on this node would or might lose, in whole sentences.
     pub force_warning: String,
+    /// While no primary runs: a node in reach whose copy is known to be better than this node's.
+    pub better_copy: Option<String>,
+    /// The nodes in reach whose copies may have writes that a takeover on this node would give up.
+    pub outvoted: Vec<String>,
+    /// This node's copy has acknowledged writes that the primary lacks, so a takeover here stops that primary.
+    pub is_disputed: bool,
 }
 
 impl ReplicationDetail {

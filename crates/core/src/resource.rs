@@ -60,6 +60,7 @@ use lease_slot::LeaseSlot;
 pub(crate) use operation::{Progress, RECONNECT_TIME};
 use pause::PauseState;
 use replication::Replicas;
+pub(crate) use replication::comparison::check_contains;
 pub use replication::member;
 use switchover::state::Switchover;
 use worker::current::CurrentWorker;

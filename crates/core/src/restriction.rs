@@ -21,6 +21,9 @@ pub const LONG_DRAIN: Duration = Duration::from_secs(24 * 3600);
 pub const DETACH_AUTHOR: &str = "detach command";
 /// The author that turns such a drain into an ordinary one.
 pub const UNDO_AUTHOR: &str = "detach --undo";
+/// The author of the values with which a takeover ends the earlier stops and drains.
+pub(crate) const TAKEOVER_AUTHOR: &str = "takeover";
+
 /// The most values of one resource: one for each node, and the stop.
 const MAX_VALUES: usize = MAX_NODES + 1;
 /// The maximum size of the text form in bytes. A line has three names, two numbers and a task.
@@ -69,7 +72,7 @@ pub enum Maintenance {
 /// The last command about one scope. Of two values, the greater one wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Restriction {
-    /// Increases whenever the restriction is imposed. Lifting keeps the version, so a `start` that no quorum has seen
+    /// Increases whenever the restriction is imposed, and with a takeover. Lifting keeps the version, so a `start` that no quorum has seen
     /// cannot undo a later `stop`.
     pub version: u64,
     /// Whether `start` or `undrain` has ended the restriction.
@@ -192,6 +195,28 @@ impl Restrictions {
             node: node.to_string(),
             by: by.to_string(),
             maintenance: None,
+        }
+    }
+
+    /// The value with which a takeover on `node` ends a restriction. Its version is that of a new restriction, so it also
+    /// ends an earlier one that only a missing node has.
+    pub(crate) fn for_takeover(&self, scope: &Scope, node: &str, unix_now_s: u64) -> Restriction {
+        Restriction { is_lifted: true, ..self.next(scope, false, TAKEOVER_AUTHOR, node, unix_now_s) }
+    }
+
+    /// The latest takeover, unless a `stop` has followed.
+    pub(crate) fn last_takeover(&self) -> Option<&Restriction> {
+        self.get(&Scope::Everywhere).filter(|value| value.is_lifted && value.by == TAKEOVER_AUTHOR)
+    }
+
+    /// Imposes the stop of a detach on `node` again, if `self` has replaced it with a takeover that did not know of it.
+    /// That host runs the service without hastmon, so only the other node can end the second instance.
+    pub(crate) fn keep_detach(&mut self, before: &Self, node: &str) {
+        let Some(stop) = before.stop().filter(|stop| stop.node == node) else { return };
+        let Some(takeover) = self.last_takeover().filter(|takeover| takeover.node != node) else { return };
+        if stop.maintenance == Some(Maintenance::Detach) && takeover.version > stop.version {
+            let version = (takeover.version + 1).min(MAX_VERSION);
+            self.insert(Scope::Everywhere, Restriction { version, ..stop.clone() });
         }
     }
 

@@ -17,6 +17,7 @@ mod preview;
 mod rename;
 mod roll;
 mod round;
+pub mod takeover;
 mod terms;
 mod trial;
 mod trouble;

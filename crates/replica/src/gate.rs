@@ -222,7 +222,7 @@ impl Refusal {
             }
             Self::Acknowledged => format!(
                 "it has acknowledged writes that the primary lacks, and is left as it is. {rebuild}. To serve it instead, \
-                 run on {node}: hastmonctl role --force primary {resource}"
+                 run on {node}: hastmonctl takeover {resource}"
             ),
             Self::NoRoom => format!(
                 "it may have writes that the primary lacks, and there is no room to keep them. Free some space. {rebuild}"

@@ -93,6 +93,11 @@ impl InSyncSet {
         self.own_floor.is_some_and(|floor| floor.until == Position::END)
     }
 
+    /// Whether the node that has this record is one of two, has taken over, and has not passed its set on since.
+    pub fn has_unshared_takeover(&self) -> bool {
+        self.own_floor.is_some_and(|floor| floor.epoch == OwnFloor::ABOVE_ALL_FORCINGS && floor.until != Position::END)
+    }
+
     /// The member on this node, if it has one.
     pub fn member_on(&self, node: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.node == node)

@@ -234,7 +234,7 @@ impl Assumption {
         self.departed = None;
     }
 
-    /// Ends the assumption and drops its grounds.
+    /// Ends the assumption and drops its grounds. A vote for the peer must do that, because it proves the peer's return.
     pub fn clear(&mut self) {
         (self.assumed, self.departed, self.pinned_by) = (None, None, None);
     }

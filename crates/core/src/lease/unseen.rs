@@ -66,7 +66,7 @@ pub fn require_off(resource: &str, unseen: &[String], off: &[String]) -> Result<
 pub fn cannot_remove(resource: &str, node: &str) -> String {
     format!(
         "node {node} would be removed, but is unreachable and MAY STILL BE SERVING {resource}. Bring it back and drain it. If it \
-         is lost, switch it off, and first run on the node with the best data: hastmonctl role --force primary {resource}"
+         is lost, switch it off, and first run on the node with the best data: hastmonctl takeover {resource}"
     )
 }
 

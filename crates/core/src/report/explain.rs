@@ -124,11 +124,9 @@ pub(crate) fn explain(
     if supervisor.keeps_lease() || (supervisor.is_left_running() && supervisor.is_leaving()) {
         return Explanation { why, script: explainer.script_failures(), ..Explanation::default() };
     }
-    let (name, restrictions) = (explainer.name(), &explainer.detail.restrictions);
     why.splice(..0, crate::report::restriction::explain(supervisor));
     if supervisor.is_stopped() {
-        let start = restrictions.maintenance().is_none().then(|| format!("hastmonctl start {name}"));
-        let (change, script) = (start.into_iter().collect(), explainer.script_failures());
+        let (change, script) = (explainer.change_stopped(), explainer.script_failures());
         return Explanation { paused: explainer.paused(), why, change, script, ..Explanation::default() };
     }
     let failed = crate::report::status::failed_starts(now, supervisor, &explainer.detail);
@@ -184,7 +182,7 @@ pub(crate) fn explain(
 pub(crate) fn explain_dismissal(supervisor: &Supervisor, dismissal: &Dismissal) -> Explanation {
     let (settings, nodes) = (supervisor.settings(), dismissal.nodes());
     let name = &settings.name;
-    let role = if settings.role_on_start == Role::Witness { "watchdog" } else { "--force primary" };
+    let command = if settings.role_on_start == Role::Witness { "role watchdog" } else { "takeover" };
     let why = Vec::from([
         capitalize(&dismissal.to_string()) + ".",
         format!(
@@ -197,7 +195,7 @@ pub(crate) fn explain_dismissal(supervisor: &Supervisor, dismissal: &Dismissal) 
             "To take it back, list it in the configuration on {nodes}, and give that file to all hosts. It then rejoins by itself."
         ),
         format!(
-            "Only if all current hosts are off for good, and their later writes may be lost: hastmonctl role {role} {name}"
+            "Only if all current hosts are off for good, and their later writes may be lost: hastmonctl {command} {name}"
         ),
     ]);
     Explanation { why, change, ..Explanation::default() }

@@ -85,8 +85,8 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
         1 => warnings.push(format!("{} is the only node: nobody can take over.", voters)),
         2 if needs_one_vote => {}
         2 if resource.pair_mode().is_some() => warnings.push(format!(
-            "There are two nodes only ({voters}): when the primary fails, switch it off and run on the other: hastmonctl role \
-             --force primary {}. For automatic failover, add a third host that only votes (witness NAME ADDRESS).",
+            "There are two nodes only ({voters}): when the primary fails, switch it off and run on the other: hastmonctl \
+             takeover {}. For automatic failover, add a third host that only votes (witness NAME ADDRESS).",
             resource.name
         )),
         2 => warnings.push(format!(

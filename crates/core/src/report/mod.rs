@@ -2,6 +2,7 @@
 //! Everything is read from the state machines and their settings. The state machines never call this module, and it
 //! never modifies them.
 
+mod best_copy;
 mod brief;
 pub(crate) mod explain;
 mod failing;

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 pub use hastmon_replica::human_bytes;
 use hastmon_replica::{Relation, WarningKind};
 
+use super::best_copy::{Comparison, heard_nodes};
 use super::shell::shell_quote;
 use super::{brief, files};
 use crate::config::ReplicationMode;
@@ -129,21 +130,56 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
     let copies: Vec<CopyDetail> = supervisor.settings().data_nodes().map(copy).collect();
     let with_files = copies.iter().filter(|_| program.has_files() && !has_only_files);
     let files: Vec<CopyDetail> = with_files.map(|copy| files::beside(copy, status_of(&copy.node), set)).collect();
-    let mut force_warning = match primary {
-        Some((primary, _)) if own.is_disputed => format!(
+    let mut detail = ReplicationDetail {
+        is_synchronous: supervisor.settings().is_synchronous(),
+        copies,
+        files,
+        is_disputed: own.is_disputed,
+        ..ReplicationDetail::default()
+    };
+    add_takeover(now, supervisor, (&own, primary.map(|(node, _)| node)), &mut detail);
+    Some(detail)
+}
+
+/// Adds the consequences of a takeover on this node. `primary` is the node whose copy is writable.
+fn add_takeover(
+    now: Instant,
+    supervisor: &Supervisor,
+    (own, primary): (&ReplicaStatus, Option<&str>),
+    detail: &mut ReplicationDetail,
+) {
+    let me = supervisor.inbound().me();
+    detail.force_warning = match primary {
+        Some(primary) if own.is_disputed => format!(
             "{primary} is stopped first. The writes that it has taken since the two copies diverged will be LOST: the other \
              nodes replace their data with that of {me}."
         ),
         _ if supervisor.serves_alone(now) => {
             format!("{me} already serves alone, and nothing is interrupted. It will also start alone after a reboot.")
         }
-        _ => force_warning(now, supervisor, &copies),
+        _ => force_warning(now, supervisor, &detail.copies),
     };
-    if files.iter().any(|copy| copy.node == me && !copy.is_in_sync) {
-        force_warning +=
-            &format!(" The files on {me} are NOT up to date. The other nodes set their newer files aside.");
+    match detail.files.iter().find(|copy| copy.node == me) {
+        Some(files) if !files.is_in_sync => {
+            detail.force_warning +=
+                &format!(" The files on {me} are NOT up to date. The other nodes set their newer files aside.");
+        }
+        Some(_) if primary.is_none() => detail.force_warning += " The last changes of files may be missing too.",
+        _ => {}
     }
-    Some(ReplicationDetail { is_synchronous: supervisor.settings().is_synchronous(), copies, files, force_warning })
+    if primary.is_some() && !own.is_disputed {
+        return;
+    }
+    let heard = heard_nodes(now, supervisor, own);
+    if primary.is_none() {
+        detail.better_copy = Comparison::new(&heard).better_than(me).map(String::from);
+    }
+    for (node, status) in heard.into_iter().filter(|(node, _)| *node != me) {
+        let has_data = status.state() != Some(CopyState::Empty) && detail.copies.iter().any(|copy| copy.node == node);
+        if has_data && !Comparison::contains((me, own), (node, status)) {
+            detail.outvoted.push(node.into());
+        }
+    }
 }
 
 /// A number of transactions, for people.
@@ -178,7 +214,7 @@ fn describe_dispute(
     };
     Some(format!(
         "it has acknowledged writes that the primary {primary} lacks. {sides}. To keep the data of {node}, run on {node}: \
-         hastmonctl role --force primary {resource}. To keep that of {primary}, run on {node}: hastmonctl replica rebuild {resource}"
+         hastmonctl takeover {resource}. To keep that of {primary}, run on {node}: hastmonctl replica rebuild {resource}"
     ))
 }
 
@@ -205,6 +241,10 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
         _ if supervisor.copy_report().is_some_and(|report| report.copy.is_none()) => {
             format!("The data on {me} has been replaced, so it may lack any number of writes.")
         }
+        (Some(own), Some(set)) if own.is_in_sync && !set.is_synchronous && set.has_member_besides(me) => format!(
+            "{me} was within max_lag when it last heard the other nodes. It lacks the writes that had not reached it, and \
+             any made since."
+        ),
         (Some(own), _) if own.is_in_sync => {
             format!("{me} was in sync when it last heard the other nodes. It lacks any writes made without it since.")
         }
@@ -327,7 +367,9 @@ pub(super) fn explain_findings(detail: &StatusDetail) -> Vec<String> {
 /// The sentences of `explain`: the state of each copy, and which copies may take over. `is_brief` leaves out the rule
 /// for writes.
 pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusDetail, is_brief: bool) -> Vec<String> {
-    let Some(ReplicationDetail { copies, files, is_synchronous, .. }) = &detail.replication else { return Vec::new() };
+    let Some(ReplicationDetail { copies, files, is_synchronous, better_copy, .. }) = &detail.replication else {
+        return Vec::new();
+    };
     let mut sentences: Vec<String> = copies.iter().map(|copy| format!("{}.", copy.describe(*is_synchronous))).collect();
     sentences.extend(files.iter().map(|copy| format!("The files on {}.", copy.describe(false))));
     if valid_set(supervisor).is_none() {
@@ -335,8 +377,10 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
             .push("This node has no in-sync set yet. A first start needs all nodes, and uses the copy that contains all others.".into());
         return sentences;
     }
+    // The data may show that a copy is the best one, although this node's record does not list it.
+    let is_outdated = |copy: &&CopyDetail| !copy.is_in_sync && better_copy.as_ref() != Some(&copy.node);
     for CopyDetail { node, missing_for, .. } in
-        copies.iter().filter(|copy| !copy.is_in_sync && !copy.is_replica_only && !copy.is_reserve)
+        copies.iter().filter(is_outdated).filter(|copy| !copy.is_replica_only && !copy.is_reserve)
     {
         let since = missing_for.map(|span| format!(" since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
         sentences.push(format!("{node} is missing writes{} and may not take over.", since.unwrap_or_default()));

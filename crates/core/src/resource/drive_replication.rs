@@ -38,6 +38,7 @@ impl Supervisor {
             is_paused: self.is_paused(),
             is_restricted: self.why_barred().is_some(),
             is_stopped: self.is_stopped(),
+            last_takeover_on: self.restrictions().last_takeover().map(|takeover| takeover.node.as_str()),
             is_leaving: self.leaving,
             is_removed: self.leaving && !self.daemon_stopping,
             holds_lease: self.holds_lease(now),
@@ -210,7 +211,7 @@ impl Supervisor {
         }
     }
 
-    /// Handles `role --force primary` while another primary runs. Returns whether that primary is asked to stop.
+    /// Handles a takeover while another primary runs. Returns whether that primary is asked to stop.
     pub(super) fn choose_own_copy(&mut self, now: Instant, reason: &RoleReason) -> bool {
         self.step_replicas(now, |replicas, facts| replicas.choose_own_copy(facts, reason)) == Some(true)
     }
@@ -234,7 +235,8 @@ impl Supervisor {
         };
         let may_be_outvoted = self.settings.pair_mode() == Some(PairMode::PrimaryContinues) && !self.holds_lease(now);
         self.inbound.pair.on_status(status.set.is_some(), status.is_alone, may_be_outvoted);
-        if let Some(set) = &status.set {
+        let is_outvoted = self.step_replicas(now, |replicas, facts| replicas.outvoted_set(facts, status).is_some());
+        if let Some(set) = status.set.as_ref().filter(|_| is_outvoted != Some(true)) {
             self.inbound.learn_set(now, set, status.is_holder && !self.leaving, forcing);
         }
     }

@@ -2,6 +2,9 @@
 //!
 //! A restriction has succeeded when a quorum has it on disk, and none of those voters is bound to a barred node that may
 //! not know of it. Such a node then holds no lease, and learns of the restriction with the votes for the next one.
+//!
+//! A change is made only after a quorum has answered since the command arrived. A node that has just been cut off would
+//! otherwise record it alone, report a failure, and pass the change on when the link returns.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -12,10 +15,12 @@ use super::{Context, Supervisor};
 use crate::hooks::Hook;
 use crate::io::caller::NEEDS_SECRET;
 use crate::io::ids::WorkerId;
-use crate::lease::timing::takeover_time;
+use crate::lease::timing::{takeover_time, terms};
 use crate::lease::two_node::is_pair;
 use crate::lease::unseen::{Answer, Poll, unseen_primaries};
-use crate::readiness::NoTakeover;
+use crate::lease::with_drift;
+use crate::readiness::{NoTakeover, NoVote};
+use crate::reason::Reason;
 use crate::replication::{CopyState, FILES_NOTICE_TIME, Report};
 use crate::restriction::{DETACH_AUTHOR, Maintenance, Restriction, Scope, UNDO_AUTHOR};
 use crate::role::RoleMachine;
@@ -47,8 +52,15 @@ struct NodeState<'a> {
     /// The node ran the resource as primary and has not confirmed the stop, whatever its role is now.
     is_unstopped: bool,
     bound: Option<&'a str>,
+    /// The node may have given a vote of which it has no record.
+    is_unsure: bool,
     /// The peer has saved the same value of the restriction as this node.
     has_recorded: bool,
+}
+
+/// A voter without a trusted record refuses to vote, and reports that like most other obstacles.
+fn may_be_unsure(why_no_vote: Option<&Reason<NoVote>>) -> bool {
+    why_no_vote.is_some_and(|why| why.kind == NoVote::Other)
 }
 
 impl NodeState<'_> {
@@ -72,9 +84,11 @@ impl Supervisor {
             return Vec::new();
         }
         let (me, voters) = (self.inbound.me(), self.settings.nodes.len());
+        let own_pin = self.inbound.bound(now).filter(|bound| bound.pinned);
         let mut answers = Vec::from([Answer {
             node: me,
-            pinned_to: self.inbound.bound(now).filter(|bound| bound.pinned).map(|bound| bound.holder),
+            // The operator of a takeover has stated that the last holder is off.
+            pinned_to: own_pin.filter(|_| !self.runs_by_force()).map(|bound| bound.holder),
             set: self.inbound.in_sync().newest(),
             leads: self.runs_here(),
         }]);
@@ -107,6 +121,7 @@ impl Supervisor {
             cannot_tell: self.current_failures().any(|failure| failure.is_status_unknown()),
             is_unstopped: self.owes_stop(),
             bound: self.inbound.bound(now).map(|bound| bound.holder),
+            is_unsure: may_be_unsure(self.inbound.why_no_vote(now, true).as_ref()),
             has_recorded: self.recorded_restrictions() == Some(self.restrictions().digest()),
         };
         let peers = self.peer_replies().map(|(name, reply)| NodeState {
@@ -116,6 +131,7 @@ impl Supervisor {
             cannot_tell: reply.readiness.script.is_some(),
             is_unstopped: reply.readiness.is_unstopped,
             bound: reply.bound.as_deref(),
+            is_unsure: may_be_unsure(reply.readiness.vote.as_ref()),
             has_recorded: reply.pause.as_ref().map(|pause| &pause.restrictions).is_some_and(|theirs| {
                 let mut scopes = self.restrictions().iter().filter(|(of, _)| scope.is_none_or(|scope| scope == *of));
                 scopes.all(|(scope, _)| theirs.agrees_with(self.restrictions(), scope))
@@ -127,12 +143,16 @@ impl Supervisor {
 
     /// The number of nodes that must record a change. One of two nodes is enough while the other is known to be off,
     /// because that one cannot get the lease before it has had contact. So is the only in-sync copy, if it serves without
-    /// a quorum: no other node can run the resource before that copy has run again.
-    fn recorders_needed(&self) -> usize {
+    /// a quorum: no other node can run the resource before that copy has run again. A forced primary ends
+    /// restrictions alone, as its takeover did.
+    fn recorders_needed(&self, operation: &Operation) -> usize {
         let set = self.inbound.in_sync().newest().filter(|_| self.settings.pins_only_copy());
         let is_only_copy = set.is_some_and(|set| !set.has_member_besides(self.inbound.me()));
         let lacks_quorum = self.peer_replies().count() < self.settings.nodes.len() / 2;
-        if self.assumed_peer().is_some() || ((is_only_copy || self.needs_no_peer()) && lacks_quorum) {
+        let lifts =
+            matches!(operation, Operation::Lift(_) | Operation::LiftMaintenanceStop | Operation::EndMaintenance);
+        let acts_alone = is_only_copy || self.needs_no_peer() || (lifts && self.runs_by_force());
+        if self.assumed_peer().is_some() || (acts_alone && lacks_quorum) {
             1
         } else {
             self.settings.nodes.len() / 2 + 1
@@ -145,6 +165,19 @@ impl Supervisor {
         let is_new = quorum.is_none_or(|quorum| now.since(quorum.began()) < RECONNECT_TIME);
         let is_complete = self.peer_replies().count() + 1 >= self.settings.nodes.len();
         is_new && !is_complete && self.role != Role::Init && !self.is_legacy()
+    }
+
+    /// Whether an operation must wait, because too few nodes have answered since its request `arrived`.
+    pub(crate) fn awaits_answers(&self, operation: &Operation, arrived: Instant) -> bool {
+        let is_change =
+            matches!(operation, Operation::Restrict(_) | Operation::Lift(_) | Operation::BeginMaintenance(_));
+        let answers = self.quorum().map_or(0, |quorum| quorum.replies_since(arrived));
+        is_change && answers + 1 < self.recorders_needed(operation)
+    }
+
+    /// The longest wait for those answers. By then, the sessions to silent nodes have ended.
+    pub(crate) fn answer_time(&self) -> Duration {
+        self.link_timing().reply_timeout + self.settings.heartbeat_interval + RECONNECT_TIME
     }
 
     /// Checks whether the operation can begin.
@@ -169,7 +202,7 @@ impl Supervisor {
         }
         match operation {
             Operation::Restart => return self.may_restart(now),
-            _ => self.may_restrict()?,
+            _ => self.may_restrict(now, operation)?,
         }
         match operation {
             Operation::Restrict(Scope::Everywhere) => self.may_switch(now),
@@ -222,7 +255,7 @@ impl Supervisor {
         if runs { Ok(()) } else { Err(format!("it is not running: hastmonctl explain {name}")) }
     }
 
-    fn may_restrict(&self) -> Result<(), String> {
+    fn may_restrict(&self, now: Instant, operation: &Operation) -> Result<(), String> {
         let (me, all) = (self.inbound.me(), self.settings.nodes.len());
         if self.settings.key.is_none() && all > 1 {
             return Err(NEEDS_SECRET.to_string());
@@ -236,9 +269,15 @@ impl Supervisor {
                 "{node} runs an earlier release of hastmon that does not know this request: upgrade it"
             ));
         }
-        let (reached, needed) = (self.peer_replies().count() + 1, self.recorders_needed());
+        let (reached, needed) = (self.peer_replies().count() + 1, self.recorders_needed(operation));
         if reached < needed {
-            return Err(format!("{me} reaches {reached} of {all} nodes, and {needed} must record the change"));
+            let why = format!("{me} reaches {reached} of {all} nodes, and {needed} must record the change");
+            let name = &self.settings.name;
+            return Err(match (operation, self.takeover_advice(now)) {
+                (Operation::Lift(Scope::Everywhere), Some(advice)) => format!("{why}. {advice}"),
+                (Operation::Lift(_), _) => format!("{why}. To go on without them: hastmonctl explain {name}"),
+                _ => why,
+            });
         }
         Ok(())
     }
@@ -344,8 +383,13 @@ impl Supervisor {
         self.update_active_role(cx, RoleMachine::poll_peers);
     }
 
-    /// How far an operation is. `worker` is the worker from before it began.
-    pub(crate) fn progress(&self, now: Instant, operation: &Operation, worker: Option<WorkerId>) -> Progress {
+    /// How far an operation is. `worker` is the worker from before it `began`.
+    pub(crate) fn progress(
+        &self,
+        now: Instant,
+        operation: &Operation,
+        (began, worker): (Instant, Option<WorkerId>),
+    ) -> Progress {
         let (scope, lifts) = match operation {
             Operation::Restrict(scope) => (scope, false),
             Operation::BeginMaintenance(_) => (&Scope::Everywhere, false),
@@ -360,7 +404,8 @@ impl Supervisor {
                 (Scope::Node(node), Some(task)) => return Progress::Done(format!("stays off {node}: {task}")),
             },
             Operation::LiftMaintenanceStop | Operation::EndMaintenance => {
-                return self.await_record(&self.node_states(now, None)).unwrap_or(Progress::Done("recorded".into()));
+                let states = self.node_states(now, None);
+                return self.await_record(operation, &states).unwrap_or(Progress::Done("recorded".into()));
             }
             Operation::Restart => return self.restart_progress(worker),
             Operation::RestartPart(part) => return self.part_restart_progress(part),
@@ -372,12 +417,12 @@ impl Supervisor {
             return Progress::Failed(format!("a command {other} has overridden this one"));
         }
         let states = self.node_states(now, Some(scope));
-        if let Some(waiting) = self.await_record(&states) {
+        if let Some(waiting) = self.await_record(operation, &states) {
             return waiting;
         }
         let running = states.iter().find(|of| (of.role, of.state) == (Role::Primary, State::Run));
         match (scope, lifts, running) {
-            (_, false, _) => self.restriction_progress(now, operation, scope, &states),
+            (_, false, _) => self.restriction_progress((began, now), operation, scope, &states),
             (Scope::Node(node), true, _) => Progress::Done(format!("may run on {node} again")),
             (Scope::Everywhere, true, Some(on)) => Progress::Done(format!("runs on {}", on.name)),
             (Scope::Everywhere, true, None) => match self.check_newest_files(now) {
@@ -393,7 +438,7 @@ impl Supervisor {
     /// Whether an operation can succeed only after an operator has acted, or an absent node has returned.
     pub(crate) fn is_blocked(&self, now: Instant, operation: &Operation) -> bool {
         let states = self.node_states(now, None);
-        let lacks_quorum = states.len() < self.recorders_needed();
+        let lacks_quorum = states.len() < self.recorders_needed(operation);
         match operation {
             Operation::Restart | Operation::RestartPart(_) => false,
             Operation::Lift(Scope::Everywhere) => {
@@ -428,8 +473,8 @@ impl Supervisor {
         may_take_over || (self.settings.replication.is_some() && copies.into_iter().any(may_change))
     }
 
-    fn await_record(&self, states: &[NodeState<'_>]) -> Option<Progress> {
-        let (recorded, needed) = (states.iter().filter(|of| of.has_recorded).count(), self.recorders_needed());
+    fn await_record(&self, operation: &Operation, states: &[NodeState<'_>]) -> Option<Progress> {
+        let (recorded, needed) = (states.iter().filter(|of| of.has_recorded).count(), self.recorders_needed(operation));
         (recorded < needed).then(|| {
             Progress::Waiting(format!(
                 "{needed} nodes must record the change, and {recorded} did. It may still take effect: see hastmonctl cluster"
@@ -439,7 +484,7 @@ impl Supervisor {
 
     fn restriction_progress(
         &self,
-        now: Instant,
+        (began, now): (Instant, Instant),
         operation: &Operation,
         scope: &Scope,
         states: &[NodeState<'_>],
@@ -471,9 +516,15 @@ impl Supervisor {
                  sure, switch it off"
             )
         });
-        let holders: Vec<_> = states.iter().filter(|of| of.has_recorded).map(|of| of.bound.filter(may_run)).collect();
+        // A lost record may have held a vote for any absent node. Such a vote supports a lease for one hold at most.
+        let has_waited = now.since(began) >= with_drift(terms(&self.settings).hold());
+        let suspect = self.settings.nodes.iter().map(String::as_str).find(may_run).filter(|_| !has_waited);
+        let mut holders = Vec::new();
+        for voter in states.iter().filter(|of| of.has_recorded) {
+            holders.push(voter.bound.filter(may_run).or(suspect.filter(|_| voter.is_unsure)));
+        }
         if let Some(holder) = holders.iter().flatten().next()
-            && holders.iter().filter(|holder| holder.is_none()).count() < self.recorders_needed()
+            && holders.iter().filter(|holder| holder.is_none()).count() < self.recorders_needed(operation)
         {
             return Progress::Waiting(warning.unwrap_or_else(|| {
                 format!(

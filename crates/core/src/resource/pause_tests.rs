@@ -145,7 +145,7 @@ fn resume_gives_advice_if_no_node_can_take_over() {
         "{text}"
     );
     assert!(text.contains("if it no longer runs on b, it stays down"), "{text}");
-    assert!(text.ends_with("run this on the node that should run r: hastmonctl role --force primary r"), "{text}");
+    assert!(text.ends_with("run this on the node that should run r: hastmonctl takeover r"), "{text}");
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl Supervisor {
 
     /// Why the voter set of this resource cannot change now; `None` if it can.
     pub(crate) fn why_not_change_nodes(&self, new: &Voters) -> Option<String> {
-        self.inbound.why_not_change(new, self.quorum())
+        self.inbound.why_not_change(&self.settings, new, self.quorum())
     }
 
     /// The epoch of the lease held here, or else the highest epoch that this node's voter knows.
@@ -187,7 +187,11 @@ impl Supervisor {
             self.check_rival(cx, ask);
         }
         let local = LocalStatus { veto, ..self.local_status() };
+        let asks_for_vote = matches!(message, PeerMessage::Heartbeat { vote_request: Some(_), .. });
         let event = self.inbound.on_message(cx, conn, &self.settings, message, local);
+        if asks_for_vote && self.votes_for_assumed_peer(cx.now) {
+            self.update_role(cx, RoleMachine::on_voted_for_peer);
+        }
         // The peer may now have the same configuration as this node.
         if let Some(lease) = self.current.quorum() {
             self.inbound.check_voters(cx, &self.settings, lease);

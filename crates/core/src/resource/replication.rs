@@ -10,7 +10,7 @@
 
 mod beside;
 mod commands;
-mod comparison;
+pub(super) mod comparison;
 mod departure;
 mod exchange;
 mod facts;

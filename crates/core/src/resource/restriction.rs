@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason};
-use crate::restriction::{Maintenance, Restriction, Restrictions, Scope};
+use crate::restriction::{Maintenance, Restriction, Restrictions, Scope, TAKEOVER_AUTHOR};
 use crate::types::Role;
 
 impl Supervisor {
@@ -57,7 +57,7 @@ impl Supervisor {
         }
         Some(format!(
             "{drained} stays drained, because a detach has begun on {node}, which may run {name} without hastmon. Run on \
-             {node}: hastmonctl undrain {drained}. Only if {node} is off for good: hastmonctl role --force primary {name}"
+             {node}: hastmonctl undrain {drained}. Only if {node} is off for good: hastmonctl takeover {name}"
         ))
     }
 
@@ -73,6 +73,7 @@ impl Supervisor {
         }
         let mut merged = self.restrictions().clone();
         merged.merge(heard);
+        merged.keep_detach(self.restrictions(), self.inbound.me());
         merged.retain_nodes(&self.settings.nodes);
         if merged == *self.restrictions() {
             return;
@@ -139,28 +140,32 @@ impl Supervisor {
         }
     }
 
-    /// Ends the restrictions of this node for `role --force primary`, which must work when no quorum is left for `start`
-    /// or `undrain`. It also ends the task of another node, which must not continue with its own data afterwards.
-    pub(crate) fn override_restrictions(&mut self, cx: &mut Context<'_>) {
-        if let Some((_, of)) = self.restrictions().maintenance().filter(|(_, of)| of.node != self.inbound.me()) {
-            self.end_maintenance(cx, None, "role --force", of.since_unix_s);
+    /// Ends the restrictions of this node for a takeover, which must work when no quorum is left for `start` or
+    /// `undrain`. It also ends the task of another node, which must not continue with its own data afterwards.
+    pub(crate) fn override_restrictions(&mut self, cx: &mut Context<'_>, unix_now_s: u64) {
+        let me = String::from(self.inbound.me());
+        let task_node = self.restrictions().maintenance().map(|(_, of)| of.node.clone());
+        if task_node.as_ref().is_some_and(|node| *node != me) {
+            self.end_maintenance(cx, None, TAKEOVER_AUTHOR, unix_now_s);
         }
         // The host of a detach counts as off now, so any node may lift its drains.
         for (node, drain) in self.restrictions().clone().drains() {
             if self.why_drain_stays(node).is_some() {
                 let scope = Scope::Node(node.into());
-                let plain =
-                    self.restrictions().next(&scope, false, "role --force", self.inbound.me(), drain.since_unix_s);
+                let plain = self.restrictions().next(&scope, false, TAKEOVER_AUTHOR, &me, drain.since_unix_s);
                 self.change_restriction(cx, scope, plain);
             }
         }
-        for scope in [Scope::Everywhere, Scope::Node(self.inbound.me().into())] {
-            if let Some(old) = self.restrictions().get(&scope).filter(|old| !old.is_lifted) {
-                let lifted =
-                    self.restrictions().next(&scope, true, "role --force", self.inbound.me(), old.since_unix_s);
-                self.change_restriction(cx, scope, lifted);
-            }
+        let (known, mut change) = (self.restrictions(), Restrictions::NONE);
+        for scope in [Scope::Everywhere, Scope::Node(me.clone())] {
+            // The unchanged version shows the node of a task that the operator knew of that task.
+            let value = match task_node {
+                Some(_) => known.next(&scope, true, TAKEOVER_AUTHOR, &me, unix_now_s),
+                None => known.for_takeover(&scope, &me, unix_now_s),
+            };
+            change.insert(scope, value);
         }
+        self.adopt_restrictions(cx, &change);
     }
 }
 

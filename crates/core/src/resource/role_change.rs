@@ -320,6 +320,11 @@ impl Supervisor {
         if settings == self.settings && !self.is_stuck_on_old_program() {
             return;
         }
+        let removed = self.settings.nodes.iter().find(|node| !settings.nodes.contains(node));
+        if let Some(node) = removed.filter(|_| self.runs_by_force() && is_pair(self.settings.nodes.len())) {
+            // The takeover has stated that this node is off. A vote that is pinned to it would never become free.
+            self.inbound.withdraw_vote(cx, &self.settings, node);
+        }
         self.inbound.reconfigure(cx.now, &self.settings, &settings, self.lease().claim.highest_epoch());
         self.keep_two_node_voters();
         let runs = self.started_by();

@@ -116,6 +116,11 @@ impl RoleMachine {
         self.with_quorum(|quorum, _, _| quorum.allow_alone(right, is_peer_off));
     }
 
+    /// Handles this node's vote for the other of two nodes, which is therefore not off.
+    pub(crate) fn on_voted_for_peer(&mut self) {
+        self.with_quorum(|quorum, _, _| quorum.lease.claim.peer.clear());
+    }
+
     /// Handles a renewal from the other of two nodes, while this one holds a lease too.
     pub(crate) fn on_rival_renewal(&mut self, rival: &VoteRequest) {
         self.with_quorum(|quorum, now, _| quorum.on_rival_renewal(now, rival));

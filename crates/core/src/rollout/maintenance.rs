@@ -142,8 +142,11 @@ impl Facts {
     pub fn new(detail: &StatusDetail, off: &[String]) -> Self {
         let (me, copies) = (&detail.node, || detail.replication.iter().flat_map(|data| &data.copies));
         let own = copies().find(|copy| copy.node == *me);
-        let is_recorded =
-            !detail.is_forced && own.is_some_and(|own| own.is_in_sync && own.state == Some(CopyState::Writable));
+        // After a takeover, the operator's statement about the missing hosts takes the place of a quorum.
+        let is_taken_over =
+            detail.is_forced && !off.is_empty() && detail.missing_nodes().iter().all(|node| off.contains(node));
+        let is_recorded = (is_taken_over || !detail.is_forced)
+            && own.is_some_and(|own| own.is_in_sync && own.state == Some(CopyState::Writable));
         let is_reserved = detail.restrictions.maintenance().is_some_and(|(_, of)| of.node == *me);
         let others = || copies().filter(|copy| copy.node != *me);
         let has_other_copy = others().any(|copy| copy.is_in_sync);
@@ -157,7 +160,9 @@ impl Facts {
         });
         Self {
             // A node with a lease has a quorum, even if it is one of two and the other is off.
-            has_quorum: detail.reachable >= Some(detail.needed) || (detail.runs_on.is_some() && !detail.is_forced),
+            has_quorum: is_taken_over
+                || detail.reachable >= Some(detail.needed)
+                || (detail.runs_on.is_some() && !detail.is_forced),
             is_reserved,
             has_ended: !is_reserved && !is_promoting,
             has_ended_elsewhere: !is_reserved && drains().flatten().any(|drain| drain.is_lifted && drain.node != *me),

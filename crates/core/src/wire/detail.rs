@@ -315,6 +315,12 @@ impl StatusDetail {
         self.voters > 2 && self.reachable.is_some_and(|votes| votes < self.needed)
     }
 
+    /// The other nodes that this node does not hear.
+    pub fn missing_nodes(&self) -> Vec<String> {
+        let missing = self.nodes.iter().filter(|of| of.node != self.node && of.role.is_none());
+        missing.map(|of| of.node.clone()).collect()
+    }
+
     /// Appends the facts that a task checks before it changes data.
     fn append_risks(&self, list: List, i: usize) -> List {
         let loss = LOSSES.iter().find(|(act, _)| self.pending_loss == Some(*act));

@@ -270,7 +270,11 @@ fn node(list: &List, field: &str) -> Option<String> {
 pub(super) fn with_detail(list: List, i: usize, detail: &ReplicationDetail) -> List {
     let list = list
         .with_str(&nth("force_warning", i), &detail.force_warning)
-        .with_flag(&nth("synchronous", i), detail.is_synchronous);
+        .with_flag(&nth("synchronous", i), detail.is_synchronous)
+        .with_flag(&nth("disputed", i), detail.is_disputed)
+        .with_some(detail.better_copy.as_ref(), |list, node| list.with_str(&nth("better_copy", i), node));
+    let outvoted = detail.outvoted.iter().enumerate();
+    let list = outvoted.fold(list, |list, (j, node)| list.with_str(&format!("outvoted{i}.{j}"), node));
     with_copies(with_copies(list, "copy", i, &detail.copies), "files", i, &detail.files)
 }
 
@@ -326,6 +330,9 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
     Some(ReplicationDetail {
         force_warning: fields.str(&nth("force_warning", i))?.to_owned(),
         is_synchronous: fields.flag(&nth("synchronous", i)),
+        is_disputed: fields.flag(&nth("disputed", i)),
+        better_copy: fields.str(&nth("better_copy", i)).map(ToOwned::to_owned),
+        outvoted: (0..MAX_NODES).map_while(|j| Some(fields.str(&format!("outvoted{i}.{j}"))?.to_owned())).collect(),
         copies: (0..MAX_NODES).map_while(|j| copy("copy", j)).collect(),
         files: (0..MAX_NODES).map_while(|j| copy("files", j)).collect(),
     })

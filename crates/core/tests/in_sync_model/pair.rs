@@ -163,6 +163,7 @@ impl Host {
     fn vote_for_peer(&mut self, epoch: u64) {
         (self.record.votes_for_peer, self.record.epoch) = (true, epoch.max(self.record.epoch));
         self.memory.peer.casting_vote.give_up();
+        self.memory.assumption.clear();
     }
 
     fn propose(&mut self, is_synchronous: bool, replicas: Vec<Member>) -> Option<()> {
@@ -368,8 +369,6 @@ impl PairModel {
                 me.memory.assumption.set_pinned_by(None);
                 if delivery != Delivery::Lost {
                     peer.record.votes_for_peer = false;
-                    // The model has no primary that keeps its role, and thus its assumed vote, after such a release.
-                    me.begin_role(peer.name, false);
                 }
             }
             Step::MissPeer => me.memory.assumption.set_assumed(Some(peer.name.into())),

@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn warning_about_a_lost_peer_names_the_command_for_a_reboot_without_it() {
-        let remedy = "db: a would wait for b after a reboot. Run on a: hastmonctl role --force primary db";
+        let remedy = "db: a would wait for b after a reboot. Run on a: hastmonctl takeover db";
         let mut cause = Cause { consequences: vec!["db: 1 of 2 votes".into(), remedy.into()], ..Cause::default() };
         cause.problem.level = Severity::Warning;
         let view = ClusterView { level: Severity::Warning, causes: vec![cause], ..ClusterView::default() };

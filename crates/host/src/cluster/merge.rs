@@ -373,7 +373,9 @@ impl<'a> Reports<'a> {
         let replicas = copies.filter(|copy| copy.state != Some(CopyState::Writable)).map(|copy| ReplicaView {
             node: copy.node.clone(),
             state: copy.state.map_or_else(|| "unknown".to_string(), |state| state.to_string()),
-            in_sync: copy.is_in_sync && files_on(&copy.node).is_none_or(|files| files.is_in_sync),
+            // Files that are not heard are unknown, which says nothing against the copy.
+            in_sync: copy.is_in_sync
+                && files_on(&copy.node).is_none_or(|files| files.is_in_sync || files.state.is_none()),
             files_lag_seconds: files_on(&copy.node).and_then(|files| files.lag_time).map(|lag| lag.as_secs()),
             lag_bytes: copy.lag,
             lag_transactions: copy.lag_transactions,

@@ -27,7 +27,8 @@ const SLOWEST_POLL: Duration = Duration::from_millis(500);
 const BLOCKED_TIME: Duration = Duration::from_secs(10);
 const BLOCKED_BEATS: u32 = 5;
 
-/// A request that has not begun. A node that has just changed its role must first reconnect to its peers.
+/// A request that has not begun. A node that has just changed its role must first reconnect to its peers, and a change
+/// needs their answers.
 #[derive(Debug)]
 pub(in crate::node) struct QueuedOperation {
     conn: ConnId,
@@ -36,7 +37,8 @@ pub(in crate::node) struct QueuedOperation {
     by: String,
     node: String,
     unix_now_s: u64,
-    until: Instant,
+    /// When it was first due.
+    due: Instant,
     pub(in crate::node) try_at: Instant,
 }
 
@@ -79,7 +81,7 @@ impl Daemon {
             by: sanitize_operator(by),
             node: node.to_string(),
             unix_now_s: auth.unix_now_s,
-            until: try_at + RECONNECT_TIME,
+            due: try_at,
             try_at,
         });
     }
@@ -90,17 +92,30 @@ impl Daemon {
         while self.queued_operations.front().is_some_and(|first| now >= first.try_at || self.common.stopping)
             && let Some(queued) = self.queued_operations.pop_front()
         {
-            let why_not = |name| Some((name, self.why_not_operate(now, name, &queued.operation)?));
-            let refusals: Vec<_> = queued.names.iter().map(String::as_str).filter_map(why_not).collect();
-            let reconnects = |name| self.resource(name).is_some_and(|supervisor| supervisor.is_reconnecting(now));
+            let (waited, mut refusals) = (now.since(queued.due), Vec::new());
+            let (mut may_wait, mut unanswered) = (!self.common.stopping, Vec::new());
+            for name in &queued.names {
+                let supervisor = self.resource(name);
+                if let Some(why) = self.why_not_operate(now, name, &queued.operation) {
+                    may_wait &= waited < RECONNECT_TIME && supervisor.is_some_and(|it| it.is_reconnecting(now));
+                    refusals.push(Err(why));
+                } else if let Some(it) = supervisor.filter(|it| it.awaits_answers(&queued.operation, queued.due)) {
+                    may_wait &= waited < it.answer_time();
+                    refusals.push(Err(format!("{name}: too few nodes answer, so nothing was changed")));
+                    unanswered.push(name);
+                }
+            }
             if refusals.is_empty() {
                 self.begin_operation(step, queued);
-            } else if now < queued.until && !self.common.stopping && refusals.iter().all(|(name, _)| reconnects(name)) {
-                self.queued_operations.push_front(QueuedOperation { try_at: now + FIRST_POLL, ..queued });
+            } else if may_wait {
+                for name in &unanswered {
+                    self.with_named(step, name, |supervisor, cx| supervisor.poll_for_operation(cx));
+                }
+                let pause = if unanswered.is_empty() { FIRST_POLL } else { waited.clamp(FIRST_POLL, SLOWEST_POLL) };
+                self.queued_operations.push_front(QueuedOperation { try_at: now + pause, ..queued });
             } else {
-                let mut entries: Vec<_> = refusals.into_iter().map(|(_, why)| Err(why)).collect();
-                entries.dedup();
-                step.reply(queued.conn, PauseReply { entries }.encode());
+                refusals.dedup();
+                step.reply(queued.conn, PauseReply { entries: refusals }.encode());
             }
         }
     }
@@ -158,7 +173,7 @@ impl Daemon {
                 pending.resources.iter_mut().take_while(|_| checks).filter(|(.., progress)| is_waiting(progress));
             for (name, worker, progress) in open {
                 *progress = match self.resource(name) {
-                    Some(supervisor) => supervisor.progress(now, &pending.operation, *worker),
+                    Some(supervisor) => supervisor.progress(now, &pending.operation, (pending.began, *worker)),
                     None => Progress::Failed("it has been removed from this node".to_string()),
                 };
             }

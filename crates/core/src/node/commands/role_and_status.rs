@@ -97,7 +97,7 @@ impl Daemon {
             self.with_resource(step, at, |supervisor, cx| supervisor.end_dismissal(cx, who));
         }
         if force && role == Role::Primary {
-            self.with_resource(step, at, Supervisor::override_restrictions);
+            self.with_resource(step, at, |supervisor, cx| supervisor.override_restrictions(cx, auth.unix_now_s));
             self.with_resource(step, at, |supervisor, cx| supervisor.force(cx, reason));
         } else {
             self.with_resource(step, at, |supervisor, cx| supervisor.assign_role(cx, role, reason));

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::{Explainer, capitalize};
 use crate::event::StaysSecondary;
 use crate::lease::timing;
+use crate::report::best_copy::heard_nodes;
 use crate::report::redundancy;
 use crate::resource::TakeoverStatus;
 use crate::types::Role;
@@ -27,6 +28,27 @@ impl Explainer<'_> {
         pause.into_iter().chain(self.data_remedy()).chain(of_role).collect()
     }
 
+    /// The way out of a stop or a task. `start` needs a quorum, and a task needs its own node.
+    pub(super) fn change_stopped(&self) -> Vec<String> {
+        let name = self.name();
+        let is_missing = |node: &String| self.detail.nodes.iter().any(|of| of.node == *node && of.role.is_none());
+        let needs_takeover = match self.detail.restrictions.maintenance() {
+            Some((_, of)) if of.node != self.me() => is_missing(&of.node),
+            _ => self.has_quorum() == Some(false),
+        };
+        if !needs_takeover {
+            let start = self.detail.restrictions.maintenance().is_none().then(|| format!("hastmonctl start {name}"));
+            return start.into_iter().collect();
+        }
+        let own = self.supervisor.replica_status(self.now);
+        let of_data = own.as_deref().and_then(|own| self.advise_takeover(&heard_nodes(self.now, self.supervisor, own)));
+        let me = if self.supervisor.role() == Role::Witness { "a node that can run it" } else { self.me() };
+        let takeover = of_data.unwrap_or_else(|| format!("Then run on {me}: hastmonctl takeover {name}"));
+        Vec::from([format!(
+            "Bring the missing nodes back first, if you can. Otherwise make sure that they are off. {takeover}"
+        )])
+    }
+
     /// Returns advice for the case that no quorum is reachable.
     fn no_quorum_advice(&self) -> String {
         let (name, me) = (self.name(), self.me());
@@ -40,7 +62,7 @@ impl Explainer<'_> {
         let me = if self.supervisor.role() == Role::Witness { "a node that can run it" } else { me };
         format!(
             "{first}Bring a node back: start hastmon there, or repair the network. Only if the other nodes are certainly off, run on {me}: \
-             hastmonctl role --force primary {name}. If one of them is still running the resource, it will run twice and may lose data."
+             hastmonctl takeover {name}. If one of them is still running the resource, it will run twice and may lose data."
         )
     }
 

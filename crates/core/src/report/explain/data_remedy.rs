@@ -6,31 +6,25 @@ use alloc::vec::Vec;
 
 use super::Explainer;
 use crate::lease::in_sync::voter::InSyncVoter;
+use crate::pause::TimeOfDay;
 use crate::replication::{CopyDetail, CopyState, ReplicaStatus};
+use crate::report::best_copy::{Comparison, Heard, heard_nodes};
 use crate::report::redundancy::votes_needed;
 use crate::report::replication::valid_set;
 use crate::types::Role;
-
-/// The voters that this node hears, with itself.
-type Heard<'a> = [(&'a str, &'a ReplicaStatus)];
 
 impl Explainer<'_> {
     pub(super) fn data_remedy(&self) -> Option<String> {
         let copies = &self.detail.replication.as_ref().filter(|_| self.detail.runs_on.is_none())?.copies;
         let is_available =
             |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(|state| state != CopyState::Failed);
-        if valid_set(self.supervisor).is_some() && !copies.iter().any(is_available) {
-            return Some(self.remedy_without_member());
-        }
         let own = self.supervisor.replica_status(self.now)?;
-        let (mut heard, mut absent) = (Vec::new(), Vec::new());
-        for node in &self.supervisor.settings().nodes {
-            match self.supervisor.shown_status(self.now, node) {
-                _ if node == self.me() => heard.push((node.as_str(), &*own)),
-                Some(status) => heard.push((node.as_str(), status)),
-                None => absent.push(node.as_str()),
-            }
+        let heard = heard_nodes(self.now, self.supervisor, &own);
+        if valid_set(self.supervisor).is_some() && !copies.iter().any(is_available) {
+            return Some(self.remedy_without_member(&heard));
         }
+        let mut absent: Vec<&str> = self.supervisor.settings().nodes.iter().map(String::as_str).collect();
+        absent.retain(|node| heard.iter().all(|(name, _)| name != node));
         // A comparison of all copies names its own commands.
         let is_compared = absent.is_empty() && heard.iter().all(|(_, status)| status.set.is_none());
         if is_compared || heard.iter().any(|(node, status)| self.may_start(node, status, &heard)) {
@@ -40,15 +34,35 @@ impl Explainer<'_> {
         if let Some((node, _)) = heard.iter().find(|(_, status)| status.state() == Some(CopyState::Down)) {
             return self.remedy_for_stopped_copy(node);
         }
-        let force = format!("run on {}: hastmonctl role --force primary {}", best_copy(&heard)?, self.name());
+        let takeover = self.advise_takeover(&heard)?;
         Some(match absent.as_slice() {
-            [] => format!("No copy can be elected. To start the best one, and lose any writes that it lacks, {force}"),
+            [] => format!("No copy can be elected. {takeover}"),
             nodes => format!(
-                "No copy can be elected without {0}. Start hastmon there if you can. Otherwise switch {0} off, and to accept the \
-                 loss of any writes that exist only there, {force}",
+                "No copy can be elected without {0}. Start hastmon there if you can. Otherwise switch {0} off, and accept the \
+                 loss of any writes that exist only there. {takeover}",
                 nodes.join(" and ")
             ),
         })
+    }
+
+    /// Names the best reachable copy with its command, or all that an operator must choose from.
+    pub(super) fn advise_takeover(&self, heard: &[Heard<'_>]) -> Option<String> {
+        let (name, best) = (self.name(), Comparison::new(heard).best());
+        if let [node] = best.as_slice() {
+            return Some(format!("To start the best copy in reach, run on {node}: hastmonctl takeover {name}"));
+        }
+        best.first()?;
+        let mut text = format!(
+            "The records cannot tell which copy is better: each of {} may have writes that another lacks",
+            best.join(" and ")
+        );
+        if let Some(last) = self.detail.restrictions.last_takeover() {
+            text += &format!(". The last takeover was on {} at {}", last.node, TimeOfDay(last.since_unix_s));
+        }
+        for node in best {
+            text += &format!(". To serve the data of {node}, run on {node}: hastmonctl takeover {name}");
+        }
+        Some(text)
     }
 
     fn remedy_for_stopped_copy(&self, node: &str) -> Option<String> {
@@ -62,20 +76,20 @@ impl Explainer<'_> {
         })
     }
 
-    fn remedy_without_member(&self) -> String {
+    fn remedy_without_member(&self, heard: &[Heard<'_>]) -> String {
         let (repair, precaution) = if self.detail.is_location_uncertain {
             ("One may still be serving, so check the network first", "switch its host off, and ")
         } else {
             ("Bring one back if you can", "")
         };
-        format!(
-            "No in-sync copy is available. {repair}. To accept the loss of writes instead, {precaution}run this on the node with the best data: hastmonctl role --force primary {}",
-            self.name()
-        )
+        let takeover = self.advise_takeover(heard).unwrap_or_else(|| {
+            format!("No copy in reach is ready yet. Then run on a node with data: hastmonctl takeover {}", self.name())
+        });
+        format!("No in-sync copy is available. {repair}. Otherwise {precaution}accept the loss of writes. {takeover}")
     }
 
     /// Whether the copy on a node is being started, or passes the checks of that node and of enough voters.
-    fn may_start(&self, node: &str, status: &ReplicaStatus, heard: &Heard<'_>) -> bool {
+    fn may_start(&self, node: &str, status: &ReplicaStatus, heard: &[Heard<'_>]) -> bool {
         if status.is_holder || status.is_forced || status.is_chosen || status.state() == Some(CopyState::Preparing) {
             return true;
         }
@@ -93,17 +107,4 @@ impl Explainer<'_> {
         let needed = if heard.len() == voters { voters / 2 + 1 } else { votes_needed(self.supervisor) as usize };
         status.state().is_some_and(CopyState::is_promotable) && !is_barred && votes.count() >= needed
     }
-}
-
-/// The most advanced copy that can be promoted, if possible among the members of the best known set.
-fn best_copy<'a>(heard: &Heard<'a>) -> Option<&'a str> {
-    let sets = heard.iter().filter_map(|(_, status)| status.set.as_ref());
-    let set = sets.reduce(|best, set| if set.outranks(best) { set } else { best });
-    let rank = |node: &str, status: &ReplicaStatus| {
-        let member = set.and_then(|set| set.member_on(node));
-        let files = status.of_files().and_then(ReplicaStatus::position);
-        (member.is_some_and(|member| Some(member.copy) == status.copy()), status.position(), files)
-    };
-    let ready = heard.iter().filter(|(_, status)| status.state().is_some_and(CopyState::is_promotable));
-    ready.max_by_key(|(node, status)| rank(node, status)).map(|(node, _)| *node)
 }

@@ -179,16 +179,13 @@ fn vote_pinned_after_the_pause_names_the_node_to_bring_back() {
     bench.give(Input::PeerClosed { conn: b, why: None });
     bench.wait(s(100));
     assert_contains(&explained(&bench).why, "a keeps its vote for b, until b is back, releases the vote or is fenced.");
-    assert_contains(
-        &explained(&bench).why,
-        "run this on the node that should run r: hastmonctl role --force primary r.",
-    );
+    assert_contains(&explained(&bench).why, "run this on the node that should run r: hastmonctl takeover r.");
     assert_contains(&explained(&bench).change, "a takes over only when b has released its pinned votes or is fenced.");
     assert!(explained(&bench).change.iter().all(|sentence| !sentence.contains("as soon as a quorum can vote for it")));
     // Role changes are refused during a pause, so the advice must include `resume`.
     pause(&mut bench, None);
     assert_contains(&explained(&bench).paused, "ends the pause, but no other node starts r until b is back.");
-    assert_contains(&explained(&bench).why, "hastmonctl resume r, then hastmonctl role --force primary r.");
+    assert_contains(&explained(&bench).why, "hastmonctl resume r, then hastmonctl takeover r.");
 }
 
 #[test]
@@ -203,10 +200,7 @@ fn node_without_a_quorum_explains_that_no_takeover_is_possible() {
     for role in [Role::Secondary, Role::Primary] {
         let change = explained(&bench_in(role, State::Stopped, 1)).change;
         assert_contains(&change, "1 of 3 nodes are in reach, and 2 are needed. Check this host's network first");
-        assert_contains(
-            &change,
-            "Only if the other nodes are certainly off, run on a: hastmonctl role --force primary r.",
-        );
+        assert_contains(&change, "Only if the other nodes are certainly off, run on a: hastmonctl takeover r.");
     }
     assert_contains(
         &explained(&bench_in(Role::Secondary, State::Stopped, 1)).change,
@@ -274,7 +268,12 @@ fn resume_warns_about_fencing_only_if_a_fence_script_is_set() {
         bench.wait(s(1));
         let explained = explained(&bench);
         assert_contains(&explained.paused, message);
-        assert_eq!(explained.why.iter().any(|why| why.contains("--force")), fence.is_empty(), "{:?}", explained.why);
+        assert_eq!(
+            explained.why.iter().any(|why| why.contains("hastmonctl takeover")),
+            fence.is_empty(),
+            "{:?}",
+            explained.why
+        );
     }
 }
 

@@ -293,7 +293,7 @@ fn why_no_quorum(now: Instant, supervisor: &Supervisor, lease: &Quorum, primary:
     // With two nodes, the vote of a fenced peer is assumed.
     if lost.is_empty() && is_fenced_pair(settings) {
         let why = supervisor.why_not_fence_peer()?;
-        return Some(format!("{why}. If it is off for certain: hastmonctl role --force primary {}", settings.name));
+        return Some(format!("{why}. If it is off for certain: hastmonctl takeover {}", settings.name));
     }
     let in_reach = usize::try_from(lease.reachable_after_restart()).unwrap_or(usize::MAX);
     let gone = primary.filter(|primary| lease.is_connected(primary));

@@ -26,6 +26,11 @@ pub(in crate::resource) struct PeerWatch {
     pub(in crate::resource) next_check: Option<Instant>,
 }
 
+/// The command in the alerts of two hosts. Procedures that were written for earlier releases look for its older form.
+fn takeover_command(name: &str) -> String {
+    format!("hastmonctl takeover {name} (or hastmonctl role --force primary {name})")
+}
+
 impl Supervisor {
     /// The mode in effect. A primary acts as one of two until it announces a third node.
     pub(crate) fn pair_mode(&self) -> Option<PairMode> {
@@ -209,6 +214,12 @@ impl Supervisor {
         true
     }
 
+    /// Whether this node's vote is bound to the peer whose vote it assumes. Its own session may never reach that peer.
+    pub(in crate::resource) fn votes_for_assumed_peer(&self, now: Instant) -> bool {
+        let assumed = self.quorum().and_then(|quorum| quorum.assumed_peer());
+        assumed.is_some() && assumed == self.inbound.bound(now).map(|vote| vote.holder)
+    }
+
     /// Handles a peer's vote request, which may show that both nodes hold a lease.
     pub(in crate::resource) fn check_rival(&mut self, cx: &mut Context<'_>, request: &VoteRequest) {
         if request.kind == VoteKind::Renew && self.needs_no_peer() && self.holds_lease(cx.now) {
@@ -255,7 +266,8 @@ impl Supervisor {
             format!("Make sure that {peer} is off")
         };
         Some(format!(
-            "{peer} is silent and may be serving.{loss}{files} {ensure}, then run on {me}: hastmonctl role --force primary {name}"
+            "{peer} is silent and may be serving.{loss}{files} {ensure}, then run on {me}: {}",
+            takeover_command(name)
         ))
     }
 
@@ -264,7 +276,8 @@ impl Supervisor {
         let peer = self.silent_peer(now).filter(|_| self.has_casting_vote())?;
         let (me, name) = (self.inbound.me(), &self.settings.name);
         Some(format!(
-            "{me} serves alone, but would wait for {peer} after a reboot. If {peer} is off, run on {me}: hastmonctl role --force primary {name}"
+            "{me} serves alone, but would wait for {peer} after a reboot. If {peer} is off, run on {me}: {}",
+            takeover_command(name)
         ))
     }
 }

@@ -18,11 +18,11 @@ use crate::time::Instant;
 use crate::wire::peer::Hello;
 
 /// Why one of two nodes cannot become the only node.
-fn why_not_alone(current: &Voters, new: &Voters, other: &str) -> String {
+fn why_not_alone(resource: &str, current: &Voters, new: &Voters, other: &str) -> String {
     alloc::format!(
         "its nodes are {current} and would be {new}, but {other} was not seen to shut down, and could also \
-         continue alone. Next: stop hastmon on {other} while it is in reach, and try again. If {other} is gone for \
-         good: hastmon(8), the end of \"Changing the nodes\""
+         continue alone. Next: stop hastmon on {other} while it is in reach, and try again. If {other} is off for \
+         good, first run here: hastmonctl takeover {resource}"
     )
 }
 
@@ -75,11 +75,18 @@ impl Inbound {
     ///
     /// `lease` provides the peers' active sets. Their configured sets alone do not count, because a peer uses its
     /// previous set as long as its vote is bound.
-    pub(crate) fn why_not_change(&self, new: &Voters, lease: Option<&Quorum>) -> Option<String> {
+    pub(crate) fn why_not_change(&self, settings: &Resource, new: &Voters, lease: Option<&Quorum>) -> Option<String> {
         let current = self.voters_before(new)?;
         if let Some(other) = (MembershipChange { active: current, new }).removed_from_pair() {
-            let is_off = self.is_off(other, current) && lease.is_some_and(|lease| lease.assumed_peer() == Some(other));
-            return (!is_off).then(|| why_not_alone(current, new, other));
+            let is_assumed = lease.is_some_and(|lease| lease.assumed_peer() == Some(other));
+            let is_absent = lease.is_some_and(|lease| lease.reply_of(other).is_none());
+            // A forced lease rests on the statement that the peer is off. A shared address may be on both hosts anyway.
+            let needs_no_proof = lease.is_some_and(Quorum::is_forced) || (is_assumed && settings.may_be_on_both());
+            let is_off = (is_assumed && self.is_off(other, current)) || (is_absent && needs_no_proof);
+            return (!is_off).then(|| why_not_alone(&settings.name, current, new, other));
+        }
+        if self.is_survivor_adding_node(current, new) {
+            return None;
         }
         if let Some(why) = (MembershipChange { active: current, new }).why_not_while_pinned(self.pinned_votes()) {
             return Some(why);
@@ -99,6 +106,11 @@ impl Inbound {
             )
         } else if current.difference(new).len() > 1 {
             ONE_BY_ONE_HINT.to_string()
+        } else if self.pair.casting_vote.is_held() && active.is_empty() {
+            alloc::format!(
+                "start hastmon on the other host. If it is off, first run here: hastmonctl takeover {}",
+                settings.name
+            )
         } else {
             self.change_advice(current, new, active)
         };
@@ -106,9 +118,18 @@ impl Inbound {
     }
 
     /// With two nodes: whether the peer's daemon has ended, and with it all its knowledge of this node. Its next daemon
-    /// gets no reply from here, so it fences no node and makes no membership step of its own.
+    /// gets no reply from here, so it fences no node and makes no membership step of its own. A durable
+    /// casting vote proves that too (K3).
     fn is_off(&self, other: &str, current: &Voters) -> bool {
-        self.down_node() == Some(other) && self.voter.as_ref().is_some_and(|voter| voter.voters() == current)
+        let has_ended = self.down_node() == Some(other) || self.pair.casting_vote.is_durable();
+        has_ended && self.voter.as_ref().is_some_and(|voter| voter.voters() == current)
+    }
+
+    /// Whether this node is the survivor of two, and `goal` adds one node. The peer is off and cannot start without this
+    /// node, so the step does not wait for it (T6).
+    fn is_survivor_adding_node(&self, current: &Voters, goal: &Voters) -> bool {
+        let adds_one = outgrows_pair(current.len(), goal.len()) && current.difference(goal).len() == 1;
+        adds_one && self.pair.casting_vote.is_durable()
     }
 
     /// The voter set from which a change to `new` would start; `None` if `new` is no change.
@@ -251,9 +272,10 @@ impl Inbound {
             return;
         };
         let active = &active_sets(lease);
-        let is_active = self.count_active(goal, active) >= goal.quorum();
-        let next = if is_active { goal.clone() } else { voter.voters().step_to(goal) };
         let (have, needed) = (self.count_configured(goal, active), goal.quorum());
+        let is_active = self.count_active(goal, active) >= needed
+            || (have >= needed && self.is_survivor_adding_node(voter.voters(), goal));
+        let next = if is_active { goal.clone() } else { voter.voters().step_to(goal) };
         let why_alone = || {
             alloc::format!(
                 "its nodes were {} and are {goal} in the configuration here; {have} of them have this \

@@ -9,7 +9,7 @@ use hastmon_replica::{Origin, Relation, Report};
 use crate::lease::rules::{Rule, is_disabled};
 
 /// A node's name and its copy.
-pub(super) type NodeCopy<'a> = (&'a str, &'a Report);
+pub(crate) type NodeCopy<'a> = (&'a str, &'a Report);
 
 /// Whether both copies are directories with files that no primary has had yet.
 fn are_new_files(copies: [&Report; 2]) -> bool {
@@ -27,7 +27,7 @@ pub(super) fn have_different_files(own: &Report, other: &Report) -> bool {
 
 /// Checks that promoting the first copy gives up nothing of the second. With `accepts_loss`, it may give up writes that
 /// an earlier asynchronous failover has already left behind.
-pub(super) fn check_contains(
+pub(crate) fn check_contains(
     (me, own): NodeCopy<'_>,
     (node, other): NodeCopy<'_>,
     accepts_loss: bool,

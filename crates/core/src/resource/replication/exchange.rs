@@ -81,7 +81,7 @@ impl Replicas {
 
     /// Handles the status of another node, before this node's voter learns the set in it.
     pub(in crate::resource) fn on_status(&mut self, facts: &Facts<'_>, node: &str, status: &ReplicaStatus) -> Forcing {
-        if let Some(set) = &status.set {
+        if let Some(set) = status.set.as_ref().filter(|_| self.outvoted_set(facts, status).is_none()) {
             let before = facts.in_sync.newest().map(InSyncSet::id);
             let is_ended = set.is_provisional() && !status.is_forced;
             if (before < Some(set.id()) && !is_ended) || (before == Some(set.id()) && self.removed.is_empty()) {

@@ -31,6 +31,8 @@ pub(in crate::resource) struct Facts<'a> {
     pub is_restricted: bool,
     /// An operator has stopped the resource in the whole cluster.
     pub is_stopped: bool,
+    /// The node of the latest takeover, unless a stop has followed.
+    pub last_takeover_on: Option<&'a str>,
     /// The daemon is shutting down, or the resource was removed from the configuration.
     pub is_leaving: bool,
     pub is_removed: bool,

@@ -1,5 +1,6 @@
 //! Forced promotions of a replicated resource: whether one is in effect, and the choice of a disputed copy while another
-//! primary runs. That primary stops first, so the resource does not run twice.
+//! primary runs. That primary stops first, so the resource does not run twice. Also the rules by which the later of two
+//! takeovers holds, if two hosts have had no contact between them.
 
 use alloc::string::String;
 
@@ -9,6 +10,7 @@ use crate::lease::in_sync::InSyncSet;
 use crate::lease::in_sync::voter::Forcing;
 use crate::replication::{CopyState, ReplicaStatus};
 use crate::time::{Duration, Instant};
+use crate::types::{Role, State};
 
 /// The choice of a copy lapses this long after the primary's `stop_timeout`, so that the resource can run again.
 const CHOICE_TIME: Duration = Duration::from_secs(30);
@@ -28,6 +30,8 @@ pub(super) struct Forced {
     pub(super) at: Option<Instant>,
     was_in_effect: bool,
     choice: Option<Choice>,
+    /// This daemon has repeated the last takeover. It does so only once, so that a failing start ends.
+    has_repeated: bool,
 }
 
 impl Forced {
@@ -66,7 +70,53 @@ impl Replicas {
         }
     }
 
-    /// Handles `role --force primary` while another primary runs. Returns whether this copy is to replace that primary's.
+    /// The set in `status`, if it ranks above that of this primary, which nevertheless keeps its own (R12). The sender is
+    /// the other one of two hosts, has returned, and runs nothing.
+    pub(in crate::resource) fn outvoted_set<'a>(
+        &self,
+        facts: &Facts<'_>,
+        status: &'a ReplicaStatus,
+    ) -> Option<&'a InSyncSet> {
+        let serves = facts.holds_lease && (self.lead.is_some() || facts.state() == Some(State::Run));
+        let has_returned = !status.is_holder && !status.is_forced && status.leads.is_none();
+        if !serves || !has_returned || facts.runs_by_force || !facts.peer.casting_vote.is_held() {
+            return None;
+        }
+        let own = facts.in_sync.newest().filter(|set| !set.is_retired && set.member_on(facts.me).is_some())?;
+        status.set.as_ref().filter(|theirs| theirs.outranks(own) && theirs.member_on(facts.me).is_none())
+    }
+
+    /// The version that must be proposed to outrank an [outvoted](Self::outvoted_set) one: the number of that one with
+    /// this primary's content. The refusals of the other host raise the epoch until that is possible.
+    pub(super) fn above_outvoted_set(&self, facts: &Facts<'_>) -> Option<InSyncSet> {
+        let theirs = self.recent_copies(facts).find_map(|(_, status)| self.outvoted_set(facts, status))?;
+        let own = facts.in_sync.newest().filter(|_| Some(theirs.epoch) <= facts.epoch)?;
+        Some(InSyncSet { epoch: theirs.epoch, version: theirs.version, ..own.clone() })
+    }
+
+    /// Whether this node must repeat its takeover, because it is the later of two, and neither host serves.
+    fn must_repeat_takeover(&self, facts: &Facts<'_>) -> bool {
+        let is_free = !facts.is_paused && !facts.is_restricted && !facts.is_leaving && self.rebuild.is_none();
+        let is_idle = matches!(facts.role, Role::Primary | Role::Secondary)
+            && facts.has_active_worker
+            && facts.state() == Some(State::Stopped)
+            && !facts.holds_lease;
+        if self.forced.has_repeated || facts.last_takeover_on != Some(facts.me) || !is_free || !is_idle {
+            return false;
+        }
+        let floor = facts.in_sync.newest().and_then(|set| set.own_floor);
+        let is_intact = self.report().zip(floor).is_some_and(|(own, floor)| {
+            let has_writes = own.position.is_some_and(|end| end.offset >= floor.until.offset);
+            own.state.is_promotable() && own.copy == Some(floor.copy) && has_writes
+        });
+        let is_rival_idle = |(node, status): (&str, &ReplicaStatus)| {
+            let has_votes = [facts.votes_for, status.votes_for.as_deref()].contains(&Some(node));
+            !status.is_holder && !status.is_forced && !has_votes
+        };
+        is_intact && self.member_facts(facts).rival_takeover().is_some_and(is_rival_idle)
+    }
+
+    /// Handles a takeover while another primary runs. Returns whether this copy is to replace that primary's.
     pub(in crate::resource) fn choose_own_copy(&mut self, facts: &Facts<'_>, reason: &RoleReason) -> bool {
         let is_readable = self.report().is_some_and(|own| own.position.is_some());
         let Some((primary, _)) = self.leader(facts).filter(|_| self.is_disputed() && is_readable) else { return false };
@@ -94,6 +144,10 @@ impl Replicas {
             self.forced.at = None;
         }
         self.forced.was_in_effect = facts.runs_by_force;
+        if self.must_repeat_takeover(facts) {
+            self.forced.has_repeated = true;
+            return Some(RoleReason::Operator("the later of two takeovers".into()));
+        }
         let is_done = self.lead.as_ref().is_some_and(|lead| lead.holder.committed().is_some());
         let is_withdrawn = facts.is_paused || facts.is_leaving || self.rebuild.is_some();
         self.forced.choice.take_if(|choice| is_done || is_withdrawn || facts.now >= choice.until);

@@ -140,7 +140,7 @@ impl Replicas {
         }
         let report = self.current_report()?.clone();
         self.check_loss(cx, facts, &report);
-        let has_gone_back = self.has_gone_back(facts, &report);
+        let (has_gone_back, outranking) = (self.has_gone_back(facts, &report), self.above_outvoted_set(facts));
         let lead = self.lead.as_mut()?;
         if !lead.is_intact(&report) || has_gone_back {
             let was_writable = lead.was_writable;
@@ -157,6 +157,8 @@ impl Replicas {
             // The forced primary has won the lease, so a quorum can commit its set.
             let members = set.members.clone();
             self.propose_set(facts, facts.in_sync.newest(), members)
+        } else if let Some(known) = outranking.filter(|_| lead.holder.settled().is_some()) {
+            self.propose_set(facts, Some(&known), known.members.clone())
         } else if lead.was_writable && self.goal() == self.lead_goal(facts).as_ref() {
             self.maintain_set(facts, &report)
         } else {

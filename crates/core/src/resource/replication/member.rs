@@ -15,6 +15,7 @@ use crate::config::Resource;
 use crate::lease::in_sync::voter::is_first_start;
 use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::lease::pair_peer::{PairPeer, PeerVote};
+use crate::lease::two_node::is_pair;
 use crate::replication::{CopyState, ReplicaStatus, Report};
 
 /// Everything that decides whether this node's copy may be promoted.
@@ -105,6 +106,7 @@ pub fn check_member(facts: &MemberFacts<'_>) -> Result<(), Obstacle> {
         return set.admits(facts.me, copy, position.offset).or_else(|veto| facts.check_outsider(set, own, veto));
     }
     facts.check_operators_choice()?;
+    facts.check_returning_host()?;
     facts.check_replica_only()?;
     if facts.has_retired_set() {
         return facts.check_return().map_err(Obstacle::Unfit);
@@ -163,10 +165,39 @@ impl MemberFacts<'_> {
         }
     }
 
+    /// The other one of two hosts, if each has taken over while the other was off. Their epochs then show no order.
+    pub(super) fn rival_takeover(&self) -> Option<(&str, &ReplicaStatus)> {
+        self.set.filter(|set| set.has_unshared_takeover())?;
+        self.recent_copies().find(|(_, status)| {
+            status.set.as_ref().is_some_and(InSyncSet::has_unshared_takeover)
+                && status.state() != Some(CopyState::Empty)
+        })
+    }
+
+    /// One of two hosts may return with a set that ranks higher than that of the primary, but is not the later one (R12).
+    fn check_returning_host(&self) -> Result<(), Obstacle> {
+        let is_outsider = |set: &InSyncSet| set.member_on(self.me).is_none();
+        let serves_alone = |(_, status): (&str, &ReplicaStatus)| {
+            status.leads.is_some() && status.set.as_ref().is_some_and(is_outsider)
+        };
+        let has_own_set = self.set.is_some_and(|set| !set.has_member_besides(self.me));
+        if is_pair(self.settings.nodes.len())
+            && has_own_set
+            && !self.holds_lease
+            && self.recent_copies().any(serves_alone)
+        {
+            return Err(Obstacle::Unfit("its copy of the data is not in sync".into()));
+        }
+        match self.rival_takeover() {
+            Some((node, _)) => Err(Obstacle::Unfit(format!("{} and {node} have each taken over alone", self.me))),
+            None => Ok(()),
+        }
+    }
+
     /// A forced promotion makes a copy in `replica_only` the only member, and it must then be able to start again.
     fn check_replica_only(&self) -> Result<(), Obstacle> {
         if self.settings.is_replica_only(self.me) && self.set.is_none_or(|set| set.has_member_besides(self.me)) {
-            return Err(Obstacle::Unfit("it is listed in replica_only, and is promoted only with --force".into()));
+            return Err(Obstacle::Unfit("it is listed in replica_only, and is promoted only by a takeover".into()));
         }
         Ok(())
     }
@@ -338,7 +369,7 @@ impl MemberFacts<'_> {
             return why;
         }
         format!(
-            "{why}, but is newer than those that are. On {}, to keep it: hastmonctl role --force primary {name}; to discard \
+            "{why}, but is newer than those that are. On {}, to keep it: hastmonctl takeover {name}; to discard \
              it: hastmonctl replica rebuild {name}",
             self.me
         )

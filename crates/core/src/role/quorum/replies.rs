@@ -24,6 +24,11 @@ impl Quorum {
         self.peers.iter().filter_map(|peer| peer.node.as_deref().zip(peer.reply.as_ref()))
     }
 
+    /// The number of reachable peers that have replied after this time.
+    pub(crate) fn replies_since(&self, since: Instant) -> usize {
+        self.peers.iter().filter(|peer| peer.reply.is_some() && peer.replied_at >= since).count()
+    }
+
     /// The configured addresses of the nodes in reach.
     pub(crate) fn connected_addresses(&self) -> impl Iterator<Item = &Address> {
         self.peers.iter().filter(|peer| peer.reply.is_some()).map(|peer| &peer.address)

@@ -115,7 +115,8 @@ fn two_nodes_no_takeover_is_predicted_if_the_peer_cannot_be_fenced() {
         DaemonBench::bound_to_b("fence /off fence_timeout 20", s(0), false).without("b").in_role(Role::Secondary);
     let shown = outlook(&bench);
     assert!(
-        shown.contains("there has been no contact with b since hastmon started here") && shown.contains("--force"),
+        shown.contains("there has been no contact with b since hastmon started here")
+            && shown.contains("hastmonctl takeover"),
         "{shown}"
     );
     bench.regain("b");
@@ -281,5 +282,5 @@ fn vote_pinned_beyond_a_pause_is_reported_with_a_remedy() {
         "{shown}"
     );
     let why = crate::report::explain::explain((bench.now, 0), &bench.daemon.resources()[0], None).why.join(" ");
-    assert!(why.contains("a keeps its vote for b for another 3640 s") && why.contains("role --force primary"), "{why}");
+    assert!(why.contains("a keeps its vote for b for another 3640 s") && why.contains("takeover"), "{why}");
 }
