@@ -48,6 +48,9 @@ pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, E
         CtlCommand::Restart { resource, .. } if resource == ALL_RESOURCES => {
             return Err(wrong_usage("restart takes one resource, not \"all\""));
         }
+        CtlCommand::Takeover { names, .. } if names.iter().any(|name| name == ALL_RESOURCES) => {
+            return Err(wrong_usage("takeover needs the names of the resources, not \"all\""));
+        }
         CtlCommand::Setup(setup) => setup.nodes = parse_hosts(&setup.words).map_err(|why| wrong_usage(&why))?,
         _ => {}
     }

@@ -98,6 +98,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             Ok(if has_errors { sysexits::CONFIG } else { sysexits::OK })
         }
         CtlCommand::Role { role, names, force, yes } => set_role(args, *role, names, *force, *yes),
+        CtlCommand::Takeover { names, yes } => crate::takeover::takeover(args, names, *yes),
         CtlCommand::Status { names, watch: true, .. } => watch(args, names, None),
         CtlCommand::Status { names, probe: true, .. } => probe(args, names),
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),

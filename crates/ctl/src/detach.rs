@@ -94,7 +94,7 @@ pub(crate) fn undo(args: &CtlArgs, name: &str) -> Result<u8, ControlError> {
         Some((Maintenance::Detach, of)) => {
             let node = &of.node;
             return Err(Refused(format!(
-                "{name} is detached on {node}: run the command there. Only if {node} is off for good: hastmonctl role --force primary {name}"
+                "{name} is detached on {node}: run the command there. Only if {node} is off for good: hastmonctl takeover {name}"
             )));
         }
         _ => return done(&format!("{name} is not detached.\n")),
@@ -163,8 +163,8 @@ impl<'a> Subject<'a> {
         Ok(self.parts.iter().zip(named).filter(|(part, _)| !part.is_postgresql()).collect())
     }
 
-    fn run_postgresql(&self, task: PostgresqlTask) -> Result<(), ControlError> {
-        crate::postgresql::postgresql(self.args, &PostgresqlArgs::confirmed(task, &self.settings.name)).map(drop)
+    fn run_postgresql(&self, task: PostgresqlTask, off: Vec<String>) -> Result<(), ControlError> {
+        crate::postgresql::postgresql(self.args, &PostgresqlArgs::confirmed(task, &self.settings.name, off)).map(drop)
     }
 
     fn check(&self, detail: &StatusDetail) -> Result<(), String> {
@@ -233,8 +233,8 @@ impl<'a> Subject<'a> {
 
     fn give_back(&self) -> Result<(), ControlError> {
         match (self.detail()?.restrictions.maintenance(), self.has_postgresql()) {
-            (None, true) => self.run_postgresql(PostgresqlTask::Detach)?,
-            (Some(_), true) => self.run_postgresql(PostgresqlTask::Continue)?,
+            (None, true) => self.run_postgresql(PostgresqlTask::Detach, Vec::new())?,
+            (Some(_), true) => self.run_postgresql(PostgresqlTask::Continue, Vec::new())?,
             (None, false) => self.operate(Operation::BeginMaintenance(Maintenance::Detach))?,
             (Some(_), false) => {}
         }
@@ -261,10 +261,11 @@ impl<'a> Subject<'a> {
 
     fn take_back(&self, detail: &StatusDetail) -> Result<(), ControlError> {
         let (name, drained) = (&self.settings.name, self.mark.drained());
-        if detail.lacks_quorum() {
-            return Err(Refused(
-                "this node reaches no quorum: bring back the other nodes first. Nothing was changed.".into(),
-            ));
+        if detail.lacks_quorum() && !detail.is_forced {
+            return Err(Refused(format!(
+                "this node reaches no quorum: bring back the other nodes first. Nothing was changed. If they are off: \
+                 hastmonctl takeover {name}"
+            )));
         }
         let has_redis =
             self.parts.iter().any(|part| matches!(part, Part::Replicated { kind: ReplicatedKind::Redis, .. }));
@@ -277,13 +278,14 @@ impl<'a> Subject<'a> {
         let needs_start = self.parts.iter().any(|part| part.is_replicated() && !part.is_postgresql());
         if needs_start { self.mark.clear() } else { self.mark.begin_return() }.map_err(Refused)?;
         if self.has_postgresql() {
-            self.run_postgresql(PostgresqlTask::Undo)?;
+            // A takeover has stated that the missing hosts are off.
+            let off = if detail.is_forced { detail.missing_nodes() } else { Vec::new() };
+            self.run_postgresql(PostgresqlTask::Undo, off)?;
         } else {
             self.operate(Operation::EndMaintenance)?;
         }
         self.await_primary(may_force).map_err(|why| {
-            let remedy =
-                format!("If no other node runs it, to keep this data: hastmonctl role --force primary {name}. ");
+            let remedy = format!("If no other node runs it, to keep this data: hastmonctl takeover {name}. ");
             let remedy = if has_newest_redis { remedy.as_str() } else { "" };
             let last_step =
                 if self.mark.is_set() { "repeat this command" } else { "run here: hastmonctl undrain NODE" };

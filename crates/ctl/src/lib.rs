@@ -28,6 +28,7 @@ mod replication;
 mod replies;
 mod setup;
 mod shorten;
+mod takeover;
 mod test_exec;
 mod text;
 mod unlogged;

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SHORT_WAIT: Duration = Duration::from_secs(2);
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the local daemon may fail to answer, as during its restart.
-const DAEMON_TIME: Duration = Duration::from_secs(10);
+pub(super) const DAEMON_TIME: Duration = Duration::from_secs(10);
 
 /// Looks until there is a result. `least` is the operator's limit for a wait, where it is longer than the usual one.
 pub(super) fn wait(name: &str, least: Duration, mut look: impl FnMut() -> Verdict) -> Result<(), String> {

@@ -7,6 +7,18 @@ Asks all nodes, and shows whether anything is wrong, then a table of the nodes
 and a table of the resources. It works on any node, including a witness. The
 exit code is 0 whatever it finds; for monitoring, use status --probe.";
 
+pub(super) const TAKEOVER_USAGE: &str = "hastmonctl takeover [-dy] [-c config] [-n node] RESOURCE...";
+
+pub(super) const TAKEOVER_HELP: &str = "\
+The way out when a resource is down and no node starts it by itself. Run it on
+the node that should serve. It shows the copies and the loss, and asks whether
+the missing hosts are off: one that is only cut off may still be serving.
+It then ends any pause, stop, drain or detach, and waits for the start.
+It refuses if a node in reach runs the resource, or has better data.
+On the last of two hosts, it interrupts nothing. That host then starts alone
+after a reboot, and the other can be removed.
+Exit code 1 if a resource does not run here, 64 if it is not confirmed.";
+
 pub(super) const DRAIN_USAGE: &str = "hastmonctl drain [-d] [-c config] [-n node] [--for-shutdown] NODE";
 
 pub(super) const DRAIN_HELP: &str = "\

@@ -61,6 +61,16 @@ pub enum CtlCommand {
         #[arg(value_name = "NODE")]
         to: Option<String>,
     },
+    /// Run resources here, because their host is lost
+    #[command(after_help = cluster_help::TAKEOVER_HELP, override_usage = cluster_help::TAKEOVER_USAGE)]
+    Takeover {
+        /// Do not ask: the missing hosts are off
+        #[arg(short, long)]
+        yes: bool,
+        /// The resources
+        #[arg(required = true, value_name = "RESOURCE")]
+        names: Vec<String>,
+    },
     /// Move a resource to another node and back, and measure it
     #[command(after_help = help::DRILL_HELP, override_usage = help::DRILL_USAGE)]
     Drill(DrillArgs),

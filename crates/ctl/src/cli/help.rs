@@ -55,7 +55,7 @@ pub(super) const RESUME_USAGE: &str = "hastmonctl resume [-d] [-c config] [-n no
 pub(super) const RESUME_HELP: &str = "\
 Ends a pause on all nodes. An unreachable node is informed when it returns;
 until then, no node takes over a resource that its daemon left running. If it
-will never return, run on another node: hastmonctl role --force primary NAME";
+will never return, run on another node: hastmonctl takeover NAME";
 
 pub(super) const STATUS_USAGE: &str = "\
 hastmonctl status [--json | --probe | -w] [-d] [-c config] [-n node]
@@ -252,6 +252,7 @@ Inspect                                 Operate
   watch      live status                  stop, start     keep a resource down
   history    past events                  restart         restart it in place
   is-primary  guard a cron job            drill           time a move and back
+                                          takeover        after a host is lost
 
 Configure                               Maintain
   apply      put edits on all nodes       upgrade     use the installed version
@@ -263,8 +264,7 @@ Configure                               Maintain
   test-exec  test a resource's script     completion  for bash, zsh or fish
   detach     give it back to systemd      alert       send a test alert
 
-A command's options and details: hastmonctl help COMMAND
-The manual, with the exit codes: hastmonctl man";
+Details: hastmonctl help COMMAND. The manual and exit codes: hastmonctl man";
 
 pub(super) const ROLE_HELP: &str = "\
 Roles:
@@ -282,7 +282,8 @@ majority is permanently lost. Use it only if you know that the other nodes are
 off: a node that still runs the resource keeps running it, and data written by
 both may be lost. The command asks for confirmation unless you pass --yes.
 On a copy with acknowledged writes that the running primary lacks, --force stops
-that primary and starts this copy.";
+that primary and starts this copy. Prefer hastmonctl takeover, which compares
+the copies first.";
 
 pub(super) const STATUS_HELP: &str = "\
 Exit code 1 if there is no resource of a given name.";
@@ -301,12 +302,13 @@ mode 0600.";
 /// replaced by the arguments, `FIRST` by the first argument.
 pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 2] = [
     (
-        &["move", "migrate", "failover"],
+        &["move", "migrate", "failover", "promote"],
         "\
 To move a resource to another node:
   hastmonctl switchover NAME
 If that node is dead, another one takes over automatically. If none does:
-  hastmonctl explain FIRST",
+  hastmonctl explain FIRST
+  hastmonctl takeover NAME",
     ),
     (
         &["log", "logs"],

@@ -57,8 +57,8 @@ pub struct PostgresqlArgs {
 
 impl PostgresqlArgs {
     /// A task without options that the operator has confirmed.
-    pub(crate) fn confirmed(task: PostgresqlTask, resource: &str) -> Self {
-        let (host_is_off, link, dry_run, all_nodes, ssh, before_start, words) = Default::default();
+    pub(crate) fn confirmed(task: PostgresqlTask, resource: &str, host_is_off: Vec<String>) -> Self {
+        let (link, dry_run, all_nodes, ssh, before_start, words) = Default::default();
         Self {
             yes: true,
             task,

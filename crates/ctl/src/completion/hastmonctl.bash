@@ -35,6 +35,7 @@ _hastmonctl() {
             case $command in
             '') choice+=' -V --version' ;;
             role) choice+=' --force --yes' ;;
+            takeover) choice+=' -y --yes' ;;
             alert) choice+=' --test' ;;
             cluster) choice+=' --json' ;;
             drain) choice+=' --for-shutdown' ;;
@@ -56,10 +57,10 @@ _hastmonctl() {
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover cluster alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
+            :*|help:0) choice='role switchover takeover cluster alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
             role:0) choice='init primary secondary watchdog' ;;
             role:*|status:*|watch:*|pause:*|resume:*|stop:*|start:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
-            switchover:0|drill:0|explain:0|restart:0|is-primary:0|detach:0|test-exec:0|replica:1|postgresql:1|in-sync:0)
+            switchover:0|takeover:*|drill:0|explain:0|restart:0|is-primary:0|detach:0|test-exec:0|replica:1|postgresql:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
             switchover:1|drill:1|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
             postgresql:0) choice='restore upgrade detach continue undo' ;;

@@ -40,7 +40,7 @@ const TWO_HOSTS: &str = "\
 With two hosts, the loss of the standby stops nothing. For the loss of the primary, you have these choices:
   - Recommended: add a witness (--witness), now or later. Any small third host makes failover automatic and safe.
   - Add a script that switches the other host off (--fence PATH). Failover is automatic, but slower.
-  - Change nothing. Then switch the failed host off, and run on the other: hastmonctl role --force primary RESOURCE
+  - Change nothing. Then switch the failed host off, and run on the other: hastmonctl takeover RESOURCE
   - For a resource that is only an address, add the line `allow_address_on_both on` to it. Failover is automatic,
     but a partition can put the address on both hosts.
 ";

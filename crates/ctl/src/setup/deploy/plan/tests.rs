@@ -143,7 +143,7 @@ fn primary_that_one_voter_misses_is_replaced_only_once_it_is_stated_to_be_off() 
         assert!(check_primaries(&hosts, off).unwrap_err()[0].ends_with("--host-is-off a"));
     }
     assert_eq!(check_primaries(&hosts, &["a".into()]), Ok(()));
-    assert!(check_primaries(&with_pin("b w"), &["a".into()]).unwrap_err()[0].ends_with("--force primary db"));
+    assert!(check_primaries(&with_pin("b w"), &["a".into()]).unwrap_err()[0].ends_with("takeover db"));
     // The old host itself only needs its daemon started, but its image at another address is a replacement.
     hosts[0].facts.voters = hosts[1].facts.voters.clone();
     assert_eq!(check_primaries(&hosts, &[]), Ok(()));

@@ -1,0 +1,166 @@
+//! `hastmonctl takeover`: asks the operator, and performs the steps. `hastmon_core::rollout::takeover` decides them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use hastmon_core::restriction::Maintenance;
+use hastmon_core::rollout::takeover::{self, Effect, Plan};
+use hastmon_core::rollout::verdict::Verdict;
+use hastmon_core::types::Role;
+use hastmon_core::wire::detail::StatusDetail;
+use hastmon_core::wire::reply::{PauseReply, RoleReply};
+use hastmon_core::wire::request::{ALL_RESOURCES, Request};
+use hastmon_host::os::log::clean;
+use hastmon_host::os::sysexits;
+
+use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
+use crate::client::ControlError::{self, Refused};
+use crate::client::{confirm, control_in_use, print, query, query_within, status};
+use crate::forward::detail_of;
+use crate::replies::{no_resource, show_role_reply};
+use crate::verdict::{self, DAEMON_TIME};
+
+/// The state of a cluster in which the resource runs without a quorum.
+const FORCED_ADVICE: &str = "\
+There is no quorum, so after a restart of this host the takeover must be repeated.
+Bring the missing nodes back, or replace them with hastmonctl setup --deploy.
+";
+
+/// One resource, as the question has described it.
+struct Subject<'a> {
+    name: &'a str,
+    detail: StatusDetail,
+    plan: Plan,
+}
+
+pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8, ControlError> {
+    let control = control_in_use(args)?;
+    let mut subjects = examine(&control, names)?;
+    for Subject { name, detail, plan } in &subjects {
+        let lines: String = plan.describe(detail).iter().map(|line| format!("  {}\n", clean(line))).collect();
+        print(&format!("{name}:\n{lines}"))?;
+    }
+    subjects.retain(|subject| subject.plan.effect != Effect::Nothing);
+    if subjects.is_empty() {
+        return Ok(sysexits::OK);
+    }
+    if !yes {
+        if !ask(&subjects)? {
+            return Ok(sysexits::USAGE);
+        }
+        let now = examine(&control, names)?;
+        let is_unchanged = |old: &Subject<'_>| now.iter().any(|new| new.name == old.name && new.plan == old.plan);
+        if !subjects.iter().all(is_unchanged) {
+            return Err(Refused(
+                "the cluster has changed since the question. Nothing was done: repeat the command".into(),
+            ));
+        }
+    }
+    let mut code = sysexits::OK;
+    let mut report = |name: &str, result: Result<(), ControlError>| {
+        let Err(error) = result else { return true };
+        log::error!("{name}: {error}");
+        code = sysexits::REFUSED;
+        false
+    };
+    // All resources start at once, because one may need another.
+    subjects.retain(|subject| report(subject.name, order(args, &control, subject)));
+    for subject in &subjects {
+        report(subject.name, await_service(&control, subject));
+    }
+    print(&remarks(&control, names))?;
+    Ok(code)
+}
+
+/// Plans the takeover of all these resources, or of none.
+fn examine<'a>(control: &Path, names: &'a [String]) -> Result<Vec<Subject<'a>>, ControlError> {
+    let all = status(control, &[ALL_RESOURCES.to_string()]).map_err(Refused)?;
+    let mut subjects = Vec::new();
+    for name in names {
+        let entry = all.iter().find(|entry| entry.resource == *name);
+        let Some(detail) = entry.and_then(|entry| entry.outcome.as_ref().ok()?.detail.clone()) else {
+            return Err(Refused(no_resource(name, all.iter().map(|entry| entry.resource.as_str()))));
+        };
+        let plan = takeover::plan(name, &detail).map_err(|why| Refused(format!("Nothing was done. {name}: {why}")))?;
+        subjects.push(Subject { name, detail, plan });
+    }
+    Ok(subjects)
+}
+
+fn ask(subjects: &[Subject<'_>]) -> Result<bool, ControlError> {
+    let mut missing: Vec<&str> = subjects.iter().flat_map(|of| &of.plan.missing).map(String::as_str).collect();
+    missing.sort_unstable();
+    missing.dedup();
+    if missing.is_empty() {
+        return Ok(confirm("", "you accept that", "take over on this node")?);
+    }
+    let (nodes, are) = (missing.join(" and "), if missing.len() == 1 { "is" } else { "are" });
+    let warning = format!(
+        "\n{nodes} {are} not in reach. A host that is only cut off may still serve: the service would then run\n\
+         twice, and data may be lost. Switch it off, and later let it boot only where it reaches this host.\n"
+    );
+    let statement = format!("{nodes} {are} off");
+    Ok(confirm(&warning, &statement, &format!("state that {statement}, and take over"))?)
+}
+
+fn order(args: &CtlArgs, control: &Path, Subject { name, plan, .. }: &Subject<'_>) -> Result<(), ControlError> {
+    let resources = vec![(*name).to_owned()];
+    if plan.is_paused {
+        let resume = Request::Resume { resources: resources.clone() };
+        let reply = query_within(control, &resume, PauseReply::decode, None)?;
+        reply.entries.into_iter().try_for_each(|entry| entry.map(drop).map_err(Refused))?;
+    }
+    // With all nodes in reach, a task ends without force.
+    if plan.own_task.is_none() || !plan.missing.is_empty() {
+        let force = Request::SetRole { role: Role::Primary, resources, force: true };
+        if show_role_reply(&query(control, &force, RoleReply::decode)?) != sysexits::OK {
+            return Err(Refused(format!("hastmon has refused the takeover. Next: hastmonctl explain {name}")));
+        }
+    }
+    match plan.own_task {
+        None => Ok(()),
+        Some(Maintenance::Detach) => crate::detach::undo(args, name).map(drop),
+        Some(Maintenance::Restore | Maintenance::Upgrade) => {
+            let task = PostgresqlArgs::confirmed(PostgresqlTask::Continue, name, plan.missing.clone());
+            crate::postgresql::postgresql(args, &task).map(drop)
+        }
+    }
+}
+
+fn await_service(control: &Path, Subject { name, detail: before, .. }: &Subject<'_>) -> Result<(), ControlError> {
+    let me = &before.node;
+    let started = verdict::wait(name, Duration::ZERO, || match detail_of(control, name) {
+        Some(detail) => takeover::verdict(&detail),
+        None => Verdict::Pending(DAEMON_TIME, "the daemon does not answer".into()),
+    });
+    if let Err(why) = started {
+        let is_still_forced = detail_of(control, name).is_some_and(|detail| detail.is_forced);
+        let state = if is_still_forced {
+            format!("{me} keeps trying, until you run here: hastmonctl role secondary {name}. ")
+        } else {
+            String::new()
+        };
+        return Err(Refused(format!("it does NOT RUN on {me}: {why}. {state}Next: hastmonctl explain {name}")));
+    }
+    let checks = hastmon_core::rollout::verdict::Before::of(before);
+    verdict::of_primary(control, name, &checks).map_err(|why| Refused(format!("it runs on {me}, but {why}")))?;
+    Ok(print(&format!("{name}: runs on {me}\n"))?)
+}
+
+/// The work that is left: other resources that are down, and a missing quorum.
+fn remarks(control: &Path, names: &[String]) -> String {
+    let (mut down, mut is_forced) = (Vec::new(), false);
+    for entry in status(control, &[ALL_RESOURCES.to_string()]).unwrap_or_default() {
+        let Some(detail) = entry.outcome.ok().and_then(|status| status.detail) else { continue };
+        if names.contains(&entry.resource) {
+            is_forced |= detail.is_forced && !detail.continues_alone && detail.reachable < Some(detail.needed);
+        } else if detail.runs_on.is_none() && detail.restrictions.stop().is_none() {
+            down.push(entry.resource);
+        }
+    }
+    let mut text = if is_forced { FORCED_ADVICE.to_owned() } else { String::new() };
+    if !down.is_empty() {
+        text += &format!("These resources do not run either: {}. Next: hastmonctl cluster\n", down.join(" "));
+    }
+    text
+}
