@@ -35,7 +35,7 @@ simulate() { # HOURS OPTION...
 }
 # shellcheck disable=SC2034 # The callers use it.
 simulator_modes=("" --replicated "--pair --replicated" --pair "--replicated --operations" "--replicated --recoveries" --operations --fair --mixed
-    --slow-starts --proxy "--replicated --slow-starts" "--replicated --unloadable" "--fair --operations" "--fair --replicated --operations")
+    "--pair --replicated --recoveries" --slow-starts --proxy "--replicated --slow-starts" "--replicated --unloadable" "--fair --operations" "--fair --replicated --operations")
 
 # crates/hastmon/tests/soak/main.rs lists the settings, and explains how to replay a round.
 play_rounds() { # MODULE SETTING...

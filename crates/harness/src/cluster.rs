@@ -207,9 +207,9 @@ impl Cluster {
         for resource in self.settings.resources.iter().filter(is_down) {
             let is_advised = within(limit, || {
                 pause(ASK_INTERVAL);
-                self.view(survivor).to_string().contains(&format!("--force primary {resource}"))
+                self.view(survivor).to_string().contains(&format!("hastmonctl takeover {resource}"))
             });
-            if !is_advised || self.order(survivor, &format!("role --force --yes primary {resource}")) != Some(0) {
+            if !is_advised || self.order(survivor, &format!("takeover --yes {resource}")) != Some(0) {
                 return Err(format!("{survivor} cannot be made to take {resource} over: {}", self.summary()));
             }
         }

@@ -59,7 +59,7 @@ fn boot_with_slow_server(world: &mut World, host: HostId, delay: Duration) {
 #[track_caller]
 fn recover_as_advised(world: &mut World) {
     let advice = world.explain(A).unwrap();
-    assert!(advice.contains("run on b: hastmonctl role --force primary"), "{advice}");
+    assert!(advice.contains("run on b: hastmonctl takeover"), "{advice}");
     expect_write(world, &[Fault::Force(B)]);
     world.until(LONG, "a is in sync with b", |world| world.is_in_sync(&[A, B]));
     assert_eq!(world.kernel.violations(), [""; 0]);

@@ -133,7 +133,7 @@ fn newer_copy_outside_the_set_names_the_two_commands_and_each_of_them_works() {
         // The witness misses the rename, so its set stays valid.
         [NEW_NAME, ResourceId::FIRST].into_iter().for_each(|name| rename(&mut world, &[A, B], name));
         let trace = world.kernel.trace.show();
-        assert!(trace.contains("role --force primary web; to discard it: hastmonctl replica rebuild web"), "{trace}");
+        assert!(trace.contains("takeover web; to discard it: hastmonctl replica rebuild web"), "{trace}");
         assert!(world.kernel.exclusion.running().is_empty() && world.is_newer_outsider(B, &[A, B, W]));
         world.apply(command);
         world.until(LONG * 2, "both copies work", |world| world.runs_on(winner) && world.is_in_sync(&[A, B]));

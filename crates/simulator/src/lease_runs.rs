@@ -423,8 +423,10 @@ pub(crate) fn count_in_runs(runs: u64, mode: FaultMode, extras: &[Extra], what: 
 
 #[test]
 fn recoveries_lose_only_what_an_order_has_named() {
-    let choices = count_in_runs(30, FaultMode::Replicated, &[Extra::Recoveries], "advised commands");
-    assert!(choices > 10, "{choices}");
+    for extras in [&[Extra::Recoveries][..], &[Extra::Recoveries, Extra::Pair]] {
+        let choices = count_in_runs(20, FaultMode::Replicated, extras, "advised commands");
+        assert!(choices > 10, "{choices}");
+    }
 }
 
 #[test]

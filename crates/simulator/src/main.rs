@@ -128,7 +128,7 @@ usage: hastmon-simulator [--hours N] [--seed S] [--threads N] [--fair | --beyond
   --slow-starts  add hosts on which programs begin late; an overlap must be within that delay, and be reported
   --unloadable   with --replicated, add copies that cannot be loaded after a power loss
   --proxy        add a proxy that holds the clients during planned moves, and check that it is released in time
-  --recoveries   with --replicated, let an operator force, take that back, and restore, reinstall or replace hosts;
+  --recoveries   with --replicated, let an operator stop, take over, take that back, and restore or replace hosts;
                  check that only an order loses writes, and that the advice of explain brings the service back
   --pair         without --fair, begin with two hosts that have no fencing and primary_needs_peer off
   --resources N  give each cluster N resources (default: one, but two or three in a tenth of the runs)
@@ -195,9 +195,9 @@ fn parse_args(mut args: impl Iterator<Item = String>) -> Result<Options, String>
         return Err("--slow-starts and --proxy cannot be combined with --fair".to_string());
     }
     if Extra::Recoveries.is_in(seed_bits)
-        && (options.mode != FaultMode::Replicated || seed_bits != Extra::Recoveries.bit())
+        && (options.mode != FaultMode::Replicated || seed_bits & !Extra::Pair.bit() != Extra::Recoveries.bit())
     {
-        return Err("--recoveries needs --replicated, without other additions".to_string());
+        return Err("--recoveries needs --replicated, and no other addition than --pair".to_string());
     }
     if is_replicated && options.resources.is_some() {
         return Err("--replicated simulates one resource; omit --resources".to_string());

@@ -179,6 +179,22 @@ mod tests {
     }
 
     #[test]
+    fn drain_waits_for_a_cut_off_primary_whose_voters_have_damaged_records() {
+        let mut world = running();
+        world.isolate(A);
+        for host in [B, W] {
+            [Fault::PowerLoss(host), Fault::DiskDamaged(host), Fault::Boot(host)]
+                .into_iter()
+                .for_each(|it| world.apply(it));
+        }
+        world.run_for(Duration::from_millis(100));
+        world.apply(Fault::Operate(B, Operation::Restrict(scope_of(&world, A))));
+        world.run_for(LONG);
+        verify(&mut world);
+        assert_eq!((world.faults["verified stops and drains"], world.kernel.violations()), (1, Vec::new()));
+    }
+
+    #[test]
     fn resource_on_a_drained_node_is_detected() {
         for is_known in [true, false] {
             let mut world = running();

@@ -5,7 +5,11 @@ use std::time::Duration;
 use hastmon_core::config::PairMode::{self, AddressOnBoth, PrimaryContinues};
 use hastmon_core::config::ReplicationMode::{self, Async, Strict, Sync};
 use hastmon_core::health::ProbeKind;
+use hastmon_core::replication::ReplicaCommand;
+use hastmon_core::restriction::Scope;
+use hastmon_core::rollout::takeover;
 use hastmon_core::types::Role;
+use hastmon_core::wire::operation::Operation;
 
 use crate::cluster::{Cluster, Node};
 use crate::extras::Extra;
@@ -26,7 +30,7 @@ const SERVICES: [Option<ReplicationMode>; 3] = [None, Some(Sync), Some(Async)];
 /// Two hosts, and a witness that is not in use yet.
 fn cluster(mode: PairMode, replication: Option<ReplicationMode>) -> Cluster {
     let nodes = [Node::new("a", Role::Secondary), Node::new("b", Role::Secondary), Node::new("w", Role::Witness)];
-    let cluster = Cluster::new(&nodes).with_lease();
+    let cluster = Cluster { key: true, ..Cluster::new(&nodes).with_lease() };
     Cluster { pair: Some(mode), replication, pins_only_copy: true, uses_node_lines: true, spare: vec![W.0], ..cluster }
 }
 
@@ -99,7 +103,7 @@ fn takeover_outlasts_a_reboot_and_the_old_primary_starts_nothing_in_a_partition(
         world.kernel.database.may_lose_writes = true;
         expect(world, &PARTITION, &[A]);
         expect(world, &[PowerLoss(A)], &[]);
-        assert!(world.explain(B).unwrap().contains("hastmonctl role --force primary"));
+        assert!(world.explain(B).unwrap().contains("hastmonctl takeover"));
         for faults in [&[Force(B)][..], &[Boot(A)], &[PowerLoss(B), Boot(B)], &HEALING] {
             expect(world, faults, &[B]);
         }
@@ -137,10 +141,12 @@ fn takeover_accepts_a_loss_again_once_the_hosts_have_met() {
 }
 
 #[test]
-fn earlier_takeover_does_not_discard_the_writes_of_a_later_one() {
+fn later_of_two_takeovers_holds_and_both_copies_are_kept() {
     // How often each host is forced.
-    let counts = [(1, 1), (2, 1), (3, 2)];
-    for (mode, (on_a, on_b)) in [Sync, Async].into_iter().flat_map(|mode| counts.map(|count| (mode, count))) {
+    let counts = [(1, 1, false), (1, 1, true), (2, 1, false), (3, 2, true)];
+    for (mode, (on_a, on_b, returns_together)) in
+        [Sync, Async].into_iter().flat_map(|mode| counts.map(|count| (mode, count)))
+    {
         let world = &mut running(&cluster(PrimaryContinues, Some(mode)), 0);
         world.kernel.database.may_lose_writes = true;
         // The moves raise the epoch, so that the first takeover gets a higher one than the second.
@@ -153,12 +159,126 @@ fn earlier_takeover_does_not_discard_the_writes_of_a_later_one() {
         force_repeatedly(world, B, on_b);
         let later = world.data(B).unwrap().log.tip();
 
-        expect(world, &[PowerLoss(B), Boot(A), Boot(B)], &[A]);
-        assert!(world.data(B).unwrap().log.has(later), "{mode:?}, {on_a} and {on_b} times: the later writes are gone");
-        assert!(world.explain(A).unwrap().contains("run on b: hastmonctl role --force primary"));
-        expect(world, &[Force(B)], &[B]);
+        let earlier = world.data(A).unwrap().log.tip();
+        if returns_together {
+            expect(world, &[PowerLoss(B), Boot(A), Boot(B)], &[B]);
+        } else {
+            let changes = world.kernel.exclusion.changes.len();
+            expect(world, &[Boot(A)], &[B]);
+            assert_eq!(world.kernel.exclusion.changes.len(), changes, "{mode:?}, {on_a} and {on_b} times");
+        }
+        assert!(world.data(A).unwrap().log.has(earlier) && world.data(B).unwrap().log.has(later));
+        assert!(world.explain(B).unwrap().contains("run on a: hastmonctl replica rebuild"));
+        expect(world, &[Fault::Replica(A, ReplicaCommand::Rebuild)], &[B]);
         assert!(world.is_in_sync(&[A, B]) && world.data(A).unwrap().log.has(later));
         assert_safe(world);
+    }
+}
+
+#[test]
+fn operator_chooses_if_a_stop_hides_the_order_of_two_takeovers() {
+    let world = &mut running(&cluster(PrimaryContinues, Some(Sync)), 0);
+    world.kernel.database.may_lose_writes = true;
+    expect(world, &[PowerLoss(A)], &[]);
+    expect(world, &[Force(B)], &[B]);
+    expect(world, &[PowerLoss(B), Boot(A)], &[]);
+    expect(world, &[Force(A)], &[A]);
+    expect(world, &[Fault::Operate(A, Operation::Restrict(Scope::Everywhere))], &[]);
+    expect(world, &[Boot(B)], &[]);
+    expect(world, &[Fault::Operate(A, Operation::Lift(Scope::Everywhere))], &[]);
+    let advice = world.explain(B).unwrap();
+    for words in ["cannot tell which copy is better", "run on a: hastmonctl takeover", "run on b: hastmonctl takeover"]
+    {
+        assert!(advice.contains(words), "{advice}");
+    }
+    assert_eq!(takeover::plan("web", &world.status(A).unwrap()).unwrap().outvoted, ["b"]);
+    expect(world, &[Force(A)], &[A]);
+    assert_safe(world);
+}
+
+#[test]
+fn earlier_stop_and_drain_do_not_end_a_takeover_but_a_later_stop_does() {
+    let stop = |host| Fault::Operate(host, Operation::Restrict(Scope::Everywhere));
+    for service in SERVICES {
+        let world = &mut running(&cluster(PrimaryContinues, service), 0);
+        world.kernel.database.may_lose_writes = true;
+        expect(world, &PARTITION, &[A]);
+        expect(world, &[Fault::Operate(A, Operation::Restrict(Scope::Node("b".into()))), stop(A)], &[]);
+        assert!(world.status(A).unwrap().restrictions.drain_of("b").is_some());
+        expect(world, &[PowerLoss(A), Heal(A, B), Heal(B, A)], &[]);
+        expect(world, &[Force(B)], &[B]);
+        expect(world, &[Boot(A)], &[B]);
+        assert_eq!(world.kernel.exclusion.changes.len(), 3, "{service:?}");
+        expect(world, &[stop(A)], &[]);
+        assert_safe(world);
+    }
+}
+
+#[test]
+fn stop_that_fails_on_a_cut_off_host_has_no_later_effect() {
+    let world = &mut running(&cluster(PrimaryContinues, None), 0);
+    expect(world, &[Cut(A, B), Cut(B, A), Fault::Operate(B, Operation::Restrict(Scope::Everywhere))], &[A]);
+    assert!(matches!(world.kernel.commands[0].reply, Some((_, false))));
+    expect(world, &HEALING, &[A]);
+}
+
+#[test]
+fn takeover_is_refused_beside_a_primary_and_beside_a_better_copy() {
+    let world = &mut running(&cluster(PrimaryContinues, Some(Sync)), 0);
+    let refusal = |world: &mut World| takeover::plan("web", &world.status(B).unwrap()).unwrap_err();
+    assert!(refusal(world).ends_with("hastmonctl switchover web b"));
+    expect(world, &[PowerLoss(B)], &[A]);
+    expect(world, &[PowerLoss(A), Fault::LoseRecords(A), Boot(A), Boot(B)], &[]);
+    assert!(refusal(world).ends_with("Run on a: hastmonctl takeover web"));
+    assert!(world.explain(B).unwrap().contains("run on a: hastmonctl takeover"));
+}
+
+/// The dead host is `b` or the former primary. Only a takeover proves that it is off.
+fn survivor(cluster: &Cluster, dead: HostId) -> (World, HostId) {
+    let (mut world, survivor) = (running(cluster, 0), if dead == A { B } else { A });
+    world.kernel.database.may_lose_writes = true;
+    world.apply(PowerLoss(dead));
+    world.run_for(LONG);
+    assert!(!world.would_accept(survivor, &cluster.config_with(survivor.0, |at| at == survivor.0)));
+    assert!(!world.would_accept(survivor, &cluster.config_with(survivor.0, |_| true)));
+    expect(&mut world, &[Force(survivor)], &[survivor]);
+    (world, survivor)
+}
+
+#[test]
+fn dead_host_is_removed_after_a_takeover_and_starts_nothing_if_it_returns() {
+    for (service, dead) in SERVICES.into_iter().flat_map(|service| [(service, A), (service, B)]) {
+        for pair in [Some(PrimaryContinues), None] {
+            let cluster = Cluster { pair, ..cluster(PrimaryContinues, service) };
+            let (mut world, host) = survivor(&cluster, dead);
+            let changes = world.kernel.exclusion.changes.len();
+            let alone = Box::new(cluster.config_with(host.0, |at| at == host.0));
+            expect(&mut world, &[Fault::Voters(host, 1, alone)], &[host]);
+            expect(&mut world, &[Boot(dead)], &[host]);
+            assert_eq!(world.kernel.exclusion.changes.len(), changes, "{service:?}, {dead:?}, {pair:?}");
+            expect(&mut world, &[PowerLoss(host), Boot(host)], &[host]);
+            assert_safe(&world);
+        }
+    }
+}
+
+#[test]
+fn witness_is_added_while_one_host_is_dead() {
+    for (service, dead) in SERVICES.into_iter().flat_map(|service| [(service, A), (service, B)]) {
+        let cluster = cluster(PrimaryContinues, service);
+        let (mut world, host) = survivor(&cluster, dead);
+        let changes = world.kernel.exclusion.changes.len();
+        let with_witness = |host: HostId| Fault::Voters(host, 1, Box::new(cluster.config_with(host.0, |_| true)));
+        // The survivor stays one of two until the witness has started.
+        expect(&mut world, &[with_witness(host)], &[host]);
+        expect(&mut world, &[with_witness(W), Boot(W)], &[host]);
+        assert_eq!(world.active_voters(host).unwrap().len(), 3);
+        expect(&mut world, &[Boot(dead)], &[host]);
+        expect(&mut world, &[with_witness(dead)], &[host]);
+        assert_eq!(world.kernel.exclusion.changes.len(), changes, "{service:?}, {dead:?}");
+        world.isolate(host);
+        expect(&mut world, &[], &[dead]);
+        assert_safe(&world);
     }
 }
 

@@ -1,18 +1,20 @@
-//! Runs in which an operator recovers a replicated database, and makes the usual mistakes. [`steps`] has the sequences.
+//! Runs in which an operator recovers a replicated database, and makes the usual mistakes. [`steps`] and [`orders`] have the sequences.
 //! After each, the operator only follows the printed [`advice`], which must bring the service and all replicas back.
 //! `kernel/store/ledger.rs` checks that no acknowledged write vanishes without an order.
 
 mod advice;
+mod orders;
 #[cfg(any(test, feature = "mutations"))]
 pub(crate) mod scenarios;
 mod steps;
 
 use std::time::Duration;
 
-use hastmon_core::config::ReplicationMode;
+use hastmon_core::config::{PairMode, ReplicationMode};
 use hastmon_core::types::Role;
 
 use crate::cluster::{Cluster, MAX_LAG, Node};
+use crate::extras::Extra;
 use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::kernel::store::FLOOR_LAG;
@@ -52,9 +54,18 @@ fn random_cluster(rng: &mut Rng) -> Cluster {
     cluster
 }
 
+/// Two hosts with the lines that `setup` writes.
+fn random_pair(rng: &mut Rng) -> Cluster {
+    use ReplicationMode::{Async, Sync};
+    let cluster = Cluster::new(&["a", "b"].map(|name| Node::new(name, Role::Secondary)));
+    let (pair, replication) = (Some(PairMode::PrimaryContinues), Some(rng.pick(&[Sync, Sync, Async])));
+    Cluster { pair, replication, pins_only_copy: true, uses_node_lines: true, ..cluster }
+}
+
 /// Executes one run, and returns its violations.
 pub(crate) fn run_one(seed: u64, detail: TraceLevel) -> (World, Vec<String>) {
-    let mut site = Site::new(random_cluster(&mut Rng::new(seed ^ 0x2ec0_7e21)), seed, detail);
+    let choose_cluster = if Extra::Pair.is_in(seed) { random_pair } else { random_cluster };
+    let mut site = Site::new(choose_cluster(&mut Rng::new(seed ^ 0x2ec0_7e21)), seed, detail);
     let result = (0..SEQUENCES).try_for_each(|_| {
         site.rng.pick(steps::ALL)(&mut site)?;
         site.make_whole()

@@ -84,7 +84,7 @@ fn cut_off(contract: &Contract, primary: &Machine, standby: &Machine) {
 
 /// The standby of a pair has given up on its peer once it names the command that takes over.
 fn await_advice(contract: &Contract, standby: &Machine) {
-    let command = format!("--force primary {}", contract.resource());
+    let command = format!("hastmonctl takeover {}", contract.resource());
     wait_for("the standby asks the operator", || contract.cluster.ask(standby.name, "cluster").contains(&command));
 }
 

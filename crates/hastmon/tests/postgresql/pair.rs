@@ -15,13 +15,10 @@ mod slow {
         assert_eq!((db.settle(), db.postmaster("a")), ("a", postmaster));
 
         db.switch_off("a");
-        let advises =
-            |text: String| text.contains("b was in sync") && text.contains("hastmonctl role --force primary db");
+        let advises = |text: String| text.contains("b was in sync") && text.contains("hastmonctl takeover db");
         wait_for("cluster names the command", || advises(db.ctl("b", &["cluster"]).stdout));
         wait_for("the alert names the command", || advises(db.ctl("b", &["history"]).stdout));
-        assert_eq!(db.ctl("b", &["role", "--force", "--yes", "primary", "db"]).code, 0);
-        db.await_write(|server| server == "b");
-        db.await_status("b", "held here");
+        assert_eq!(db.ctl("b", &["takeover", "--yes", "db"]).code, 0);
         db.switch_off("b");
         db.switch_on("b");
         db.await_write(|server| server == "b");

@@ -31,7 +31,7 @@ fn has_mark(db: &Cluster, node: &str, table: &str) -> bool {
 fn await_dispute(db: &Cluster) {
     for text in [
         "it has acknowledged writes that the primary a lacks. Since they diverged, the log has grown by",
-        "run on b: hastmonctl role --force primary db",
+        "run on b: hastmonctl takeover db",
         "run on b: hastmonctl replica rebuild db",
     ] {
         await_text(db, "w", &["cluster"], text);
@@ -43,7 +43,7 @@ fn forcing_that_is_taken_back_erases_neither_side() {
     let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
     db.site.hosts.isolate("b");
     await_text(&db, "a", &["status", "db"], "NOT in sync");
-    await_text(&db, "b", &["explain", "db"], "run on b: hastmonctl role --force primary db");
+    await_text(&db, "b", &["explain", "db"], "run on b: hastmonctl takeover db");
     await_text(&db, "b", &["status", "db"], "lease: none");
     assert_eq!(db.ctl("b", &FORCE).code, 0);
     mark(&db, "b", "forced");

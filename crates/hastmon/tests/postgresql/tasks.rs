@@ -9,7 +9,7 @@ use hastmon_harness::cluster::settings::Limits;
 use hastmon_harness::cluster::site::address;
 use hastmon_harness::cluster::{CONFIG, Cluster};
 use hastmon_harness::command::Output;
-use hastmon_harness::time::wait_some;
+use hastmon_harness::time::{wait_for, wait_some};
 use hastmon_harness::waiting::now;
 
 /// The record of a task that has not ended.
@@ -185,6 +185,35 @@ mod slow {
     }
 
     #[test]
+    fn takeover_ends_a_detach_on_this_host_and_on_a_dead_one() {
+        let Some(db) = create("", "").map(start_on_a) else { return };
+        let take_over = |node: &str, wanted: &str| {
+            let output = db
+                .host(node)
+                .output_within(&["hastmonctl", "-c", CONFIG, "takeover", "--yes", "db"], Limits::PATIENT.command);
+            println!("{}{}", output.stdout, output.stderr);
+            assert!(output.code == 0 && output.stdout.contains(wanted));
+            db.await_write(|server| server == node);
+        };
+        assert_eq!(task(&db, "a", &["detach", "db"]).code, 0);
+        db.await_status("b", "detached");
+        let refused = db.ctl("b", &["takeover", "--yes", "db"]);
+        assert!(refused.code == 1 && refused.stderr.contains("Run on a: hastmonctl takeover db"), "{refused:?}");
+        ["b", "w"].into_iter().for_each(|node| db.switch_off(node));
+        wait_for("a misses both", || db.ctl("a", &["takeover", "db"]).stderr.contains("If b and w are off"));
+        take_over("a", "This ends the detach");
+        ["b", "w"].into_iter().for_each(|node| db.switch_on(node));
+        assert_eq!(db.settle(), "a");
+        db.assert_safe(0);
+
+        assert_eq!(task(&db, "a", &["detach", "db"]).code, 0);
+        db.await_status("b", "detached");
+        db.switch_off("a");
+        wait_for("b misses a", || db.ctl("b", &["takeover", "db"]).stderr.contains("If a is off"));
+        take_over("b", "Keep a off for good");
+    }
+
+    #[test]
     fn primary_that_may_still_serve_is_replaced_only_once_it_is_stated_to_be_off() {
         let created = create("", "only_copy_needs_quorum off");
         let Some(db) = created.map(start_on_a) else { return };
@@ -215,7 +244,7 @@ mod slow {
         assert!(allowed.stdout.contains("This was a dry run"), "{allowed:?}");
         let others = text.split_inclusive('\n').filter(|line| !line.starts_with("node a"));
         db.host("b").save(CONFIG, &others.collect::<String>());
-        assert_refused(db.ctl("b", &["apply", "--yes"]), "role --force primary db");
+        assert_refused(db.ctl("b", &["apply", "--yes"]), "hastmonctl takeover db");
         db.host("b").save(CONFIG, &text);
         assert_eq!(db.sql("a", "SELECT pg_is_in_recovery()"), ["f"]);
 

@@ -45,7 +45,7 @@ mod slow {
         cluster.power_on(standby);
         wait_for("the standby says why it waits", || {
             let text = explanation(cluster, standby);
-            ["may lack the last commits", "role --force primary shop"].iter().all(|words| text.contains(words))
+            ["may lack the last commits", "hastmonctl takeover shop"].iter().all(|words| text.contains(words))
         });
         assert!(cluster.site.holder("shop").is_none());
     }
@@ -86,7 +86,7 @@ mod slow {
 
         let (primary, standby) = roles(&cluster);
         black_out(&cluster, primary, standby);
-        assert_eq!(cluster.order(standby.name, "role --force --yes primary shop"), Some(0));
+        assert_eq!(cluster.order(standby.name, "takeover --yes shop"), Some(0));
         await_service(&cluster, standby);
     }
 }

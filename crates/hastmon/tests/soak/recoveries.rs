@@ -53,6 +53,8 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "stuck-route", suits: |run| run.has("web"), play: move_without_the_route },
     Recovery { name: "failing-optional", suits: |run| run.has("wiki"), play: fail_the_optional_part },
     Recovery { name: "lost-spare", suits: Settings::is_pair, play: lose_the_idle_host },
+    Recovery { name: "stopped-pair", suits: Settings::is_pair, play: take_a_stopped_resource_over },
+    Recovery { name: "two-takeovers", suits: |run| run.is_pair() && run.has("db"), play: take_over_in_turn },
 ];
 
 fn has_usual_servers(settings: &Settings) -> bool {
@@ -76,7 +78,7 @@ impl Remedy {
     fn words(self, resource: &str) -> String {
         match self {
             Self::Rebuild => format!("replica rebuild {resource}"),
-            Self::Force => format!("role --force primary {resource}"),
+            Self::Force => format!("takeover {resource}"),
         }
     }
 
@@ -271,6 +273,54 @@ fn lose_the_idle_host(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
     require(cluster, "the busy host serves alone", || cluster.clients.unserved(since).is_empty())
 }
 
+/// A resource is stopped, both hosts lose their power, and only the standby boots. The other returns with its stop.
+fn take_a_stopped_resource_over(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, resource) = (scene.cluster, scene.resource(&[]));
+    let [old, new] = [scene.primary(resource), scene.standby(resource)].map(|name| cluster.site.machine(name));
+    succeed(cluster, old.name, &format!("stop {resource}"))?;
+    lose(cluster, case, &[old, new]);
+    cluster.power_on(new);
+    let command = format!("hastmonctl takeover {resource}");
+    require(cluster, "explain names the command", || {
+        unwrapped(cluster, new.name, &format!("explain {resource}")).contains(&command)
+    })?;
+    pause(BEYOND_LEASE);
+    Remedy::Force.order(cluster, new.name, resource)?;
+    take_over_from(cluster, old.name)?;
+    stays_up(cluster, resource, || {
+        cluster.mend();
+        pause(BEYOND_LEASE * 3);
+    })?;
+    rebuild_if_advised(cluster, old.name)
+}
+
+/// Each host of a pair takes over while the other is off. The later takeover must hold when both are on.
+fn take_over_in_turn(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, began) = (scene.cluster, now());
+    let [second, first] = [scene.primary("db"), scene.standby("db")].map(|name| cluster.site.machine(name));
+    lose(cluster, case, &[second]);
+    take_over_from(cluster, second.name)?;
+    await_rows(cluster, "db serves after the first takeover")?;
+    lose(cluster, case, &[first]);
+    // The second takeover gives up what the first host has acknowledged alone.
+    let alone = began..now();
+    for acks in [&cluster.clients.rows, &cluster.clients.orders] {
+        acks.give_up(|ack| alone.contains(&ack.acked) && ack.is_from(first.name));
+    }
+    case.risks.push(alone);
+    cluster.power_on(second);
+    take_over_from(cluster, first.name)?;
+    stays_up(cluster, "db", || {
+        cluster.mend();
+        pause(BEYOND_LEASE * 3);
+    })?;
+    rebuild_if_advised(cluster, first.name)
+}
+
+fn take_over_from(cluster: &Cluster, lost: &str) -> Result<(), Finding> {
+    cluster.take_over(lost, cluster.settings.limits.recovery).map_err(|why| (Check::NoRecovery, why))
+}
+
 /// Fails if a resource has left its host after `event`, or a server there has ended.
 pub(crate) fn stays_up(cluster: &Cluster, resource: &str, event: impl FnOnce()) -> Result<(), Finding> {
     let primary = wait_some("the resource runs", || cluster.site.holder(resource));
@@ -300,7 +350,7 @@ fn lose(cluster: &Cluster, case: &mut Case, hosts: &[&Machine]) {
 
 /// Leads back to OK if the node has no write that the judge expects.
 fn rebuild_if_advised(cluster: &Cluster, node: &str) -> Result<(), Finding> {
-    let mut undecided = vec!["db", "cache"];
+    let mut undecided = cluster.settings.resources.to_vec();
     let offers = |text: &str, resource: &str| Remedy::Rebuild.is_advised(text, node, resource);
     while let Some(resource) = await_advice(cluster, node, &mut undecided, offers)? {
         Remedy::Rebuild.order(cluster, node, resource)?;

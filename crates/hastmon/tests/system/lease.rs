@@ -20,6 +20,7 @@ mod paused;
 mod peers;
 mod released;
 mod steady;
+mod takeover;
 mod upgrade;
 mod votes;
 

@@ -1,6 +1,10 @@
-//! An operator who reads `hastmonctl explain` on any node, and runs one of the commands that it names for the data.
+//! An operator who reads `hastmonctl explain` on any node, and runs one of the commands that it names. A takeover passes
+//! the checks of the real command, and may lose only the writes of the nodes that its question names.
 
 use hastmon_core::replication::ReplicaCommand;
+use hastmon_core::restriction::Scope;
+use hastmon_core::rollout::takeover;
+use hastmon_core::wire::operation::Operation;
 
 use super::{LONG, Site};
 use crate::kernel::faults::Fault;
@@ -8,7 +12,7 @@ use crate::kernel::ids::HostId;
 
 /// Each of three copies may need a decision, after a first command has started the service.
 const MAX_COMMANDS: usize = 5;
-const FORCE: &str = "hastmonctl role --force primary";
+const TAKEOVER: &str = "hastmonctl takeover";
 const REBUILD: &str = "hastmonctl replica rebuild";
 
 impl Site {
@@ -27,9 +31,27 @@ impl Site {
             }
             self.world.kernel.log(host, "explain", || text);
             let command = self.rng.pick(&commands);
+            if let Fault::Force(host) = command {
+                self.ask_about_takeover(host)?;
+            }
             self.obey(command);
         }
         if self.await_service(is_done) { Ok(()) } else { Err(format!("not reached by following the advice: {goal}")) }
+    }
+
+    /// Fails if `hastmonctl takeover` would refuse the advice, or would not name a node whose writes are lost.
+    fn ask_about_takeover(&mut self, host: HostId) -> Result<(), String> {
+        let detail = self.world.status(host).ok_or("the advised node has no daemon")?;
+        let plan = takeover::plan("web", &detail).map_err(|why| format!("the advised takeover is refused: {why}"))?;
+        self.world.kernel.log(host, "takeover", || plan.describe(&detail).join(" "));
+        for other in self.data_hosts() {
+            let name = &self.world.kernel.host(other).name;
+            let is_named = plan.missing.contains(name) || plan.outvoted.contains(name);
+            if !is_named && self.world.kernel.has_writes_missing_on(other, host) {
+                return Err(format!("the question on {host:?} does not name the writes of {other:?}"));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn obey(&mut self, command: Fault) {
@@ -62,12 +84,15 @@ impl Site {
         for &host in hosts.iter().filter(|host| self.world.data(**host).is_some()) {
             let here = format!("run on {}: ", self.world.kernel.host(host).name);
             let is_named = |place: &str, command| text.contains(&format!("{place}{command}"));
-            if is_named(&here, FORCE) || (best == Some(host) && is_named("with the best data: ", FORCE)) {
+            if is_named(&here, TAKEOVER) {
                 commands.push(Fault::Force(host));
             }
             if is_named(&here, REBUILD) || (best != Some(host) && is_named("UNWANTED data, run: ", REBUILD)) {
                 commands.push(Fault::Replica(host, ReplicaCommand::Rebuild));
             }
+        }
+        if commands.is_empty() && text.contains("hastmonctl start web") {
+            commands.push(Fault::Operate(hosts[0], Operation::Lift(Scope::Everywhere)));
         }
         commands
     }

@@ -232,7 +232,10 @@ mod tests {
         }
         for host in [A, B, W] {
             let text = site.world.explain(host).unwrap();
-            assert!(text.contains("run on a: hastmonctl role secondary") && !text.contains("--force"), "{text}");
+            assert!(
+                text.contains("run on a: hastmonctl role secondary") && !text.contains("hastmonctl takeover"),
+                "{text}"
+            );
         }
         site.world.apply(Fault::SetRole(A, Role::Secondary));
         assert!(site.world.await_write(LONG).is_some());

@@ -18,6 +18,10 @@ pub(super) const ALL: &[Sequence] = &[
     Site::lose_hosts,
     Site::replace_some_hosts,
     Site::shut_some_host_down,
+    Site::take_over_in_turn,
+    Site::restrict_before_takeover,
+    Site::stop_and_lose_hosts,
+    Site::stop_on_cut_off_standby,
 ];
 
 /// The disks of a host at one moment. The default is a new installation.
@@ -68,7 +72,7 @@ impl Site {
         self.world.apply(Fault::Heal(other, one));
     }
 
-    fn some_standby(&mut self) -> HostId {
+    pub(super) fn some_standby(&mut self) -> HostId {
         let standbys: Vec<HostId> = self.data_hosts().into_iter().filter(|host| !self.world.runs_on(*host)).collect();
         self.rng.pick(&standbys)
     }
@@ -115,13 +119,16 @@ impl Site {
         self.force_alone(standby);
         self.wait();
         let is_taken_back = self.rng.percent(75) || self.world.data(standby).is_none();
+        // A takeover in a pair outlasts the role `secondary`.
+        let is_pair = self.cluster.pair.is_some();
         if is_taken_back {
             self.world.count("forcings that ended");
-            self.world.apply(self.rng.pick(&[Fault::SetRole(standby, Role::Secondary), Fault::PowerLoss(standby)]));
+            let role = if is_pair { Role::Init } else { Role::Secondary };
+            self.world.apply(self.rng.pick(&[Fault::SetRole(standby, role), Fault::PowerLoss(standby)]));
             self.world.run_for(self.cluster.heartbeat * 2);
             self.excuse_overlaps(overlaps);
             self.wait();
-            if self.rng.percent(40) {
+            if self.rng.percent(40) && !is_pair {
                 let hosts = self.some_hosts();
                 self.apply_to(&hosts, Fault::PowerLoss);
             }
@@ -129,6 +136,10 @@ impl Site {
         for other in others {
             self.connect(standby, other);
             self.wait();
+        }
+        if is_taken_back && is_pair {
+            self.world.run_for(LONG);
+            self.world.apply(Fault::SetRole(standby, Role::Secondary));
         }
         if !is_taken_back {
             self.excuse_overlaps(overlaps);

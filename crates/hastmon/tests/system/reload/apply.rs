@@ -1,7 +1,7 @@
 //! Tests of `hastmonctl apply`, `reload --dry-run` and `control_group`. Each node has its own configuration file.
 
 mod guards;
-
+mod survivor;
 mod undo;
 
 use std::fs::{self, Permissions};

@@ -37,6 +37,13 @@ impl Kernel {
         }
     }
 
+    /// Whether the copy on `one` has acknowledged writes that the copy on `other` lacks.
+    pub(crate) fn has_writes_missing_on(&self, one: HostId, other: HostId) -> bool {
+        let has = |host, write| self.database.stores[&host].data.as_ref().is_some_and(|data| data.log.has(write));
+        let mut writes = self.database.ledger.iter().flat_map(|ledger| &ledger.writes);
+        writes.any(|(write, _)| has(one, *write) && !has(other, *write))
+    }
+
     /// Checks a log that hastmon has just destroyed without an order, in favour of `primary`.
     pub(super) fn check_ledger(&mut self, host: HostId, log: &Log, primary: Option<&Log>) {
         let Some(ledger) = &self.database.ledger else { return };

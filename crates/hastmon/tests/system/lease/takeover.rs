@@ -1,0 +1,71 @@
+//! Tests of `hastmonctl takeover` without replicated data.
+
+use std::time::Duration;
+
+use super::{cluster, plan};
+use hastmon_harness::lab::Lab;
+use hastmon_harness::time::{assert_stays, wait_for};
+
+/// Runs a command that must end with `code` and print all that is `wanted`.
+#[track_caller]
+fn expect(lab: &Lab, node: &str, words: &str, code: i32, wanted: &[&str]) {
+    let output = lab.ctl(node, &Vec::from_iter(words.split(' ')));
+    let all = output.stdout + &output.stderr;
+    println!("{node}# hastmonctl {words}\n{all}");
+    assert!(output.code == code && wanted.iter().all(|text| all.contains(text)), "exit code {}: {all}", output.code);
+}
+
+fn await_advice(lab: &Lab, node: &str) {
+    wait_for("explain names the command", || {
+        let text = lab.ctl(node, &["explain", "res"]).stdout;
+        text.split_whitespace().collect::<Vec<_>>().join(" ").contains("hastmonctl takeover res")
+    });
+}
+
+#[test]
+fn takeover_asks_first_and_starts_nothing_beside_a_primary() {
+    let lab = cluster();
+    expect(&lab, "a", "takeover res", 0, &["It runs on a already"]);
+    wait_for("b hears a", || lab.ctl("b", &["cluster"]).stdout.starts_with("OK"));
+    expect(&lab, "b", "takeover --yes res", 1, &["Nothing was done", "hastmonctl switchover res b"]);
+    expect(&lab, "w", "takeover --yes res", 1, &["w is a witness"]);
+    expect(&lab, "b", "takeover --yes rez", 1, &["rez"]);
+    expect(&lab, "a", "pause res", 0, &[]);
+    ["w", "a"].into_iter().for_each(|node| lab.power_off(node));
+    wait_for("b misses both", || lab.ctl("b", &["takeover", "res"]).stderr.contains("If a and w are off, add --yes"));
+    assert_eq!(lab.count("b", "start res"), 0);
+    expect(&lab, "b", "takeover --yes res", 0, &["This ends the pause", "res: runs on b", "There is no quorum"]);
+    assert_eq!(lab.running("b"), 1);
+}
+
+#[test]
+fn takeover_ends_a_stop_also_for_the_host_that_returns() {
+    let lab =
+        plan(&["a", "b"]).set("secret", "\"of the laboratory alone\"").set("primary_needs_peer", "off").loopback();
+    lab.start_all();
+    ["a", "b"].into_iter().for_each(|node| lab.role(node, "secondary"));
+    wait_for("the pair is whole", || lab.ctl("b", &["cluster"]).stdout.starts_with("OK"));
+    expect(&lab, "a", "stop res", 0, &[]);
+    ["a", "b"].into_iter().for_each(|node| lab.power_off(node));
+    lab.start("b");
+    lab.role("b", "secondary");
+    await_advice(&lab, "b");
+    expect(&lab, "b", "takeover --yes res", 0, &["This ends the stop", "res: runs on b"]);
+    let stops = lab.count("b", "stop res");
+    lab.start("a");
+    lab.role("a", "secondary");
+    wait_for("the pair is whole again", || lab.ctl("a", &["cluster"]).stdout.starts_with("OK"));
+    assert_stays(Duration::from_secs(2), "b runs it", || (lab.running("b"), lab.count("b", "stop res")) == (1, stops));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn takeover_fails_if_the_service_does_not_start() {
+        let lab = plan(&["a", "b"]).loopback();
+        lab.before_hook("a", "start", "echo no disk >&2; exit 1");
+        lab.start("a");
+        expect(&lab, "a", "takeover --yes res", 1, &["does NOT RUN on a"]);
+    }
+}
