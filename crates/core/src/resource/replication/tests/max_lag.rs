@@ -15,7 +15,7 @@ fn write_without_b(cluster: &mut Cluster) {
 }
 
 fn force_b(cluster: &mut Cluster) {
-    cluster.assert_shows(B, "role --force primary");
+    cluster.assert_shows(B, "hastmonctl takeover");
     cluster.net.control(B, &Request::SetRole { role: Role::Primary, resources: [RESOURCE.into()].into(), force: true });
     assert!(cluster.run(8000));
     assert_eq!(cluster.primary(), Some(B));
