@@ -201,6 +201,7 @@ impl DaemonProcess {
                 let resource = of.name();
                 Some(Input::VoteRecorded { resource, id, result })
             }
+            ProcessEvent::LateWorker(waiting) => Some(Input::LateWorker(waiting)),
             ProcessEvent::HostsSaved => Some(Input::HostsSaved(Ok(()))),
             ProcessEvent::PauseRecorded((of, id), result) => {
                 let resource = of.name();

@@ -122,6 +122,8 @@ pub(crate) enum ProcessEvent {
     Recorded((ResourceId, u64), Result<(), String>),
     /// The result of writing a pause record.
     PauseRecorded((ResourceId, u64), Result<(), String>),
+    /// A worker of an earlier daemon has replied after the search.
+    LateWorker(Box<hastmon_core::worker::WaitingWorker>),
     /// The record of hosts was written.
     HostsSaved,
     /// The configuration has been read again.

@@ -243,7 +243,7 @@ impl World {
 
     fn apply_startup_step(&mut self, pid: Pid, next: StartupStep) {
         match next {
-            StartupStep::Wait => {}
+            StartupStep::Wait => self.offer_predecessor(pid),
             StartupStep::Exit(exit) => self.remove_process(pid, WorkerExit::Orderly(exit.into())),
             StartupStep::Begin => {
                 let Some(Process::StartingWorker(starting)) = self.processes.remove(&pid) else { return };

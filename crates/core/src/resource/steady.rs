@@ -276,8 +276,11 @@ impl Supervisor {
         }
         let lacks_optional_part = self.role == Role::Primary
             && output.iter().any(|line| optional_part_of(&steady.probe.exec, line).is_some());
-        if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) || lacks_optional_part {
-            let (parts, outcome) = (part_faults(&steady.probe.exec, &output), HookOutcome::Ended(exit.clone()));
+        // A part can report a problem, or its end, without a change of the exit code.
+        let parts = part_faults(&steady.probe.exec, &output);
+        let has_other_warnings = exit == Exit::Code(0) && parts != machine.failure_record().warnings();
+        if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) || lacks_optional_part || has_other_warnings {
+            let outcome = HookOutcome::Ended(exit.clone());
             let is_left_over = self.role != Role::Primary && has_running_part(&steady.probe.exec, &output);
             self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts, is_left_over });
         } else if self.role == Role::Primary || machine.not_ready().is_some() == why_not_ready(&output).is_some() {

@@ -10,7 +10,7 @@ use hastmon_core::worker::{Input, WaitingWorker};
 use super::{Process, World};
 use crate::daemon_process::DaemonProcess;
 use crate::kernel::faults::Fault;
-use crate::kernel::ids::{HostId, Pid};
+use crate::kernel::ids::{HostId, Pid, ResourceId};
 use crate::kernel::{ProcessEvent, SimEvent};
 
 impl World {
@@ -81,6 +81,28 @@ impl World {
             self.kernel.send_to_worker(pid, Input::Dismissed);
         }
         waiting
+    }
+
+    /// The daemon polls a worker without a daemon that keeps the new worker `blocked` from its lock. It adopts that
+    /// worker, or dismisses it.
+    pub(super) fn offer_predecessor(&mut self, blocked: Pid) {
+        let Some(Process::StartingWorker(starting)) = self.processes.get(&blocked) else { return };
+        let (host, resource) = (starting.host, ResourceId::of(&starting.setup.resource.name));
+        let Some(holder) = self.kernel.site_state((host, resource)).lock else { return };
+        let is_orphan = self.kernel.has_daemon(host, blocked) && !self.kernel.has_daemon(host, holder);
+        let Some(daemon) = self.daemon_of(host).filter(|daemon| is_orphan && !self.frozen.contains_key(daemon)) else {
+            return;
+        };
+        let Some(Process::Worker(worker)) = self.processes.get(&holder) else { return };
+        if self.frozen.contains_key(&holder) || worker.core.adoption_info().is_none() {
+            return;
+        }
+        if let Some(waiting) = self.query_worker(holder) {
+            self.deliver(daemon, ProcessEvent::LateWorker(Box::new(waiting)));
+            if self.daemon_of(host).is_some() && !self.kernel.has_daemon(host, holder) {
+                self.kernel.send_to_worker(holder, Input::Dismissed);
+            }
+        }
     }
 
     pub(super) fn kill_daemon(&mut self, host: HostId) {
