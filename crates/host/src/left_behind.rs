@@ -220,7 +220,8 @@ fn remedy(name: &str, shape: &Shape) -> String {
         }
         None => {
             // Any user in /home may get keys later.
-            let exclude = if shape.has_keys || name == "/home" { " exclude=.ssh" } else { "" };
+            let has_keys_of_people = shape.has_keys && !accounts::is_home_of_service(name);
+            let exclude = if has_keys_of_people || name == "/home" { " exclude=.ssh" } else { "" };
             format!("add `directory {}{exclude}` before the service", word(name))
         }
     }

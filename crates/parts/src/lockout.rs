@@ -54,7 +54,7 @@ fn unit_fault(name: &str) -> Option<String> {
     let (purpose, _) = HOST_UNITS.iter().find(|(_, names)| names.split_whitespace().any(matches))?;
     Some(format!(
         "each host needs this unit {purpose}, and hastmon would keep it stopped on a standby: leave it enabled on all \
-         hosts, and write `require unit {}` instead",
+         hosts, and write `require unit {}` instead, with a `directory` line for the data that it serves",
         word(name)
     ))
 }

@@ -9,7 +9,7 @@ use super::{MASK, is_like_secret, remove_value, replace, url_password};
 
 /// The endings of names whose value follows a colon or a space. Fewer words count than before `=`, because a unit or a
 /// resource may be named keycloak.
-const ENDINGS: [&str; 5] = ["password", "passwd", "secret", "token", "_key"];
+const ENDINGS: [&str; 6] = ["password", "passwd", "_pass", "secret", "token", "_key"];
 
 /// The text with a mask in place of each of the `known` values, and of whatever looks like a password.
 #[must_use]
@@ -46,8 +46,9 @@ fn value_after(text: &str, at: usize, sign: &str) -> Option<Range<usize>> {
         _ => name.starts_with("--") && !after.starts_with('-') && has_ending(),
     };
     let rest = if sign == ":" { after.trim_start_matches(' ') } else { after };
-    // The path of a key file is no secret, and an error about that file needs it.
-    if !is_secret || rest.starts_with('/') || rest.starts_with(MASK) {
+    // The path of a key file is no secret, and an error about that file needs it. A password may begin with a slash too.
+    let is_path = rest.starts_with('/') && !name.to_ascii_lowercase().ends_with("password");
+    if !is_secret || is_path || rest.starts_with(MASK) {
         return None;
     }
     let quote = rest.chars().next().filter(|first| matches!(first, '"' | '\''));
@@ -79,6 +80,7 @@ mod tests {
             ("unterminated: API_KEY=\"a b\nnext", "unterminated: API_KEY=\"*\nnext"),
             ("{\"user\": \"x\", \"token\": \"a b\"}", "{\"user\": \"x\", \"token\": \"*\"}"),
             ("SMTP_PASSWORD: hunter2 is too short", "SMTP_PASSWORD: * is too short"),
+            ("DB_PASS: hunter2, PGPASSWORD=/hunter2", "DB_PASS: * PGPASSWORD=*"),
             ("é postgres://x:hunter2@db/web: refused", "é postgres://x:*@db/web: refused"),
             ("dial x:hunter2@tcp(db)/web", "dial x:*@tcp(db)/web"),
             ("fetch https://hunter2@git/x failed", "fetch https://*@git/x failed"),

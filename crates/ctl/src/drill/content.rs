@@ -3,13 +3,14 @@
 use hastmon_core::config::{CheckFailure, ProbeTarget, Resource};
 
 /// For the port of a well-known server, a check that reads its content.
-const EXAMPLES: [(u16, &str); 7] = [
+const EXAMPLES: [(u16, &str); 8] = [
     (80, "check http://127.0.0.1/PAGE body=TEXT"),
     (443, "check https://127.0.0.1/PAGE host=NAME body=TEXT"),
     (143, "check command /usr/bin/curl -fsS --netrc-file FILE imap://127.0.0.1/INBOX"),
     (993, "check command /usr/bin/curl -fsSk --netrc-file FILE imaps://127.0.0.1/INBOX"),
     (445, "check command /usr/bin/smbclient -A FILE -c ls //127.0.0.1/SHARE"),
     (9418, "check command /usr/bin/git ls-remote git://127.0.0.1/REPOSITORY"),
+    (53, "check command /usr/bin/host NAME 127.0.0.1"),
     (21, "check command /usr/bin/curl -fsS --netrc-file FILE ftp://127.0.0.1/PATH"),
 ];
 

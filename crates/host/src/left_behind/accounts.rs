@@ -11,6 +11,8 @@ use super::inventory::digest;
 
 /// The numbers that `useradd` gives to people. Packages create their own accounts below them.
 const REGULAR: Range<u32> = 1000..60_000;
+/// The field of /etc/shadow with the day on which an account closes.
+const EXPIRY_FIELD: usize = 7;
 const GUIDE: &str = "see \"Accounts and ssh keys\" in /usr/share/doc/hastmon/docs/application.md";
 
 pub(super) type Accounts = BTreeMap<String, Account>;
@@ -22,7 +24,7 @@ pub(super) struct Account {
     pub(super) home: String,
     pub(super) shell: String,
     groups: BTreeSet<String>,
-    /// A keyed digest of the password's hash. It includes the salt, so it is of no use for guessing the password.
+    /// A keyed digest of the password's hash and the account's expiry. It includes the salt, so it is of no use for guessing the password.
     password: Option<u64>,
     /// A person, an account with a shell or a password, or a user of the service. Other accounts come with their packages.
     pub(super) matters: bool,
@@ -57,27 +59,42 @@ pub(super) fn read(etc: &Path, key: &str, users: &BTreeSet<String>, local_paths:
         }
     }
     for line in shadow.lines() {
-        if let [name, hash, ..] = line.split(':').collect::<Vec<_>>()[..]
+        let fields: Vec<&str> = line.split(':').collect();
+        if let [name, hash, ..] = fields[..]
             && let Some(account) = accounts.get_mut(name)
         {
             let is_locked = hash.starts_with(['!', '*']);
             account.matters |= !is_locked && !is_local(account.home.as_ref());
-            account.password =
-                (!key.is_empty()).then(|| digest(key, &[if is_locked { b"!" } else { hash.as_bytes() }]));
+            let secret = if is_locked { "!" } else { hash };
+            let expiry = fields.get(EXPIRY_FIELD).copied().unwrap_or_default();
+            account.password = (!key.is_empty()).then(|| digest(key, &[secret.as_bytes(), expiry.as_bytes()]));
         }
     }
     accounts
 }
 
+/// Whether a package has made this directory the home of its own account. Keys in it belong to the service.
+pub(super) fn is_home_of_service(path: &str) -> bool {
+    let accounts = read(Path::new("/etc"), "", &BTreeSet::new(), &[]);
+    accounts.values().any(|account| account.home == path && account.number < REGULAR.start)
+}
+
 /// One entry for each kind of difference. `needs_numbers`: the hosts mount the same disk, which stores only numbers.
 pub(super) fn compare(own: &Accounts, (standby, theirs): (&str, &Accounts), needs_numbers: bool) -> Vec<Entry> {
-    let [mut missing, mut groups, mut passwords, mut others] = [const { Vec::new() }; 4];
+    let [mut missing, mut groups, mut passwords, mut others, mut surplus] = [const { Vec::new() }; 5];
+    // An account that was deleted on the primary could log in again after a move.
+    for (name, account) in theirs {
+        if account.matters && REGULAR.contains(&account.number) && !own.contains_key(name) {
+            surplus.push(name.clone());
+        }
+    }
     for (name, account) in own.iter().filter(|(_, account)| account.matters) {
         let Some(other) = theirs.get(name) else {
             missing.push(name.clone());
             continue;
         };
         groups.extend(account.groups.difference(&other.groups).map(|group| format!("{name} in {group}")));
+        surplus.extend(other.groups.difference(&account.groups).map(|group| format!("{name} in {group}")));
         if account.password.is_some() && account.password != other.password {
             passwords.push(name.clone());
         }
@@ -90,7 +107,8 @@ pub(super) fn compare(own: &Accounts, (standby, theirs): (&str, &Accounts), need
     let kinds = [
         ("accounts are missing", missing, "create them there", "passwd"),
         ("memberships of groups are missing", groups, "add them there", "group"),
-        ("accounts have another password", passwords, "copy the passwords", "shadow"),
+        ("accounts have another password", passwords, "copy the passwords and dates of expiry", "shadow"),
+        ("accounts or memberships exist only", surplus, "remove them there", "passwd"),
         ("accounts have another home, shell or number", others, "change them there", "passwd"),
     ];
     let entry = |(what, names, remedy, file): (&str, Vec<String>, &str, &str)| Entry {
@@ -141,5 +159,16 @@ mod tests {
         );
         assert!(found(&["passwd"], true).is_empty() && compare(&standby, ("b", &standby), true).is_empty());
         assert!(!serde_json::to_string(&primary(&[])).unwrap().contains("$y$"));
+    }
+
+    #[test]
+    fn accounts_that_were_closed_only_on_the_primary_are_named() {
+        let ann = "ann:x:1000:100::/home/ann:/bin/sh\n";
+        let primary = host(ann, "sales:x:900:", "ann:$y$h:1:0:9:7::1:", &[]);
+        let passwd = format!("{ann}carl:x:1001:100::/home/carl:/bin/sh");
+        let standby = host(&passwd, "sales:x:900:ann", "ann:$y$h:1:0:9:7:::", &[]);
+        let texts: Vec<String> = compare(&primary, ("b", &standby), false).into_iter().map(|it| it.text).collect();
+        assert!(texts[0].starts_with("accounts have another password on b (ann)"), "{texts:?}");
+        assert!(texts[1].starts_with("accounts or memberships exist only on b (carl, ann in sales)"), "{texts:?}");
     }
 }

@@ -142,6 +142,7 @@ impl Inventory {
             this.accounts = accounts::read(Path::new("/etc"), &order.key, &users, &local);
             this.needs_numbers = parts.iter().any(|part| !part.is_replicated() && super::moved_by(part).is_some());
             this.add_usual_places(&reader);
+            this.add_working_directories(footprint, &reader);
             this.add_ssh_keys(parts, &local, &reader.mounts);
         }
         this.add_configuration(footprint, parts, &reader);
@@ -167,6 +168,16 @@ impl Inventory {
         }
     }
 
+    /// A directory in /var/cache counts if the service works in it. BIND keeps its zones and keys there.
+    fn add_working_directories(&mut self, footprint: &Footprint, reader: &Reader<'_>) {
+        for process in footprint.processes.iter().filter(|process| super::sees_host_files(**process)) {
+            let Ok(path) = fs::read_link(format!("/proc/{process}/cwd")) else { continue };
+            if path.parent() == Some(Path::new("/var/cache")) && reader.is_own(&path) {
+                self.places.entry(text(&path)).or_default().evidence = Some("the service works in it".into());
+            }
+        }
+    }
+
     /// Adds the keys that admit each user, unless they are replicated. The host's own keys count if clients reach the
     /// service through ssh, because they refuse a host with other keys.
     fn add_ssh_keys(&mut self, parts: &[Part], local: &[PathBuf], mounts: &Mounts) {
@@ -179,8 +190,8 @@ impl Inventory {
                 files.push((path, format!("it admits {name} through ssh")));
             }
         }
-        let host_keys = HOST_KEYS.iter().filter(|_| serves_ssh).map(|kind| format!("/etc/ssh/ssh_host_{kind}_key.pub"));
-        files.extend(host_keys.map(|path| (path.into(), "clients of ssh need it, and its private key".into())));
+        let host_keys = HOST_KEYS.iter().filter(|_| serves_ssh).map(|kind| format!("/etc/ssh/ssh_host_{kind}_key"));
+        files.extend(host_keys.map(|path| (path.into(), "clients of ssh refuse a host with another key".into())));
         for (path, why) in files.into_iter().filter(|(path, _)| !local.iter().any(|top| path.starts_with(top))) {
             self.places.entry(text(&path)).or_default().evidence = Some(why);
         }

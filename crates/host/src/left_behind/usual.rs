@@ -43,7 +43,7 @@ const OF_THE_HOST: [(&str, &str); 7] = [
     ),
     (
         "/etc",
-        ".* *- *.bak *.cache *.db *.dpkg-* *.old *.ucf-* *~ NetworkManager adjtime alternatives apparmor* apt blkid* \
+        ".* *- *.bak *.cache *.dpkg-* *.old *.ucf-* *~ NetworkManager adjtime aliases.db alternatives apparmor* apt blkid* \
          ca-certificates* chrony* cloud cni console-setup containerd containers crypttab debian_version dhcp* dnf docker dpkg \
          drbd* firewalld fstab group grub* gshadow hastmon hostid hostname hosts initramfs-tools iptables iscsi issue* kernel \
          locale* localtime lvm machine-* mdadm modprobe.d modules* motd mtab multipath* needrestart netplan network* \

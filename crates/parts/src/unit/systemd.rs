@@ -337,7 +337,7 @@ impl Part for Systemd {
             Err(why) => return PartState::Unclear(why),
         };
         if self.awaits_upgrade(&family, &guard) {
-            return PartState::Running;
+            return PartState::Degraded("is stopped while packages are being installed".into());
         }
         match family.state() {
             PartState::Running => {}
