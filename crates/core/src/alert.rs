@@ -279,6 +279,11 @@ impl Alerter {
                 track.age = track.age.saturating_add(elapsed);
             }
         }
+        // The service has returned, as after a takeover, so the last alert must not wait for the other hosts.
+        let has_outage = |facts: &BTreeMap<Fact, Sighting>| facts.keys().any(Fact::is_outage);
+        if has_outage(&self.present) && !has_outage(&present) && !self.record.is_all_clear() {
+            self.starts_until = self.starts_until.min(now);
+        }
         self.present = present;
         self.tracks.retain(|fact, track| {
             let gone_for = track.gone_since.map_or(Duration::ZERO, |since| now.since(since));

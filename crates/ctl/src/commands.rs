@@ -115,7 +115,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         }
         CtlCommand::Postgresql(wanted) => crate::postgresql::postgresql(args, wanted),
         CtlCommand::IsPrimary { resource } => crate::is_primary::is_primary(args, resource),
-        CtlCommand::Detach { resource, undo: true, .. } => crate::detach::undo(args, resource),
+        CtlCommand::Detach { resource, undo: true, .. } => crate::detach::undo(args, resource, &[]),
         CtlCommand::Detach { resource, yes, .. } => crate::detach::detach(args, resource, *yes),
         CtlCommand::RemovalNotice => crate::detach::notice::print_notice(args),
         CtlCommand::InSync { resource, nodes } => replication::in_sync(args, resource, nodes),

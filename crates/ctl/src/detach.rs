@@ -76,7 +76,7 @@ pub(crate) fn detach(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, Contro
 }
 
 /// `name` may also be a data directory of PostgreSQL, or a resource that is no longer configured.
-pub(crate) fn undo(args: &CtlArgs, name: &str) -> Result<u8, ControlError> {
+pub(crate) fn undo(args: &CtlArgs, name: &str, off: &[String]) -> Result<u8, ControlError> {
     let source = ConfigSource::new(&args.common)?;
     let is_configured = match source.read() {
         Ok((config, _)) => config.resource(name).is_some(),
@@ -99,7 +99,7 @@ pub(crate) fn undo(args: &CtlArgs, name: &str) -> Result<u8, ControlError> {
         }
         _ => return done(&format!("{name} is not detached.\n")),
     }
-    subject.take_back(&detail)?;
+    subject.take_back(&detail, off)?;
     done(&format!("hastmon runs {name} again.\n"))
 }
 
@@ -259,9 +259,10 @@ impl<'a> Subject<'a> {
         Ok(())
     }
 
-    fn take_back(&self, detail: &StatusDetail) -> Result<(), ControlError> {
+    /// A takeover has stated that the hosts in `off` are off.
+    fn take_back(&self, detail: &StatusDetail, off: &[String]) -> Result<(), ControlError> {
         let (name, drained) = (&self.settings.name, self.mark.drained());
-        if detail.lacks_quorum() && !detail.is_forced {
+        if detail.lacks_quorum() && off.is_empty() {
             return Err(Refused(format!(
                 "this node reaches no quorum: bring back the other nodes first. Nothing was changed. If they are off: \
                  hastmonctl takeover {name}"
@@ -278,10 +279,11 @@ impl<'a> Subject<'a> {
         let needs_start = self.parts.iter().any(|part| part.is_replicated() && !part.is_postgresql());
         if needs_start { self.mark.clear() } else { self.mark.begin_return() }.map_err(Refused)?;
         if self.has_postgresql() {
-            // A takeover has stated that the missing hosts are off.
-            let off = if detail.is_forced { detail.missing_nodes() } else { Vec::new() };
-            self.run_postgresql(PostgresqlTask::Undo, off)?;
+            self.run_postgresql(PostgresqlTask::Undo, off.to_vec())?;
         } else {
+            if !off.is_empty() {
+                query(&self.control, &self.force_request(), RoleReply::decode)?;
+            }
             self.operate(Operation::EndMaintenance)?;
         }
         self.await_primary(may_force).map_err(|why| {
@@ -299,9 +301,13 @@ impl<'a> Subject<'a> {
         self.undrain(&drained)
     }
 
+    fn force_request(&self) -> Request {
+        Request::SetRole { role: Role::Primary, resources: self.names().to_vec(), force: true }
+    }
+
     fn await_primary(&self, may_force: bool) -> Result<(), String> {
         let (limit, mut has_forced) = (self.settings.start_timeout + self.settings.lease, false);
-        let force = Request::SetRole { role: Role::Primary, resources: self.names().to_vec(), force: true };
+        let force = self.force_request();
         verdict::wait(&self.settings.name, limit, || {
             let detail = self.detail().unwrap_or_default();
             if may_force && !has_forced && needs_force(&detail) {

@@ -11,7 +11,7 @@ use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{PauseReply, RoleReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use hastmon_host::os::log::clean;
-use hastmon_host::os::sysexits;
+use hastmon_host::os::{clock, sysexits};
 
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError::{self, Refused};
@@ -35,6 +35,15 @@ struct Subject<'a> {
 
 pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8, ControlError> {
     let control = control_in_use(args)?;
+    let began = clock::now();
+    for name in names {
+        // `examine` reports an unknown resource, and a daemon that does not answer.
+        let look = || match detail_of(&control, name) {
+            Some(detail) => takeover::readiness(&detail, clock::now().since(began)),
+            None => Verdict::Passed,
+        };
+        verdict::wait(name, Duration::ZERO, look).map_err(Refused)?;
+    }
     let mut subjects = examine(&control, names)?;
     for Subject { name, detail, plan } in &subjects {
         let lines: String = plan.describe(detail).iter().map(|line| format!("  {}\n", clean(line))).collect();
@@ -110,16 +119,15 @@ fn order(args: &CtlArgs, control: &Path, Subject { name, plan, .. }: &Subject<'_
         let reply = query_within(control, &resume, PauseReply::decode, None)?;
         reply.entries.into_iter().try_for_each(|entry| entry.map(drop).map_err(Refused))?;
     }
-    // With all nodes in reach, a task ends without force.
-    if plan.own_task.is_none() || !plan.missing.is_empty() {
-        let force = Request::SetRole { role: Role::Primary, resources, force: true };
-        if show_role_reply(&query(control, &force, RoleReply::decode)?) != sysexits::OK {
-            return Err(Refused(format!("hastmon has refused the takeover. Next: hastmonctl explain {name}")));
-        }
-    }
     match plan.own_task {
-        None => Ok(()),
-        Some(Maintenance::Detach) => crate::detach::undo(args, name).map(drop),
+        None => {
+            let force = Request::SetRole { role: Role::Primary, resources, force: true };
+            if show_role_reply(&query(control, &force, RoleReply::decode)?) != sysexits::OK {
+                return Err(Refused(format!("hastmon has refused the takeover. Next: hastmonctl explain {name}")));
+            }
+            Ok(())
+        }
+        Some(Maintenance::Detach) => crate::detach::undo(args, name, &plan.missing).map(drop),
         Some(Maintenance::Restore | Maintenance::Upgrade) => {
             let task = PostgresqlArgs::confirmed(PostgresqlTask::Continue, name, plan.missing.clone());
             crate::postgresql::postgresql(args, &task).map(drop)

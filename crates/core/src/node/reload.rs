@@ -71,7 +71,8 @@ impl Daemon {
         }
         config.resources.iter().find_map(|new| {
             let (_, supervisor) = self.find(&new.name)?;
-            let why = supervisor.why_not_change_nodes(&Voters::of(new))?;
+            let why =
+                supervisor.why_not_need_peer(new).or_else(|| supervisor.why_not_change_nodes(&Voters::of(new)))?;
             Some(alloc::format!("resource {}: {why}", new.name))
         })
     }

@@ -384,11 +384,14 @@ mod slow {
 
 #[test]
 fn problem_of_a_running_part_is_noticed_and_cleared_in_steady_mode() {
-    let text = file(&[RESOURCE]).replace("exec /r", "").replace("resource r {", "resource r { unit web
-");
+    let text = file(&[RESOURCE]).replace("exec /r", "").replace(
+        "resource r {",
+        "resource r { unit web
+",
+    );
     let mut net = Net::of([text.as_str(); 3]);
     net.wait(s(30));
-    let has_problem = |net: &Net| format!("{:?}", net.detail(A, RESOURCE).problems).contains("is unhealthy");
+    let has_problem = |net: &Net| alloc::format!("{:?}", net.detail(A, RESOURCE).problems).contains("is unhealthy");
     net.nodes[A].host.output = ["unit web: container db is unhealthy".into()].into();
     net.wait(s(30));
     assert!(has_problem(&net), "{:?}", net.detail(A, RESOURCE));

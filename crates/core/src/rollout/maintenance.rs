@@ -112,6 +112,8 @@ pub enum Place {
 pub struct Facts {
     /// The local daemon answers and reaches a quorum, so it knows of every recorded change.
     pub has_quorum: bool,
+    /// The operator has stated that all missing hosts are off, which takes the place of a quorum.
+    pub is_taken_over: bool,
     /// Restrictions of a task on this node are in effect.
     pub is_reserved: bool,
     /// They are not, so another node may have run the database since. A later stop or drain does not change that.
@@ -142,9 +144,8 @@ impl Facts {
     pub fn new(detail: &StatusDetail, off: &[String]) -> Self {
         let (me, copies) = (&detail.node, || detail.replication.iter().flat_map(|data| &data.copies));
         let own = copies().find(|copy| copy.node == *me);
-        // After a takeover, the operator's statement about the missing hosts takes the place of a quorum.
-        let is_taken_over =
-            detail.is_forced && !off.is_empty() && detail.missing_nodes().iter().all(|node| off.contains(node));
+        let are_all_off = !off.is_empty() && detail.missing_nodes().iter().all(|node| off.contains(node));
+        let is_taken_over = are_all_off && detail.reachable < Some(detail.needed);
         let is_recorded = (is_taken_over || !detail.is_forced)
             && own.is_some_and(|own| own.is_in_sync && own.state == Some(CopyState::Writable));
         let is_reserved = detail.restrictions.maintenance().is_some_and(|(_, of)| of.node == *me);
@@ -163,6 +164,7 @@ impl Facts {
             has_quorum: is_taken_over
                 || detail.reachable >= Some(detail.needed)
                 || (detail.runs_on.is_some() && !detail.is_forced),
+            is_taken_over,
             is_reserved,
             has_ended: !is_reserved && !is_promoting,
             has_ended_elsewhere: !is_reserved && drains().flatten().any(|drain| drain.is_lifted && drain.node != *me),
@@ -349,6 +351,14 @@ impl Task {
                 Ok(facts.pending_loss.map(|loss| self.confirm(loss)).transpose()?)
             }
             Some(Step::Promote) if facts.place == Place::Nowhere && is_due => Ok(Some(Ask::Force)),
+            // A server that was started without hastmon must first become a standby.
+            Some(Step::RunHere | Step::End) if facts.is_taken_over && facts.place == Place::Nowhere => {
+                if is_due && (facts.is_in_sync || facts.is_outdated) {
+                    Ok(Some(Ask::Force))
+                } else {
+                    Err("the server does not start")
+                }
+            }
             Some(Step::RunHere | Step::End) if !facts.is_reserved && self.acted_at.is_none() => Ok(None),
             Some(Step::RunHere) if self.acted_at.is_none() => Ok(Some(Ask::Operate(Operation::LiftMaintenanceStop))),
             Some(Step::Promote | Step::RunHere) => Err("the server does not start"),
@@ -417,7 +427,7 @@ impl Task {
                 return Some(self.ask(REPEAT_INTERVAL, ask.clone()));
             }
             (Some(Step::Do(_)), Err(failure)) => return self.fail(&failure.to_string()),
-            (Some(Step::End), Ok(_)) if *ask != Ask::Look => {
+            (Some(Step::End), Ok(_)) if matches!(ask, Ask::Operate(_)) => {
                 self.finish_step();
                 return None;
             }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::terms::WORK_TIME;
 use super::verdict::Verdict;
-use crate::replication::{CopyState, ReplicationDetail};
+use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
 use crate::restriction::Maintenance;
 use crate::time::Duration;
 use crate::types::{Role, State};
@@ -15,6 +15,11 @@ use crate::wire::detail::StatusDetail;
 
 /// How long a start may fail or wait without progress. That allows for a few attempts, and for an examination of the copy.
 const RETRY_TIME: Duration = Duration::from_secs(30);
+
+/// How long a takeover listens for the missing nodes. A connection and a first heartbeat take less.
+const CONTACT_TIME: Duration = Duration::from_secs(3);
+/// How long it waits for the state of a reachable copy. A copy that takes longer is shown as it is.
+const EXAMINATION_TIME: Duration = Duration::from_secs(15);
 
 /// What a takeover on this node would do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +56,26 @@ fn is_disputed(detail: &StatusDetail) -> bool {
     detail.replication.as_ref().is_some_and(|data| data.is_disputed)
 }
 
+/// Whether this status is fit for a [`plan`], `waited` after the command began. A daemon that has just started has
+/// neither heard the other nodes nor examined its copy, and must not take a host with better data for a missing one.
+pub fn readiness(detail: &StatusDetail, waited: Duration) -> Verdict {
+    if detail.runs_on.as_ref() == Some(&detail.node) {
+        return Verdict::Passed;
+    }
+    let missing = detail.missing_nodes();
+    let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
+    let is_unexamined = |copy: &CopyDetail| matches!(copy.state, None | Some(CopyState::Preparing));
+    match copies.find(|copy| !missing.contains(&copy.node) && is_unexamined(copy)) {
+        Some(copy) if waited < EXAMINATION_TIME => {
+            Verdict::Pending(WORK_TIME, format!("the copy on {} is being examined", copy.node))
+        }
+        _ if !missing.is_empty() && waited < CONTACT_TIME => {
+            Verdict::Pending(WORK_TIME, format!("trying to reach {}", missing.join(" and ")))
+        }
+        _ => Verdict::Passed,
+    }
+}
+
 /// Plans the takeover of the resource `name` on the node whose status this is.
 ///
 /// # Errors
@@ -70,6 +95,12 @@ pub fn plan(name: &str, detail: &StatusDetail) -> Result<Plan, String> {
         return Ok(plan);
     }
     check_other_nodes(name, detail)?;
+    // A regular start also brings the files that were edited on the last primary during the stop.
+    if plan.missing.is_empty() && plan.own_task.is_none() && detail.restrictions.stop().is_some() {
+        return Err(format!(
+            "it is stopped, and all nodes are in reach. To start it without a loss: hastmonctl start {name}"
+        ));
+    }
     if let Some(data) = detail.replication.as_ref().filter(|_| plan.own_task.is_none()) {
         check_copy(name, me, data)?;
     }
@@ -129,8 +160,11 @@ impl Plan {
         match self.effect {
             Effect::Nothing => return [format!("It runs on {me} already.")].into(),
             Effect::GoesOnAlone => {
-                return [format!("It runs on {me}, and is not interrupted. It will no longer wait for {missing}.")]
-                    .into();
+                let pause = if self.is_paused { " This ends the pause." } else { "" };
+                return [format!(
+                    "It runs on {me}, and is not interrupted. It will no longer wait for {missing}.{pause}"
+                )]
+                .into();
             }
             Effect::Starts => {}
         }
@@ -177,6 +211,9 @@ pub fn verdict(detail: &StatusDetail) -> Verdict {
         } else {
             Verdict::Passed
         };
+    }
+    if role_on(detail, me) == Some(Role::Init) {
+        return Verdict::Failed(format!("{me} has taken the role init"));
     }
     let state = detail.nodes.iter().find(|of| of.node == *me).and_then(|own| own.state);
     let own_copy = detail.replication.iter().flat_map(|data| &data.copies).find(|copy| copy.node == *me);

@@ -4,7 +4,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::config::PairMode;
+use crate::config::{PairMode, Resource};
 use crate::lease::pair_peer::MayBeAlone;
 use crate::lease::timing::silence_limit;
 use crate::lease::two_node::{PEER_RETRY_TIME, is_pair};
@@ -37,6 +37,19 @@ impl Supervisor {
         let voters = self.carryover.voters.as_ref().map_or(self.settings.nodes.len(), Voters::len);
         let is_removed = self.leaving && !self.daemon_stopping;
         self.settings.pair_mode_with(voters).filter(|_| !self.is_legacy() && !is_removed)
+    }
+
+    /// Refuses settings with which this primary would need the vote of its absent peer again, and so would stop.
+    pub(crate) fn why_not_need_peer(&self, new: &Resource) -> Option<String> {
+        let peer = self.quorum().filter(|lease| lease.epoch().is_some())?.assumed_peer()?;
+        let needs_peer =
+            new.pair_mode_with(2).is_none() && new.fence.is_none() && new.nodes.iter().any(|node| node == peer);
+        (self.pair_mode().is_some() && needs_peer).then(|| {
+            format!(
+                "it runs here without {peer}, and would stop. Keep the line `primary_needs_peer off` until {peer} or a \
+                 witness votes"
+            )
+        })
     }
 
     /// Whether this node has the casting vote. Its in-sync set is then the newest one.

@@ -51,6 +51,8 @@ fn witness_is_added_while_the_other_host_is_dead() {
     let stops = lab.count("a", "stop res");
     expect(&lab, "a", "takeover --yes res", 0, "is not interrupted");
     edit(&lab, "a", "primary_needs_peer off\n", &node_lines(&lab, "w"));
+    expect(&lab, "a", "apply --yes", 78, "Keep the line");
+    edit(&lab, "a", "remote_apply on\n", "remote_apply on\nprimary_needs_peer off\n");
     fs::write(path(&lab, "w"), text(&lab, "a")).unwrap();
     start_under(&lab, "w", &[]);
     expect(&lab, "a", "apply --yes", 75, "b was not reached");
