@@ -53,12 +53,6 @@ fn during_long_query(db: &Cluster, primary: &str, work: impl FnOnce()) {
     }
 }
 
-#[test]
-fn switchover_and_restart_fail_no_transaction() {
-    let Some(db) = start("wait=20s limit=2m") else { return };
-    db.under_pgbench(|| ["switchover", "restart"].into_iter().for_each(|command| succeeds(&db, &[command, "db"])));
-}
-
 mod slow {
     use super::*;
 
@@ -206,6 +200,12 @@ mod slow {
             db.shell(node, "rm /var/lib/hastmon/client-hold-*.json");
             wait_for("the warning ends", || !says(node, "may still hold its clients"));
         }
+    }
+
+    #[test]
+    fn switchover_and_restart_fail_no_transaction() {
+        let Some(db) = start("wait=20s limit=2m") else { return };
+        db.under_pgbench(|| ["switchover", "restart"].into_iter().for_each(|command| succeeds(&db, &[command, "db"])));
     }
 }
 

@@ -59,22 +59,6 @@ fn races_with_a_takeover_lose_no_row() {
 }
 
 #[test]
-fn three_copies_lose_no_row() {
-    let Some(db) = postgresql::start(&THREE_COPIES, "", "") else { return };
-    play(&db, &[("isolation", isolation), ("standby lost", standby_lost)]);
-}
-
-#[test]
-fn strict_replication_blocks_writes_without_a_standby() {
-    let Some(db) = postgresql::start(&TWO_COPIES, "", "replication strict") else { return };
-    let standby = db.standby_of(db.await_write(|_| true));
-    db.switch_off(standby);
-    assert_no_write(&db, "writes wait");
-    db.switch_on(standby);
-    db.assert_safe(0);
-}
-
-#[test]
 fn only_copy_outlasts_its_quorum_and_its_worker_and_can_fail_over_later() {
     let Some(db) = postgresql::start(&TWO_COPIES, "", "only_copy_needs_quorum off") else { return };
     let primary = db.await_write(|_| true);
@@ -247,5 +231,21 @@ mod slow {
         db.await_status(standby, &format!("in their configuration; waiting for {primary}"));
         boot_renamed(primary);
         db.assert_safe(0);
+    }
+
+    #[test]
+    fn strict_replication_blocks_writes_without_a_standby() {
+        let Some(db) = postgresql::start(&TWO_COPIES, "", "replication strict") else { return };
+        let standby = db.standby_of(db.await_write(|_| true));
+        db.switch_off(standby);
+        assert_no_write(&db, "writes wait");
+        db.switch_on(standby);
+        db.assert_safe(0);
+    }
+
+    #[test]
+    fn three_copies_lose_no_row() {
+        let Some(db) = postgresql::start(&THREE_COPIES, "", "") else { return };
+        play(&db, &[("isolation", isolation), ("standby lost", standby_lost)]);
     }
 }

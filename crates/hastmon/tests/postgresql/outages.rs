@@ -55,68 +55,6 @@ fn await_dead_host(db: &Cluster, node: &str, dead: &str, [lack, probe_lack]: [&s
     });
 }
 
-#[test]
-fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
-    let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
-    let explain = |node| db.ctl(node, &["explain", "db"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
-    assert!(explain("a").contains("If a fails during the pause, nobody takes over"), "{}", explain("a"));
-    assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
-    db.settle();
-
-    db.site.hosts.cut("a", "b");
-    wait_for("a continues alone", || db.ctl("a", &["status"]).stdout.contains("votes are kept"));
-    for node in TWO_COPIES {
-        let mut shown = String::new();
-        wait_for(&format!("{node} shows the cut link"), || {
-            let text = db.ctl(node, &["cluster"]).stdout;
-            if std::mem::replace(&mut shown, text.clone()) != text {
-                println!("{text}");
-            }
-            let first = text.lines().next().unwrap_or_default();
-            first.starts_with("WARNING: db runs on a") && first.ends_with(": a and b cannot reach each other")
-        });
-    }
-    // The probe asks no other node, so each end of the link reports the other one.
-    for (node, probe) in [
-        ("a", "WARNING: 1 of 1 resource runs, without a standby; b is unreachable\n"),
-        ("b", "CRITICAL: 0 of 1 resource is known to run; a is unreachable\n"),
-    ] {
-        await_one_problem(&db, node, "WARNING: db runs on a, without failover", probe);
-    }
-    wait_for("b warns before it offers --force", || explain("b").contains("switch its host off, and run this"));
-    let text = explain("b");
-    assert!(!text.contains("explain db on b") && !text.contains("2 are needed: no node on this side"), "{text}");
-
-    // After a reboot, only the stored vote of w shows that a needs no quorum.
-    ["b", "w"].into_iter().for_each(|node| db.switch_off(node));
-    db.site.hosts.isolate("a");
-    ["b", "w"].into_iter().for_each(|node| db.switch_on(node));
-    wait_for("b reaches w", || db.ctl("b", &["cluster"]).stdout.contains(" up, witness "));
-    wait_for("b hears of that vote", || explain("b").contains("a may run db") || explain("b").contains("a may still"));
-    let text = db.ctl("b", &["cluster"]).stdout;
-    assert!(text.starts_with("CRITICAL: db is not known to run: a is unreachable"), "{text}");
-    assert!(db.ctl("a", &["status"]).stdout.contains("state: run"));
-}
-
-#[test]
-fn either_data_host_can_reboot_while_the_witness_is_down() {
-    let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
-    db.switch_off("w");
-    let shut_down = |node, other| {
-        let shows = |text| db.ctl(other, &["status"]).stdout.contains(text);
-        wait_for("the standby is in sync", || shows("streaming, in sync") && !shows("votes are kept"));
-        db.stop_daemon(node);
-        db.host(node).shut_down();
-        wait_for("the other node needs no quorum", || shows("votes are kept"));
-        db.await_write(|server| server == other);
-    };
-    shut_down("b", "a");
-    db.switch_on("b");
-    shut_down("a", "b");
-    assert!(db.lost_rows(0).is_empty());
-}
-
 mod slow {
     use super::*;
 
@@ -239,5 +177,69 @@ mod slow {
             await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
         assert!(text.split("\n\n").nth(1).unwrap().contains("postgresql.conf"), "{text}");
         assert!(text.contains("b is not ready: its copy has failed"), "{text}");
+    }
+
+    #[test]
+    fn cut_link_is_one_problem_and_a_serving_primary_is_never_called_down() {
+        let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+        let explain = |node| db.ctl(node, &["explain", "db"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(db.ctl("a", &["pause", "db"]).code, 0);
+        assert!(explain("a").contains("If a fails during the pause, nobody takes over"), "{}", explain("a"));
+        assert_eq!(db.ctl("a", &["resume", "db"]).code, 0);
+        db.settle();
+
+        db.site.hosts.cut("a", "b");
+        wait_for("a continues alone", || db.ctl("a", &["status"]).stdout.contains("votes are kept"));
+        for node in TWO_COPIES {
+            let mut shown = String::new();
+            wait_for(&format!("{node} shows the cut link"), || {
+                let text = db.ctl(node, &["cluster"]).stdout;
+                if std::mem::replace(&mut shown, text.clone()) != text {
+                    println!("{text}");
+                }
+                let first = text.lines().next().unwrap_or_default();
+                first.starts_with("WARNING: db runs on a") && first.ends_with(": a and b cannot reach each other")
+            });
+        }
+        // The probe asks no other node, so each end of the link reports the other one.
+        for (node, probe) in [
+            ("a", "WARNING: 1 of 1 resource runs, without a standby; b is unreachable\n"),
+            ("b", "CRITICAL: 0 of 1 resource is known to run; a is unreachable\n"),
+        ] {
+            await_one_problem(&db, node, "WARNING: db runs on a, without failover", probe);
+        }
+        wait_for("b warns before it offers --force", || explain("b").contains("switch its host off, and run this"));
+        let text = explain("b");
+        assert!(!text.contains("explain db on b") && !text.contains("2 are needed: no node on this side"), "{text}");
+
+        // After a reboot, only the stored vote of w shows that a needs no quorum.
+        ["b", "w"].into_iter().for_each(|node| db.switch_off(node));
+        db.site.hosts.isolate("a");
+        ["b", "w"].into_iter().for_each(|node| db.switch_on(node));
+        wait_for("b reaches w", || db.ctl("b", &["cluster"]).stdout.contains(" up, witness "));
+        wait_for("b hears of that vote", || {
+            explain("b").contains("a may run db") || explain("b").contains("a may still")
+        });
+        let text = db.ctl("b", &["cluster"]).stdout;
+        assert!(text.starts_with("CRITICAL: db is not known to run: a is unreachable"), "{text}");
+        assert!(db.ctl("a", &["status"]).stdout.contains("state: run"));
+    }
+
+    #[test]
+    fn either_data_host_can_reboot_while_the_witness_is_down() {
+        let Some(db) = postgresql::start(&TWO_COPIES, "", ONLY_COPY) else { return };
+        db.switch_off("w");
+        let shut_down = |node, other| {
+            let shows = |text| db.ctl(other, &["status"]).stdout.contains(text);
+            wait_for("the standby is in sync", || shows("streaming, in sync") && !shows("votes are kept"));
+            db.stop_daemon(node);
+            db.host(node).shut_down();
+            wait_for("the other node needs no quorum", || shows("votes are kept"));
+            db.await_write(|server| server == other);
+        };
+        shut_down("b", "a");
+        db.switch_on("b");
+        shut_down("a", "b");
+        assert!(db.lost_rows(0).is_empty());
     }
 }

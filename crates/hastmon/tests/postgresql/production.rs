@@ -7,36 +7,6 @@ use hastmon_harness::cluster::DATA;
 use hastmon_harness::cluster::postgresql::{self, THREE_COPIES, TWO_COPIES};
 use hastmon_harness::time::wait_some;
 
-#[test]
-fn status_shows_a_slot_a_pending_restart_and_a_subscription_together() {
-    let Some(db) = postgresql::create(&TWO_COPIES, "", "") else { return };
-    db.start_daemons();
-    db.await_status("a", "b: streaming, in sync");
-    for statement in [
-        "SELECT pg_create_physical_replication_slot('unread', true)",
-        "ALTER SYSTEM SET max_files_per_process = 999",
-        "SELECT pg_reload_conf()",
-        // hastmon cannot correct a subscription in a database that it cannot open.
-        "SET client_min_messages = error;
-         CREATE SUBSCRIPTION orders CONNECTION '' PUBLICATION p WITH (connect = false, synchronous_commit = on)",
-        "UPDATE pg_subscription SET subsynccommit = 'off', subdbid = (SELECT oid FROM pg_database WHERE datname = 'template0')",
-    ] {
-        db.sql("a", statement);
-    }
-    wait_some("the slot holds too much WAL", || {
-        db.sql("a", "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()");
-        (db.sql("a", "SELECT wal_status FROM pg_replication_slots WHERE slot_name = 'unread'") == ["extended"])
-            .then_some(())
-    });
-    let warnings = ["slot unread holds more WAL", "max_files_per_process needs a restart", "subscription orders"];
-    for (node, command) in [("a", "status"), ("w", "status"), ("b", "cluster")] {
-        wait_some(&format!("{command} on {node} shows all warnings"), || {
-            let text = db.ctl(node, &[command]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-            warnings.iter().all(|warning| text.contains(warning)).then_some(())
-        });
-    }
-}
-
 mod slow {
     use super::*;
 
@@ -120,6 +90,36 @@ mod slow {
             assert_eq!(db.sql("b", "TABLE notes"), ["saved"]);
             db.await_status("a", "kept: a: old data");
             db.assert_safe(since);
+        }
+    }
+
+    #[test]
+    fn status_shows_a_slot_a_pending_restart_and_a_subscription_together() {
+        let Some(db) = postgresql::create(&TWO_COPIES, "", "") else { return };
+        db.start_daemons();
+        db.await_status("a", "b: streaming, in sync");
+        for statement in [
+            "SELECT pg_create_physical_replication_slot('unread', true)",
+            "ALTER SYSTEM SET max_files_per_process = 999",
+            "SELECT pg_reload_conf()",
+            // hastmon cannot correct a subscription in a database that it cannot open.
+            "SET client_min_messages = error;
+         CREATE SUBSCRIPTION orders CONNECTION '' PUBLICATION p WITH (connect = false, synchronous_commit = on)",
+            "UPDATE pg_subscription SET subsynccommit = 'off', subdbid = (SELECT oid FROM pg_database WHERE datname = 'template0')",
+        ] {
+            db.sql("a", statement);
+        }
+        wait_some("the slot holds too much WAL", || {
+            db.sql("a", "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()");
+            (db.sql("a", "SELECT wal_status FROM pg_replication_slots WHERE slot_name = 'unread'") == ["extended"])
+                .then_some(())
+        });
+        let warnings = ["slot unread holds more WAL", "max_files_per_process needs a restart", "subscription orders"];
+        for (node, command) in [("a", "status"), ("w", "status"), ("b", "cluster")] {
+            wait_some(&format!("{command} on {node} shows all warnings"), || {
+                let text = db.ctl(node, &[command]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+                warnings.iter().all(|warning| text.contains(warning)).then_some(())
+            });
         }
     }
 }

@@ -47,37 +47,6 @@ fn await_visits(db: &Cluster, node: &str, database: &str, count: u64) {
     wait_for("the checks have logged in", || visits() >= before + count);
 }
 
-#[test]
-fn commands_fail_if_clients_would() {
-    let Some(db) = postgresql::create(&TWO_COPIES, "remote_apply on", &address_line()) else { return };
-    let db = &db.start_and_settle();
-    let primary = db.settle();
-    let standby = db.standby_of(primary);
-    await_ok(db);
-
-    db.shell(primary, &format!("sed -i '/^address/a pg_setting session_preload_libraries mistake' {CONFIG}"));
-    let apply = db.ctl(primary, &["apply", "--yes"]);
-    assert!(apply.code == 1 && apply.stderr.contains("could not access file \"mistake\""), "{apply:?}");
-    for node in TWO_COPIES {
-        assert!(!db.host(node).read(CONFIG).contains("mistake"));
-    }
-    wait_for("clients can log in again", || db.data_nodes().all(|node| db.session(node).is_ok()));
-    await_ok(db);
-
-    db.shell(primary, INSTALL_LIBRARY);
-    sql(db, primary, &["CREATE DATABASE shop", "ALTER DATABASE shop SET session_preload_libraries = '/run/own.so'"]);
-    await_report(db, &[&format!("{standby} would fail: database shop")], &[]);
-    let switchover = db.ctl(primary, &["switchover", "db", standby]);
-    assert!(switchover.code != 0 && switchover.stderr.contains("database shop"), "{switchover:?}");
-
-    let primary = db.settle();
-    let standby = db.standby_of(primary);
-    sql(db, primary, &["DROP DATABASE shop"]);
-    set(db, standby, "listen_addresses", &format!("'{}'", address(standby)));
-    assert_eq!(db.ctl(standby, &["replica", "restart", "db"]).code, 0);
-    await_report(db, &[&format!("nothing listens on {}", address("db"))], &["database shop"]);
-}
-
 mod slow {
     use super::*;
 
@@ -169,5 +138,40 @@ mod slow {
         wait_for("the warnings end", || {
             db.settings.members.iter().all(|node| db.ctl(node, &["status", "--probe"]).code == 0)
         });
+    }
+
+    #[test]
+    fn commands_fail_if_clients_would() {
+        let Some(db) = postgresql::create(&TWO_COPIES, "remote_apply on", &address_line()) else { return };
+        let db = &db.start_and_settle();
+        let primary = db.settle();
+        let standby = db.standby_of(primary);
+        await_ok(db);
+
+        db.shell(primary, &format!("sed -i '/^address/a pg_setting session_preload_libraries mistake' {CONFIG}"));
+        let apply = db.ctl(primary, &["apply", "--yes"]);
+        assert!(apply.code == 1 && apply.stderr.contains("could not access file \"mistake\""), "{apply:?}");
+        for node in TWO_COPIES {
+            assert!(!db.host(node).read(CONFIG).contains("mistake"));
+        }
+        wait_for("clients can log in again", || db.data_nodes().all(|node| db.session(node).is_ok()));
+        await_ok(db);
+
+        db.shell(primary, INSTALL_LIBRARY);
+        sql(
+            db,
+            primary,
+            &["CREATE DATABASE shop", "ALTER DATABASE shop SET session_preload_libraries = '/run/own.so'"],
+        );
+        await_report(db, &[&format!("{standby} would fail: database shop")], &[]);
+        let switchover = db.ctl(primary, &["switchover", "db", standby]);
+        assert!(switchover.code != 0 && switchover.stderr.contains("database shop"), "{switchover:?}");
+
+        let primary = db.settle();
+        let standby = db.standby_of(primary);
+        sql(db, primary, &["DROP DATABASE shop"]);
+        set(db, standby, "listen_addresses", &format!("'{}'", address(standby)));
+        assert_eq!(db.ctl(standby, &["replica", "restart", "db"]).code, 0);
+        await_report(db, &[&format!("nothing listens on {}", address("db"))], &["database shop"]);
     }
 }

@@ -10,21 +10,6 @@ use hastmon_harness::cluster::{Cluster, install_programs};
 use hastmon_harness::time::wait_for;
 use hastmon_harness::{process, programs};
 
-#[test]
-fn server_outlasts_an_upgrade_of_hastmon_and_is_replaced_if_it_hangs_or_has_no_space() {
-    let settings = Settings { database_disk: Some(DatabaseDisk::Small), ..postgresql::settings(&TWO_COPIES) };
-    let Some(db) = postgresql::create_with(&settings, "", "").map(Cluster::start_and_settle) else { return };
-    play(
-        &db,
-        &[
-            ("daemons upgraded", daemons_upgraded),
-            ("daemons killed", daemons_killed),
-            ("server hangs", server_hangs),
-            ("disk full", disk_full),
-        ],
-    );
-}
-
 fn daemons_upgraded(db: &Cluster, primary: &str, standby: &str) {
     let servers = || [primary, standby].map(|node| db.postmaster(node));
     let before = servers();
@@ -63,4 +48,23 @@ fn disk_full(db: &Cluster, primary: &str, _: &str) {
     });
     db.await_write(|_| true);
     db.shell(primary, "rm filler");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn server_outlasts_an_upgrade_of_hastmon_and_is_replaced_if_it_hangs_or_has_no_space() {
+        let settings = Settings { database_disk: Some(DatabaseDisk::Small), ..postgresql::settings(&TWO_COPIES) };
+        let Some(db) = postgresql::create_with(&settings, "", "").map(Cluster::start_and_settle) else { return };
+        play(
+            &db,
+            &[
+                ("daemons upgraded", daemons_upgraded),
+                ("daemons killed", daemons_killed),
+                ("server hangs", server_hangs),
+                ("disk full", disk_full),
+            ],
+        );
+    }
 }

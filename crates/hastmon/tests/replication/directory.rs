@@ -90,49 +90,6 @@ fn assert_needs_decision(cluster: &Cluster, node: &str, command: &[&str], writer
     assert!(refused.code != 0 && parts.iter().all(|part| refused.stderr.contains(part)), "{refused:?}");
 }
 
-#[test]
-fn chosen_files_move_with_the_service_and_those_of_a_failed_host_come_back() {
-    let Some(cluster) = &create(PAIR) else { return };
-    configure(cluster, &["uploads exclude=*.tmp", "keys"]);
-    write(cluster, "a", "keys/key", "the real key");
-    write(cluster, "a", "uploads/half.tmp", "");
-    write(cluster, "b", "keys/key", "an example");
-    start_all(cluster);
-    wait_shown(cluster, "b", "explain", "have different files");
-    assert_eq!(stored(cluster), "");
-    order(cluster, "b", &["replica", "rebuild", "--yes"]);
-    assert_eq!(assert_complete(cluster), "a");
-    wait_file(cluster, "b", "keys/key", "the real key");
-    let sample = format!("hastmon_files_lag_seconds{{resource=\"{NAME}\",copy=\"b\"}} ");
-    wait_for("the lag is shown", || {
-        copy(cluster, "a", "b")["lag_seconds"].is_f64() && metrics(cluster, "a").contains(&sample)
-    });
-
-    order(cluster, "a", &["switchover"]);
-    assert_eq!(assert_complete(cluster), "b");
-    assert!(stored(cluster).contains("last-") && !path(cluster, "b", "uploads/half.tmp").exists());
-
-    order(cluster, "b", &["stop"]);
-    write(cluster, "b", "keys/key", "changed during the stop");
-    order(cluster, "a", &["start"]);
-    assert_eq!(assert_complete(cluster), "b");
-    wait_file(cluster, "a", "keys/key", "changed during the stop");
-
-    cluster.site.hosts.isolate("b");
-    write(cluster, "b", "uploads/late", "never sent");
-    power_off(cluster, "b");
-    assert_eq!(wait_in_sync(cluster), "a");
-    start(cluster, "b");
-    wait_shown(cluster, "a", "status", "hastmonctl replica recover");
-    assert_eq!(wait_in_sync(cluster), "a");
-    assert!(!path(cluster, "a", "uploads/late").exists());
-    wait_shown(cluster, "a", "status", &format!("run there: hastmonctl replica recover {NAME}; to remove it"));
-    let refused = cluster.ctl("b", &["replica", "recover", "--replace", "--yes", NAME]);
-    assert!(refused.code != 0 && refused.stderr.contains(&format!("hastmonctl stop {NAME}")), "{refused:?}");
-    order(cluster, "b", &["replica", "recover"]);
-    ["a", "b"].iter().for_each(|node| wait_file(cluster, node, "uploads/late", "never sent"));
-}
-
 mod slow {
     use super::*;
 
@@ -333,5 +290,48 @@ mod slow {
         wait_shown(cluster, "b", "explain", "No in-sync copy is available");
         order(cluster, "b", &["role", "--force", "--yes", "primary"]);
         assert_eq!(wait_in_sync(cluster), "b");
+    }
+
+    #[test]
+    fn chosen_files_move_with_the_service_and_those_of_a_failed_host_come_back() {
+        let Some(cluster) = &create(PAIR) else { return };
+        configure(cluster, &["uploads exclude=*.tmp", "keys"]);
+        write(cluster, "a", "keys/key", "the real key");
+        write(cluster, "a", "uploads/half.tmp", "");
+        write(cluster, "b", "keys/key", "an example");
+        start_all(cluster);
+        wait_shown(cluster, "b", "explain", "have different files");
+        assert_eq!(stored(cluster), "");
+        order(cluster, "b", &["replica", "rebuild", "--yes"]);
+        assert_eq!(assert_complete(cluster), "a");
+        wait_file(cluster, "b", "keys/key", "the real key");
+        let sample = format!("hastmon_files_lag_seconds{{resource=\"{NAME}\",copy=\"b\"}} ");
+        wait_for("the lag is shown", || {
+            copy(cluster, "a", "b")["lag_seconds"].is_f64() && metrics(cluster, "a").contains(&sample)
+        });
+
+        order(cluster, "a", &["switchover"]);
+        assert_eq!(assert_complete(cluster), "b");
+        assert!(stored(cluster).contains("last-") && !path(cluster, "b", "uploads/half.tmp").exists());
+
+        order(cluster, "b", &["stop"]);
+        write(cluster, "b", "keys/key", "changed during the stop");
+        order(cluster, "a", &["start"]);
+        assert_eq!(assert_complete(cluster), "b");
+        wait_file(cluster, "a", "keys/key", "changed during the stop");
+
+        cluster.site.hosts.isolate("b");
+        write(cluster, "b", "uploads/late", "never sent");
+        power_off(cluster, "b");
+        assert_eq!(wait_in_sync(cluster), "a");
+        start(cluster, "b");
+        wait_shown(cluster, "a", "status", "hastmonctl replica recover");
+        assert_eq!(wait_in_sync(cluster), "a");
+        assert!(!path(cluster, "a", "uploads/late").exists());
+        wait_shown(cluster, "a", "status", &format!("run there: hastmonctl replica recover {NAME}; to remove it"));
+        let refused = cluster.ctl("b", &["replica", "recover", "--replace", "--yes", NAME]);
+        assert!(refused.code != 0 && refused.stderr.contains(&format!("hastmonctl stop {NAME}")), "{refused:?}");
+        order(cluster, "b", &["replica", "recover"]);
+        ["a", "b"].iter().for_each(|node| wait_file(cluster, node, "uploads/late", "never sent"));
     }
 }

@@ -201,11 +201,6 @@ fn check_newest_data_wins(settings: &str) {
 }
 
 #[test]
-fn newest_snapshot_wins_after_all_hosts_lost_power() {
-    check_newest_data_wins("");
-}
-
-#[test]
 fn hung_primary_is_killed_only_while_a_replica_has_its_data() {
     let Some(cluster) = &redis::create(PAIR, "rename-command CONFIG \"\"", LEASE) else { return };
     let (primary, writer) = start_with_writer(cluster);
@@ -224,58 +219,6 @@ fn hung_primary_is_killed_only_while_a_replica_has_its_data() {
     process::signal(only, Signal::CONT);
     assert_eq!(wait_in_sync(cluster), second);
     assert_stored(&writes, &numbers(cluster, primary));
-}
-
-#[test]
-fn only_copy_that_is_busy_when_the_lease_ends_keeps_its_memory() {
-    let with_groups = Settings { has_groups: true, ..resource::hosts(PAIR) };
-    let Some(cluster) = &redis::create_on(&with_groups, "lua-time-limit 100", LEASE) else { return };
-    let (primary, writer) = start_with_writer(cluster);
-    power_off(cluster, other(cluster, primary));
-    let (writes, pid) = (writer.acknowledged(), server(cluster, primary));
-    drop(writer);
-    // A script that has written cannot be aborted. This one ends when the lease is gone and it has been suspended.
-    let script = "redis.call('incr', 'n') local first = redis.call('time')[1] local now, last = first \
-                  repeat last = now now = redis.call('time')[1] until now - last > 2 or now - first > 120";
-    let send = move || redis::exchange(([127, 0, 0, 1].into(), 6379), &format!("EVAL \"{script}\" 0"));
-    let client = cluster.site.hosts.inside(primary, || std::thread::spawn(send));
-    wait_detail(cluster, primary, "busy");
-    cluster.site.hosts.isolate(primary);
-    client.join().unwrap();
-    wait_detail(cluster, primary, "suspended");
-    let helper = helper(cluster, primary);
-    process::freeze(helper);
-    process::signal(pid, Signal::CONT);
-    assert_eq!(call(cluster, primary, "PING"), "", "this needs writable control groups of version 2");
-    process::signal(helper, Signal::CONT);
-    cluster.site.hosts.heal();
-    start_writer(cluster).wait_writes(primary);
-    assert_eq!(server(cluster, primary), pid);
-    assert_stored(&writes, &numbers(cluster, primary));
-}
-
-#[test]
-fn hung_only_copy_is_read_only_after_a_stray_sigcont_and_is_killed_on_request() {
-    let Some(cluster) = &redis::create(PAIR, "", LEASE) else { return };
-    let (primary, writer) = start_with_writer(cluster);
-    power_off(cluster, other(cluster, primary));
-    let (pid, helper) = (server(cluster, primary), helper(cluster, primary));
-    wait_for("the replica is missed", || copy(cluster, primary, other(cluster, primary))["state"].is_null());
-    process::freeze(pid);
-    cluster.site.hosts.isolate(primary);
-    wait_detail(cluster, primary, "suspended");
-    process::freeze(helper);
-    process::signal(pid, Signal::CONT);
-    wait_for("the server is read-only", || call(cluster, primary, "SET x 1").contains("READONLY"));
-    process::signal(helper, Signal::CONT);
-    cluster.site.hosts.heal();
-    wait_for("the server is promoted again", || call(cluster, primary, "SADD again 1").contains("\n:"));
-    assert_stored(&writer.acknowledged(), &numbers(cluster, primary));
-    process::freeze(pid);
-    wait_for("a decision is needed", || copy(cluster, primary, primary)["needs_operator"] == true);
-    assert!(process::alive(pid));
-    order(cluster, primary, &["replica", "confirm", "--yes"]);
-    wait_for("the server is killed", || !process::alive(pid));
 }
 
 #[test]
@@ -322,31 +265,6 @@ fn last_server_without_persistence_stops_only_after_it_has_saved() {
     nodes(cluster).for_each(|node| _ = order(cluster, node, &["role", "secondary"]));
     assert_eq!(wait_in_sync(cluster), primary);
     assert_stored(&writer.acknowledged(), &numbers(cluster, primary));
-}
-
-#[test]
-fn servers_outlive_their_helpers_their_daemons_and_a_switchover() {
-    let Some(cluster) = &redis::create(PAIR, "", "lease 15") else { return };
-    let (primary, writer) = start_with_writer(cluster);
-    let servers = ["a", "b"].map(|node| server(cluster, node));
-    for node in ["a", "b"] {
-        let killed = helper(cluster, node);
-        process::signal(killed, Signal::KILL);
-        let second = wait_some("a new helper runs", || Some(helper(cluster, node)).filter(|pid| *pid != killed));
-        replace_daemon(cluster, node);
-        wait_for("the old helper is gone", || !process::alive(second));
-        assert_eq!(wait_in_sync(cluster), primary);
-    }
-    let hung = helper(cluster, other(cluster, primary));
-    process::freeze(hung);
-    wait_for("the hung helper is killed", || !process::alive(hung));
-    wait_in_sync(cluster);
-    assert_eq!(writer.primaries(), [primary]);
-    assert_eq!(info(cluster, primary, "sync_full"), "1");
-    order(cluster, primary, &["switchover"]);
-    assert_eq!(wait_in_sync(cluster), other(cluster, primary));
-    assert_eq!(["a", "b"].map(|node| server(cluster, node)), servers);
-    assert_eq!(fs::metadata(format!("/proc/{}", servers[0])).unwrap().uid(), redis::SERVER_UID);
 }
 
 #[test]
@@ -663,5 +581,87 @@ mod slow {
             assert_eq!(wait_in_sync(cluster), primary);
             assert!(call(cluster, replica, "DBSIZE").contains(keys));
         }
+    }
+
+    #[test]
+    fn hung_only_copy_is_read_only_after_a_stray_sigcont_and_is_killed_on_request() {
+        let Some(cluster) = &redis::create(PAIR, "", LEASE) else { return };
+        let (primary, writer) = start_with_writer(cluster);
+        power_off(cluster, other(cluster, primary));
+        let (pid, helper) = (server(cluster, primary), helper(cluster, primary));
+        wait_for("the replica is missed", || copy(cluster, primary, other(cluster, primary))["state"].is_null());
+        process::freeze(pid);
+        cluster.site.hosts.isolate(primary);
+        wait_detail(cluster, primary, "suspended");
+        process::freeze(helper);
+        process::signal(pid, Signal::CONT);
+        wait_for("the server is read-only", || call(cluster, primary, "SET x 1").contains("READONLY"));
+        process::signal(helper, Signal::CONT);
+        cluster.site.hosts.heal();
+        wait_for("the server is promoted again", || call(cluster, primary, "SADD again 1").contains("\n:"));
+        assert_stored(&writer.acknowledged(), &numbers(cluster, primary));
+        process::freeze(pid);
+        wait_for("a decision is needed", || copy(cluster, primary, primary)["needs_operator"] == true);
+        assert!(process::alive(pid));
+        order(cluster, primary, &["replica", "confirm", "--yes"]);
+        wait_for("the server is killed", || !process::alive(pid));
+    }
+
+    #[test]
+    fn newest_snapshot_wins_after_all_hosts_lost_power() {
+        check_newest_data_wins("");
+    }
+
+    #[test]
+    fn only_copy_that_is_busy_when_the_lease_ends_keeps_its_memory() {
+        let with_groups = Settings { has_groups: true, ..resource::hosts(PAIR) };
+        let Some(cluster) = &redis::create_on(&with_groups, "lua-time-limit 100", LEASE) else { return };
+        let (primary, writer) = start_with_writer(cluster);
+        power_off(cluster, other(cluster, primary));
+        let (writes, pid) = (writer.acknowledged(), server(cluster, primary));
+        drop(writer);
+        // A script that has written cannot be aborted. This one ends when the lease is gone and it has been suspended.
+        let script = "redis.call('incr', 'n') local first = redis.call('time')[1] local now, last = first \
+                  repeat last = now now = redis.call('time')[1] until now - last > 2 or now - first > 120";
+        let send = move || redis::exchange(([127, 0, 0, 1].into(), 6379), &format!("EVAL \"{script}\" 0"));
+        let client = cluster.site.hosts.inside(primary, || std::thread::spawn(send));
+        wait_detail(cluster, primary, "busy");
+        cluster.site.hosts.isolate(primary);
+        client.join().unwrap();
+        wait_detail(cluster, primary, "suspended");
+        let helper = helper(cluster, primary);
+        process::freeze(helper);
+        process::signal(pid, Signal::CONT);
+        assert_eq!(call(cluster, primary, "PING"), "", "this needs writable control groups of version 2");
+        process::signal(helper, Signal::CONT);
+        cluster.site.hosts.heal();
+        start_writer(cluster).wait_writes(primary);
+        assert_eq!(server(cluster, primary), pid);
+        assert_stored(&writes, &numbers(cluster, primary));
+    }
+
+    #[test]
+    fn servers_outlive_their_helpers_their_daemons_and_a_switchover() {
+        let Some(cluster) = &redis::create(PAIR, "", "lease 15") else { return };
+        let (primary, writer) = start_with_writer(cluster);
+        let servers = ["a", "b"].map(|node| server(cluster, node));
+        for node in ["a", "b"] {
+            let killed = helper(cluster, node);
+            process::signal(killed, Signal::KILL);
+            let second = wait_some("a new helper runs", || Some(helper(cluster, node)).filter(|pid| *pid != killed));
+            replace_daemon(cluster, node);
+            wait_for("the old helper is gone", || !process::alive(second));
+            assert_eq!(wait_in_sync(cluster), primary);
+        }
+        let hung = helper(cluster, other(cluster, primary));
+        process::freeze(hung);
+        wait_for("the hung helper is killed", || !process::alive(hung));
+        wait_in_sync(cluster);
+        assert_eq!(writer.primaries(), [primary]);
+        assert_eq!(info(cluster, primary, "sync_full"), "1");
+        order(cluster, primary, &["switchover"]);
+        assert_eq!(wait_in_sync(cluster), other(cluster, primary));
+        assert_eq!(["a", "b"].map(|node| server(cluster, node)), servers);
+        assert_eq!(fs::metadata(format!("/proc/{}", servers[0])).unwrap().uid(), redis::SERVER_UID);
     }
 }

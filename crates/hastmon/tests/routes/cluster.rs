@@ -44,44 +44,6 @@ fn assert_refused(output: &Output, why: &str) {
     assert!(output.code != 0 && text.contains(why) && !text.contains(TOKEN), "{output:?}");
 }
 
-#[test]
-fn provider_in_trouble_stops_nothing_and_clients_follow_each_move() {
-    let Some(db) = start() else { return };
-    assert!(writes(&db));
-    assert!(db.ctl("w", &["status", "db"]).stdout.contains("hetzner 203.0.113.9 points at a"));
-
-    let postmaster = db.postmaster("a");
-    for (failure, denies, why) in [(Some(503), None, "HTTP 503"), (None, Some(address("b")), "HTTP 401")] {
-        let mut state = db.cloud.state();
-        (state.failure, state.denies) = (failure, denies);
-        drop(state);
-        wait_for("b has noticed it", || {
-            assert_refused(&db.ctl("a", &["switchover", "db"]), "route hetzner");
-            db.ctl("a", &["status", "db"]).stdout.contains(why)
-        });
-        assert_stays(Duration::from_secs(2), "the server runs", || process::alive(postmaster));
-        assert_refused(&db.ctl("a", &["status", "--probe"]), "WARNING");
-    }
-    assert_refused(&db.ctl("b", &["check", "--run"]), "HTTP 401");
-
-    let mut state = db.cloud.state();
-    (state.denies, state.locks, state.failed_actions) = (None, 2, 1);
-    drop(state);
-    await_ok(&db);
-    let moved = db.ctl("a", &["switchover", "db"]);
-    assert!(moved.code == 0 && db.cloud.holder() == Some("b") && writes(&db), "{moved:?}");
-
-    db.cloud.point_at(&db.site.hosts, "a");
-    wait_for("the late request is repaired", || db.cloud.holder() == Some("b"));
-    await_ok(&db);
-    db.switch_off("b");
-    wait_for("a client writes", || writes(&db));
-    assert_eq!(db.lost_rows(0).len(), 0);
-    for node in db.settings.members {
-        assert!(!db.host(node).console().contains(TOKEN), "the log of {node} has the token");
-    }
-}
-
 mod slow {
     use super::*;
 
@@ -137,5 +99,43 @@ mod slow {
         let mut stray = wait_some("a is a standby", || db.connect("w", address("a")).ok());
         wait_for("the client of a is reset", || stray.query("SELECT 1").is_err());
         wait_for("a has logged it", || db.host("a").console().contains("led to this standby"));
+    }
+
+    #[test]
+    fn provider_in_trouble_stops_nothing_and_clients_follow_each_move() {
+        let Some(db) = start() else { return };
+        assert!(writes(&db));
+        assert!(db.ctl("w", &["status", "db"]).stdout.contains("hetzner 203.0.113.9 points at a"));
+
+        let postmaster = db.postmaster("a");
+        for (failure, denies, why) in [(Some(503), None, "HTTP 503"), (None, Some(address("b")), "HTTP 401")] {
+            let mut state = db.cloud.state();
+            (state.failure, state.denies) = (failure, denies);
+            drop(state);
+            wait_for("b has noticed it", || {
+                assert_refused(&db.ctl("a", &["switchover", "db"]), "route hetzner");
+                db.ctl("a", &["status", "db"]).stdout.contains(why)
+            });
+            assert_stays(Duration::from_secs(2), "the server runs", || process::alive(postmaster));
+            assert_refused(&db.ctl("a", &["status", "--probe"]), "WARNING");
+        }
+        assert_refused(&db.ctl("b", &["check", "--run"]), "HTTP 401");
+
+        let mut state = db.cloud.state();
+        (state.denies, state.locks, state.failed_actions) = (None, 2, 1);
+        drop(state);
+        await_ok(&db);
+        let moved = db.ctl("a", &["switchover", "db"]);
+        assert!(moved.code == 0 && db.cloud.holder() == Some("b") && writes(&db), "{moved:?}");
+
+        db.cloud.point_at(&db.site.hosts, "a");
+        wait_for("the late request is repaired", || db.cloud.holder() == Some("b"));
+        await_ok(&db);
+        db.switch_off("b");
+        wait_for("a client writes", || writes(&db));
+        assert_eq!(db.lost_rows(0).len(), 0);
+        for node in db.settings.members {
+            assert!(!db.host(node).console().contains(TOKEN), "the log of {node} has the token");
+        }
     }
 }

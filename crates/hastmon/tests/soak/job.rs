@@ -77,17 +77,25 @@ fn begin(scene: &mut Scene, case: &mut Case, name: &str, spared: &str) -> String
     hit.expect("the fault has a victim")
 }
 
-#[test]
-fn some_faults_leave_nothing_behind() {
-    endure(["kill-worker", "freeze-daemon", "start-hangs", "lose-daemon", "stop-fails", "reloads", "terminate-twice"]);
-}
-
 mod slow {
     use super::*;
 
     #[test]
     fn each_fault_leaves_nothing_behind() {
         endure(all_steps());
+    }
+
+    #[test]
+    fn some_faults_leave_nothing_behind() {
+        endure([
+            "kill-worker",
+            "freeze-daemon",
+            "start-hangs",
+            "lose-daemon",
+            "stop-fails",
+            "reloads",
+            "terminate-twice",
+        ]);
     }
 }
 

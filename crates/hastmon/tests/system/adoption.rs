@@ -133,22 +133,6 @@ fn worker_holds_no_tcp_socket() {
 }
 
 #[test]
-fn adopted_worker_that_dies_or_freezes_is_replaced() {
-    for signal in [Signal::KILL, Signal::STOP] {
-        let lab = plan().loopback();
-        lab.run_standard();
-        let old = worker(&lab);
-        lab.kill("a");
-        lab.start("a");
-        assert_keeps_running(&lab, old);
-        process::signal(old, signal);
-        wait_for("it is gone", || !process::alive(old));
-        assert_keeps_running(&lab, worker(&lab));
-        assert!(!lab.log_text("a").contains("temporary failure"));
-    }
-}
-
-#[test]
 fn worker_that_replies_late_is_adopted() {
     let lab = plan().set("lease", "600s").loopback();
     lab.run_standard();
@@ -198,39 +182,6 @@ fn hung_daemon_is_replaced_before_its_lease_expires() {
     daemon_after(&lab, Some(first));
     assert_keeps_running(&lab, worker);
     assert_eq!(lab.ctl_history("a", &[]).matches("hastmon hung").count(), 1);
-}
-
-#[test]
-fn hung_standby_daemon_is_replaced_and_can_take_over() {
-    let lab = in_background(plan());
-    assert_eq!(lab.ctl("a", &["switchover", "res", "b"]).code, 0);
-    let first = daemon_after(&lab, None);
-    pause(BEYOND_LEASE);
-    process::freeze(first);
-    assert_stays(Duration::from_secs(6), "nothing is saved by haste", || process::alive(first));
-    daemon_after(&lab, Some(first));
-    lab.wait_status("a", "secondary", "stopped");
-    lab.power_off("b");
-    lab.wait_status("a", "primary", "run");
-}
-
-#[test]
-fn two_nodes_hung_daemon_is_replaced_before_its_host_is_fenced() {
-    for (role, other, primary) in [("primary", "secondary", "a"), ("secondary", "primary", "b")] {
-        let lab = Plan::new(&["a", "b"]).loopback();
-        lab.set_fence_script("exit 1", "");
-        lab.start("b");
-        assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
-        lab.role("a", role);
-        lab.role("b", other);
-        lab.wait_status(primary, "primary", "run");
-        pause(BEYOND_LEASE);
-        let first = daemon_after(&lab, None);
-        process::freeze(first);
-        daemon_after(&lab, Some(first));
-        assert_stays(BEYOND_LEASE, "it runs on", || lab.running(primary) == 1);
-        assert_eq!(lab.count("b", "fence res a"), 0, "as {role}");
-    }
 }
 
 #[test]
@@ -404,4 +355,57 @@ fn a_dead_fork_server_is_replaced_without_waiting_for_the_periodic_check() {
         !lab.pidfile("a").exists()
     });
     assert_eq!(lab.count("a", "stop res"), 0);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn adopted_worker_that_dies_or_freezes_is_replaced() {
+        for signal in [Signal::KILL, Signal::STOP] {
+            let lab = plan().loopback();
+            lab.run_standard();
+            let old = worker(&lab);
+            lab.kill("a");
+            lab.start("a");
+            assert_keeps_running(&lab, old);
+            process::signal(old, signal);
+            wait_for("it is gone", || !process::alive(old));
+            assert_keeps_running(&lab, worker(&lab));
+            assert!(!lab.log_text("a").contains("temporary failure"));
+        }
+    }
+
+    #[test]
+    fn hung_standby_daemon_is_replaced_and_can_take_over() {
+        let lab = in_background(plan());
+        assert_eq!(lab.ctl("a", &["switchover", "res", "b"]).code, 0);
+        let first = daemon_after(&lab, None);
+        pause(BEYOND_LEASE);
+        process::freeze(first);
+        assert_stays(Duration::from_secs(6), "nothing is saved by haste", || process::alive(first));
+        daemon_after(&lab, Some(first));
+        lab.wait_status("a", "secondary", "stopped");
+        lab.power_off("b");
+        lab.wait_status("a", "primary", "run");
+    }
+
+    #[test]
+    fn two_nodes_hung_daemon_is_replaced_before_its_host_is_fenced() {
+        for (role, other, primary) in [("primary", "secondary", "a"), ("secondary", "primary", "b")] {
+            let lab = Plan::new(&["a", "b"]).loopback();
+            lab.set_fence_script("exit 1", "");
+            lab.start("b");
+            assert_eq!(run(&mut lab.daemon_command("a", &[])).code, 0);
+            lab.role("a", role);
+            lab.role("b", other);
+            lab.wait_status(primary, "primary", "run");
+            pause(BEYOND_LEASE);
+            let first = daemon_after(&lab, None);
+            process::freeze(first);
+            daemon_after(&lab, Some(first));
+            assert_stays(BEYOND_LEASE, "it runs on", || lab.running(primary) == 1);
+            assert_eq!(lab.count("b", "fence res a"), 0, "as {role}");
+        }
+    }
 }

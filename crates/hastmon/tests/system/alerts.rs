@@ -31,42 +31,6 @@ fn start_cluster(lab: &Lab, lines: &str) {
     wait_for("all is well", || lab.ctl("a", &["cluster"]).stdout.starts_with("OK"));
 }
 
-#[test]
-fn loss_of_the_usual_sender_reaches_mail_ntfy_and_chat_despite_failed_deliveries() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (server, mailbox) = (listener.local_addr().unwrap(), lab.dir().join("mailbox"));
-    let webhook = Webhook::start(listener);
-    write_script(&lab.dir().join("sendmail"), &format!("{{ echo \"$*\"; cat; }} >>{}", mailbox.display()));
-    let scripts = ["a", "b", "w"].map(|node| format!("on {node} {{ exec {} }}\n", lab.script(node).display())).concat();
-    let urls = format!("alert http://{server}/S3cret\nalert http://{server}/hooks/S3cret format=slack");
-    start_cluster(&lab, &format!("alert ops@example.org from=ha@example.org\n{urls}\nresource res {{\n{scripts}}}\n"));
-    let inboxes = || {
-        let [ntfy, chat] = ["/S3cret", "/hooks/S3cret"].map(|path| webhook.messages(path).concat());
-        [fs::read_to_string(&mailbox).unwrap(), ntfy, chat]
-    };
-    let all_have = |text: &str| inboxes().iter().all(|inbox| inbox.contains(text));
-
-    let test = lab.ctl("b", &["alert", "--test"]);
-    assert_eq!((test.code, test.stdout.matches(": sent to ").count()), (0, 9), "{test:?}");
-    assert!(all_have("TEST: w can send alerts"), "{:?}", inboxes());
-    assert!(inboxes()[0].starts_with("-i -f ha@example.org ops@example.org\nFrom: ha@example.org\n"));
-
-    webhook.set_down(true);
-    let test = lab.ctl("b", &["alert", "--test", "a"]);
-    assert_eq!((test.code, test.stdout.matches("HTTP status 503").count()), (1, 2), "{test:?}");
-    lab.stop("a");
-    wait_for("the failure is shown", || lab.ctl("w", &["cluster"]).stdout.contains("b could not send to the URL"));
-    let mut shown = ["cluster", "dump", "check"].map(|command| format!("{:?}", lab.ctl("b", &[command]))).concat();
-    webhook.set_down(false);
-    wait_for("the alert names the host", || all_have("Cause: hastmon does not run on a"));
-    start(&lab, "a");
-    wait_for("the all-clear arrives", || all_have("OK: all is well again") && all_have("a is back."));
-
-    shown.extend([test.stdout, lab.log_text("b"), lab.ctl_history("b", &["--json"]), inboxes().concat()]);
-    assert!(shown.contains("alert_failed") && !shown.contains("S3cret"), "{shown}");
-}
-
 mod slow {
     use super::*;
 
@@ -91,5 +55,45 @@ mod slow {
         });
         assert!(event.contains(program.to_str().unwrap()), "{event}");
         lab.nodes().for_each(|node| _ = lab.stop(node));
+    }
+
+    #[test]
+    fn loss_of_the_usual_sender_reaches_mail_ntfy_and_chat_despite_failed_deliveries() {
+        let lab = Plan::new(&["a", "b", "w"]).loopback();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (server, mailbox) = (listener.local_addr().unwrap(), lab.dir().join("mailbox"));
+        let webhook = Webhook::start(listener);
+        write_script(&lab.dir().join("sendmail"), &format!("{{ echo \"$*\"; cat; }} >>{}", mailbox.display()));
+        let scripts =
+            ["a", "b", "w"].map(|node| format!("on {node} {{ exec {} }}\n", lab.script(node).display())).concat();
+        let urls = format!("alert http://{server}/S3cret\nalert http://{server}/hooks/S3cret format=slack");
+        start_cluster(
+            &lab,
+            &format!("alert ops@example.org from=ha@example.org\n{urls}\nresource res {{\n{scripts}}}\n"),
+        );
+        let inboxes = || {
+            let [ntfy, chat] = ["/S3cret", "/hooks/S3cret"].map(|path| webhook.messages(path).concat());
+            [fs::read_to_string(&mailbox).unwrap(), ntfy, chat]
+        };
+        let all_have = |text: &str| inboxes().iter().all(|inbox| inbox.contains(text));
+
+        let test = lab.ctl("b", &["alert", "--test"]);
+        assert_eq!((test.code, test.stdout.matches(": sent to ").count()), (0, 9), "{test:?}");
+        assert!(all_have("TEST: w can send alerts"), "{:?}", inboxes());
+        assert!(inboxes()[0].starts_with("-i -f ha@example.org ops@example.org\nFrom: ha@example.org\n"));
+
+        webhook.set_down(true);
+        let test = lab.ctl("b", &["alert", "--test", "a"]);
+        assert_eq!((test.code, test.stdout.matches("HTTP status 503").count()), (1, 2), "{test:?}");
+        lab.stop("a");
+        wait_for("the failure is shown", || lab.ctl("w", &["cluster"]).stdout.contains("b could not send to the URL"));
+        let mut shown = ["cluster", "dump", "check"].map(|command| format!("{:?}", lab.ctl("b", &[command]))).concat();
+        webhook.set_down(false);
+        wait_for("the alert names the host", || all_have("Cause: hastmon does not run on a"));
+        start(&lab, "a");
+        wait_for("the all-clear arrives", || all_have("OK: all is well again") && all_have("a is back."));
+
+        shown.extend([test.stdout, lab.log_text("b"), lab.ctl_history("b", &["--json"]), inboxes().concat()]);
+        assert!(shown.contains("alert_failed") && !shown.contains("S3cret"), "{shown}");
     }
 }

@@ -178,40 +178,6 @@ fn spawn_haproxy(site: &Site, node: &str) {
 }
 
 #[test]
-fn only_the_address_moves_between_haproxy_hosts_when_a_requirement_fails() {
-    let Some(site) = Site::new() else { return };
-    let haproxy = |node| site.processes(node, &haproxy_path(&site, node));
-    ["a", "b"].into_iter().for_each(|node| spawn_haproxy(&site, node));
-    let process_on = |node| format!("on {node} {{ require process {} }}\n", haproxy_path(&site, node));
-    let lines = format!("{}require tcp://127.0.0.1:80\nrequire link {UPLINK}", ["a", "b"].map(process_on).concat());
-    let (first, second) = site.start(&lines);
-    let untouched = haproxy(second);
-
-    process::kill_all(|| haproxy(first));
-    assert_moves_to(&site, second, first);
-    wait_probe(&site, first, "haproxy", true);
-    site.lab.wait_status(second, "primary", "run");
-    let refused = site.lab.ctl(second, &["switchover", site.resource(), first]);
-    assert!(refused.code != 0 && refused.stderr.contains("require"), "{refused:?}");
-
-    // No node passes, so the address stays until one does.
-    site.set_carrier(second, false);
-    wait_probe(&site, second, UPLINK, true);
-    assert_stays(LONG_ENOUGH, "the address stays", || has_address(&site, second));
-    assert!(site.lab.ctl(second, &["status"]).stdout.contains("uplink has no carrier"));
-    spawn_haproxy(&site, first);
-    assert_moves_to(&site, first, second);
-
-    // HAProxy runs, but refuses the probe's connections.
-    site.set_carrier(second, true);
-    site.wait_complete(first, second);
-    let rule = "-w -I INPUT -i lo -p tcp --dport 80 -j REJECT";
-    assert_eq!(run(site.lab.hosts().command(first, "iptables").args(rule.split(' '))).code, 0);
-    assert_moves_to(&site, second, first);
-    assert_eq!((haproxy(second), haproxy(first).len()), (untouched, 1));
-}
-
-#[test]
 fn reload_changes_a_probe_without_restarting_the_service() {
     let Some((site, primary, standby)) = nginx_with(&format!("check {URL}")) else { return };
     reload_with(&site, &format!("check http://127.0.0.1/other interval 500ms\nrequire link {UPLINK}"));
@@ -221,67 +187,6 @@ fn reload_changes_a_probe_without_restarting_the_service() {
     site.break_nginx(primary);
     assert_moves_to(&site, standby, primary);
     assert!(site.lab.ctl_history(primary, &[]).contains("http://127.0.0.1/other"));
-}
-
-#[test]
-fn daemon_restart_moves_nothing_and_the_checks_resume() {
-    let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nrequire link {UPLINK}\nlease 10")) else {
-        return;
-    };
-    for nodes in [&[primary][..], &[primary, standby, "w"]] {
-        nodes.iter().for_each(|node| site.lab.kill(node));
-        nodes.iter().for_each(|node| site.lab.start(node));
-        site.wait_complete(primary, standby);
-        assert_undisturbed(&site, primary, standby);
-    }
-    assert_eq!(site.processes(primary, HELPER).len(), 1, "the helpers of the earlier daemons have exited");
-    site.break_nginx(primary);
-    assert_moves_to(&site, standby, primary);
-}
-
-#[test]
-fn killed_or_frozen_probe_helper_causes_no_failover() {
-    let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nrequire link {UPLINK}")) else { return };
-    let helper_after = |old: i32| {
-        wait_some("a new helper runs", || site.processes(primary, HELPER).into_iter().find(|pid| *pid != old))
-    };
-    let killed = helper_after(0);
-    process::signal(killed, Signal::KILL);
-    let frozen = helper_after(killed);
-    assert_undisturbed(&site, primary, standby);
-
-    process::freeze(frozen);
-    assert_undisturbed(&site, primary, standby);
-    process::signal(frozen, Signal::CONT);
-    assert_undisturbed(&site, primary, standby);
-
-    process::freeze(frozen);
-    helper_after(frozen);
-    wait_for("the frozen helper is killed", || !process::alive(frozen));
-    assert_undisturbed(&site, primary, standby);
-    site.break_nginx(primary);
-    assert_moves_to(&site, standby, primary);
-}
-
-#[test]
-fn probes_that_hang_or_flood_do_not_cost_the_lease() {
-    let Some((site, primary, standby)) = nginx_with("on_check_failure log") else { return };
-    let epoch = site.lab.res(primary).field("epoch").to_owned();
-    File::create(site.lab.node_dir(primary).join("large")).unwrap().set_len(1 << 30).unwrap();
-    site.spawn_nginx("w");
-    site.hang_nginx("w");
-    // An attempt lasts twice as long as the lease, so one that blocked the daemon would end the lease.
-    let probes =
-        ["command sleep 1000", "command yes", "http://127.0.0.1/backend", "http://127.0.0.1/large body absent"];
-    let lines = probes.map(|probe| format!("check {probe} timeout 6 fall 1\n")).concat();
-    reload_with(&site, &format!("on_check_failure log\n{lines}"));
-    ["sleep", "yes", "/backend", "/large"].into_iter().for_each(|probe| wait_probe(&site, primary, probe, true));
-    reload_with(&site, "on_check_failure log");
-    wait_for("the commands are killed", || {
-        ["sleep", "yes"].iter().all(|name| site.processes(primary, name).is_empty())
-    });
-    assert_undisturbed(&site, primary, standby);
-    assert_eq!(site.lab.res(primary).field("epoch"), epoch);
 }
 
 #[test]
@@ -351,5 +256,105 @@ mod extended {
         assert_undisturbed(&site, primary, standby);
         site.break_nginx(primary);
         assert_moves_to(&site, standby, primary);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn daemon_restart_moves_nothing_and_the_checks_resume() {
+        let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nrequire link {UPLINK}\nlease 10"))
+        else {
+            return;
+        };
+        for nodes in [&[primary][..], &[primary, standby, "w"]] {
+            nodes.iter().for_each(|node| site.lab.kill(node));
+            nodes.iter().for_each(|node| site.lab.start(node));
+            site.wait_complete(primary, standby);
+            assert_undisturbed(&site, primary, standby);
+        }
+        assert_eq!(site.processes(primary, HELPER).len(), 1, "the helpers of the earlier daemons have exited");
+        site.break_nginx(primary);
+        assert_moves_to(&site, standby, primary);
+    }
+
+    #[test]
+    fn killed_or_frozen_probe_helper_causes_no_failover() {
+        let Some((site, primary, standby)) = nginx_with(&format!("check {URL}\nrequire link {UPLINK}")) else { return };
+        let helper_after = |old: i32| {
+            wait_some("a new helper runs", || site.processes(primary, HELPER).into_iter().find(|pid| *pid != old))
+        };
+        let killed = helper_after(0);
+        process::signal(killed, Signal::KILL);
+        let frozen = helper_after(killed);
+        assert_undisturbed(&site, primary, standby);
+
+        process::freeze(frozen);
+        assert_undisturbed(&site, primary, standby);
+        process::signal(frozen, Signal::CONT);
+        assert_undisturbed(&site, primary, standby);
+
+        process::freeze(frozen);
+        helper_after(frozen);
+        wait_for("the frozen helper is killed", || !process::alive(frozen));
+        assert_undisturbed(&site, primary, standby);
+        site.break_nginx(primary);
+        assert_moves_to(&site, standby, primary);
+    }
+
+    #[test]
+    fn only_the_address_moves_between_haproxy_hosts_when_a_requirement_fails() {
+        let Some(site) = Site::new() else { return };
+        let haproxy = |node| site.processes(node, &haproxy_path(&site, node));
+        ["a", "b"].into_iter().for_each(|node| spawn_haproxy(&site, node));
+        let process_on = |node| format!("on {node} {{ require process {} }}\n", haproxy_path(&site, node));
+        let lines = format!("{}require tcp://127.0.0.1:80\nrequire link {UPLINK}", ["a", "b"].map(process_on).concat());
+        let (first, second) = site.start(&lines);
+        let untouched = haproxy(second);
+
+        process::kill_all(|| haproxy(first));
+        assert_moves_to(&site, second, first);
+        wait_probe(&site, first, "haproxy", true);
+        site.lab.wait_status(second, "primary", "run");
+        let refused = site.lab.ctl(second, &["switchover", site.resource(), first]);
+        assert!(refused.code != 0 && refused.stderr.contains("require"), "{refused:?}");
+
+        // No node passes, so the address stays until one does.
+        site.set_carrier(second, false);
+        wait_probe(&site, second, UPLINK, true);
+        assert_stays(LONG_ENOUGH, "the address stays", || has_address(&site, second));
+        assert!(site.lab.ctl(second, &["status"]).stdout.contains("uplink has no carrier"));
+        spawn_haproxy(&site, first);
+        assert_moves_to(&site, first, second);
+
+        // HAProxy runs, but refuses the probe's connections.
+        site.set_carrier(second, true);
+        site.wait_complete(first, second);
+        let rule = "-w -I INPUT -i lo -p tcp --dport 80 -j REJECT";
+        assert_eq!(run(site.lab.hosts().command(first, "iptables").args(rule.split(' '))).code, 0);
+        assert_moves_to(&site, second, first);
+        assert_eq!((haproxy(second), haproxy(first).len()), (untouched, 1));
+    }
+
+    #[test]
+    fn probes_that_hang_or_flood_do_not_cost_the_lease() {
+        let Some((site, primary, standby)) = nginx_with("on_check_failure log") else { return };
+        let epoch = site.lab.res(primary).field("epoch").to_owned();
+        File::create(site.lab.node_dir(primary).join("large")).unwrap().set_len(1 << 30).unwrap();
+        site.spawn_nginx("w");
+        site.hang_nginx("w");
+        // An attempt lasts twice as long as the lease, so one that blocked the daemon would end the lease.
+        let probes =
+            ["command sleep 1000", "command yes", "http://127.0.0.1/backend", "http://127.0.0.1/large body absent"];
+        let lines = probes.map(|probe| format!("check {probe} timeout 6 fall 1\n")).concat();
+        reload_with(&site, &format!("on_check_failure log\n{lines}"));
+        ["sleep", "yes", "/backend", "/large"].into_iter().for_each(|probe| wait_probe(&site, primary, probe, true));
+        reload_with(&site, "on_check_failure log");
+        wait_for("the commands are killed", || {
+            ["sleep", "yes"].iter().all(|name| site.processes(primary, name).is_empty())
+        });
+        assert_undisturbed(&site, primary, standby);
+        assert_eq!(site.lab.res(primary).field("epoch"), epoch);
     }
 }

@@ -495,32 +495,6 @@ pub(crate) fn run_with_clocks(lab: &Lab) {
     wait_for("all are connected", || lab.res("a").remotes[0].1.as_deref() == Some("connected"));
 }
 
-#[test]
-fn lease_timeouts_and_connections_with_a_key_ignore_the_time_of_day() {
-    let key = "key { algorithm SHA256 secret of-sixteen-bytes-or-more }";
-    let lab = trio().in_resource("status_timeout 2").in_resource(key).loopback();
-    run_with_clocks(&lab);
-    let (service, before, complaints) = (lab.services("a"), lab.log_text("w").len(), lab.res("w").complaints);
-    for shift in [YEAR_S, -YEAR_S] {
-        for nodes in [["a", "a"], ["b", "w"]] {
-            nodes.iter().for_each(|node| set_clock(&lab, node, shift));
-            let calls = lab.count("a", "status res");
-            lab.wait_call("a", "status res", calls + 3);
-        }
-    }
-    assert_eq!((lab.res("w").state.as_deref(), lab.res("w").complaints), (Some("run"), complaints));
-    // Timeouts are not affected either.
-    lab.before_hook("a", "status", "log hung; sleep 1000");
-    lab.wait_call("a", "hung", 1);
-    set_clock(&lab, "a", -YEAR_S);
-    wait_logged(&lab, "a", "status: terminated because it ran longer than its limit of 2s (after ");
-    lab.clear_before("a", "status");
-    lab.wait_status("a", "primary", "run");
-    assert_undisturbed_but_started_again(&lab, &service);
-    assert!(!lab.log_text("b").contains("lost"), "{}", lab.log_text("b"));
-    assert!(!lab.log_text("w")[before..].contains("no connection"), "{}", lab.log_text("w"));
-}
-
 /// Like `assert_undisturbed`, but allows the extra `start` that follows a `status` timeout and finds the resource
 /// running.
 fn assert_undisturbed_but_started_again(lab: &Lab, service: &[(String, i32)]) {
@@ -574,4 +548,34 @@ fn check_restart_on_full_disk(end: impl FnOnce(&Lab)) {
     wait_for("the worker is adopted", || lab.res("a").worker == Some(worker));
     lab.wait_status("a", "primary", "run");
     assert_eq!((lab.count("a", "stop res"), lab.count("a", "start res")), (0, 1), "{}", lab.log_text("a"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn lease_timeouts_and_connections_with_a_key_ignore_the_time_of_day() {
+        let key = "key { algorithm SHA256 secret of-sixteen-bytes-or-more }";
+        let lab = trio().in_resource("status_timeout 2").in_resource(key).loopback();
+        run_with_clocks(&lab);
+        let (service, before, complaints) = (lab.services("a"), lab.log_text("w").len(), lab.res("w").complaints);
+        for shift in [YEAR_S, -YEAR_S] {
+            for nodes in [["a", "a"], ["b", "w"]] {
+                nodes.iter().for_each(|node| set_clock(&lab, node, shift));
+                let calls = lab.count("a", "status res");
+                lab.wait_call("a", "status res", calls + 3);
+            }
+        }
+        assert_eq!((lab.res("w").state.as_deref(), lab.res("w").complaints), (Some("run"), complaints));
+        // Timeouts are not affected either.
+        lab.before_hook("a", "status", "log hung; sleep 1000");
+        lab.wait_call("a", "hung", 1);
+        set_clock(&lab, "a", -YEAR_S);
+        wait_logged(&lab, "a", "status: terminated because it ran longer than its limit of 2s (after ");
+        lab.clear_before("a", "status");
+        lab.wait_status("a", "primary", "run");
+        assert_undisturbed_but_started_again(&lab, &service);
+        assert!(!lab.log_text("b").contains("lost"), "{}", lab.log_text("b"));
+        assert!(!lab.log_text("w")[before..].contains("no connection"), "{}", lab.log_text("w"));
+    }
 }

@@ -45,45 +45,6 @@ fn wait_healthy(lab: &Lab) -> (&'static str, &'static str) {
 }
 
 #[test]
-fn restart_failover_and_cold_start_work_while_dns_is_dead() {
-    let Some(plan) = Plan::new(&NODES).private_dns() else { return };
-    let lab = plan.loopback();
-    write_config(&lab);
-    lab.write_names(&names(&lab), "");
-    lab.start_all();
-    let (primary, other) = wait_healthy(&lab);
-    for node in NODES {
-        wait_for("the names are on disk", || {
-            let text = std::fs::read_to_string(lab.state_dir(node).join("names")).unwrap_or_default();
-            NODES
-                .iter()
-                .filter(|name| **name != node)
-                .all(|name| text.contains(&format!("{name}.test {}\n", lab.ip(name))))
-        });
-    }
-    let name_service = HangingDns::start(&lab);
-    name_service.serve(&lab);
-
-    lab.kill(primary);
-    lab.start(primary);
-    assert_stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
-    assert_eq!((lab.count(primary, "start res"), lab.count(primary, "stop res")), (1, 0));
-
-    wait_healthy(&lab);
-    lab.power_off(primary);
-    lab.wait_runs(other);
-    assert_stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
-    assert_eq!((lab.count(other, "start res"), lab.count(other, "stop res")), (1, 0));
-
-    lab.stop(other);
-    lab.stop("w");
-    lab.start_all();
-    wait_healthy(&lab);
-    assert!(name_service.has_received_query());
-    lab.assert_no_overlap();
-}
-
-#[test]
 fn unresponsive_dns_is_reported_as_such_and_not_as_a_firewall() {
     let Some(plan) = Plan::new(&NODES).private_dns() else { return };
     let lab = plan.loopback();
@@ -99,37 +60,6 @@ fn unresponsive_dns_is_reported_as_such_and_not_as_a_firewall() {
     lab.write_names(&names(&lab), "");
     lab.start_all();
     wait_healthy(&lab);
-}
-
-#[test]
-fn dual_stack_nodes_connect_while_a_firewall_drops_ipv6() {
-    let Some(lab) = Plan::new(&NODES).private_dns().and_then(Plan::hosts) else { return };
-    write_config(&lab);
-    let mut both = names(&lab);
-    for (number, node) in (1..).zip(NODES) {
-        let ip = |arguments: &str| {
-            let output = run(lab.hosts().command(node, "ip").arg("-6").args(arguments.split(' ')));
-            assert_eq!(output.code, 0, "ip -6 {arguments}: {}", output.stderr);
-        };
-        ip(&format!("addr add fd77::{number}/64 dev eth0 nodad"));
-        // Send IPv6 packets to a hardware address that no host has.
-        for other in (1..=3).filter(|other| *other != number) {
-            ip(&format!("neigh add fd77::{other} lladdr 02:00:00:00:77:77 nud permanent dev eth0"));
-        }
-        both += &format!("fd77::{number} {node}.test\n");
-    }
-    lab.write_names(&both, "");
-    lab.start_all();
-    let (primary, other) = wait_healthy(&lab);
-    lab.power_off(primary);
-    lab.wait_runs(other);
-    assert_stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
-    lab.assert_no_overlap();
-}
-
-#[test]
-fn old_addresses_can_be_removed_after_names_resolve_to_new_ones() {
-    lose_old_addresses(1, false);
 }
 
 fn lose_old_addresses(resources: usize, are_awake: bool) {
@@ -233,5 +163,75 @@ mod slow {
         fn old_addresses_can_be_removed_with_many_resources_that_are_not_steady() {
             lose_old_addresses(33, true);
         }
+    }
+
+    #[test]
+    fn dual_stack_nodes_connect_while_a_firewall_drops_ipv6() {
+        let Some(lab) = Plan::new(&NODES).private_dns().and_then(Plan::hosts) else { return };
+        write_config(&lab);
+        let mut both = names(&lab);
+        for (number, node) in (1..).zip(NODES) {
+            let ip = |arguments: &str| {
+                let output = run(lab.hosts().command(node, "ip").arg("-6").args(arguments.split(' ')));
+                assert_eq!(output.code, 0, "ip -6 {arguments}: {}", output.stderr);
+            };
+            ip(&format!("addr add fd77::{number}/64 dev eth0 nodad"));
+            // Send IPv6 packets to a hardware address that no host has.
+            for other in (1..=3).filter(|other| *other != number) {
+                ip(&format!("neigh add fd77::{other} lladdr 02:00:00:00:77:77 nud permanent dev eth0"));
+            }
+            both += &format!("fd77::{number} {node}.test\n");
+        }
+        lab.write_names(&both, "");
+        lab.start_all();
+        let (primary, other) = wait_healthy(&lab);
+        lab.power_off(primary);
+        lab.wait_runs(other);
+        assert_stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
+        lab.assert_no_overlap();
+    }
+
+    #[test]
+    fn old_addresses_can_be_removed_after_names_resolve_to_new_ones() {
+        lose_old_addresses(1, false);
+    }
+
+    #[test]
+    fn restart_failover_and_cold_start_work_while_dns_is_dead() {
+        let Some(plan) = Plan::new(&NODES).private_dns() else { return };
+        let lab = plan.loopback();
+        write_config(&lab);
+        lab.write_names(&names(&lab), "");
+        lab.start_all();
+        let (primary, other) = wait_healthy(&lab);
+        for node in NODES {
+            wait_for("the names are on disk", || {
+                let text = std::fs::read_to_string(lab.state_dir(node).join("names")).unwrap_or_default();
+                NODES
+                    .iter()
+                    .filter(|name| **name != node)
+                    .all(|name| text.contains(&format!("{name}.test {}\n", lab.ip(name))))
+            });
+        }
+        let name_service = HangingDns::start(&lab);
+        name_service.serve(&lab);
+
+        lab.kill(primary);
+        lab.start(primary);
+        assert_stays(LONG_ENOUGH, "it runs on", || lab.running(primary) == 1);
+        assert_eq!((lab.count(primary, "start res"), lab.count(primary, "stop res")), (1, 0));
+
+        wait_healthy(&lab);
+        lab.power_off(primary);
+        lab.wait_runs(other);
+        assert_stays(LONG_ENOUGH, "it goes on there", || lab.running(other) == 1);
+        assert_eq!((lab.count(other, "start res"), lab.count(other, "stop res")), (1, 0));
+
+        lab.stop(other);
+        lab.stop("w");
+        lab.start_all();
+        wait_healthy(&lab);
+        assert!(name_service.has_received_query());
+        lab.assert_no_overlap();
     }
 }

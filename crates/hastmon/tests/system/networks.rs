@@ -117,33 +117,6 @@ fn check_network_loss(heartbeat: &str) {
     assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (1, 0));
 }
 
-#[test]
-fn losing_one_of_two_networks_causes_no_disruption_at_1_s_heartbeat() {
-    check_network_loss("1s");
-}
-
-#[test]
-fn second_network_is_added_and_removed_by_reloads_without_interruption() {
-    let Some(lab) = Plan::new(&NODES).hosts() else { return };
-    lab.hosts().add_network(SECOND);
-    lab.write_config(&config(&lab, "1s", false));
-    lab.start_with_primary("a");
-    wait_healthy(&lab);
-    for both in [true, false] {
-        lab.write_config(&config(&lab, "1s", both));
-        for node in NODES {
-            assert_eq!(lab.ctl(node, &["reload"]).code, 0);
-        }
-        wait_healthy(&lab);
-        // Cut the first network to show that the second is in use. Once the second is removed, cut that one.
-        lab.hosts().cut_network(usize::from(!both));
-        assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
-        lab.hosts().heal();
-        wait_healthy(&lab);
-    }
-    assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (1, 0));
-}
-
 /// Otherwise one node's replies would be attributed to the other, and its vote would be counted twice.
 #[test]
 fn swapped_second_addresses_are_reported_and_not_used() {
@@ -183,19 +156,6 @@ fn name_in_one_network_and_address_in_the_other_work_like_two_addresses() {
     assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
 }
 
-/// This models a tunnel that drops large packets without notifying the sender.
-#[test]
-fn failover_works_on_a_network_that_drops_large_packets() {
-    let Some(lab) = Plan::new(&NODES).hosts() else { return };
-    lab.hosts().drop_larger_than(1280);
-    lab.write_config(&config(&lab, "1s", false));
-    lab.start_with_primary("a");
-    wait_healthy(&lab);
-    lab.hosts().isolate("a");
-    lab.wait_runs("b");
-    assert_stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1);
-}
-
 #[test]
 fn witness_that_cannot_call_the_nodes_counts_their_calls() {
     let Some(lab) = &one_resource::create() else { return };
@@ -211,6 +171,7 @@ fn witness_that_cannot_call_the_nodes_counts_their_calls() {
 }
 
 mod slow {
+    use super::*;
     mod heavy {
         use super::super::*;
 
@@ -218,5 +179,45 @@ mod slow {
         fn losing_one_of_two_networks_causes_no_disruption_at_100_ms_heartbeat() {
             check_network_loss("100ms");
         }
+    }
+
+    /// This models a tunnel that drops large packets without notifying the sender.
+    #[test]
+    fn failover_works_on_a_network_that_drops_large_packets() {
+        let Some(lab) = Plan::new(&NODES).hosts() else { return };
+        lab.hosts().drop_larger_than(1280);
+        lab.write_config(&config(&lab, "1s", false));
+        lab.start_with_primary("a");
+        wait_healthy(&lab);
+        lab.hosts().isolate("a");
+        lab.wait_runs("b");
+        assert_stays(LONG_ENOUGH, "it runs on b", || lab.running("b") == 1);
+    }
+
+    #[test]
+    fn losing_one_of_two_networks_causes_no_disruption_at_1_s_heartbeat() {
+        check_network_loss("1s");
+    }
+
+    #[test]
+    fn second_network_is_added_and_removed_by_reloads_without_interruption() {
+        let Some(lab) = Plan::new(&NODES).hosts() else { return };
+        lab.hosts().add_network(SECOND);
+        lab.write_config(&config(&lab, "1s", false));
+        lab.start_with_primary("a");
+        wait_healthy(&lab);
+        for both in [true, false] {
+            lab.write_config(&config(&lab, "1s", both));
+            for node in NODES {
+                assert_eq!(lab.ctl(node, &["reload"]).code, 0);
+            }
+            wait_healthy(&lab);
+            // Cut the first network to show that the second is in use. Once the second is removed, cut that one.
+            lab.hosts().cut_network(usize::from(!both));
+            assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
+            lab.hosts().heal();
+            wait_healthy(&lab);
+        }
+        assert_eq!((lab.count("a", "start res"), lab.count("b", "start res")), (1, 0));
     }
 }

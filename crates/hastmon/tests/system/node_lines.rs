@@ -50,23 +50,6 @@ fn runs_on(lab: &Lab) -> String {
 }
 
 #[test]
-fn service_starts_by_itself_and_again_after_total_power_loss() {
-    let lab = cluster();
-    lab.start_all();
-    let first = runs_on(&lab);
-    assert!(first != "w", "a witness runs nothing");
-    for missing in NODES {
-        NODES.into_iter().for_each(|node| lab.power_off(node));
-        NODES.into_iter().filter(|node| *node != missing).for_each(|node| lab.start(node));
-        let found = runs_on(&lab);
-        assert!(found != missing && found != "w", "{found} runs it without {missing}");
-        lab.start(missing);
-        wait_for("all are connected", || !lab.ctl("a", &["check"]).stdout.contains("Not connected"));
-        assert_eq!(runs_on(&lab), found, "nobody is interrupted for a preference");
-    }
-}
-
-#[test]
 fn losing_any_host_causes_at_most_a_takeover() {
     let lab = cluster();
     lab.start_all();
@@ -248,5 +231,26 @@ mod heavy {
         }
         assert_stays(BEYOND_DEFAULT_LEASE, "the same service runs", || lab.services(node) == service);
         assert_eq!((lab.res(node).worker, lab.count(node, "stop res")), (Some(worker), 0));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn service_starts_by_itself_and_again_after_total_power_loss() {
+        let lab = cluster();
+        lab.start_all();
+        let first = runs_on(&lab);
+        assert!(first != "w", "a witness runs nothing");
+        for missing in NODES {
+            NODES.into_iter().for_each(|node| lab.power_off(node));
+            NODES.into_iter().filter(|node| *node != missing).for_each(|node| lab.start(node));
+            let found = runs_on(&lab);
+            assert!(found != missing && found != "w", "{found} runs it without {missing}");
+            lab.start(missing);
+            wait_for("all are connected", || !lab.ctl("a", &["check"]).stdout.contains("Not connected"));
+            assert_eq!(runs_on(&lab), found, "nobody is interrupted for a preference");
+        }
     }
 }

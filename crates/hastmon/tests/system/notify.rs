@@ -92,26 +92,6 @@ fn failed_stop_and_lost_quorum_are_notified() {
 }
 
 #[test]
-fn hanging_or_failing_notify_script_blocks_nothing() {
-    let lab = Plan::new(&["a", "b", "w"]).loopback();
-    let path = script(&lab, "echo >>hung-$HASTMON_NODE; exec sleep 1000");
-    lab.run_standard();
-    wait_for("the script of b hangs", || lab.dir().join("hung-b").exists());
-    lab.power_off("a");
-    lab.wait_status("b", "primary", "run");
-    let killed = "terminated because it ran longer than its limit of 30s";
-    assert!(!lab.log_text("b").contains(killed), "b takes over while its first script still hangs");
-    // Replace the script, so that it fails for the next event.
-    fs::write(&path, "#!/bin/sh\necho no mail server >&2\nexit 3\n").unwrap();
-    let failed = format!("[WARNING] [res] notify {}: exit code 3: no mail server", path.display());
-    wait_for("the failure and the kill are logged", || {
-        let log = lab.log_text("b");
-        log.contains(&failed) && log.contains(killed)
-    });
-    assert_eq!(lab.res("b").role, "primary");
-}
-
-#[test]
 fn notify_script_added_by_a_reload_is_used_without_a_worker_restart() {
     let lab = Plan::new(&["a"]).set("lease", "1h").loopback();
     lab.start("a");
@@ -145,4 +125,28 @@ fn resource_can_have_its_own_notify_script() {
     });
     assert!(notifications(&lab, "a").iter().all(|event| event["resource"] == "web"));
     assert!(!own().contains("\"resource\":\"web\""));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn hanging_or_failing_notify_script_blocks_nothing() {
+        let lab = Plan::new(&["a", "b", "w"]).loopback();
+        let path = script(&lab, "echo >>hung-$HASTMON_NODE; exec sleep 1000");
+        lab.run_standard();
+        wait_for("the script of b hangs", || lab.dir().join("hung-b").exists());
+        lab.power_off("a");
+        lab.wait_status("b", "primary", "run");
+        let killed = "terminated because it ran longer than its limit of 30s";
+        assert!(!lab.log_text("b").contains(killed), "b takes over while its first script still hangs");
+        // Replace the script, so that it fails for the next event.
+        fs::write(&path, "#!/bin/sh\necho no mail server >&2\nexit 3\n").unwrap();
+        let failed = format!("[WARNING] [res] notify {}: exit code 3: no mail server", path.display());
+        wait_for("the failure and the kill are logged", || {
+            let log = lab.log_text("b");
+            log.contains(&failed) && log.contains(killed)
+        });
+        assert_eq!(lab.res("b").role, "primary");
+    }
 }

@@ -389,38 +389,6 @@ fn killed_program_is_restarted_at_once_regardless_of_the_heartbeat() {
 }
 
 #[test]
-fn program_survives_a_full_log_disk_and_all_nodes_report_it() {
-    let cluster = Cluster::new(&NODES, "full", "while echo alive; do sleep 0.1; done", "1s");
-    let (lab, name) = (&cluster.lab, &cluster.program.name);
-    let small = "mount -t tmpfs -o size=1m none /var/log && exec \"$@\"";
-    let wrapper = ["unshare", "--mount", "--propagation", "private", "sh", "-c", small, "sh"];
-    ["a", "b"].into_iter().for_each(|node| lab.start_under(node, &wrapper));
-    lab.start("w");
-    let (first, program) = cluster.first();
-    let other = if first == "a" { "b" } else { "a" };
-    wait_for("it is seen to run", || cluster.is_seen_to_run(first));
-    let others = PathBuf::from(format!("/proc/{}/root/var/log/others", lab.pid(first)));
-    fs::write(&others, vec![0; 1 << 20]).unwrap_err();
-    let message =
-        format!("process /bin/sh -c \"{}\": the file system of /var/log/hastmon is full", cluster.program.args[2]);
-    let is_reported = |node: &str, text: &str| {
-        let status = lab.ctl(node, &["status", "--json", name]).stdout;
-        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-        let problems = status["resources"][0]["troubles"].as_array().unwrap();
-        problems.iter().any(|problem| problem["text"].as_str().unwrap().starts_with(text))
-    };
-    wait_for("the event is reported", || is_reported(first, &message));
-    wait_for("the other node reports the problem", || is_reported(other, &format!("on {first}: {message}")));
-    let checked = run(Command::new(hastmonctl()).args(["check", "-n", first, "-c"]).arg(lab.config())).stdout;
-    assert!(checked.contains(&format!("warning: {name}: {message}")), "{checked}");
-    assert!(lab.log_text(first).contains(&message));
-    assert_eq!(cluster.runs(first), Some(program));
-    fs::remove_file(&others).unwrap();
-    wait_for("it is over", || !is_reported(first, &message) && !is_reported(other, "on "));
-    assert_eq!(cluster.runs(first), Some(program));
-}
-
-#[test]
 fn pidfile_detects_the_services_death_without_running_status() {
     let lab = Plan::new(&["a"]).set("heartbeat_interval", "200ms").set("lease", "1h").loopback();
     let exec = format!("exec {}\n", lab.script("a").display());
@@ -449,4 +417,40 @@ fn pidfile_detects_the_services_death_without_running_status() {
     });
     assert!(calls() >= first_calls + deaths, "`status` confirms each death");
     assert_eq!(lab.count("a", "up res"), deaths + 1);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn program_survives_a_full_log_disk_and_all_nodes_report_it() {
+        let cluster = Cluster::new(&NODES, "full", "while echo alive; do sleep 0.1; done", "1s");
+        let (lab, name) = (&cluster.lab, &cluster.program.name);
+        let small = "mount -t tmpfs -o size=1m none /var/log && exec \"$@\"";
+        let wrapper = ["unshare", "--mount", "--propagation", "private", "sh", "-c", small, "sh"];
+        ["a", "b"].into_iter().for_each(|node| lab.start_under(node, &wrapper));
+        lab.start("w");
+        let (first, program) = cluster.first();
+        let other = if first == "a" { "b" } else { "a" };
+        wait_for("it is seen to run", || cluster.is_seen_to_run(first));
+        let others = PathBuf::from(format!("/proc/{}/root/var/log/others", lab.pid(first)));
+        fs::write(&others, vec![0; 1 << 20]).unwrap_err();
+        let message =
+            format!("process /bin/sh -c \"{}\": the file system of /var/log/hastmon is full", cluster.program.args[2]);
+        let is_reported = |node: &str, text: &str| {
+            let status = lab.ctl(node, &["status", "--json", name]).stdout;
+            let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+            let problems = status["resources"][0]["troubles"].as_array().unwrap();
+            problems.iter().any(|problem| problem["text"].as_str().unwrap().starts_with(text))
+        };
+        wait_for("the event is reported", || is_reported(first, &message));
+        wait_for("the other node reports the problem", || is_reported(other, &format!("on {first}: {message}")));
+        let checked = run(Command::new(hastmonctl()).args(["check", "-n", first, "-c"]).arg(lab.config())).stdout;
+        assert!(checked.contains(&format!("warning: {name}: {message}")), "{checked}");
+        assert!(lab.log_text(first).contains(&message));
+        assert_eq!(cluster.runs(first), Some(program));
+        fs::remove_file(&others).unwrap();
+        wait_for("it is over", || !is_reported(first, &message) && !is_reported(other, "on "));
+        assert_eq!(cluster.runs(first), Some(program));
+    }
 }

@@ -140,22 +140,26 @@ fn unmounted_replaced_or_full_disks_erase_nothing() {
     pair.converge();
 }
 
-#[test]
-fn swapped_links_lead_nowhere_and_the_trees_converge() {
-    if !is_isolated() {
-        return;
+mod slow {
+    use super::*;
+
+    #[test]
+    fn swapped_links_lead_nowhere_and_the_trees_converge() {
+        if !is_isolated() {
+            return;
+        }
+        sh("mkdir -p a/d outside; echo secret >outside/f");
+        let mut pair = Pair::running();
+        let swap = |tree| {
+            format!(
+                "mv -T {tree}/d {tree}/e; ln -sT ../outside {tree}/d; sleep .01; rm {tree}/d; mv -T {tree}/e {tree}/d; sleep .01"
+            )
+        };
+        let swappers = [background(&format!("date +%N | tee a/d/f >a/d/g; {}", swap("a"))), background(&swap("b"))];
+        pair.wait(|reports| reports[A].position.unwrap().offset > 60);
+        sh("touch stop");
+        swappers.into_iter().for_each(|mut swapper| _ = swapper.wait());
+        pair.converge();
+        assert_eq!(sh("grep -rl secret .; ls outside"), "./outside/f\nf");
     }
-    sh("mkdir -p a/d outside; echo secret >outside/f");
-    let mut pair = Pair::running();
-    let swap = |tree| {
-        format!(
-            "mv -T {tree}/d {tree}/e; ln -sT ../outside {tree}/d; sleep .01; rm {tree}/d; mv -T {tree}/e {tree}/d; sleep .01"
-        )
-    };
-    let swappers = [background(&format!("date +%N | tee a/d/f >a/d/g; {}", swap("a"))), background(&swap("b"))];
-    pair.wait(|reports| reports[A].position.unwrap().offset > 60);
-    sh("touch stop");
-    swappers.into_iter().for_each(|mut swapper| _ = swapper.wait());
-    pair.converge();
-    assert_eq!(sh("grep -rl secret .; ls outside"), "./outside/f\nf");
 }

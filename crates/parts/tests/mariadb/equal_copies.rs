@@ -19,35 +19,6 @@ fn await_clone(cluster: &mut Cluster, replica: usize) {
     cluster.join(replica);
 }
 
-#[test]
-fn changed_table_is_cloned_only_if_it_differs() {
-    let Some(mut cluster) = Cluster::running(2) else { return };
-    let member = cluster.nodes[B].member();
-    cluster.nodes[A].sql(
-        "USE shop; SET NAMES utf8mb4; \
-         CREATE TABLE `bü-s` (name VARCHAR(20) CHARSET latin1, id BIGINT UNSIGNED, n INT, at TIMESTAMP, place POINT, \
-             chance DOUBLE AS (RAND()) VIRTUAL, PRIMARY KEY (name, id)); \
-         INSERT `bü-s` (name, id, n, place) SELECT CONCAT('é', seq % 3), ~seq, 0, POINT(seq, 1) FROM seq_1_to_3000; \
-         CREATE TABLE keyless (n INT); INSERT keyless VALUES (1), (NULL); CREATE VIEW moment AS SELECT NOW(6)",
-    );
-    let busy = "SET NAMES utf8mb4;".to_owned() + &"UPDATE shop.`bü-s` SET n = n + 1 WHERE RAND() < 0.01;".repeat(600);
-    let mut client = cluster.nodes[A].begin("app", &busy);
-    cluster.nodes[B].sql("SET GLOBAL time_zone = '+05:00'");
-    cluster.nodes[A].sql("SET NAMES utf8mb4; ALTER TABLE shop.`bü-s` ADD note TEXT DEFAULT 'same'");
-    cluster.prove();
-    assert_eq!(cluster.nodes[B].member(), member);
-    client.kill().unwrap();
-    client.wait().unwrap();
-
-    // Only one row in a late range gets another value. The new name has a special form in the file system.
-    cluster.nodes[A].sql("SET NAMES utf8mb4; RENAME TABLE shop.`bü-s` TO shop.aux");
-    cluster.nodes[A].sql("ALTER TABLE shop.aux ADD token CHAR(36) DEFAULT (IF(id = ~2999, MD5(UUID()), ''))");
-    cluster.until(B, |node| node.report.warnings.iter().any(|warning| warning.kind == WarningKind::Comparison));
-    await_clone(&mut cluster, B);
-    let tokens = |node: &Node| node.sql("SELECT MAX(token) FROM shop.aux");
-    assert_eq!(tokens(&cluster.nodes[B]), tokens(&cluster.nodes[A]));
-}
-
 mod slow {
     use super::*;
 
@@ -119,5 +90,35 @@ mod slow {
         cluster.until(B, |node| orders(node).len() == 2);
         cluster.catch_up(B);
         assert_eq!(cluster.nodes[B].member(), member);
+    }
+
+    #[test]
+    fn changed_table_is_cloned_only_if_it_differs() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        let member = cluster.nodes[B].member();
+        cluster.nodes[A].sql(
+            "USE shop; SET NAMES utf8mb4; \
+         CREATE TABLE `bü-s` (name VARCHAR(20) CHARSET latin1, id BIGINT UNSIGNED, n INT, at TIMESTAMP, place POINT, \
+             chance DOUBLE AS (RAND()) VIRTUAL, PRIMARY KEY (name, id)); \
+         INSERT `bü-s` (name, id, n, place) SELECT CONCAT('é', seq % 3), ~seq, 0, POINT(seq, 1) FROM seq_1_to_3000; \
+         CREATE TABLE keyless (n INT); INSERT keyless VALUES (1), (NULL); CREATE VIEW moment AS SELECT NOW(6)",
+        );
+        let busy =
+            "SET NAMES utf8mb4;".to_owned() + &"UPDATE shop.`bü-s` SET n = n + 1 WHERE RAND() < 0.01;".repeat(600);
+        let mut client = cluster.nodes[A].begin("app", &busy);
+        cluster.nodes[B].sql("SET GLOBAL time_zone = '+05:00'");
+        cluster.nodes[A].sql("SET NAMES utf8mb4; ALTER TABLE shop.`bü-s` ADD note TEXT DEFAULT 'same'");
+        cluster.prove();
+        assert_eq!(cluster.nodes[B].member(), member);
+        client.kill().unwrap();
+        client.wait().unwrap();
+
+        // Only one row in a late range gets another value. The new name has a special form in the file system.
+        cluster.nodes[A].sql("SET NAMES utf8mb4; RENAME TABLE shop.`bü-s` TO shop.aux");
+        cluster.nodes[A].sql("ALTER TABLE shop.aux ADD token CHAR(36) DEFAULT (IF(id = ~2999, MD5(UUID()), ''))");
+        cluster.until(B, |node| node.report.warnings.iter().any(|warning| warning.kind == WarningKind::Comparison));
+        await_clone(&mut cluster, B);
+        let tokens = |node: &Node| node.sql("SELECT MAX(token) FROM shop.aux");
+        assert_eq!(tokens(&cluster.nodes[B]), tokens(&cluster.nodes[A]));
     }
 }

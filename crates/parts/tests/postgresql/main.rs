@@ -345,18 +345,22 @@ fn lower_limit_recovery_target_and_reader_do_not_spoil_a_promotion() {
     assert_eq!(b.sql(ROWS), "1,2");
 }
 
-#[test]
-fn typing_error_that_disables_reloads_is_reported_and_bars_a_standby() {
-    let (mut a, mut b) = pair();
-    a.configure("work_mem = 4 4 # typo");
-    b.configure("wrok_mem = 4MB # typo");
-    until(&mut [&mut b, &mut a], |b| b.report.state == CopyState::Failed);
-    assert!(detail(&b).contains("postgresql.conf:") && detail(&b).contains("unrecognized"), "{}", detail(&b));
-    until(&mut [&mut a], |a| detail(a).contains("syntax error"));
-    assert_eq!(a.report.state, CopyState::Writable);
+mod slow {
+    use super::*;
 
-    // A setting that waits for a restart is no such error.
-    b.configure("shared_buffers = 8MB");
-    b.shell("sed -i /typo$/d \"$PGDATA/postgresql.conf\"");
-    b.follow(&mut a, Rebuild::Forbidden);
+    #[test]
+    fn typing_error_that_disables_reloads_is_reported_and_bars_a_standby() {
+        let (mut a, mut b) = pair();
+        a.configure("work_mem = 4 4 # typo");
+        b.configure("wrok_mem = 4MB # typo");
+        until(&mut [&mut b, &mut a], |b| b.report.state == CopyState::Failed);
+        assert!(detail(&b).contains("postgresql.conf:") && detail(&b).contains("unrecognized"), "{}", detail(&b));
+        until(&mut [&mut a], |a| detail(a).contains("syntax error"));
+        assert_eq!(a.report.state, CopyState::Writable);
+
+        // A setting that waits for a restart is no such error.
+        b.configure("shared_buffers = 8MB");
+        b.shell("sed -i /typo$/d \"$PGDATA/postgresql.conf\"");
+        b.follow(&mut a, Rebuild::Forbidden);
+    }
 }

@@ -15,45 +15,6 @@ fn spoil(node: &mut Node, script: &str) {
 }
 
 #[test]
-fn damaged_data_of_unknown_origin_waits_for_an_order_that_works() {
-    let (mut a, mut b) = pair();
-    spoil(
-        &mut b,
-        "rm hastmon.copy; chmod 0 pg_wal; : >global/pg_control; cd ../*.hastmon; echo x >rebuilding; : >kept",
-    );
-    b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.report.refused == Some(Refusal::OwnWrites(None)));
-    assert!(
-        detail(&b).contains("rebuilding is damaged") && detail(&b).contains("replica rebuild db"),
-        "{}",
-        detail(&b)
-    );
-    b.follow(&mut a, Rebuild::Replace(b.member().copy));
-    assert_eq!(b.sql(ROWS), "1");
-    kept(&mut b, "old data");
-}
-
-#[test]
-fn faults_outside_the_data_cause_no_rebuild() {
-    let (mut a, mut b) = pair();
-    let (old, port) = (b.report.copy, b.port);
-    b.sql("ALTER SYSTEM SET work_mem = '7MB'");
-    spoil(
-        &mut b,
-        &format!(
-            r#"head -c 90 /dev/zero | tee postmaster.pid /tmp/.s.PGSQL.{port}.lock >>postgresql.auto.conf
-            touch -d '1 minute ago' /tmp/.s.PGSQL.{port}.lock; printf "\nshared_buffers = '1" >>postgresql.auto.conf
-            echo typo >>pg_hba.conf; chmod 0 global/pg_control base/*; chmod 777 .
-            cd ../*.hastmon; chmod 0 rebuild.lock server.input; chmod 644 pgpass; rm server.log; mkdir server.log"#
-        ),
-    );
-    // More starts fail than it takes to condemn damaged data.
-    b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.side_file("server.log").matches("could not load").count() > 4);
-    b.shell("sed -i /^typo$/d \"$PGDATA/pg_hba.conf\"");
-    b.follow(&mut a, Rebuild::IfNeeded);
-    assert_eq!((b.report.copy, b.sql("SHOW work_mem").as_str()), (old, "7MB"));
-}
-
-#[test]
 fn changed_role_is_restored_on_a_running_primary() {
     let (mut a, mut b) = pair();
     b.reach(Goal::Stop, CopyState::Down);
@@ -110,5 +71,44 @@ mod slow {
             assert!(b.sql(ROWS) == "1" && b.report.copy != old);
         }
         kept(&mut b, "old data");
+    }
+
+    #[test]
+    fn damaged_data_of_unknown_origin_waits_for_an_order_that_works() {
+        let (mut a, mut b) = pair();
+        spoil(
+            &mut b,
+            "rm hastmon.copy; chmod 0 pg_wal; : >global/pg_control; cd ../*.hastmon; echo x >rebuilding; : >kept",
+        );
+        b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.report.refused == Some(Refusal::OwnWrites(None)));
+        assert!(
+            detail(&b).contains("rebuilding is damaged") && detail(&b).contains("replica rebuild db"),
+            "{}",
+            detail(&b)
+        );
+        b.follow(&mut a, Rebuild::Replace(b.member().copy));
+        assert_eq!(b.sql(ROWS), "1");
+        kept(&mut b, "old data");
+    }
+
+    #[test]
+    fn faults_outside_the_data_cause_no_rebuild() {
+        let (mut a, mut b) = pair();
+        let (old, port) = (b.report.copy, b.port);
+        b.sql("ALTER SYSTEM SET work_mem = '7MB'");
+        spoil(
+            &mut b,
+            &format!(
+                r#"head -c 90 /dev/zero | tee postmaster.pid /tmp/.s.PGSQL.{port}.lock >>postgresql.auto.conf
+            touch -d '1 minute ago' /tmp/.s.PGSQL.{port}.lock; printf "\nshared_buffers = '1" >>postgresql.auto.conf
+            echo typo >>pg_hba.conf; chmod 0 global/pg_control base/*; chmod 777 .
+            cd ../*.hastmon; chmod 0 rebuild.lock server.input; chmod 644 pgpass; rm server.log; mkdir server.log"#
+            ),
+        );
+        // More starts fail than it takes to condemn damaged data.
+        b.follow_until(&mut a, Rebuild::IfNeeded, |b| b.side_file("server.log").matches("could not load").count() > 4);
+        b.shell("sed -i /^typo$/d \"$PGDATA/pg_hba.conf\"");
+        b.follow(&mut a, Rebuild::IfNeeded);
+        assert_eq!((b.report.copy, b.sql("SHOW work_mem").as_str()), (old, "7MB"));
     }
 }

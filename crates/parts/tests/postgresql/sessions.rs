@@ -102,27 +102,6 @@ fn standby_is_promoted_although_it_has_replayed_a_lock_on_a_catalog() {
 }
 
 #[test]
-fn primary_with_a_locked_shared_catalog_fails_only_after_busy_timeout() {
-    let mut a = Node::with_database("a");
-    a.set_options(&[("busy_timeout", "15s")]);
-    a.lead_alone();
-    until(&mut [&mut a], passes_checks);
-    let began = SystemTime::now();
-    // The change of the role makes the session read the catalog again. No step may do that before the lock is taken.
-    let lock = a.begin(
-        "BEGIN; ALTER ROLE hastmon_replication LOGIN; COMMIT; BEGIN; LOCK pg_authid;
-        COPY (SELECT) TO PROGRAM 'cat >locked'; SELECT pg_sleep(300)",
-    );
-    a.shell("for n in $(seq 600); do [ -e \"$PGDATA/locked\" ] && exit; sleep 0.1; done; false");
-    until(&mut [&mut a], |a| a.report.detail.as_ref().is_some_and(|detail| detail.contains("catalog is locked")));
-    assert_eq!(a.report.state, CopyState::Writable);
-    until(&mut [&mut a], |a| a.report.state == CopyState::Failed);
-    assert!(began.elapsed().unwrap() >= Duration::from_secs(15));
-    a.part.kill(LIMIT).unwrap();
-    assert!(fails(lock));
-}
-
-#[test]
 fn sessions_leave_room_in_a_limited_database_and_restore_the_settings_of_their_role() {
     let mut a = primary();
     let lock = begin_until(&mut a, "BEGIN; LOCK pg_largeobject; SELECT pg_sleep(300)", "wait_event = 'PgSleep'");
@@ -186,5 +165,30 @@ mod extended {
         // Each round of upkeep leaves the one record that turns the others off.
         let is_routine = |line: &&str| line.contains("AUDIT:") && !line.contains("set_config");
         assert_eq!(log[before.len()..].lines().find(is_routine), None);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn primary_with_a_locked_shared_catalog_fails_only_after_busy_timeout() {
+        let mut a = Node::with_database("a");
+        a.set_options(&[("busy_timeout", "15s")]);
+        a.lead_alone();
+        until(&mut [&mut a], passes_checks);
+        let began = SystemTime::now();
+        // The change of the role makes the session read the catalog again. No step may do that before the lock is taken.
+        let lock = a.begin(
+            "BEGIN; ALTER ROLE hastmon_replication LOGIN; COMMIT; BEGIN; LOCK pg_authid;
+        COPY (SELECT) TO PROGRAM 'cat >locked'; SELECT pg_sleep(300)",
+        );
+        a.shell("for n in $(seq 600); do [ -e \"$PGDATA/locked\" ] && exit; sleep 0.1; done; false");
+        until(&mut [&mut a], |a| a.report.detail.as_ref().is_some_and(|detail| detail.contains("catalog is locked")));
+        assert_eq!(a.report.state, CopyState::Writable);
+        until(&mut [&mut a], |a| a.report.state == CopyState::Failed);
+        assert!(began.elapsed().unwrap() >= Duration::from_secs(15));
+        a.part.kill(LIMIT).unwrap();
+        assert!(fails(lock));
     }
 }

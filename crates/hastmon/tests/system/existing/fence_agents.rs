@@ -52,32 +52,6 @@ fn lose_primary(lab: &Lab, agent: &str) {
 }
 
 #[test]
-fn ipmi_agent_turns_the_lost_node_off_and_a_wrong_password_is_reported() {
-    if are_skipped() {
-        return;
-    }
-    let lab = Plan::new(&["a", "b"]).loopback();
-    let _bmc = Bmc::start(&lab);
-    let file = put(&lab, "password", 0o600, PASSWORD);
-    lose_primary(
-        &lab,
-        &format!("ipmilan ip={} ipport=9623 username=admin password_file={file} power_wait=0", lab.ip("b")),
-    );
-    lab.wait_runs("a");
-    assert_eq!(content(&lab, "chassis.power"), "0\n");
-    let warns = || lab.ctl("a", &["status", "--json"]).stdout.contains("the fence agent for b does not work");
-    assert!(!warns());
-    put(&lab, "password", 0o600, "outdated");
-    assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    let checked = lab.ctl("a", &["check", "--run"]).stdout;
-    assert!(checked.contains("error: fence_agent b: /usr/sbin/fence_ipmilan monitor: Failed"), "{checked}");
-    wait_for("status warns", warns);
-    put(&lab, "password", 0o600, PASSWORD);
-    assert_eq!(lab.ctl("a", &["reload"]).code, 0);
-    wait_for("the warning ends", || !warns() && lab.log_text("a").contains("the fence agent for b works again"));
-}
-
-#[test]
 fn survivor_waits_until_the_agent_succeeds() {
     if are_skipped() {
         return;
@@ -117,4 +91,34 @@ fn unknown_plug_is_found_and_the_cluster_view_shows_it_for_each_node() {
         let view = lab.ctl("a", &["cluster"]).stdout;
         lab.nodes().all(|node| view.contains(&format!("agent for {node} does not work: ")))
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn ipmi_agent_turns_the_lost_node_off_and_a_wrong_password_is_reported() {
+        if are_skipped() {
+            return;
+        }
+        let lab = Plan::new(&["a", "b"]).loopback();
+        let _bmc = Bmc::start(&lab);
+        let file = put(&lab, "password", 0o600, PASSWORD);
+        lose_primary(
+            &lab,
+            &format!("ipmilan ip={} ipport=9623 username=admin password_file={file} power_wait=0", lab.ip("b")),
+        );
+        lab.wait_runs("a");
+        assert_eq!(content(&lab, "chassis.power"), "0\n");
+        let warns = || lab.ctl("a", &["status", "--json"]).stdout.contains("the fence agent for b does not work");
+        assert!(!warns());
+        put(&lab, "password", 0o600, "outdated");
+        assert_eq!(lab.ctl("a", &["reload"]).code, 0);
+        let checked = lab.ctl("a", &["check", "--run"]).stdout;
+        assert!(checked.contains("error: fence_agent b: /usr/sbin/fence_ipmilan monitor: Failed"), "{checked}");
+        wait_for("status warns", warns);
+        put(&lab, "password", 0o600, PASSWORD);
+        assert_eq!(lab.ctl("a", &["reload"]).code, 0);
+        wait_for("the warning ends", || !warns() && lab.log_text("a").contains("the fence agent for b works again"));
+    }
 }

@@ -20,30 +20,6 @@ fn run_on_a(lab: &Lab) {
 }
 
 #[test]
-fn all_256_addresses_move_with_the_interface_and_label_of_each_node() {
-    let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
-    shell(&lab, "b", "ip link add lan0 up type veth peer name lan1; ip link set lan1 up");
-    let lines: String = (0..256).map(|last| format!("address 10.99.1.{last}/16 eth0 label=eth0:{last}\n")).collect();
-    configure(&lab, "kill_timeout 3", "many", &(lines + "on b { address 10.99.1.7/16 lan0 label=lan0:web }"));
-    let count = |node| shell(&lab, node, "ip -o address").matches(" 10.99.1.").count();
-    run_on_a(&lab);
-    assert!(shell(&lab, "a", "ip -o address show label eth0:7").contains("10.99.1.7/"));
-    shell(&lab, "a", "ip address del 10.99.1.200/16 dev eth0");
-    wait_for("the lost address is back", || count("a") == 256);
-    lab.start("b");
-    wait_for("b is ready", || lab.res("b").field("standby").starts_with("would take over"));
-    let worker = lab.worker("a", "hastmon: many (primary)").unwrap();
-    assert_eq!(lab.ctl("a", &["leave"]).code, 0);
-    lab.wait_exit("a");
-    lab.start("a");
-    lab.wait_status("a", "primary", "run");
-    assert!(hastmon_harness::process::alive(worker), "the worker is adopted");
-    wait_for("the switchover succeeds", || lab.ctl("a", &["switchover", "many", "b"]).code == 0);
-    assert_eq!((count("a"), count("b")), (0, 256));
-    assert!(shell(&lab, "b", "ip -o address show dev lan0").contains("lan0:web"));
-}
-
-#[test]
 fn process_runs_with_its_user_directory_and_environment() {
     let Some(lab) = Plan::new(&["a"]).hosts() else { return };
     let output = tempfile::NamedTempFile::new().unwrap();
@@ -111,5 +87,30 @@ mod slow {
         assert_stays(Duration::from_secs(3), "nothing is announced", || known().contains("02:00:00:00:00:01"));
         shell(&lab, "a", "ip link set eth0 address 02:00:00:00:00:02");
         wait_for("the neighbour learns it", || known().contains("02:00:00:00:00:02"));
+    }
+
+    #[test]
+    fn all_256_addresses_move_with_the_interface_and_label_of_each_node() {
+        let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
+        shell(&lab, "b", "ip link add lan0 up type veth peer name lan1; ip link set lan1 up");
+        let lines: String =
+            (0..256).map(|last| format!("address 10.99.1.{last}/16 eth0 label=eth0:{last}\n")).collect();
+        configure(&lab, "kill_timeout 3", "many", &(lines + "on b { address 10.99.1.7/16 lan0 label=lan0:web }"));
+        let count = |node| shell(&lab, node, "ip -o address").matches(" 10.99.1.").count();
+        run_on_a(&lab);
+        assert!(shell(&lab, "a", "ip -o address show label eth0:7").contains("10.99.1.7/"));
+        shell(&lab, "a", "ip address del 10.99.1.200/16 dev eth0");
+        wait_for("the lost address is back", || count("a") == 256);
+        lab.start("b");
+        wait_for("b is ready", || lab.res("b").field("standby").starts_with("would take over"));
+        let worker = lab.worker("a", "hastmon: many (primary)").unwrap();
+        assert_eq!(lab.ctl("a", &["leave"]).code, 0);
+        lab.wait_exit("a");
+        lab.start("a");
+        lab.wait_status("a", "primary", "run");
+        assert!(hastmon_harness::process::alive(worker), "the worker is adopted");
+        wait_for("the switchover succeeds", || lab.ctl("a", &["switchover", "many", "b"]).code == 0);
+        assert_eq!((count("a"), count("b")), (0, 256));
+        assert!(shell(&lab, "b", "ip -o address show dev lan0").contains("lan0:web"));
     }
 }

@@ -91,22 +91,6 @@ fn is_tagged(first: &FirstMessage) -> bool {
 }
 
 #[test]
-fn nodes_behind_nat_vote_become_steady_answer_queries_and_take_over() {
-    let (lab, [to_a, to_b, _to_w]) = lab_behind_nat();
-    wait_steady(&lab);
-    wait_for("the links are up", || has_answered(&to_a, "first_session") && has_answered(&to_b, "first_session"));
-    let refused = lab.ctl("b", &["test-exec", "res"]);
-    assert!(has_answered(&to_a, "inquiry") && refused.stderr.contains("runs on a"), "{refused:?}");
-    assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
-    assert!(to_a.first_messages().iter().all(|first| is_tagged(first) || !first.is_answered));
-    let logged = format!("b connects from {}, which is not its configured address: accepted by its key", lab.ip("x"));
-    assert_eq!((log_lines(&lab, "a", &logged).len(), log_lines(&lab, "a", UNKNOWN_ADDRESS_REASON).len()), (1, 0));
-    lab.power_off("a");
-    lab.wait_status("b", "primary", "run");
-    wait_for("w has voted for b", || lab.res("b").field("lease").contains("2 of 3 votes"));
-}
-
-#[test]
 fn node_whose_host_masquerades_its_connections_takes_over() {
     let plan = Plan::new(&NODES).set("lease", "5").set("stop_timeout", "3").in_resource(SECRET);
     let Some(lab) = plan.hosts() else { return };
@@ -134,28 +118,6 @@ fn node_is_accepted_from_a_nat_address_that_is_a_friend_of_another_resource() {
     lab.start_all();
     wait_healthy(&lab);
     wait_line(&lab, "a", "accepted by its key");
-}
-
-#[test]
-fn both_paths_of_a_link_work_through_nat_and_either_may_fail() {
-    let lab = Plan::new(&NODES).loopback();
-    let (first, second) = (gateways(&lab, FIRST), gateways(&lab, SECOND));
-    lab.write_config(&one_resource(&lab, &[FIRST, SECOND]));
-    lab.start_all();
-    wait_healthy(&lab);
-    wait_steady(&lab);
-    let before = history(&lab);
-    let mut both = [Some(first), Some(second)];
-    for (at, network) in [FIRST, SECOND].into_iter().enumerate() {
-        both[at] = None;
-        assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
-        let again = both[at].insert(gateways(&lab, network));
-        wait_for("the way has joined its links again", || {
-            again.iter().all(|gateway| has_answered(gateway, "joins"))
-                && NODES.iter().all(|node| !lab.ctl(node, &["status"]).stdout.contains("  network: "))
-        });
-    }
-    assert_undisturbed(&lab, &before);
 }
 
 #[test]
@@ -319,4 +281,47 @@ fn protocol_mismatch_is_logged_on_both_sides() {
         }
         !log_lines(&lab, "w", why).is_empty()
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn both_paths_of_a_link_work_through_nat_and_either_may_fail() {
+        let lab = Plan::new(&NODES).loopback();
+        let (first, second) = (gateways(&lab, FIRST), gateways(&lab, SECOND));
+        lab.write_config(&one_resource(&lab, &[FIRST, SECOND]));
+        lab.start_all();
+        wait_healthy(&lab);
+        wait_steady(&lab);
+        let before = history(&lab);
+        let mut both = [Some(first), Some(second)];
+        for (at, network) in [FIRST, SECOND].into_iter().enumerate() {
+            both[at] = None;
+            assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
+            let again = both[at].insert(gateways(&lab, network));
+            wait_for("the way has joined its links again", || {
+                again.iter().all(|gateway| has_answered(gateway, "joins"))
+                    && NODES.iter().all(|node| !lab.ctl(node, &["status"]).stdout.contains("  network: "))
+            });
+        }
+        assert_undisturbed(&lab, &before);
+    }
+
+    #[test]
+    fn nodes_behind_nat_vote_become_steady_answer_queries_and_take_over() {
+        let (lab, [to_a, to_b, _to_w]) = lab_behind_nat();
+        wait_steady(&lab);
+        wait_for("the links are up", || has_answered(&to_a, "first_session") && has_answered(&to_b, "first_session"));
+        let refused = lab.ctl("b", &["test-exec", "res"]);
+        assert!(has_answered(&to_a, "inquiry") && refused.stderr.contains("runs on a"), "{refused:?}");
+        assert_stays(LONG_ENOUGH, "it runs on", || lab.running("a") == 1);
+        assert!(to_a.first_messages().iter().all(|first| is_tagged(first) || !first.is_answered));
+        let logged =
+            format!("b connects from {}, which is not its configured address: accepted by its key", lab.ip("x"));
+        assert_eq!((log_lines(&lab, "a", &logged).len(), log_lines(&lab, "a", UNKNOWN_ADDRESS_REASON).len()), (1, 0));
+        lab.power_off("a");
+        lab.wait_status("b", "primary", "run");
+        wait_for("w has voted for b", || lab.res("b").field("lease").contains("2 of 3 votes"));
+    }
 }

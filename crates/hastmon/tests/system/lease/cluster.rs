@@ -62,58 +62,6 @@ fn history(lab: &Lab, node: &str, more: &[&str]) -> hastmon_harness::command::Ou
 }
 
 #[test]
-fn witness_shows_the_cluster_and_tells_the_story_of_a_failover() {
-    let lab = running(plan().set("key", SECRET));
-    let text = ok(&lab, "w", "cluster");
-    assert!(text.starts_with("OK: 1 resource running, 3 nodes up\n") && text.contains("healthy  b in "), "{text}");
-    let mut watch = std::process::Command::new(hastmonctl());
-    let mut terminal = Terminal::run(watch.args(["watch", "-n", "w", "-c"]).arg(lab.config()), 80, 24);
-    terminal.wait_text("c cluster");
-    terminal.press("c");
-    terminal.wait_text("OK: 1 resource running");
-
-    lab.power_off("a");
-    let seen = wait_some("b runs it", || Some(view(&lab, "w")).filter(|view| view["resources"][0]["runs_on"] == "b"));
-    let a = &seen["nodes"][0];
-    assert!(a["up"] == false && a["version"].is_null() && a["silent_seconds"].as_f64() > Some(1.0), "{seen}");
-    terminal.wait_text("unknown, last heard ");
-    assert!(history(&lab, "w", &[]).stderr.contains("The events of a are missing"));
-
-    lab.start("a");
-    let merged = history(&lab, "w", &["--json"]).stdout;
-    let events: Vec<Value> = merged.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(events.is_sorted_by_key(|event| event["unix_ms"].as_u64()));
-    let starts = events.iter().filter(|event| event["kind"] == "starting").map(|event| event["node"].as_str().unwrap());
-    assert_eq!(Vec::from_iter(starts), ["a", "b"]);
-    assert_eq!(history(&lab, "w", &["--json", "-n", "2"]).stdout.lines().count(), 2);
-
-    lab.write_config(&format!("attempts 9\n{}", lab.standard_config()));
-    ok(&lab, "a", "reload");
-    let nodes = &view(&lab, "w")["nodes"];
-    assert!(nodes[0]["same_configuration"] == false && nodes[1]["same_configuration"] == true, "{nodes}");
-}
-
-#[test]
-fn witness_switches_over_drills_restarts_and_explains() {
-    let lab = running(plan().set("key", SECRET));
-    assert!(ok(&lab, "w", "explain res").contains("Why, on a:"));
-    assert_eq!(ok(&lab, "w", "restart res"), "res: restarted on a\n");
-    assert_eq!((lab.count("a", "start res"), lab.count("b", "start res"), lab.running("a")), (2, 0, 1));
-    wait_until_ok(&lab);
-    let mut drill = std::process::Command::new(hastmonctl());
-    let output =
-        hastmon_harness::command::run(drill.args(["drill", "-y", "res", "--node", "w", "-c"]).arg(lab.config()));
-    assert_eq!((output.code, lab.running("a")), (0, 1), "{output:?}");
-    assert!(lab.count("b", "start res") > 0);
-    wait_until_ok(&lab);
-    assert!(ok(&lab, "w", "switchover res").contains("stopped on a: "));
-    assert_eq!(lab.running("b"), 1);
-    for command in ["restart", "switchover"] {
-        wait_for("a has recorded who asked", || lab.ctl_history("a", &[]).contains(&format!(" on w asks: {command}")));
-    }
-}
-
-#[test]
 fn stop_holds_through_a_power_cut_and_for_a_node_that_was_away() {
     let lab = running(plan().set("key", SECRET));
     lab.power_off("b");
@@ -173,24 +121,6 @@ fn failed_stop_is_reported() {
 }
 
 #[test]
-fn rolling_reboot_interrupts_each_resource_only_for_its_switchovers() {
-    let lab = running(plan().set("key", SECRET).resources(["res", "web"].map(String::from)));
-    for node in ["a", "b", "w"] {
-        ok(&lab, node, &format!("drain {node}"));
-        wait_for("it is not needed", || ok(&lab, node, &format!("drain {node}")).ends_with("can be shut down now.\n"));
-        assert_eq!((lab.running(node), lab.running("a") + lab.running("b")), (0, 2));
-        assert_eq!(lab.stop(node), 0);
-        lab.start(node);
-        assert!(ok(&lab, node, "status").contains(&format!("  drained: {node} by ")));
-        ok(&lab, node, &format!("undrain {node}"));
-    }
-    for call in ["start res", "start web"] {
-        assert_eq!((lab.count("a", call), lab.count("b", call)), (2, 1));
-    }
-    wait_until_ok(&lab);
-}
-
-#[test]
 fn node_that_still_runs_a_resource_is_not_shown_as_drained() {
     let lab = running(plan().set("key", SECRET).set("attempts", "1").resources(["res", "web"].map(String::from)));
     ok(&lab, "a", "switchover web");
@@ -208,25 +138,6 @@ fn role_primary_says_why_nothing_starts() {
     let mut role = std::process::Command::new(hastmonctl());
     role.args(["role", "primary", "res", "-n", "b", "-c"]).arg(lab.config());
     Terminal::run(&role, 200, 24).wait_text("not started yet: ");
-}
-
-#[test]
-fn drained_node_votes_but_runs_nothing_until_it_is_forced() {
-    let lab = running(plan().set("key", SECRET));
-    refused(&lab, "w", "drain c", "there is no node c; there are: a, b, w");
-    ok(&lab, "w", "drain b");
-    lab.nodes()
-        .for_each(|node| wait_for("a new drain is no warning", || lab.ctl(node, &["status", "--probe"]).code == 0));
-    refused(&lab, "w", "drain a", "res: it has nowhere to go; b is drained");
-    refused(&lab, "a", "switchover res b", "b is drained by");
-    assert_eq!(lab.stop("w"), 0);
-    assert_stays(BEYOND_LEASE, "the vote of b keeps it running", || lab.count("a", "stop res") == 0);
-    lab.start("w");
-    assert_eq!(lab.stop("a"), 0);
-    assert_stays(BEYOND_LEASE, "b does not take over", || lab.count("b", "start res") == 0);
-    assert_eq!(view(&lab, "w")["level"], "critical");
-    ok(&lab, "b", "role --force --yes primary res");
-    lab.wait_runs("b");
 }
 
 #[test]
@@ -312,5 +223,104 @@ mod last_release {
         ok(&lab, "w", "stop res");
         start_old();
         assert_stays(BEYOND_LEASE * 2, "a gets no votes", || lab.count("a", "start res") == 1);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn drained_node_votes_but_runs_nothing_until_it_is_forced() {
+        let lab = running(plan().set("key", SECRET));
+        refused(&lab, "w", "drain c", "there is no node c; there are: a, b, w");
+        ok(&lab, "w", "drain b");
+        lab.nodes()
+            .for_each(|node| wait_for("a new drain is no warning", || lab.ctl(node, &["status", "--probe"]).code == 0));
+        refused(&lab, "w", "drain a", "res: it has nowhere to go; b is drained");
+        refused(&lab, "a", "switchover res b", "b is drained by");
+        assert_eq!(lab.stop("w"), 0);
+        assert_stays(BEYOND_LEASE, "the vote of b keeps it running", || lab.count("a", "stop res") == 0);
+        lab.start("w");
+        assert_eq!(lab.stop("a"), 0);
+        assert_stays(BEYOND_LEASE, "b does not take over", || lab.count("b", "start res") == 0);
+        assert_eq!(view(&lab, "w")["level"], "critical");
+        ok(&lab, "b", "role --force --yes primary res");
+        lab.wait_runs("b");
+    }
+
+    #[test]
+    fn rolling_reboot_interrupts_each_resource_only_for_its_switchovers() {
+        let lab = running(plan().set("key", SECRET).resources(["res", "web"].map(String::from)));
+        for node in ["a", "b", "w"] {
+            ok(&lab, node, &format!("drain {node}"));
+            wait_for("it is not needed", || {
+                ok(&lab, node, &format!("drain {node}")).ends_with("can be shut down now.\n")
+            });
+            assert_eq!((lab.running(node), lab.running("a") + lab.running("b")), (0, 2));
+            assert_eq!(lab.stop(node), 0);
+            lab.start(node);
+            assert!(ok(&lab, node, "status").contains(&format!("  drained: {node} by ")));
+            ok(&lab, node, &format!("undrain {node}"));
+        }
+        for call in ["start res", "start web"] {
+            assert_eq!((lab.count("a", call), lab.count("b", call)), (2, 1));
+        }
+        wait_until_ok(&lab);
+    }
+
+    #[test]
+    fn witness_shows_the_cluster_and_tells_the_story_of_a_failover() {
+        let lab = running(plan().set("key", SECRET));
+        let text = ok(&lab, "w", "cluster");
+        assert!(text.starts_with("OK: 1 resource running, 3 nodes up\n") && text.contains("healthy  b in "), "{text}");
+        let mut watch = std::process::Command::new(hastmonctl());
+        let mut terminal = Terminal::run(watch.args(["watch", "-n", "w", "-c"]).arg(lab.config()), 80, 24);
+        terminal.wait_text("c cluster");
+        terminal.press("c");
+        terminal.wait_text("OK: 1 resource running");
+
+        lab.power_off("a");
+        let seen =
+            wait_some("b runs it", || Some(view(&lab, "w")).filter(|view| view["resources"][0]["runs_on"] == "b"));
+        let a = &seen["nodes"][0];
+        assert!(a["up"] == false && a["version"].is_null() && a["silent_seconds"].as_f64() > Some(1.0), "{seen}");
+        terminal.wait_text("unknown, last heard ");
+        assert!(history(&lab, "w", &[]).stderr.contains("The events of a are missing"));
+
+        lab.start("a");
+        let merged = history(&lab, "w", &["--json"]).stdout;
+        let events: Vec<Value> = merged.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert!(events.is_sorted_by_key(|event| event["unix_ms"].as_u64()));
+        let starts =
+            events.iter().filter(|event| event["kind"] == "starting").map(|event| event["node"].as_str().unwrap());
+        assert_eq!(Vec::from_iter(starts), ["a", "b"]);
+        assert_eq!(history(&lab, "w", &["--json", "-n", "2"]).stdout.lines().count(), 2);
+
+        lab.write_config(&format!("attempts 9\n{}", lab.standard_config()));
+        ok(&lab, "a", "reload");
+        let nodes = &view(&lab, "w")["nodes"];
+        assert!(nodes[0]["same_configuration"] == false && nodes[1]["same_configuration"] == true, "{nodes}");
+    }
+
+    #[test]
+    fn witness_switches_over_drills_restarts_and_explains() {
+        let lab = running(plan().set("key", SECRET));
+        assert!(ok(&lab, "w", "explain res").contains("Why, on a:"));
+        assert_eq!(ok(&lab, "w", "restart res"), "res: restarted on a\n");
+        assert_eq!((lab.count("a", "start res"), lab.count("b", "start res"), lab.running("a")), (2, 0, 1));
+        wait_until_ok(&lab);
+        let mut drill = std::process::Command::new(hastmonctl());
+        let output =
+            hastmon_harness::command::run(drill.args(["drill", "-y", "res", "--node", "w", "-c"]).arg(lab.config()));
+        assert_eq!((output.code, lab.running("a")), (0, 1), "{output:?}");
+        assert!(lab.count("b", "start res") > 0);
+        wait_until_ok(&lab);
+        assert!(ok(&lab, "w", "switchover res").contains("stopped on a: "));
+        assert_eq!(lab.running("b"), 1);
+        for command in ["restart", "switchover"] {
+            wait_for("a has recorded who asked", || {
+                lab.ctl_history("a", &[]).contains(&format!(" on w asks: {command}"))
+            });
+        }
     }
 }

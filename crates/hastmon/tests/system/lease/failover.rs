@@ -55,19 +55,6 @@ fn worker_of_a_killed_daemon_stops_before_another_node_starts() {
     assert!(epoch(&lab, "b") > before);
 }
 
-#[test]
-fn primary_whose_script_is_gone_kills_the_resource_and_hands_over() {
-    check_lost_script(|_| {});
-}
-
-#[test]
-fn primary_whose_script_is_gone_hands_over_even_after_a_daemon_restart() {
-    check_lost_script(|lab| {
-        lab.kill("a");
-        lab.start("a");
-    });
-}
-
 fn check_lost_script(then: impl FnOnce(&Lab)) {
     let lab = plan(&["a", "b", "w"]).set("attempts", "5").loopback();
     // Without this, the primary keeps the lease: only the script could confirm the stop.
@@ -161,16 +148,6 @@ fn frozen_worker_is_replaced_before_its_lease_expires() {
 }
 
 #[test]
-fn primary_keeps_running_while_it_has_a_quorum() {
-    let lab = plan(&["a", "b", "c", "w"]).loopback();
-    lab.run_standard();
-    lab.power_off("b");
-    wait_field(&lab, "a", "lease", "3 of 4 votes");
-    assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("c") == 0);
-    assert_eq!(lab.count("a", "stop res"), 0);
-}
-
-#[test]
 fn primary_stops_without_a_quorum_and_starts_when_it_returns() {
     let lab = cluster();
     lab.power_off("b");
@@ -192,19 +169,6 @@ fn dead_resource_is_restarted_on_the_same_node() {
     lab.wait_call("a", "up res", 2);
     lab.wait_status("a", "primary", "run");
     assert_eq!((epoch(&lab, "a"), lab.count("b", "start res")), (before, 0));
-}
-
-#[test]
-fn two_witnesses_cause_no_second_primary() {
-    let lab = plan(&["a", "b", "w", "v"]).loopback();
-    lab.run_standard();
-    lab.kill("a");
-    lab.wait_status("b", "primary", "run");
-    lab.start("a");
-    lab.role("a", "secondary");
-    lab.wait_status("a", "secondary", "stopped");
-    lab.power_off("b");
-    lab.wait_status("a", "primary", "run");
 }
 
 #[test]
@@ -242,5 +206,45 @@ mod heavy {
             lab.wait_after(start, "b", "down res");
             lab.wait_status("a", "primary", "run");
         }
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn primary_keeps_running_while_it_has_a_quorum() {
+        let lab = plan(&["a", "b", "c", "w"]).loopback();
+        lab.run_standard();
+        lab.power_off("b");
+        wait_field(&lab, "a", "lease", "3 of 4 votes");
+        assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1 && lab.running("c") == 0);
+        assert_eq!(lab.count("a", "stop res"), 0);
+    }
+
+    #[test]
+    fn primary_whose_script_is_gone_hands_over_even_after_a_daemon_restart() {
+        check_lost_script(|lab| {
+            lab.kill("a");
+            lab.start("a");
+        });
+    }
+
+    #[test]
+    fn primary_whose_script_is_gone_kills_the_resource_and_hands_over() {
+        check_lost_script(|_| {});
+    }
+
+    #[test]
+    fn two_witnesses_cause_no_second_primary() {
+        let lab = plan(&["a", "b", "w", "v"]).loopback();
+        lab.run_standard();
+        lab.kill("a");
+        lab.wait_status("b", "primary", "run");
+        lab.start("a");
+        lab.role("a", "secondary");
+        lab.wait_status("a", "secondary", "stopped");
+        lab.power_off("b");
+        lab.wait_status("a", "primary", "run");
     }
 }

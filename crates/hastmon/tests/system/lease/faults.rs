@@ -66,41 +66,6 @@ fn primary_reaching_one_of_two_secondaries_continues_with_a_quorum() {
 }
 
 #[test]
-fn slow_stop_within_budget_ends_before_takeover_with_two_witnesses() {
-    // `stop` takes nine tenths of its budget. The remaining second is a margin for a busy machine.
-    let Some(lab) = plan(&["a", "b", "w", "v"]).set("lease", "10").set("stop_timeout", "10").hosts() else { return };
-    lab.before_hook("a", "stop", "sleep 9");
-    lab.run_standard();
-    let start = now_ns();
-    lab.hosts().isolate("a");
-    let down = lab.wait_after(start, "a", "down res");
-    let up = lab.wait_after(start, "b", "up res");
-    assert!(down <= up);
-    lab.wait_status("b", "primary", "run");
-    assert_eq!(lab.count("a", "stop res"), 1);
-}
-
-#[test]
-fn stop_that_exceeds_its_budget_is_reported_at_once() {
-    let Some(lab) = plan(&["a", "b", "w", "v"]).set("stop_timeout", "2").hosts() else { return };
-    // The lease cannot prevent this overlap without fencing; see docs/lease.md.
-    lab.allow_overlap();
-    lab.before_hook("a", "stop", "exec sleep 1000");
-    lab.run_standard();
-    lab.hosts().isolate("a");
-    wait_line(&lab, "a", &["[ERROR]", "stop failed: the resource MAY STILL RUN on this node"]);
-    wait_for("a says that it failed", || lab.res("a").state.as_deref() == Some("failed"));
-    lab.wait_status("b", "primary", "run");
-    assert_eq!(lab.running("a"), 1);
-    // The worker keeps retrying `stop`.
-    let times = lab.count("a", "stop res");
-    lab.wait_call("a", "stop res", times + 1);
-    lab.clear_before("a", "stop");
-    lab.wait_stopped("a");
-    lab.wait_status("a", "secondary", "stopped");
-}
-
-#[test]
 fn frozen_host_is_replaced_and_stops_at_once_when_it_wakes() {
     let Some(lab) = cluster() else { return };
     lab.allow_overlap();
@@ -136,15 +101,56 @@ fn host_frozen_for_less_than_its_lease_keeps_running() {
     assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (0, 0));
 }
 
-#[test]
-fn freezing_and_waking_a_voter_causes_no_disruption() {
-    let Some(lab) = cluster() else { return };
-    for node in ["w", "b"] {
-        lab.freeze(node);
-        assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
-        lab.thaw(node);
-        wait_field(&lab, "a", "lease", "3 of 3 votes");
+mod slow {
+    use super::*;
+
+    #[test]
+    fn freezing_and_waking_a_voter_causes_no_disruption() {
+        let Some(lab) = cluster() else { return };
+        for node in ["w", "b"] {
+            lab.freeze(node);
+            assert_stays(LONG_ENOUGH, "it runs on a", || lab.running("a") == 1);
+            lab.thaw(node);
+            wait_field(&lab, "a", "lease", "3 of 3 votes");
+        }
+        assert_stays(LONG_ENOUGH, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
+        assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (0, 0));
     }
-    assert_stays(LONG_ENOUGH, "it runs on a alone", || lab.running("a") == 1 && lab.running("b") == 0);
-    assert_eq!((lab.count("a", "stop res"), lab.count("b", "start res")), (0, 0));
+
+    #[test]
+    fn slow_stop_within_budget_ends_before_takeover_with_two_witnesses() {
+        // `stop` takes nine tenths of its budget. The remaining second is a margin for a busy machine.
+        let Some(lab) = plan(&["a", "b", "w", "v"]).set("lease", "10").set("stop_timeout", "10").hosts() else {
+            return;
+        };
+        lab.before_hook("a", "stop", "sleep 9");
+        lab.run_standard();
+        let start = now_ns();
+        lab.hosts().isolate("a");
+        let down = lab.wait_after(start, "a", "down res");
+        let up = lab.wait_after(start, "b", "up res");
+        assert!(down <= up);
+        lab.wait_status("b", "primary", "run");
+        assert_eq!(lab.count("a", "stop res"), 1);
+    }
+
+    #[test]
+    fn stop_that_exceeds_its_budget_is_reported_at_once() {
+        let Some(lab) = plan(&["a", "b", "w", "v"]).set("stop_timeout", "2").hosts() else { return };
+        // The lease cannot prevent this overlap without fencing; see docs/lease.md.
+        lab.allow_overlap();
+        lab.before_hook("a", "stop", "exec sleep 1000");
+        lab.run_standard();
+        lab.hosts().isolate("a");
+        wait_line(&lab, "a", &["[ERROR]", "stop failed: the resource MAY STILL RUN on this node"]);
+        wait_for("a says that it failed", || lab.res("a").state.as_deref() == Some("failed"));
+        lab.wait_status("b", "primary", "run");
+        assert_eq!(lab.running("a"), 1);
+        // The worker keeps retrying `stop`.
+        let times = lab.count("a", "stop res");
+        lab.wait_call("a", "stop res", times + 1);
+        lab.clear_before("a", "stop");
+        lab.wait_stopped("a");
+        lab.wait_status("a", "secondary", "stopped");
+    }
 }

@@ -89,18 +89,6 @@ fn fencing_stops_a_resource_left_by_a_killed_daemon_and_worker() {
 }
 
 #[test]
-fn fence_script_keeps_running_across_a_role_change() {
-    let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
-    lab.set_fence_script("sleep 12", "");
-    lab.run_standard();
-    lab.power_off("a");
-    lab.wait_status("b", "primary", "run");
-    assert!(!lab.log_text("b").contains("a is off"), "it has taken over with the votes that are free");
-    wait_line(&lab, "b", &["the fence script reports that a is off"]);
-    assert_eq!((lab.count("b", "fence res a"), lab.running("b")), (1, 1));
-}
-
-#[test]
 fn changing_the_primary_fences_no_healthy_node() {
     // With a worse priority, b would give up if it heard a between the two commands.
     let lab = plan(&["a", "b", "w"]).priority("a", 2).loopback();
@@ -125,25 +113,6 @@ fn two_nodes_survivor_fences_its_peer_and_takes_over() {
     wait_field(&lab, "b", "lease", "2 of 2 votes");
     assert!(lab.ctl("b", &["explain", "res"]).stdout.contains("a was turned off by the fence script"));
     assert_eq!((lab.count("b", "fence res a"), lab.count("a", "fence res b")), (1, 0));
-}
-
-#[test]
-fn two_nodes_removing_a_resource_on_one_host_causes_no_fencing() {
-    for first in ["a", "b"] {
-        let Some(lab) = plan(&["a", "b"]).resources(["res", "other"].map(String::from)).hosts() else { return };
-        lab.set_fence_script("exit 0", "\tfence_delay 1\n");
-        lab.start_all();
-        lab.role("a", "primary");
-        lab.role("b", "secondary");
-        wait_field(&lab, "b", "standby", "would take over");
-        let config = fs::read_to_string(lab.config()).unwrap();
-        let (from, to) = (config.find("resource res {").unwrap(), config.find("resource other {").unwrap());
-        lab.write_config(&[&config[..from], &config[to..]].concat());
-        assert_eq!(lab.ctl(first, &["reload"]).code, 0);
-        let is_fenced = || lab.events().iter().any(|event| event.what == "fence");
-        assert_stays(Duration::from_secs(10), "both hosts are left on", || !is_fenced());
-        lab.assert_no_overlap();
-    }
 }
 
 /// Resumes the resource while the peer is off, as it may be when it is still booting after maintenance.
@@ -266,20 +235,6 @@ fn make_stop_fail(lab: &Lab) {
 }
 
 #[test]
-fn node_that_cannot_stop_in_time_fences_itself_before_retrying() {
-    let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
-    lab.set_fence_script("[ $3 = $node ]", "\ton_stop_failure fence\n");
-    lab.run_standard();
-    make_stop_fail(&lab);
-    lab.wait_call("a", "fence res a", 1);
-    lab.wait_call("a", "stop res", 2);
-    assert!(event_index(&lab, "a", "fence res a", 1) < event_index(&lab, "a", "stop res", 2));
-    wait_line(&lab, "a", &["the fence script reports that a is off"]);
-    lab.wait_call("a", "stop res", 4);
-    assert_eq!(lab.count("a", "fence res a"), 1, "it is called once");
-}
-
-#[test]
 fn worker_whose_stop_fails_at_once_waits_for_self_fencing() {
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.set_fence_script("[ $3 = $node ] || exit 1; sleep 3; echo switching >&2", "\ton_stop_failure fence\n");
@@ -290,43 +245,92 @@ fn worker_whose_stop_fails_at_once_waits_for_self_fencing() {
     wait_line(&lab, "a", &["the fence script reports that a is off"]);
 }
 
-/// The daemon and its children run without the capability to reboot, and a test file replaces the sysrq trigger if
-/// there is one.
-#[test]
-fn node_that_cannot_stop_in_time_reboots_before_retrying() {
-    let Some(lab) = plan(&["a", "b", "w"]).in_resource("\ton_stop_failure reboot").hosts() else { return };
-    let trigger = lab.dir().join("trigger");
-    fs::write(&trigger, "").unwrap();
-    let has_trigger = Path::new("/proc/sysrq-trigger").exists();
-    let hide = if has_trigger { "mount --bind \"$1\" /proc/sysrq-trigger && " } else { "" };
-    let hide = format!("{hide}shift && exec setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot \"$@\"");
-    let wrapper =
-        ["unshare", "--mount", "--propagation", "private", "sh", "-c", &hide, "sh", trigger.to_str().unwrap()];
-    lab.start_under("a", &wrapper);
-    for node in ["b", "w"] {
-        lab.start(node);
-    }
-    lab.role("b", "secondary");
-    lab.role("a", "primary");
-    lab.role("w", "watchdog");
-    lab.wait_status("a", "primary", "run");
-    wait_field(&lab, "a", "lease", "3 of 3 votes");
-    make_stop_fail(&lab);
-    wait_line(&lab, "a", &["[ERROR]", "rebooting this host", "on_stop_failure reboot"]);
-    wait_line(&lab, "a", &["[ERROR]", "cannot reboot this host", "reboot: Operation not permitted"]);
-    assert_eq!(fs::read_to_string(&trigger).unwrap(), if has_trigger { "b" } else { "" });
-    lab.wait_call("a", "stop res", 4);
-    let logged = lab.log_text("a").matches("rebooting this host").count();
-    assert_eq!(logged, 1, "it is done once");
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn on_stop_failure_log_only_logs_and_does_not_self_fence() {
-    let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
-    lab.set_fence_script("exit 1", "\ton_stop_failure log\n");
-    lab.run_standard();
-    make_stop_fail(&lab);
-    lab.wait_status("b", "primary", "run");
-    lab.wait_call("a", "stop res", 4);
-    assert_eq!(lab.count("a", "fence res a"), 0);
+    #[test]
+    fn fence_script_keeps_running_across_a_role_change() {
+        let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
+        lab.set_fence_script("sleep 12", "");
+        lab.run_standard();
+        lab.power_off("a");
+        lab.wait_status("b", "primary", "run");
+        assert!(!lab.log_text("b").contains("a is off"), "it has taken over with the votes that are free");
+        wait_line(&lab, "b", &["the fence script reports that a is off"]);
+        assert_eq!((lab.count("b", "fence res a"), lab.running("b")), (1, 1));
+    }
+
+    #[test]
+    fn node_that_cannot_stop_in_time_fences_itself_before_retrying() {
+        let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
+        lab.set_fence_script("[ $3 = $node ]", "\ton_stop_failure fence\n");
+        lab.run_standard();
+        make_stop_fail(&lab);
+        lab.wait_call("a", "fence res a", 1);
+        lab.wait_call("a", "stop res", 2);
+        assert!(event_index(&lab, "a", "fence res a", 1) < event_index(&lab, "a", "stop res", 2));
+        wait_line(&lab, "a", &["the fence script reports that a is off"]);
+        lab.wait_call("a", "stop res", 4);
+        assert_eq!(lab.count("a", "fence res a"), 1, "it is called once");
+    }
+
+    /// The daemon and its children run without the capability to reboot, and a test file replaces the sysrq trigger if
+    /// there is one.
+    #[test]
+    fn node_that_cannot_stop_in_time_reboots_before_retrying() {
+        let Some(lab) = plan(&["a", "b", "w"]).in_resource("\ton_stop_failure reboot").hosts() else { return };
+        let trigger = lab.dir().join("trigger");
+        fs::write(&trigger, "").unwrap();
+        let has_trigger = Path::new("/proc/sysrq-trigger").exists();
+        let hide = if has_trigger { "mount --bind \"$1\" /proc/sysrq-trigger && " } else { "" };
+        let hide = format!("{hide}shift && exec setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot \"$@\"");
+        let wrapper =
+            ["unshare", "--mount", "--propagation", "private", "sh", "-c", &hide, "sh", trigger.to_str().unwrap()];
+        lab.start_under("a", &wrapper);
+        for node in ["b", "w"] {
+            lab.start(node);
+        }
+        lab.role("b", "secondary");
+        lab.role("a", "primary");
+        lab.role("w", "watchdog");
+        lab.wait_status("a", "primary", "run");
+        wait_field(&lab, "a", "lease", "3 of 3 votes");
+        make_stop_fail(&lab);
+        wait_line(&lab, "a", &["[ERROR]", "rebooting this host", "on_stop_failure reboot"]);
+        wait_line(&lab, "a", &["[ERROR]", "cannot reboot this host", "reboot: Operation not permitted"]);
+        assert_eq!(fs::read_to_string(&trigger).unwrap(), if has_trigger { "b" } else { "" });
+        lab.wait_call("a", "stop res", 4);
+        let logged = lab.log_text("a").matches("rebooting this host").count();
+        assert_eq!(logged, 1, "it is done once");
+    }
+
+    #[test]
+    fn on_stop_failure_log_only_logs_and_does_not_self_fence() {
+        let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
+        lab.set_fence_script("exit 1", "\ton_stop_failure log\n");
+        lab.run_standard();
+        make_stop_fail(&lab);
+        lab.wait_status("b", "primary", "run");
+        lab.wait_call("a", "stop res", 4);
+        assert_eq!(lab.count("a", "fence res a"), 0);
+    }
+
+    #[test]
+    fn two_nodes_removing_a_resource_on_one_host_causes_no_fencing() {
+        for first in ["a", "b"] {
+            let Some(lab) = plan(&["a", "b"]).resources(["res", "other"].map(String::from)).hosts() else { return };
+            lab.set_fence_script("exit 0", "\tfence_delay 1\n");
+            lab.start_all();
+            lab.role("a", "primary");
+            lab.role("b", "secondary");
+            wait_field(&lab, "b", "standby", "would take over");
+            let config = fs::read_to_string(lab.config()).unwrap();
+            let (from, to) = (config.find("resource res {").unwrap(), config.find("resource other {").unwrap());
+            lab.write_config(&[&config[..from], &config[to..]].concat());
+            assert_eq!(lab.ctl(first, &["reload"]).code, 0);
+            let is_fenced = || lab.events().iter().any(|event| event.what == "fence");
+            assert_stays(Duration::from_secs(10), "both hosts are left on", || !is_fenced());
+            lab.assert_no_overlap();
+        }
+    }
 }

@@ -93,26 +93,6 @@ fn failed_local_stop_is_not_blamed_on_the_target() {
 }
 
 #[test]
-fn shutdown_and_removal_wait_for_a_failed_stop() {
-    for is_removal in [false, true] {
-        let lab = plan(&["a", "b", "w"]).resources(["res", "other"].map(str::to_owned)).loopback();
-        lab.run_standard();
-        lab.before_hook("a", "stop", "log refused; exit 1");
-        if is_removal {
-            let config = lab.standard_config();
-            let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
-            lab.write_config(&(config[..head].to_owned() + &config[tail..]));
-        }
-        lab.signal("a", if is_removal { Signal::HUP } else { Signal::TERM });
-        wait_for("the lease is kept", || explain_text(&lab, "a").contains("a keeps the lease"));
-        lab.wait_call("a", "refused", 7);
-        assert_eq!(lab.count("b", "start res"), 0);
-        lab.clear_before("a", "stop");
-        lab.wait_call("b", "start res", 1);
-    }
-}
-
-#[test]
 fn restarting_node_does_not_report_its_peers_as_unknown() {
     let lab = plan(&["a", "b", "w"]).set("stop_timeout", "5").loopback();
     lab.run_standard();
@@ -194,4 +174,28 @@ fn full_disk_is_reported_before_the_vote_is_needed() {
     super::votes::run_in_mount_namespace(&lab, "w", "rm $dir/large");
     wait_field(&lab, "b", "standby", "would take over in about");
     assert_stays(std::time::Duration::from_secs(1), "it runs on a", || lab.running("a") == 1);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn shutdown_and_removal_wait_for_a_failed_stop() {
+        for is_removal in [false, true] {
+            let lab = plan(&["a", "b", "w"]).resources(["res", "other"].map(str::to_owned)).loopback();
+            lab.run_standard();
+            lab.before_hook("a", "stop", "log refused; exit 1");
+            if is_removal {
+                let config = lab.standard_config();
+                let (head, tail) = (config.find("resource res").unwrap(), config.find("resource other").unwrap());
+                lab.write_config(&(config[..head].to_owned() + &config[tail..]));
+            }
+            lab.signal("a", if is_removal { Signal::HUP } else { Signal::TERM });
+            wait_for("the lease is kept", || explain_text(&lab, "a").contains("a keeps the lease"));
+            lab.wait_call("a", "refused", 7);
+            assert_eq!(lab.count("b", "start res"), 0);
+            lab.clear_before("a", "stop");
+            lab.wait_call("b", "start res", 1);
+        }
+    }
 }

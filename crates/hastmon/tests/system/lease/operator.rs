@@ -156,28 +156,32 @@ fn primary_reports_what_it_is_waiting_for() {
     assert_eq!(lab.res("a").field("waits"), "");
 }
 
-#[test]
-fn force_starts_without_a_quorum_but_needs_confirmation() {
-    let lab = cluster();
-    for node in ["a", "w"] {
-        lab.power_off(node);
+mod slow {
+    use super::*;
+
+    #[test]
+    fn force_starts_without_a_quorum_but_needs_confirmation() {
+        let lab = cluster();
+        for node in ["a", "w"] {
+            lab.power_off(node);
+        }
+        lab.wait_status("b", "secondary", "stopped");
+        lab.role("b", "primary");
+        wait_field(&lab, "b", "waits", "1 of 3 nodes in reach, needs 2");
+        // There is no terminal to ask for confirmation.
+        let output = lab.ctl("b", &["role", "--force", "primary", "res"]);
+        assert!(output.code != 0 && output.stderr.contains("--yes"), "{output:?}");
+        assert_eq!(lab.count("b", "start res"), 0);
+        let output = lab.ctl("b", &["role", "--force", "--yes", "primary", "res"]);
+        assert_eq!(output.code, 0, "{output:?}");
+        lab.wait_status("b", "primary", "run");
+        wait_line(&lab, "b", &["[WARNING]", "FORCED"]);
+        wait_field(&lab, "b", "lease", "FORCED by an operator");
+        assert_stays(Duration::from_secs(5), "it runs on b", || lab.running("b") == 1);
+        // When the other nodes return, b wins a regular lease.
+        lab.start("a");
+        lab.start("w");
+        wait_field(&lab, "b", "lease", "held here until +");
+        assert_eq!((lab.running("a"), lab.running("b"), lab.count("b", "stop res")), (0, 1, 0));
     }
-    lab.wait_status("b", "secondary", "stopped");
-    lab.role("b", "primary");
-    wait_field(&lab, "b", "waits", "1 of 3 nodes in reach, needs 2");
-    // There is no terminal to ask for confirmation.
-    let output = lab.ctl("b", &["role", "--force", "primary", "res"]);
-    assert!(output.code != 0 && output.stderr.contains("--yes"), "{output:?}");
-    assert_eq!(lab.count("b", "start res"), 0);
-    let output = lab.ctl("b", &["role", "--force", "--yes", "primary", "res"]);
-    assert_eq!(output.code, 0, "{output:?}");
-    lab.wait_status("b", "primary", "run");
-    wait_line(&lab, "b", &["[WARNING]", "FORCED"]);
-    wait_field(&lab, "b", "lease", "FORCED by an operator");
-    assert_stays(Duration::from_secs(5), "it runs on b", || lab.running("b") == 1);
-    // When the other nodes return, b wins a regular lease.
-    lab.start("a");
-    lab.start("w");
-    wait_field(&lab, "b", "lease", "held here until +");
-    assert_eq!((lab.running("a"), lab.running("b"), lab.count("b", "stop res")), (0, 1, 0));
 }

@@ -38,67 +38,6 @@ fn resume(lab: &Lab, node: &str) {
 }
 
 #[test]
-fn daemons_can_be_restarted_while_a_paused_resource_runs() {
-    let lab = paused();
-    let before = starts_and_stops(&lab);
-    for node in ["b", "w", "a"] {
-        assert_eq!(lab.stop(node), 0);
-        if node == "a" {
-            pause(VOTES_FREE);
-            wait_field(&lab, "b", "lease", "held by node a");
-            let status = lab.ctl("b", &["status", "--json"]).stdout;
-            assert!(
-                status.contains("may still run on a, where hastmon is off") && !status.contains("no primary"),
-                "{status}"
-            );
-        }
-        assert_eq!(lab.running("a"), 1);
-        lab.start(node);
-    }
-    lab.wait_status("a", "primary", "run");
-    wait_field(&lab, "a", "paused", "kept by 3 of 3 votes");
-    lab.wait_status("b", "secondary", "stopped");
-    resume(&lab, "b");
-    wait_field(&lab, "a", "lease", "held here until");
-    pause(VOTES_FREE);
-    lab.wait_status("a", "primary", "run");
-    assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
-    // Failover works normally again.
-    lab.kill("a");
-    lab.wait_status("b", "primary", "run");
-}
-
-#[test]
-fn killed_daemon_leaves_a_paused_resource_running() {
-    let lab = paused();
-    let before = starts_and_stops(&lab);
-    lab.kill("a");
-    wait_for("its worker ends", || lab.workers("a").is_empty());
-    pause(VOTES_FREE);
-    assert_eq!(lab.running("a"), 1);
-    lab.start("a");
-    lab.wait_status("a", "primary", "run");
-    resume(&lab, "a");
-    pause(Duration::from_secs(2));
-    assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
-}
-
-#[test]
-fn resume_while_the_primary_is_down_starts_nothing_elsewhere() {
-    let lab = paused();
-    let before = starts_and_stops(&lab);
-    assert_eq!(lab.stop("a"), 0);
-    resume(&lab, "b");
-    pause(VOTES_FREE);
-    assert_eq!((starts_and_stops(&lab), lab.running("a"), lab.running("b")), (before, 1, 0));
-    assert!(lab.res("b").field("lease").contains("this node's vote is pinned"), "{:?}", lab.res("b"));
-    lab.start("a");
-    lab.wait_status("a", "primary", "run");
-    wait_field(&lab, "a", "lease", "held here until");
-    assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
-}
-
-#[test]
 fn isolated_paused_primary_continues_and_no_other_starts_even_after_resume() {
     let Some(lab) = plan(&["a", "b", "w"]).hosts() else { return };
     lab.run_standard();
@@ -177,4 +116,69 @@ fn resource_paused_on_another_node_is_not_started_under_a_new_name() {
         wait_for("it is reloaded", || lab.ctl(node, &["reload"]).code == 0);
     }
     assert!(!lab.log_text("a").contains("MAY STILL RUN"), "{}", lab.log_text("a"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn daemons_can_be_restarted_while_a_paused_resource_runs() {
+        let lab = paused();
+        let before = starts_and_stops(&lab);
+        for node in ["b", "w", "a"] {
+            assert_eq!(lab.stop(node), 0);
+            if node == "a" {
+                pause(VOTES_FREE);
+                wait_field(&lab, "b", "lease", "held by node a");
+                let status = lab.ctl("b", &["status", "--json"]).stdout;
+                assert!(
+                    status.contains("may still run on a, where hastmon is off") && !status.contains("no primary"),
+                    "{status}"
+                );
+            }
+            assert_eq!(lab.running("a"), 1);
+            lab.start(node);
+        }
+        lab.wait_status("a", "primary", "run");
+        wait_field(&lab, "a", "paused", "kept by 3 of 3 votes");
+        lab.wait_status("b", "secondary", "stopped");
+        resume(&lab, "b");
+        wait_field(&lab, "a", "lease", "held here until");
+        pause(VOTES_FREE);
+        lab.wait_status("a", "primary", "run");
+        assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
+        // Failover works normally again.
+        lab.kill("a");
+        lab.wait_status("b", "primary", "run");
+    }
+
+    #[test]
+    fn killed_daemon_leaves_a_paused_resource_running() {
+        let lab = paused();
+        let before = starts_and_stops(&lab);
+        lab.kill("a");
+        wait_for("its worker ends", || lab.workers("a").is_empty());
+        pause(VOTES_FREE);
+        assert_eq!(lab.running("a"), 1);
+        lab.start("a");
+        lab.wait_status("a", "primary", "run");
+        resume(&lab, "a");
+        pause(Duration::from_secs(2));
+        assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
+    }
+
+    #[test]
+    fn resume_while_the_primary_is_down_starts_nothing_elsewhere() {
+        let lab = paused();
+        let before = starts_and_stops(&lab);
+        assert_eq!(lab.stop("a"), 0);
+        resume(&lab, "b");
+        pause(VOTES_FREE);
+        assert_eq!((starts_and_stops(&lab), lab.running("a"), lab.running("b")), (before, 1, 0));
+        assert!(lab.res("b").field("lease").contains("this node's vote is pinned"), "{:?}", lab.res("b"));
+        lab.start("a");
+        lab.wait_status("a", "primary", "run");
+        wait_field(&lab, "a", "lease", "held here until");
+        assert_eq!((starts_and_stops(&lab), lab.running("a")), (before, 1));
+    }
 }

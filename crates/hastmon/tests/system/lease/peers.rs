@@ -23,55 +23,6 @@ fn failover_works_with_a_key() {
     lab.wait_status("b", "primary", "run");
 }
 
-/// The primary is reloaded last, more than a lease after the others. It continues over its existing connections.
-#[test]
-fn secret_can_be_changed_node_by_node_without_interruption() {
-    let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
-    lab.run_standard();
-    wait_field(&lab, "a", "lease", "3 of 3 votes");
-    lab.write_config(&lab.standard_config().replace("one secret", "another secret"));
-    for node in ["b", "w", "a"] {
-        assert_eq!(lab.ctl(node, &["reload"]).code, 0);
-        pause(Duration::from_secs(7));
-    }
-    wait_field(&lab, "a", "lease", "3 of 3 votes");
-    assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res"), lab.count("b", "start res")), (1, 0, 0));
-}
-
-/// The node that takes over opens new connections, including to the node with the changed secret.
-#[test]
-fn node_with_a_different_secret_is_reported_everywhere_and_failover_works() {
-    let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
-    lab.run_standard();
-    wait_field(&lab, "a", "lease", "3 of 3 votes");
-    let good = lab.standard_config();
-    lab.write_config(&good.replace("one secret", "another secret"));
-    assert_eq!(lab.ctl("w", &["reload"]).code, 0);
-    for (node, others) in [("a", ["w"].as_slice()), ("b", &["w"]), ("w", &["a", "b"])] {
-        for (command, other) in
-            ["status", "explain", "check"].into_iter().flat_map(|c| others.iter().map(move |o| (c, o)))
-        {
-            let what = format!("{other} has a different secret: copy the configuration");
-            let arguments = if command == "explain" { vec![command, "res"] } else { vec![command] };
-            wait_for(&format!("{command} of {node} says that {what}"), || {
-                lab.ctl(node, &arguments).stdout.contains(&what)
-            });
-        }
-    }
-    lab.power_off("a");
-    lab.wait_status("b", "primary", "run");
-    // Wait longer than any lease that b held before its new worker started.
-    pause(Duration::from_secs(10));
-    lab.wait_status("b", "primary", "run");
-    assert_eq!((lab.count("b", "start res"), lab.count("b", "stop res")), (1, 0));
-    lab.write_config(&good);
-    assert_eq!(lab.ctl("w", &["reload"]).code, 0);
-    wait_for("the fault is fixed", || {
-        ["b", "w"].iter().all(|node| !lab.ctl(node, &["status"]).stdout.contains("different secret"))
-    });
-    assert_eq!(lab.count("b", "stop res"), 0);
-}
-
 #[test]
 fn different_keys_are_logged_on_both_sides_and_prevent_voting() {
     let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
@@ -155,4 +106,57 @@ fn different_voter_sets_are_logged_on_both_sides_and_prevent_voting() {
     wait_line(&lab, "b", &["[ERROR]", "has other nodes for the resource", "there a b c w", "here a b w"]);
     wait_field(&lab, "a", "waits", "other nodes for the resource: a b w");
     assert_eq!(lab.count("a", "start res"), 0);
+}
+
+mod slow {
+    use super::*;
+
+    /// The node that takes over opens new connections, including to the node with the changed secret.
+    #[test]
+    fn node_with_a_different_secret_is_reported_everywhere_and_failover_works() {
+        let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
+        lab.run_standard();
+        wait_field(&lab, "a", "lease", "3 of 3 votes");
+        let good = lab.standard_config();
+        lab.write_config(&good.replace("one secret", "another secret"));
+        assert_eq!(lab.ctl("w", &["reload"]).code, 0);
+        for (node, others) in [("a", ["w"].as_slice()), ("b", &["w"]), ("w", &["a", "b"])] {
+            for (command, other) in
+                ["status", "explain", "check"].into_iter().flat_map(|c| others.iter().map(move |o| (c, o)))
+            {
+                let what = format!("{other} has a different secret: copy the configuration");
+                let arguments = if command == "explain" { vec![command, "res"] } else { vec![command] };
+                wait_for(&format!("{command} of {node} says that {what}"), || {
+                    lab.ctl(node, &arguments).stdout.contains(&what)
+                });
+            }
+        }
+        lab.power_off("a");
+        lab.wait_status("b", "primary", "run");
+        // Wait longer than any lease that b held before its new worker started.
+        pause(Duration::from_secs(10));
+        lab.wait_status("b", "primary", "run");
+        assert_eq!((lab.count("b", "start res"), lab.count("b", "stop res")), (1, 0));
+        lab.write_config(&good);
+        assert_eq!(lab.ctl("w", &["reload"]).code, 0);
+        wait_for("the fault is fixed", || {
+            ["b", "w"].iter().all(|node| !lab.ctl(node, &["status"]).stdout.contains("different secret"))
+        });
+        assert_eq!(lab.count("b", "stop res"), 0);
+    }
+
+    /// The primary is reloaded last, more than a lease after the others. It continues over its existing connections.
+    #[test]
+    fn secret_can_be_changed_node_by_node_without_interruption() {
+        let lab = plan(&["a", "b", "w"]).in_resource(KEY).loopback();
+        lab.run_standard();
+        wait_field(&lab, "a", "lease", "3 of 3 votes");
+        lab.write_config(&lab.standard_config().replace("one secret", "another secret"));
+        for node in ["b", "w", "a"] {
+            assert_eq!(lab.ctl(node, &["reload"]).code, 0);
+            pause(Duration::from_secs(7));
+        }
+        wait_field(&lab, "a", "lease", "3 of 3 votes");
+        assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res"), lab.count("b", "start res")), (1, 0, 0));
+    }
 }

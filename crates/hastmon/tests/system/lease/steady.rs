@@ -91,33 +91,6 @@ fn killed_daemon_of_a_steady_resource_leaves_no_process() {
 }
 
 #[test]
-fn frozen_idle_worker_is_replaced_without_touching_the_resource() {
-    let lab = steady_lab();
-    let old = lab.worker("a", "hastmon: res (primary)").unwrap();
-    let service = lab.services("a");
-    process::freeze(old);
-    wait_for("another worker", || lab.worker("a", "hastmon: res (primary)").is_some_and(|new| new != old));
-    lab.wait_status("a", "primary", "run");
-    assert_eq!(lab.services("a"), service);
-    assert_untouched(&lab);
-}
-
-#[test]
-fn workers_run_status_when_the_status_runner_dies_or_hangs() {
-    for signal in [Signal::KILL, Signal::STOP] {
-        let lab = steady_lab();
-        let old = status_runner(&lab, "a").unwrap();
-        process::signal(old, signal);
-        let calls = lab.count("a", "status res");
-        lab.wait_call("a", "status res", calls + 4);
-        let new = wait_some("there is another one", || status_runner(&lab, "a").filter(|new| *new != old));
-        assert!(process::alive(new));
-        wait_line(&lab, "a", &["cannot run status for steady resources", "the workers call the script themselves"]);
-        assert_untouched(&lab);
-    }
-}
-
-#[test]
 fn output_of_status_is_logged_when_the_status_runner_runs_it() {
     let lab = steady_lab();
     lab.before_hook("a", "status", "echo all is well; echo 'or nearly' >&2; (sleep 2; echo later) &");
@@ -139,4 +112,35 @@ fn slow_status_is_handed_back_to_the_worker() {
     wait_for("the worker calls it", parent_is_worker);
     pause(Duration::from_secs(4));
     assert_untouched(&lab);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn frozen_idle_worker_is_replaced_without_touching_the_resource() {
+        let lab = steady_lab();
+        let old = lab.worker("a", "hastmon: res (primary)").unwrap();
+        let service = lab.services("a");
+        process::freeze(old);
+        wait_for("another worker", || lab.worker("a", "hastmon: res (primary)").is_some_and(|new| new != old));
+        lab.wait_status("a", "primary", "run");
+        assert_eq!(lab.services("a"), service);
+        assert_untouched(&lab);
+    }
+
+    #[test]
+    fn workers_run_status_when_the_status_runner_dies_or_hangs() {
+        for signal in [Signal::KILL, Signal::STOP] {
+            let lab = steady_lab();
+            let old = status_runner(&lab, "a").unwrap();
+            process::signal(old, signal);
+            let calls = lab.count("a", "status res");
+            lab.wait_call("a", "status res", calls + 4);
+            let new = wait_some("there is another one", || status_runner(&lab, "a").filter(|new| *new != old));
+            assert!(process::alive(new));
+            wait_line(&lab, "a", &["cannot run status for steady resources", "the workers call the script themselves"]);
+            assert_untouched(&lab);
+        }
+    }
 }

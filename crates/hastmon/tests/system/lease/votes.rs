@@ -196,11 +196,6 @@ fn disk_that_fills_up_blocks_voting_until_there_is_space() {
 }
 
 #[test]
-fn disk_that_becomes_read_only_blocks_voting_until_it_is_fixed() {
-    check_disk_fault("mount -t tmpfs -o ro,mode=700 broken $dir", "umount $dir", "mount it for writing");
-}
-
-#[test]
 fn unreadable_record_blocks_voting_until_it_can_be_read() {
     let lab = cluster();
     wait_field(&lab, "a", "lease", "3 of 3 votes");
@@ -265,16 +260,6 @@ fn reload_lease_with_full_disks(full: [&str; 2]) {
     assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
 }
 
-#[test]
-fn a_reloaded_lease_waits_while_the_other_nodes_cannot_write_votes() {
-    reload_lease_with_full_disks(["b", "w"]);
-}
-
-#[test]
-fn a_reloaded_lease_waits_while_the_primary_and_another_node_cannot_write_votes() {
-    reload_lease_with_full_disks(["a", "b"]);
-}
-
 /// A vote request that cannot succeed uses up an epoch. The restarted voter would take the gap as a sign of an outdated
 /// record, and would not vote for a whole lease, which is longer here than the test waits.
 #[test]
@@ -291,4 +276,23 @@ fn restarting_the_primary_just_after_the_witness_fell_silent_costs_no_lease() {
     lab.start("a");
     lab.role("a", "secondary");
     wait_for("it runs again", || lab.running("a") + lab.running("b") == 1);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_reloaded_lease_waits_while_the_other_nodes_cannot_write_votes() {
+        reload_lease_with_full_disks(["b", "w"]);
+    }
+
+    #[test]
+    fn a_reloaded_lease_waits_while_the_primary_and_another_node_cannot_write_votes() {
+        reload_lease_with_full_disks(["a", "b"]);
+    }
+
+    #[test]
+    fn disk_that_becomes_read_only_blocks_voting_until_it_is_fixed() {
+        check_disk_fault("mount -t tmpfs -o ro,mode=700 broken $dir", "umount $dir", "mount it for writing");
+    }
 }

@@ -199,101 +199,105 @@ fn interrupted_rename_excludes_other_runs_and_can_be_repeated() {
     assert_eq!(changes(), ["up res", "down res", "up new"]);
 }
 
-#[test]
-fn absent_node_is_out_of_date_until_the_next_apply_even_with_a_new_secret() {
-    let lab = cluster();
-    lab.stop("w");
-    edit(&lab, "a", "laboratory alone\"", "laboratory, renewed\"\nmax_hooks 7");
-    let shown = expect(&lab, "a", "apply --yes", 75, "w was not reached");
-    assert!(shown.contains("-secret ********\n+secret ********\n") && !shown.contains("laboratory"));
-    start_under(&lab, "w", &[]);
-    let is_current = || {
-        let view: Value = serde_json::from_str(&ctl(&lab, "b", "cluster --json").stdout).unwrap();
-        view["nodes"].as_array()?.iter().find(|node| node["name"] == "w")?["same_configuration"].as_bool()
-    };
-    assert!(!wait_some("w has answered", is_current));
-    apply(&lab, "b", "Changes on w:");
-    assert!(wait_some("w has answered", is_current));
-    assert_eq!(lab.count("a", "stop res"), 0);
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn node_is_added_and_removed_without_an_interruption() {
-    let lab = cluster();
-    let lines = node_lines(&lab, "v");
-    edit(&lab, "b", "resource res", &format!("{lines}resource res"));
-    wait_for("v is missed", || ctl(&lab, "b", "apply --yes").stderr.contains("the new node v does not answer"));
-    fs::copy(path(&lab, "b"), path(&lab, "v")).unwrap();
-    start_under(&lab, "v", &[]);
-    apply(&lab, "b", "in effect on a, b, v, w");
-    wait_for("v votes", || lab.res("a").field("lease").contains("4 of 4"));
-    edit(&lab, "b", &lines, "");
-    wait_for("the first change is complete", || ctl(&lab, "b", "apply --dry-run").code == 0);
-    apply(&lab, "b", "v will leave the cluster");
-    wait_for("three vote", || lab.res("a").field("lease").contains("3 of 3"));
-    assert_eq!(lab.count("a", "stop res"), 0);
-}
+    #[test]
+    fn absent_node_is_out_of_date_until_the_next_apply_even_with_a_new_secret() {
+        let lab = cluster();
+        lab.stop("w");
+        edit(&lab, "a", "laboratory alone\"", "laboratory, renewed\"\nmax_hooks 7");
+        let shown = expect(&lab, "a", "apply --yes", 75, "w was not reached");
+        assert!(shown.contains("-secret ********\n+secret ********\n") && !shown.contains("laboratory"));
+        start_under(&lab, "w", &[]);
+        let is_current = || {
+            let view: Value = serde_json::from_str(&ctl(&lab, "b", "cluster --json").stdout).unwrap();
+            view["nodes"].as_array()?.iter().find(|node| node["name"] == "w")?["same_configuration"].as_bool()
+        };
+        assert!(!wait_some("w has answered", is_current));
+        apply(&lab, "b", "Changes on w:");
+        assert!(wait_some("w has answered", is_current));
+        assert_eq!(lab.count("a", "stop res"), 0);
+    }
 
-#[test]
-fn unprivileged_witness_with_its_own_secret_file_is_kept_current() {
-    if hastmon_harness::hosts::are_skipped() {
-        return;
+    #[test]
+    fn control_group_may_read_and_change_nothing() {
+        if hastmon_harness::hosts::are_skipped() {
+            return;
+        }
+        let lab = cluster();
+        fs::set_permissions(lab.dir(), Permissions::from_mode(0o755)).unwrap();
+        fs::set_permissions(path(&lab, "a"), Permissions::from_mode(0o600)).unwrap();
+        let socket = lab.control_socket("a");
+        let as_group = |gid, words| run(command(&lab, "a", words).arg("--control").arg(&socket).uid(NOBODY).gid(gid));
+        assert_eq!(as_group(NOBODY, "status").code, 71);
+        let line = format!("control_group {}", run(Command::new("id").args(["-gn", "65534"])).stdout);
+        edit(&lab, "a", "attempts 5\n", &line);
+        apply(&lab, "a", "");
+        wait_for("the group has access", || as_group(NOBODY, "status").code == 0);
+        for words in ["status --json", "explain res", "cluster", "history", "history --cluster"] {
+            let output = as_group(NOBODY, words);
+            assert!(output.stdout.contains("res"), "{words}: {output:?}");
+        }
+        for words in ["role init res", "pause res", "switchover res", "reload", "apply --rollback --yes", "stop res"] {
+            let output = as_group(NOBODY, words);
+            assert!(output.code == 1 && output.stderr.contains("control_group"), "{words}: {output:?}");
+        }
+        assert_ne!(as_group(NOBODY, "leave").code, 0);
+        assert_eq!(as_group(NOBODY - 1, "status").code, 71);
+        edit(&lab, "a", &line, "control_group no-such-group\n");
+        apply(&lab, "a", "");
+        wait_for("it is logged", || lab.log_text("a").contains("no such group"));
+        assert_eq!((as_group(NOBODY, "status").code, lab.count("a", "stop res")), (71, 0));
     }
-    let lab = prepare();
-    let set_secret = |node: &str, secret: &str| {
-        fs::write(lab.node_dir(node).join("etc/cluster.key"), secret).unwrap();
-        fs::set_permissions(lab.node_dir(node).join("etc/cluster.key"), Permissions::from_mode(0o600)).unwrap();
-    };
-    for node in NODES {
-        set_secret(node, "the first of the laboratory");
-        edit(&lab, node, SECRET, "secret_file cluster.key");
-    }
-    fs::create_dir(lab.state_dir("w")).unwrap();
-    fs::set_permissions(lab.dir(), Permissions::from_mode(0o755)).unwrap();
-    run(Command::new("chown").args(["-R", "65534:65534"]).arg(lab.node_dir("w")).arg(lab.state_dir("w")));
-    start(&lab, &["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]);
-    set_secret("a", "the second of the laboratory");
-    set_secret("b", "the second of the laboratory");
-    expect(&lab, "a", "apply --yes", 78, "w would have a different secret than a");
-    set_secret("w", "the second of the laboratory");
-    apply(&lab, "a", "The secret will change on a, b, w");
-    edit(&lab, "a", "/res.sh", "/./res.sh");
-    let directory = lab.node_dir("w").join("etc");
-    fs::set_permissions(&directory, Permissions::from_mode(0o555)).unwrap();
-    expect(&lab, "a", "apply --yes", 78, "node w: cannot replace");
-    fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
-    assert_eq!(lab.count("a", "stop res"), 0);
-    apply(&lab, "a", "res: will be RESTARTED on a");
-    lab.wait_call("a", "up res", 2);
-}
 
-#[test]
-fn control_group_may_read_and_change_nothing() {
-    if hastmon_harness::hosts::are_skipped() {
-        return;
+    #[test]
+    fn node_is_added_and_removed_without_an_interruption() {
+        let lab = cluster();
+        let lines = node_lines(&lab, "v");
+        edit(&lab, "b", "resource res", &format!("{lines}resource res"));
+        wait_for("v is missed", || ctl(&lab, "b", "apply --yes").stderr.contains("the new node v does not answer"));
+        fs::copy(path(&lab, "b"), path(&lab, "v")).unwrap();
+        start_under(&lab, "v", &[]);
+        apply(&lab, "b", "in effect on a, b, v, w");
+        wait_for("v votes", || lab.res("a").field("lease").contains("4 of 4"));
+        edit(&lab, "b", &lines, "");
+        wait_for("the first change is complete", || ctl(&lab, "b", "apply --dry-run").code == 0);
+        apply(&lab, "b", "v will leave the cluster");
+        wait_for("three vote", || lab.res("a").field("lease").contains("3 of 3"));
+        assert_eq!(lab.count("a", "stop res"), 0);
     }
-    let lab = cluster();
-    fs::set_permissions(lab.dir(), Permissions::from_mode(0o755)).unwrap();
-    fs::set_permissions(path(&lab, "a"), Permissions::from_mode(0o600)).unwrap();
-    let socket = lab.control_socket("a");
-    let as_group = |gid, words| run(command(&lab, "a", words).arg("--control").arg(&socket).uid(NOBODY).gid(gid));
-    assert_eq!(as_group(NOBODY, "status").code, 71);
-    let line = format!("control_group {}", run(Command::new("id").args(["-gn", "65534"])).stdout);
-    edit(&lab, "a", "attempts 5\n", &line);
-    apply(&lab, "a", "");
-    wait_for("the group has access", || as_group(NOBODY, "status").code == 0);
-    for words in ["status --json", "explain res", "cluster", "history", "history --cluster"] {
-        let output = as_group(NOBODY, words);
-        assert!(output.stdout.contains("res"), "{words}: {output:?}");
+
+    #[test]
+    fn unprivileged_witness_with_its_own_secret_file_is_kept_current() {
+        if hastmon_harness::hosts::are_skipped() {
+            return;
+        }
+        let lab = prepare();
+        let set_secret = |node: &str, secret: &str| {
+            fs::write(lab.node_dir(node).join("etc/cluster.key"), secret).unwrap();
+            fs::set_permissions(lab.node_dir(node).join("etc/cluster.key"), Permissions::from_mode(0o600)).unwrap();
+        };
+        for node in NODES {
+            set_secret(node, "the first of the laboratory");
+            edit(&lab, node, SECRET, "secret_file cluster.key");
+        }
+        fs::create_dir(lab.state_dir("w")).unwrap();
+        fs::set_permissions(lab.dir(), Permissions::from_mode(0o755)).unwrap();
+        run(Command::new("chown").args(["-R", "65534:65534"]).arg(lab.node_dir("w")).arg(lab.state_dir("w")));
+        start(&lab, &["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]);
+        set_secret("a", "the second of the laboratory");
+        set_secret("b", "the second of the laboratory");
+        expect(&lab, "a", "apply --yes", 78, "w would have a different secret than a");
+        set_secret("w", "the second of the laboratory");
+        apply(&lab, "a", "The secret will change on a, b, w");
+        edit(&lab, "a", "/res.sh", "/./res.sh");
+        let directory = lab.node_dir("w").join("etc");
+        fs::set_permissions(&directory, Permissions::from_mode(0o555)).unwrap();
+        expect(&lab, "a", "apply --yes", 78, "node w: cannot replace");
+        fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
+        assert_eq!(lab.count("a", "stop res"), 0);
+        apply(&lab, "a", "res: will be RESTARTED on a");
+        lab.wait_call("a", "up res", 2);
     }
-    for words in ["role init res", "pause res", "switchover res", "reload", "apply --rollback --yes", "stop res"] {
-        let output = as_group(NOBODY, words);
-        assert!(output.code == 1 && output.stderr.contains("control_group"), "{words}: {output:?}");
-    }
-    assert_ne!(as_group(NOBODY, "leave").code, 0);
-    assert_eq!(as_group(NOBODY - 1, "status").code, 71);
-    edit(&lab, "a", &line, "control_group no-such-group\n");
-    apply(&lab, "a", "");
-    wait_for("it is logged", || lab.log_text("a").contains("no such group"));
-    assert_eq!((as_group(NOBODY, "status").code, lab.count("a", "stop res")), (71, 0));
 }

@@ -7,52 +7,6 @@ use super::{NODES, apply, cluster, ctl, edit, expect, path, prepare, start, star
 use hastmon_harness::time::wait_for;
 
 #[test]
-fn key_is_added_and_replaced_and_the_witness_cannot_apply() {
-    let lab = cluster();
-    let make_key = |node| expect(&lab, node, "apply --make-key", 0, "apply_key ");
-    let warns = || ctl(&lab, "a", "check").stdout.contains("the witness w can apply");
-    assert!(warns());
-    let first = make_key("a");
-    edit(&lab, "a", "attempts 5\n", &first);
-    apply(&lab, "a", "");
-    assert!(!warns() && make_key("a") == first);
-
-    expect(&lab, "w", "apply --yes", 78, "which this host does not have");
-    expect(&lab, "w", "apply --rollback --yes", 78, "node a: it accepts a configuration only from");
-    let own = make_key("w");
-    expect(&lab, "w", "apply --yes", 78, "does not belong to");
-    edit(&lab, "w", &first, &own);
-    expect(&lab, "w", "apply --yes --overwrite", 78, "node b: it accepts a configuration only from");
-    assert!(text(&lab, "b").contains(&first) && ctl(&lab, "w", "check").stdout.contains("gives this witness power"));
-
-    let key = |node, name| path(&lab, node).with_file_name(name);
-    fs::copy(key("a", "apply.key"), key("b", "apply.key.old")).unwrap();
-    edit(&lab, "b", &first, &make_key("b"));
-    apply(&lab, "b", "");
-    expect(&lab, "a", "apply --rollback --yes", 78, "node b: it accepts a configuration only from");
-    assert_eq!(lab.count("a", "stop res"), 0);
-}
-
-#[test]
-fn node_that_has_missed_a_change_or_its_rollback_cannot_undo_it() {
-    let lab = cluster();
-    edit(&lab, "a", "attempts 5", "attempts 6");
-    for (words, undone) in [("apply --yes", "-attempts 6"), ("apply --rollback --yes", "-attempts 5")] {
-        lab.stop("b");
-        expect(&lab, "a", words, 75, "b was not reached");
-        start_under(&lab, "b", &[]);
-        let advice = "the configuration of b is outdated";
-        wait_for("b knows", || ctl(&lab, "b", "check").stdout.contains(advice) && lab.log_text("b").contains(advice));
-        wait_for("w knows", || ctl(&lab, "w", "cluster").stdout.contains(advice));
-        edit(&lab, "b", "stop_timeout 60s", "stop_timeout 61s");
-        assert!(expect(&lab, "b", "apply --yes", 78, advice).contains(undone));
-        expect(&lab, "b", "apply --overwrite --dry-run", 0, "a change that b never had will be overwritten");
-        apply(&lab, "a", "Changes on b:");
-        assert!(!ctl(&lab, "b", "check").stdout.contains(advice));
-    }
-}
-
-#[test]
 fn different_secret_is_a_different_configuration() {
     let lab = prepare();
     NODES.into_iter().for_each(|node| edit(&lab, node, "remote_apply on", ""));
@@ -80,5 +34,59 @@ fn only_secrets_that_were_replaced_days_ago_are_removed() {
         wait_for("the secret is masked", || !edits().contains("of the past"));
         assert!(edits().contains("attempts 5"));
         assert_eq!(file("config.previous").exists(), stays, "{node}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn key_is_added_and_replaced_and_the_witness_cannot_apply() {
+        let lab = cluster();
+        let make_key = |node| expect(&lab, node, "apply --make-key", 0, "apply_key ");
+        let warns = || ctl(&lab, "a", "check").stdout.contains("the witness w can apply");
+        assert!(warns());
+        let first = make_key("a");
+        edit(&lab, "a", "attempts 5\n", &first);
+        apply(&lab, "a", "");
+        assert!(!warns() && make_key("a") == first);
+
+        expect(&lab, "w", "apply --yes", 78, "which this host does not have");
+        expect(&lab, "w", "apply --rollback --yes", 78, "node a: it accepts a configuration only from");
+        let own = make_key("w");
+        expect(&lab, "w", "apply --yes", 78, "does not belong to");
+        edit(&lab, "w", &first, &own);
+        expect(&lab, "w", "apply --yes --overwrite", 78, "node b: it accepts a configuration only from");
+        assert!(
+            text(&lab, "b").contains(&first) && ctl(&lab, "w", "check").stdout.contains("gives this witness power")
+        );
+
+        let key = |node, name| path(&lab, node).with_file_name(name);
+        fs::copy(key("a", "apply.key"), key("b", "apply.key.old")).unwrap();
+        edit(&lab, "b", &first, &make_key("b"));
+        apply(&lab, "b", "");
+        expect(&lab, "a", "apply --rollback --yes", 78, "node b: it accepts a configuration only from");
+        assert_eq!(lab.count("a", "stop res"), 0);
+    }
+
+    #[test]
+    fn node_that_has_missed_a_change_or_its_rollback_cannot_undo_it() {
+        let lab = cluster();
+        edit(&lab, "a", "attempts 5", "attempts 6");
+        for (words, undone) in [("apply --yes", "-attempts 6"), ("apply --rollback --yes", "-attempts 5")] {
+            lab.stop("b");
+            expect(&lab, "a", words, 75, "b was not reached");
+            start_under(&lab, "b", &[]);
+            let advice = "the configuration of b is outdated";
+            wait_for("b knows", || {
+                ctl(&lab, "b", "check").stdout.contains(advice) && lab.log_text("b").contains(advice)
+            });
+            wait_for("w knows", || ctl(&lab, "w", "cluster").stdout.contains(advice));
+            edit(&lab, "b", "stop_timeout 60s", "stop_timeout 61s");
+            assert!(expect(&lab, "b", "apply --yes", 78, advice).contains(undone));
+            expect(&lab, "b", "apply --overwrite --dry-run", 0, "a change that b never had will be overwritten");
+            apply(&lab, "a", "Changes on b:");
+            assert!(!ctl(&lab, "b", "check").stdout.contains(advice));
+        }
     }
 }
