@@ -206,6 +206,7 @@ mod slow {
         assert_eq!(db.settle(), "a");
         db.assert_safe(0);
 
+        db.await_status("a", "held here");
         assert_eq!(task(&db, "a", &["detach", "db"]).code, 0);
         db.await_status("b", "detached");
         db.switch_off("a");

@@ -142,9 +142,9 @@ mod tests {
             "{both}bob:x:1001:100::/home/bob:/bin/sh\nntp:x:102:102::/:/bin/false\ngit:x:103:100::/srv:/bin/git-shell"
         );
         let primary = |local| host(&more, "users:x:100:\nsales:x:900:ann", "root:$y$r1:\nann:$y$new:\nntp:!:", local);
-        let standby = host(&both.replace("1000", "1005"), "users:x:100:", "root:$y$r2:\nann:$y$old:", &[]);
+        let standby = |local| host(&both.replace("1000", "1005"), "users:x:100:", "root:$y$r2:\nann:$y$old:", local);
         let found = |local, needs_numbers| {
-            let entries = compare(&primary(local), ("b", &standby), needs_numbers);
+            let entries = compare(&primary(local), ("b", &standby(local)), needs_numbers);
             entries.iter().map(|entry| entry.text.split(':').next().unwrap().to_owned()).collect::<Vec<_>>()
         };
         let expected = [
@@ -157,7 +157,7 @@ mod tests {
             found(&["shadow", "group", "/home/bob", "/srv"], true),
             ["accounts have another home, shell or number on b (ann)"]
         );
-        assert!(found(&["passwd"], true).is_empty() && compare(&standby, ("b", &standby), true).is_empty());
+        assert!(found(&["passwd"], true).is_empty() && compare(&standby(&[]), ("b", &standby(&[])), true).is_empty());
         assert!(!serde_json::to_string(&primary(&[])).unwrap().contains("$y$"));
     }
 
