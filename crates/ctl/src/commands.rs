@@ -147,13 +147,11 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Pause { span, names } => {
             let request = Request::Pause { resources: names.clone(), by: operator(), span: *span };
             // No timeout here: the daemon limits its own wait for the other nodes.
-            let reply = query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
-            show_pause_reply(&reply)
+            show_pause_reply(&query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?)
         }
         CtlCommand::Resume { names } => {
             let request = Request::Resume { resources: names.clone() };
-            let reply = query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?;
-            show_pause_reply(&reply)
+            show_pause_reply(&query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?)
         }
         CtlCommand::Reload { dry_run: false } => reload(args),
         CtlCommand::Reload { dry_run: true } => crate::apply::preview_reload(args),

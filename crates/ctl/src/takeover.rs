@@ -152,7 +152,7 @@ fn await_service(control: &Path, Subject { name, detail: before, .. }: &Subject<
     }
     let checks = hastmon_core::rollout::verdict::Before::of(before);
     verdict::of_primary(control, name, &checks).map_err(|why| Refused(format!("it runs on {me}, but {why}")))?;
-    Ok(print(&format!("{name}: runs on {me}\n"))?)
+    print(&format!("{name}: runs on {me}\n"))
 }
 
 /// The work that is left: other resources that are down, and a missing quorum.

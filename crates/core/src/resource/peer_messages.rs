@@ -196,6 +196,12 @@ impl Supervisor {
         if let Some(lease) = self.current.quorum() {
             self.inbound.check_voters(cx, &self.settings, lease);
         }
+        self.on_peer_event(cx, conn, event);
+        self.on_polled(cx);
+        self.check_switchover(cx);
+    }
+
+    fn on_peer_event(&mut self, cx: &mut Context<'_>, conn: ConnId, event: PeerEvent) {
         match event {
             PeerEvent::Primary { node, priority, state } => self.on_primary(cx, conn, &node, priority, state),
             PeerEvent::Complaint { node, released: false } => self.on_complaint(cx, node),
@@ -229,8 +235,6 @@ impl Supervisor {
             PeerEvent::Outranked { node, priority } => self.yield_to(cx, node, priority),
             PeerEvent::Nothing => {}
         }
-        self.on_polled(cx);
-        self.check_switchover(cx);
     }
 
     /// Handles a heartbeat from a primary.
