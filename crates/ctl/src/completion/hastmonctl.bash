@@ -57,7 +57,7 @@ _hastmonctl() {
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover takeover cluster alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
+            :*|help:0) choice='role switchover cluster takeover alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
             role:0) choice='init primary secondary watchdog' ;;
             role:*|status:*|watch:*|pause:*|resume:*|stop:*|start:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
             switchover:0|takeover:*|drill:0|explain:0|restart:0|is-primary:0|detach:0|test-exec:0|replica:1|postgresql:1|in-sync:0)
