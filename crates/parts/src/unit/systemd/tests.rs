@@ -186,7 +186,7 @@ fn unit_that_a_package_has_stopped_is_awaited_but_a_crashed_one_is_not() {
     assert_eq!(status(ACTIVE, "success"), PartState::Running);
     assert_eq!(status(INACTIVE, "signal"), PartState::Stopped);
     for _ in 0..2 {
-        assert_eq!(status(INACTIVE, "success"), PartState::Running);
+        assert!(matches!(status(INACTIVE, "success"), PartState::Degraded(why) if why.contains("being installed")));
     }
     installer.wait().unwrap();
     assert_eq!(status(INACTIVE, "success"), PartState::Stopped, "the package has not started it");
