@@ -6,6 +6,8 @@
 
 mod accounts;
 mod compare;
+mod digest;
+mod entry;
 mod inventory;
 mod places;
 mod references;
@@ -21,7 +23,8 @@ use hastmon_parts::{lockout, volume};
 use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
-pub use self::compare::{Comparison, Entry, Rank, compare, listed};
+pub use self::compare::{Comparison, compare};
+pub use self::entry::{Entry, Rank, listed};
 pub use self::inventory::{Inventory, Order, Scope};
 use self::places::{Database, Mounts};
 

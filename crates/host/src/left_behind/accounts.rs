@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::compare::{Entry, Rank, listed};
-use super::inventory::digest;
+use super::digest::digest;
+use super::entry::{Entry, Rank, listed};
 
 /// The numbers that `useradd` gives to people. Packages create their own accounts below them.
 const REGULAR: Range<u32> = 1000..60_000;

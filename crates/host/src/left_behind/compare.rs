@@ -6,40 +6,13 @@ use std::path::Path;
 use hastmon_core::config::word;
 use serde::{Deserialize, Serialize};
 
+use super::entry::{Entry, Rank, listed};
 use super::inventory::{Inventory, Place};
 use super::usual::{self, SITES, is_configuration};
 use super::{Shape, accounts, remedy};
 
-/// The examples in one message.
-const MAX_LISTED: usize = 5;
 /// More entries in one of the [`SITES`] become a single one for that directory.
 const MAX_SIBLINGS: usize = 3;
-
-/// The importance of an entry. The lowest comes first. It is a number, so that other releases can read new ranks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Rank(u8);
-
-impl Rank {
-    /// Data that the service is known to use.
-    pub const USED_DATA: Self = Self(10);
-    pub(super) const ACCOUNTS: Self = Self(20);
-    const DATA: Self = Self(30);
-    const USED_CONFIGURATION: Self = Self(40);
-    /// The state of packages, which may belong to any service on the host.
-    const STATE: Self = Self(50);
-    const CONFIGURATION: Self = Self(60);
-}
-
-/// One thing that a move would leave behind.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
-    /// Its place in the list.
-    pub rank: Rank,
-    /// The path, or the kind of difference. Each is named only once.
-    pub subject: String,
-    /// The message, with the remedy.
-    pub text: String,
-}
 
 /// The result of comparing a primary with its standbys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -53,15 +26,6 @@ pub struct Comparison {
     pub standbys: Vec<String>,
     /// A message for each standby that was not.
     pub gaps: Vec<String>,
-}
-
-/// The first few of these names.
-pub fn listed(names: &[String]) -> String {
-    let shown = names.iter().take(MAX_LISTED).map(String::as_str).collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(MAX_LISTED) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
 }
 
 /// Compares two hosts, each with its name.

@@ -12,12 +12,11 @@ use hastmon_core::config::Part;
 use hastmon_core::time::Instant;
 use hastmon_parts::directory::copies;
 use hastmon_parts::footprint::Footprint;
-use hmac::{Hmac, Mac as _};
 use nix::unistd::{Uid, User};
 use serde::{Deserialize, Serialize};
-use sha2::Sha256;
 
 use super::accounts::{self, Accounts};
+use super::digest::digest;
 use super::places::{self, Database, Mounts, head_of, is_disposable};
 use super::usual::{self, HostFiles, is_configuration};
 use super::{real, references};
@@ -112,13 +111,6 @@ pub(super) struct Place {
     pub(super) written: BTreeMap<String, String>,
     pub(super) has_keys: bool,
     pub(super) database: Option<(Database, String)>,
-}
-
-/// The first 64 bits of an HMAC.
-pub(super) fn digest(key: &str, pieces: &[&[u8]]) -> u64 {
-    let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key.as_bytes()) else { return 0 };
-    pieces.iter().for_each(|piece| mac.update(piece));
-    mac.finalize().into_bytes().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
 fn text(path: &Path) -> String {

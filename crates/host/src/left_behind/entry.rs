@@ -1,0 +1,41 @@
+//! One difference between two hosts, and its rank in the list.
+
+use serde::{Deserialize, Serialize};
+
+/// The examples in one message.
+const MAX_LISTED: usize = 5;
+
+/// The importance of an entry. The lowest comes first. It is a number, so that other releases can read new ranks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rank(u8);
+
+impl Rank {
+    /// Data that the service is known to use.
+    pub const USED_DATA: Self = Self(10);
+    pub(super) const ACCOUNTS: Self = Self(20);
+    pub(super) const DATA: Self = Self(30);
+    pub(super) const USED_CONFIGURATION: Self = Self(40);
+    /// The state of packages, which may belong to any service on the host.
+    pub(super) const STATE: Self = Self(50);
+    pub(super) const CONFIGURATION: Self = Self(60);
+}
+
+/// One thing that a move would leave behind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Its place in the list.
+    pub rank: Rank,
+    /// The path, or the kind of difference. Each is named only once.
+    pub subject: String,
+    /// The message, with the remedy.
+    pub text: String,
+}
+
+/// The first few of these names.
+pub fn listed(names: &[String]) -> String {
+    let shown = names.iter().take(MAX_LISTED).map(String::as_str).collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_LISTED) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
