@@ -207,7 +207,7 @@ fn describe(store: &Store) -> String {
 /// The facts about a place that decide how it can be replicated.
 struct Shape {
     is_file: bool,
-    /// It contains a directory `.ssh`.
+    /// The place contains a directory `.ssh`.
     has_keys: bool,
     /// A database in it, with its data directory.
     database: Option<(Database, String)>,

@@ -21,7 +21,7 @@ const CONTACT_TIME: Duration = Duration::from_secs(3);
 /// How long it waits for the state of a reachable copy. A copy that takes longer is shown as it is.
 const EXAMINATION_TIME: Duration = Duration::from_secs(15);
 
-/// What a takeover on this node would do.
+/// The effect of a takeover on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The resource runs here, and the order would change nothing.
@@ -35,7 +35,7 @@ pub enum Effect {
 /// The facts to which the operator agrees. If they change while the question is open, the answer does not count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// What the order does.
+    /// The effect of the order.
     pub effect: Effect,
     /// The nodes that are not heard, and must be off.
     pub missing: Vec<String>,

@@ -1,4 +1,4 @@
-//! Who can change a stack. Its files are run as root on every data node, so whoever can write them is root there.
+//! Finds the users who can change a stack. Its files run as root on every data node, so such a user is root there.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

@@ -46,7 +46,7 @@ pub(super) enum Condition {
 pub(super) struct Definition {
     /// Each mount that has a source. A writable one on this host's disks comes with its name in a `directory` line.
     pub(super) mounts: Vec<(Mount, Option<String>)>,
-    /// It also gets the mounts of another container.
+    /// The service also gets the mounts of another container.
     pub(super) inherits_mounts: bool,
     /// The ports on the host, each with its address unless it is on all.
     pub(super) ports: Vec<(Option<IpAddr>, RangeInclusive<u16>)>,

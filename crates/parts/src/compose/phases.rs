@@ -16,9 +16,9 @@ const PATIENCE: Duration = Duration::from_secs(60 * 60);
 pub(super) enum Phase {
     /// The stack is being started, and this container has not run since.
     Waiting,
-    /// It has not been healthy since this monotonic time.
+    /// The container has not been healthy since this monotonic time.
     Starting(Duration),
-    /// It has been healthy, or was restarted for being unhealthy. A failed health check counts at once.
+    /// The container has been healthy, or was restarted for being unhealthy. A failed health check counts at once.
     Established,
 }
 

@@ -53,7 +53,7 @@ pub(in crate::resource) struct Facts<'a> {
     /// With two voters: the knowledge about the other one, and how its vote counts.
     pub peer: &'a PairPeer,
     pub peer_vote: PeerVote<'a>,
-    /// That node was fenced, and has not been heard since.
+    /// The other one of two nodes was fenced, and has not been heard since.
     pub has_fenced_peer: bool,
     /// When the primary counts as lost unless it is heard again.
     pub silent_at: Instant,
