@@ -5,7 +5,7 @@ use std::path::Path;
 
 use hastmon_core::config::{self, ConfigFiles, ShortConfig, ShortenError};
 use hastmon_host::config_file::LoadError;
-use hastmon_parts::files::{Replace, replace_file};
+use hastmon_sys::files::{Replace, replace_file};
 
 use crate::client::ControlError;
 

@@ -21,7 +21,7 @@ use hastmon_core::images::{self, LastStart};
 use hastmon_core::lease::record::{MAX_TEXT_LEN, RecordError, VoteRecord};
 use hastmon_core::pause::{self, PauseRecord};
 use hastmon_core::transport::dns_cache::{self, DnsCache};
-use hastmon_parts::files::{self, Replace, replace_file, sync_directory};
+use hastmon_sys::files::{self, Replace, replace_file, sync_directory};
 use rustix::fs::{OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 

@@ -11,9 +11,9 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::names::{file_name, run_directory};
+use crate::shared::names::{file_name, run_directory};
 #[cfg(target_os = "linux")]
-use crate::watch::{SETTLING_CHECK_INTERVAL, Trigger, WATCHED_CHECK_INTERVAL, Watch};
+use crate::shared::watch::{SETTLING_CHECK_INTERVAL, Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
 use link::{AssignedAddress, Link};
 pub use many::ManyAddresses;
@@ -240,7 +240,7 @@ pub fn watch_links() -> Option<Trigger> {
 /// Link changes cannot be watched on this system.
 #[cfg(not(target_os = "linux"))]
 #[must_use]
-pub const fn watch_links() -> Option<crate::watch::Trigger> {
+pub const fn watch_links() -> Option<crate::shared::watch::Trigger> {
     None
 }
 

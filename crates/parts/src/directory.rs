@@ -16,9 +16,9 @@ use hastmon_replica::Replica;
 pub(crate) use self::plugin::DirectoryPlugin;
 pub use self::review::{Review, review};
 use crate::Part;
-use crate::disk::DiskWatch;
 use crate::marker::Marker;
-use crate::replica::ReplicaSetup;
+use crate::shared::disk::DiskWatch;
+use crate::shared::replica::ReplicaSetup;
 
 const NEEDS_LINUX: &str = "a replicated directory needs Linux";
 
@@ -43,7 +43,7 @@ pub fn hooks(resource: &str, node: &str) -> Box<dyn Part> {
 #[must_use]
 pub fn copies(part: &hastmon_config::Part, path: &Path) -> bool {
     let hastmon_config::Part::Replicated { path: top, options, .. } = part else { return false };
-    let top = crate::volume::resolve(top);
+    let top = crate::shared::volume::resolve(top);
     let real = top.canonicalize().unwrap_or_else(|_| top.clone());
     let Ok(name) = path.strip_prefix(&top).or_else(|_| path.strip_prefix(&real)) else { return false };
     let excludes = exclude::Excludes::new(&DirectoryOptions::of(options).excludes);

@@ -6,20 +6,36 @@
 //! `decide` and `record` are the pure decisions, `replica` observes and acts for them, and `hooks` promotes and demotes.
 //! `frozen` ends a primary that cannot be thawed. `kernel`, `definition` and `device` talk to DRBD and the disk.
 
+#[cfg(target_os = "linux")]
 mod addresses;
+#[cfg(target_os = "linux")]
 mod decide;
+#[cfg(target_os = "linux")]
 mod definition;
+#[cfg(target_os = "linux")]
 mod device;
+#[cfg(target_os = "linux")]
 mod frozen;
+#[cfg(target_os = "linux")]
 mod hooks;
+#[cfg(target_os = "linux")]
 mod kernel;
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod model_tests;
+#[cfg(target_os = "linux")]
 mod notes;
+mod plugin;
+#[cfg(target_os = "linux")]
 mod record;
+#[cfg(target_os = "linux")]
 mod replica;
 
+#[cfg(target_os = "linux")]
 pub use decide::Options;
+#[cfg(target_os = "linux")]
 pub use definition::DrbdLine;
+#[cfg(target_os = "linux")]
 pub use hooks::Drbd;
+pub(crate) use plugin::DrbdPlugin;
+#[cfg(target_os = "linux")]
 pub use replica::DrbdReplica;

@@ -8,62 +8,28 @@ use std::time::Duration;
 
 use hastmon_config::{self as config, ReplicatedKind};
 
-pub mod account;
 pub mod address;
-mod audit;
-mod backoff;
-pub mod channel;
 pub mod compose;
-mod container;
-#[cfg(target_os = "linux")]
-mod control_group;
-pub mod detached;
 pub mod directory;
-pub mod disk;
-#[cfg(target_os = "linux")]
 pub mod drbd;
-mod drbd_plugin;
-pub mod ending;
 pub mod exec;
-pub mod files;
 pub mod filesystem;
-pub mod footprint;
-mod hazards;
-mod idle;
-mod job;
-pub mod journal;
-mod kept;
-pub mod lockout;
 mod mariadb;
 pub mod marker;
-mod named;
-mod names;
 pub mod ocf;
-#[cfg(target_os = "linux")]
-mod packages;
-pub mod pgbouncer;
-#[cfg(target_os = "linux")]
-pub mod pidfile;
-mod place;
-pub mod plugin;
 pub mod postgresql;
-#[cfg(target_os = "linux")]
-pub mod proc;
 pub mod process;
-mod program;
 pub mod redis;
-pub mod replica;
 pub mod replicated_script;
-mod role_signal;
-pub mod sequence;
-mod unchanged;
+mod shared;
 pub mod unit;
-pub mod volume;
-pub mod watch;
 
-/// The environment variable that passes the parts to the helper process. It may hold secrets, so it is removed for
-/// every program started for a part.
-pub const PARTS_VARIABLE: &str = "HASTMON_PARTS";
+pub use hastmon_sys::program::PARTS_VARIABLE;
+#[cfg(target_os = "linux")]
+pub use shared::pidfile;
+pub use shared::{
+    channel, detached, disk, ending, footprint, journal, lockout, pgbouncer, plugin, replica, sequence, volume, watch,
+};
 
 /// The implementation of a built-in replicated part; `None` for any other part.
 #[must_use]
@@ -74,7 +40,7 @@ pub fn plugin_of(part: &config::Part) -> Option<Box<dyn plugin::Plugin + '_>> {
         ReplicatedKind::Mariadb => Box::new(mariadb::MariadbPlugin { path, options }),
         ReplicatedKind::Redis => Box::new(redis::RedisPlugin { path, options }),
         ReplicatedKind::Directory => Box::new(directory::DirectoryPlugin { path, options }),
-        ReplicatedKind::Drbd => Box::new(drbd_plugin::DrbdPlugin { path, options }),
+        ReplicatedKind::Drbd => Box::new(drbd::DrbdPlugin { path, options }),
     })
 }
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::journal::{Condition, Journal};
-use crate::watch::{WATCHED_CHECK_INTERVAL, Watch};
+use crate::shared::journal::{Condition, Journal};
+use crate::shared::watch::{WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
 
 /// A part that runs from its `start` until its `stop` or the next reboot.

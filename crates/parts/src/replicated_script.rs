@@ -10,14 +10,14 @@ use std::time::Duration;
 use hastmon_replica::{
     Act, Approval, CopyState, Evidence, Goal, Ground, Rebuild, Refusal, Replica, Report, WarningKind,
 };
+use hastmon_sys::program::{self, now, sleep};
 use rustix::process::kill_process_group;
 
 pub use self::position::parse_position;
 use self::position::{Answer, parse_answer};
 use self::record::Record;
 use crate::process::{Owner, Server};
-use crate::program::{self, now, sleep};
-use crate::replica::ReplicaSetup;
+use crate::shared::replica::ReplicaSetup;
 
 /// The time limit of `position`. It is below the time after which the daemon replaces a silent replica helper.
 pub const POSITION_TIMEOUT: Duration = Duration::from_secs(5);

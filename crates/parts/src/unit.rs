@@ -80,7 +80,7 @@ pub enum Upkeep {
 /// Whether [`upkeep`] may have work on this host. Only units of systemd are guarded.
 #[must_use]
 pub fn needs_upkeep() -> bool {
-    cfg!(target_os = "linux") && crate::names::run_directory().join("systemd/system").is_dir()
+    cfg!(target_os = "linux") && crate::shared::names::run_directory().join("systemd/system").is_dir()
 }
 
 /// Updates the guards of the claimed units, and releases stopped units that nobody claims any more.

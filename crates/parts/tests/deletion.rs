@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// A rebuild needs an approval of the gate, and kept data has its own bound. A deployment removes only the directory
 /// that `mktemp` has just made for its package.
 const APPROVED: [&str; 5] = [
-    "parts/src/kept.rs",
+    "parts/src/shared/kept.rs",
     "parts/src/directory/engine/side.rs",
     "parts/src/mariadb/clone.rs",
     "parts/src/postgresql/rebuild",
@@ -42,7 +42,7 @@ fn find_deleters(path: PathBuf, found: &mut Vec<PathBuf>) {
 fn only_approved_files_delete_recursively() {
     let (crates, mut found) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), Vec::new());
     // The core does no I/O, but its messages name commands.
-    for name in ["ctl", "daemon", "hastmon", "host", "parts", "probes"] {
+    for name in ["ctl", "daemon", "hastmon", "host", "parts", "probes", "sys"] {
         find_deleters(crates.join(name), &mut found);
     }
     assert!(found.contains(&crates.join(APPROVED[0])), "the search is broken");

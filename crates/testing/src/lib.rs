@@ -3,6 +3,7 @@
 pub mod apart;
 pub mod golden;
 pub mod releases;
+pub mod user_directory;
 
 use std::fs::File;
 use std::io::Write as _;

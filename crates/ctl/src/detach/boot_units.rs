@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use hastmon_core::config::{Part, ProcessLine};
-use hastmon_parts::files::{Replace, replace_file};
 use hastmon_parts::sequence::Named;
+use hastmon_sys::files::{Replace, replace_file};
 
 use crate::upgrade::service::SYSTEMD;
 

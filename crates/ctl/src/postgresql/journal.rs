@@ -8,7 +8,7 @@ use hastmon_core::restriction::Maintenance;
 use hastmon_core::rollout::maintenance::Stage;
 use hastmon_host::os::file::open_own;
 use hastmon_host::store::file_name::file_name;
-use hastmon_parts::files::{self, Replace, replace_file};
+use hastmon_sys::files::{self, Replace, replace_file};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use serde::{Deserialize, Serialize};
 

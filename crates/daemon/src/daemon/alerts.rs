@@ -24,7 +24,7 @@ use hastmon_host::os::realtime::{self, Starter};
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use hastmon_host::store::note;
-use hastmon_parts::files::{Replace, replace_file};
+use hastmon_sys::files::{Replace, replace_file};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 

@@ -8,7 +8,7 @@ use std::rc::{Rc, Weak};
 
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
-use hastmon_parts::account::find_group;
+use hastmon_sys::account::find_group;
 use tokio::net::UnixStream;
 
 use super::control_socket::ControlSocket;

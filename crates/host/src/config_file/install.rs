@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use glob::Pattern;
 use hastmon_core::config::{ConfigFiles, Include, MAX_FILES, masked_text};
-use hastmon_parts::files::{Replace, StagedFile, behind_link, sync_directory};
+use hastmon_sys::files::{Replace, StagedFile, behind_link, sync_directory};
 use rustix::fs::{Access, access};
 use zeroize::Zeroizing;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 
 #[cfg(target_os = "linux")]
-use hastmon_parts::proc;
+use hastmon_sys::proc;
 use rustix::io::Errno;
 #[cfg(target_os = "linux")]
 use rustix::process::getpid;

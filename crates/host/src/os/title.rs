@@ -5,9 +5,8 @@
 //! Everything here is best effort, because the names are only for display.
 
 use hastmon_core::config::MAX_NAME_LEN;
-
 #[cfg(target_os = "linux")]
-use hastmon_parts::proc::stat_fields;
+use hastmon_sys::proc::stat_fields;
 
 /// The name that the kernel gives to a program started through `/proc/self/exe`.
 #[cfg(target_os = "linux")]

@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_config::{ComposeLine, ContainerEngine, masked_output, word};
+use hastmon_sys::files;
+use hastmon_sys::program::{self, PATH, RunOutput, last_lines, now};
 
-use crate::container::{Container, DEFAULT_FILES};
-use crate::files;
-use crate::program::{self, PATH, RunOutput, last_lines, now};
+use crate::shared::container::{Container, DEFAULT_FILES};
 
 /// The label in which every implementation of Compose records the stack's directory.
 const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";

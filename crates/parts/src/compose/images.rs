@@ -6,7 +6,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::engine::Engine;
-use crate::container::{Container, text};
+use crate::shared::container::{Container, text};
 
 /// The properties that make up a version. The ID is unsuitable: it depends on the engine's image store.
 const CONTENT: [&str; 4] = ["/RootFS/Layers", "/Config/Entrypoint", "/Config/Cmd", "/Config/Env"];

@@ -4,7 +4,7 @@ use hastmon_config::ComposeLine;
 
 use super::model::{Condition, Dependency, Service};
 use crate::PartState;
-use crate::container::{Container, Health, State};
+use crate::shared::container::{Container, Health, State};
 
 /// The containers of a stack, compared with its services.
 #[derive(Default)]

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::PathBuf;
 
+use hastmon_sys::files::{self, Replace, replace_file};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::files::{self, Replace, replace_file};
-use crate::names::{resource_directory, resource_file_name, run_directory};
+use crate::shared::names::{resource_directory, resource_file_name, run_directory};
 
 #[derive(Clone, Copy)]
 pub(super) enum Fact {

@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use hastmon_config::{self as config, ComposeLine};
+use hastmon_sys::program::{now, sleep};
 use rustix::process::{Signal, kill_process};
 
 use super::engine::Engine;
@@ -17,11 +18,10 @@ use super::model::{Model, Project, Service};
 use super::origin;
 use super::phases::Phases;
 use super::record::{Fact, Record};
-use crate::container::{CHECK_INTERVAL, Container, State, groups};
-use crate::footprint::Footprint;
-use crate::program::{now, sleep};
-use crate::watch::Watch;
-use crate::{Part, PartState, control_group};
+use crate::shared::container::{CHECK_INTERVAL, Container, State, groups};
+use crate::shared::footprint::Footprint;
+use crate::shared::watch::{Trigger, Watch};
+use crate::{Part, PartState};
 
 /// The least time for the engine's answer in a status check. It is half the default `status_timeout`.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -212,7 +212,8 @@ impl Part for Stack {
     }
 
     fn watch(&self, _runs: bool) -> Watch {
-        let triggers = groups::of(&self.record.ids()).iter().filter_map(|group| control_group::watch(group)).collect();
+        let triggers =
+            groups::of(&self.record.ids()).iter().filter_map(|group| Trigger::of_control_group(group)).collect();
         Watch { triggers, check_interval: CHECK_INTERVAL }
     }
 

@@ -7,12 +7,12 @@ use hastmon_replica::Replica;
 
 use super::NEEDS_LINUX;
 use super::review::{check, tree_of};
-use crate::disk::DiskWatch;
 use crate::marker::Marker;
-use crate::plugin::{Advice, Plugin, Supervision, Survey};
 use crate::process::Launcher;
-use crate::replica::ReplicaSetup;
-use crate::watch::Watch;
+use crate::shared::disk::DiskWatch;
+use crate::shared::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::shared::replica::ReplicaSetup;
+use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
 pub(crate) struct DirectoryPlugin<'a> {

@@ -8,11 +8,11 @@ use std::{fs, io, slice};
 
 use hastmon_config::directory::{DirectoryOptions, HOST_DIRECTORIES};
 use hastmon_config::{Config, Part};
+use hastmon_sys::place::Place;
 
 use super::exclude::{self, Excludes};
 use super::{Tree, servers};
-use crate::place::Place;
-use crate::volume;
+use crate::shared::volume;
 
 /// `check` reads this many names, from the top down, to stay quick. The replica warns of anything deeper.
 const MAX_CHECKED_NAMES: usize = 200_000;

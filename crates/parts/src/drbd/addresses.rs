@@ -4,8 +4,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::time::Duration;
 
-use crate::job::Job;
-use crate::replica::ReplicaSetup;
+use crate::shared::job::Job;
+use crate::shared::replica::ReplicaSetup;
 
 /// How long the first lookup is waited for. Later ones are not.
 const FIRST_WAIT: Duration = Duration::from_secs(1);

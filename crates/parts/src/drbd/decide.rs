@@ -11,7 +11,7 @@ use super::device::{Content, Metadata};
 use super::kernel::{Disk, Entry, Generations, JUST_CREATED, Link, State};
 use super::notes::Stage;
 use super::record::{Doubt, Record, Seen, Writes};
-use crate::backoff::Backoff;
+use crate::shared::backoff::Backoff;
 
 /// A connection that is not established in this time is set up again, because its addresses or secret may have changed.
 const RECONNECT_AFTER: Duration = Duration::from_secs(30);

@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use hastmon_sys::files::{self, Replace};
 use roxmltree::{Document, Node};
 
 use super::addresses::Ends;
 use super::kernel::tool;
 use super::notes::HANDLER;
-use crate::files::{self, Replace};
-use crate::replica::ReplicaSetup;
+use crate::shared::replica::ReplicaSetup;
 
 const MAIN_FILE: &str = "/etc/drbd.conf";
 const DIRECTORY: &str = "/etc/drbd.d";

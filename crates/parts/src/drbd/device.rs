@@ -8,12 +8,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_replica::{Approval, Initialization, human_bytes};
+use hastmon_sys::files::{self, Replace};
+use hastmon_sys::program::{PATH, run};
 use rustix::fs::{Advice, fadvise, major, minor};
 
 use super::definition::{Definition, Meta};
 use super::kernel::{JUST_CREATED, tool, tool_within};
-use crate::files::{self, Replace};
-use crate::program::{PATH, run};
 
 /// The size of DRBD's superblock, and the offsets of the current generation and of the magic number in it.
 const BLOCK: u64 = 4096;

@@ -9,13 +9,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_sys::proc;
+use hastmon_sys::program::{now, sleep};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::kernel::{self, Disk, Entry, Link};
 use super::notes::{Note, Notes};
+use crate::address;
 use crate::filesystem::DiskUse;
-use crate::program::{now, sleep};
-use crate::{address, proc};
 
 /// The major number of DRBD's devices.
 const MAJOR: u32 = 147;

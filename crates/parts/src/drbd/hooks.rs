@@ -4,13 +4,14 @@ mod kernel_log;
 
 use std::time::Duration;
 
+use hastmon_sys::program::{now, sleep};
+
 use super::definition::{Definition, DrbdLine};
 use super::device::Metadata;
 use super::frozen;
 use super::kernel::{self, Disk, Entry, tool};
 use super::notes::{Note, Notes, Stage};
-use crate::program::{now, sleep};
-use crate::watch::Watch;
+use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
 /// The time between two looks at DRBD and at the helper's note. It adds to a failover.

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::program::{PATH, run};
+use hastmon_sys::program::{PATH, run};
 
 /// The only version whose behaviour is tested. DRBD 9 fences, promotes and fails I/O differently.
 const TESTED_VERSION: &str = "8.4.";

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::files::{self, Replace};
+use hastmon_sys::files::{self, Replace};
 
 const DIRECTORY: &str = "/run/hastmon-drbd";
 /// The fence-peer handler. Exit code 4 lets DRBD promote a disconnected node. Any other time it fails, which leaves a

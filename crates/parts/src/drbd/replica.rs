@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use hastmon_replica::{Act, CopyId, CopyState, DiskFault, Evidence, Goal, Ground, Initialization, Replica, Report};
+use hastmon_sys::files::{self, Replace};
+use hastmon_sys::program::now;
 
 use self::idle::Idle;
 use super::addresses::Lookup;
@@ -17,11 +19,9 @@ use super::device::Content;
 use super::kernel::{self, Disk, Entry, Generations, Live, State, tool};
 use super::notes::{Note, Notes};
 use super::record::Record;
-use crate::files::{self, Replace};
-use crate::job::Job;
-use crate::program::now;
-use crate::replica::ReplicaSetup;
-use crate::unchanged::Unchanged;
+use crate::shared::job::Job;
+use crate::shared::replica::ReplicaSetup;
+use crate::shared::unchanged::Unchanged;
 
 /// DRBD's configuration is read again after this time, which takes several programs.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);

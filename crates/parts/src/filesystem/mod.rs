@@ -15,12 +15,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::place::Place;
+use hastmon_sys::program::{PATH, run};
+
 #[cfg(target_os = "linux")]
-use crate::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
+use crate::shared::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
 
-use crate::place::Place;
-use crate::program::{PATH, run};
 use note::{InUse, MountRecord};
 use stop::Stop;
 #[cfg(target_os = "linux")]

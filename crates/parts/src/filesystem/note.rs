@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access, statvfs};
 
 use super::table::Mount;
-use crate::names::{file_name, run_directory};
+use crate::shared::names::{file_name, run_directory};
 
 /// The state file of one mount point.
 pub(super) struct MountRecord(PathBuf);

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::program::{PATH, now, run, sleep};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::note::MountRecord;
 use super::table::{innermost, subtree};
 use super::{Filesystem, KEEP_USERS, system};
-use crate::program::{PATH, now, run, sleep};
 
 /// The share of a stop in which a busy file system is tried again, in percent. The rest is for finding out who keeps it
 /// busy.

@@ -6,10 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::proc;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxFlags, open, statx};
 use rustix::process::{Pid, getpid};
-
-use crate::proc;
 
 /// The ancestors of a process are followed this far. The bound only matters if process ids are reused during the walk.
 const MOST_ANCESTORS: usize = 64;

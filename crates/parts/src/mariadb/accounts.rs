@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use hastmon_sys::program::{now, sleep};
 use sha2::{Digest as _, Sha256};
 
 use super::client::{Error, Session, quote};
 use super::instance::{POLL_INTERVAL, TIMEOUT};
-use crate::program::{now, sleep};
-use crate::replica::ReplicaSetup;
+use crate::shared::replica::ReplicaSetup;
 
 /// The account of the server checks. It has no more rights than an application.
 pub(super) const CHECK_USER: &str = "hastmon";

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use hastmon_replica::{Check, CopyState, Finding, Report, Warning, WarningKind};
+use hastmon_sys::program::now;
 
 use super::client::{DENIED, Error, LOCK_TIMEOUT, NO_SUCH_TABLE, Row, Session};
 use super::instance::{Instance, Mark, names};
@@ -15,10 +16,9 @@ use super::proof::RECREATE_AFTER;
 use super::seal::Stamp;
 use super::settings::Line;
 use super::{accounts, events, launch, logs, risks};
-use crate::audit::{Inputs, Memory, QUERY_TIMEOUT, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
-use crate::hazards::{Certificate, TlsServer};
-use crate::program::now;
-use crate::replica::ReplicaSetup;
+use crate::shared::audit::{Inputs, Memory, QUERY_TIMEOUT, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
+use crate::shared::hazards::{Certificate, TlsServer};
+use crate::shared::replica::ReplicaSetup;
 
 /// The settings that clients notice, or that replication needs to be equal.
 const COMPARED: &str = "character_set_server collation_server default_storage_engine have_ssl init_connect \

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::program::last_lines;
+use hastmon_sys::program::last_lines;
 
 /// Follows each answer. No value can look like it, because the client escapes tabs, and no other column is named so.
 const END: &str = "hastmon\tend\n";

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use hastmon_replica::Approval;
+use hastmon_sys::files;
+use hastmon_sys::program::{last_lines, now, run, sleep};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
@@ -19,11 +21,9 @@ use super::link::{receive, send};
 use super::observe::Observation;
 use super::record::{Record, Stage};
 use super::{launch, seal, unit};
-use crate::channel::Channel;
-use crate::files;
-use crate::job::Job;
-use crate::kept::{KeptData, Worth};
-use crate::program::{last_lines, now, run, sleep};
+use crate::shared::channel::Channel;
+use crate::shared::job::Job;
+use crate::shared::kept::{KeptData, Worth};
 
 pub(super) const SERVICE: &str = "mariadb backup";
 /// The most bytes after one header.

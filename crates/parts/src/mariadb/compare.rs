@@ -13,13 +13,14 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
+use hastmon_sys::program::sleep;
+
 use self::digest::{Digest, Range, Table, TableFile};
 use self::suspects::{Suspects, Verdict};
 use super::client::{Session, quote};
 use super::gtid::History;
 use super::instance::{Instance, LONG_TIMEOUT};
 use super::link::{locked, receive, send};
-use crate::program::sleep;
 
 pub(super) const SERVICE: &str = "mariadb comparison";
 /// The time that a server should spend on one range. A change of the table's structure waits for that long.

@@ -9,7 +9,7 @@ use serde_json::{from_value, json};
 use super::instance::{Instance, Mark, read_record};
 use super::link::{Order, Status};
 use super::settings::Line;
-use crate::names::run_directory;
+use crate::shared::names::run_directory;
 
 #[test]
 fn released_records_and_messages_are_read_and_written() {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::program::{now, sleep};
 use rustix::process::Signal;
 
 use super::client::{Error, Session, TOO_MANY_CONNECTIONS};
@@ -15,8 +16,7 @@ use super::record::{Record, Stage, new_server_id};
 use super::settings::Line;
 use super::tables::{SEARCH_TIMEOUT, Tables};
 use super::{accounts, events, launch, logs, risks, standby, unit};
-use crate::program::{now, sleep};
-use crate::watch::Watch;
+use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
 /// The time for each statement of a stop. A primary whose replica does not answer is killed after it.
@@ -125,7 +125,7 @@ fn describe_risks(line: &Line, mut session: Session) -> Result<Option<String>, E
 
 /// Moves hastmon's directory out of the data directory, where a plain server would list it as a database.
 fn move_kept_data(data: &Path) -> Option<String> {
-    let (inside, beside) = (data.join(OWN_DIRECTORY), crate::files::sibling(data, "", OWN_DIRECTORY));
+    let (inside, beside) = (data.join(OWN_DIRECTORY), hastmon_sys::files::sibling(data, "", OWN_DIRECTORY));
     let place = if std::fs::rename(&inside, &beside).is_ok() { beside } else { inside };
     place
         .exists()
@@ -229,7 +229,7 @@ impl Part for Mariadb {
 
     fn watch(&self, runs: bool) -> Watch {
         #[cfg(target_os = "linux")]
-        let mut watch = crate::role_signal::RoleSignal::new(&self.0.directory).watch(runs);
+        let mut watch = crate::shared::role_signal::RoleSignal::new(&self.0.directory).watch(runs);
         #[cfg(not(target_os = "linux"))]
         let mut watch = Watch::default();
         watch.triggers.extend(self.0.server().exit_trigger().filter(|_| runs));

@@ -5,16 +5,16 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::program::last_lines;
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::{FlockType, Pid, fcntl_getlk};
 
 use super::client::{Error, Session};
 use super::record::{RECORD, Record};
 use super::settings::Line;
-use crate::files::{self, Replace, replace_file};
-use crate::names::{file_name, resource_directory, run_directory};
 use crate::process::{Launcher, Owner, Server};
-use crate::program::last_lines;
+use crate::shared::names::{file_name, resource_directory, run_directory};
 
 /// `STOP SLAVE` may have to roll a large transaction back, and a table without a key is compared in one query.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use hastmon_replica::Approval;
+use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::program::{run, sleep};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 
 use super::instance::{
@@ -18,10 +20,8 @@ use super::seal::{is_sealed, seal};
 use super::settings::{Line, Settings};
 use super::tables::{SEARCH_TIMEOUT, Tables};
 use super::{accounts, log_end, unit};
-use crate::files::{self, Replace, replace_file};
-use crate::job::Job;
 use crate::postgresql::mounts::is_mount_point;
-use crate::program::{run, sleep};
+use crate::shared::job::Job;
 
 /// The limit of open files in MariaDB's own unit.
 const OPEN_FILES: u64 = 32768;
@@ -113,7 +113,7 @@ pub(super) fn test_options(line: &Line, settings: &Settings) -> Result<Option<St
         .args(line.defaults())
         .args(["--help", "--verbose", "--skip-log-bin", "--skip-log-error", "--datadir"])
         .arg(&line.data);
-    let ran = run(&mut command, Some(crate::audit::START_TIMEOUT)).map_err(|error| error.to_string())?;
+    let ran = run(&mut command, Some(crate::shared::audit::START_TIMEOUT)).map_err(|error| error.to_string())?;
     ran.status.ok_or("mariadbd --help has not ended in time")?;
     Ok((!ran.succeeded()).then(|| first_errors(&ran.errors)))
 }

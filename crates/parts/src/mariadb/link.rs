@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use hastmon_replica::CopyId;
+use hastmon_sys::program::{now, sleep};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::instance::POLL_INTERVAL;
 use super::proof::Proof;
-use crate::channel::{Channel, Stream};
-use crate::job::Job;
-use crate::program::{now, sleep};
+use crate::shared::channel::{Channel, Stream};
+use crate::shared::job::Job;
 
 const SERVICE: &str = "mariadb status";
 /// The time between two exchanges.

@@ -4,9 +4,10 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use hastmon_sys::files;
+
 use super::gtid::History;
 use super::log_file::{Reader, mark_in_use};
-use crate::files;
 
 pub(super) const INDEX: &str = "hastmon-bin.index";
 /// The transactions that are not committed yet can begin in the file before the last one.

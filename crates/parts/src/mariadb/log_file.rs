@@ -4,10 +4,10 @@ use std::io::{self, BufReader, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use hastmon_sys::files;
 use rustix::fs::OFlags;
 
 use super::gtid::{Gtid, History};
-use crate::files;
 
 /// The sizes of a file's magic number and of an event's header.
 const MAGIC_BYTES: u8 = 4;

@@ -6,13 +6,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use hastmon_replica::human_bytes;
+use hastmon_sys::files::{self, Replace, replace_file};
 use rustix::fs::{OFlags, statvfs};
 
 use super::client::{Error, Row, Session, quote};
 use super::instance::{data_entries, log_files, names};
 use super::log_end::INDEX;
 use super::settings::Line;
-use crate::files::{self, Replace, replace_file};
 
 /// The logs may take this part of their file system, and no more than they leave free.
 const SHARE_DIVISOR: u64 = 10;

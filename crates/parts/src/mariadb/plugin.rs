@@ -9,10 +9,10 @@ use super::instance::{Instance, read_record};
 use super::replica::MariadbReplica;
 use super::settings::{Line, is_same_directory};
 use crate::Part;
-use crate::disk::DiskWatch;
-use crate::plugin::{Advice, Plugin, Supervision, Survey};
 use crate::process::Launcher;
-use crate::replica::ReplicaSetup;
+use crate::shared::disk::DiskWatch;
+use crate::shared::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct MariadbPlugin<'a> {
     /// The data directory.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report, WarningKind};
+use hastmon_sys::program::now;
 
 use self::action::Actions;
 use self::primary::Primary;
@@ -27,14 +28,13 @@ use super::record::Record;
 use super::settings::{Line, SYNC_RELAY_LOG};
 use super::tables::TableWatch;
 use super::{accounts, log_end, standby, waiting};
-use crate::audit::Auditor;
-use crate::disk::{DiskWatch, Layout};
-use crate::job::Job;
-use crate::kept::{KeptData, size_of};
-use crate::program::now;
-use crate::replica::ReplicaSetup;
-use crate::role_signal::RoleSignal;
-use crate::unchanged::Unchanged;
+use crate::shared::audit::Auditor;
+use crate::shared::disk::{DiskWatch, Layout};
+use crate::shared::job::Job;
+use crate::shared::kept::{KeptData, size_of};
+use crate::shared::replica::ReplicaSetup;
+use crate::shared::role_signal::RoleSignal;
+use crate::shared::unchanged::Unchanged;
 
 const LAYOUT: Layout = Layout { places: |data| vec![data.to_owned()], test_file: ".hastmon-disk-test" };
 /// How long a step waits for the server's answer.

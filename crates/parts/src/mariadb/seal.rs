@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::{fs, io};
 
+use hastmon_sys::files::{Replace, replace_file};
+
 use super::client::{Error, Session};
 use super::instance::{names, remove_files};
 use super::settings::{Line, Settings};
-use crate::files::{Replace, replace_file};
 
 /// Each backup by `mariadb-backup` has one of these files.
 const BACKUP_NOTES: [&str; 2] = ["xtrabackup_info", "mariadb_backup_info"];
@@ -78,7 +79,7 @@ impl Stamp {
     pub(super) fn reset(&self, data: &Path) -> io::Result<()> {
         remove_files(data, STAMP)?;
         fs::File::create_new(data.join(self.name()))?;
-        crate::files::sync_directory(data)
+        hastmon_sys::files::sync_directory(data)
     }
 }
 

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::account::Account;
+use hastmon_sys::program::{PATH, run};
+
 use super::client::{Error, Row, Session};
-use crate::account::Account;
-use crate::program::{PATH, run};
 
 /// The one guarded setting that is also an option of the `mariadb` line.
 pub(super) const SYNC_RELAY_LOG: &str = "sync_relay_log";

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hastmon_sys::program::{last_lines, now, sleep};
+
 use super::client::{Error, Session, quote};
 use super::compare::changed;
 use super::gtid::{Gtid, History};
@@ -13,8 +15,7 @@ use super::record::{Damage, Gap, Record, Repair, Stage, new_server_id};
 use super::relay::{Backlog, find_backlog};
 use super::seal::Stamp;
 use super::{accounts, log_end, risks};
-use crate::program::{last_lines, now, sleep};
-use crate::replica::ReplicaSetup;
+use crate::shared::replica::ReplicaSetup;
 
 /// The time that readers may keep a standby without a primary from applying its relay log.
 pub(super) const READER_GRACE: Duration = Duration::from_millis(500);
@@ -120,7 +121,7 @@ fn drop_orphan(instance: &Instance, session: &mut Session, table: &str, file: &s
         return Ok(());
     }
     session.run(&format!("DROP TABLE IF EXISTS hastmon.{table}"))?;
-    instance.line.act(|data| crate::files::remove(&data.join(file)))
+    instance.line.act(|data| hastmon_sys::files::remove(&data.join(file)))
 }
 
 pub(super) fn set_history(session: &mut Session, history: &History) -> Result<(), Error> {

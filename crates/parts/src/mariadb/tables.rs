@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use hastmon_replica::{Report, Warning, WarningKind};
+use hastmon_sys::program::now;
 
 use super::client::{Error, Row, Session, identifier, quote};
 use super::instance::{Instance, TIMEOUT, data_entries};
 use super::risks::{SYSTEM_DATABASES, list};
-use crate::audit::INTERVAL;
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::audit::INTERVAL;
+use crate::shared::job::Job;
 
 const UNSAFE_ENGINES: [&str; 5] = ["MyISAM", "MEMORY", "CSV", "ARCHIVE", UNSAFE_ARIA];
 /// An Aria table is not crash-safe with `TRANSACTIONAL=0`, or with one of MyISAM's row formats.

@@ -5,10 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::program::run;
+
 use super::instance::{Instance, Mark};
 use super::settings::{Line, Settings, output};
-use crate::files::{self, Replace, replace_file};
-use crate::program::run;
 
 const UNIT: &str = "mariadb.service";
 const DROP_IN: &str = "/etc/systemd/system/mariadb.service.d/zz-hastmon-replica.conf";

@@ -1,10 +1,11 @@
 //! Ends the commits that wait for a replica, without acknowledging any. With `replication strict`, they would otherwise
 //! block the clone of the replica that they need, or leave no connection for it.
 
+use hastmon_sys::program::{now, sleep};
+
 use super::client::{Error, LOCK_TIMEOUT, Row, Session};
 use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
-use crate::job::Job;
-use crate::program::{now, sleep};
+use crate::shared::job::Job;
 
 /// Disconnects all clients, and leaves the server read-only until it has a replica.
 ///

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use crate::program::{PATH, RunOutput, last_lines, now, run};
+use hastmon_sys::program::{PATH, RunOutput, last_lines, now, run};
+
 use crate::{Part, PartState};
 
 use metadata::Metadata;

@@ -5,9 +5,10 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hastmon_sys::program::now;
+
 use crate::PartState;
-use crate::names::{file_name, resource_directory, run_directory};
-use crate::program::now;
+use crate::shared::names::{file_name, resource_directory, run_directory};
 
 /// The monitor interval of one agent, and the file with its last result.
 #[derive(Clone, Debug)]

@@ -6,6 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::program::{now, sleep};
 use sha2::{Digest as _, Sha256};
 
 use super::cluster::{Cluster, ROLE};
@@ -15,7 +16,6 @@ use super::instance::Instance;
 use super::processes::Postmaster;
 use super::side::Entry;
 use super::tls;
-use crate::program::{now, sleep};
 
 /// Ends each line that admits hastmon or another node.
 pub(super) const HBA_MARK: &str = "# managed by hastmon";
@@ -106,7 +106,7 @@ pub(super) fn update(
 ) -> Result<Option<String>, String> {
     let [path] = connection.row("SHOW hba_file")?;
     let file = Path::new(&path);
-    let old = crate::files::read(file).map_err(files::cannot("read", file))?;
+    let old = hastmon_sys::files::read(file).map_err(files::cannot("read", file))?;
     let (mut own, is_complete) = peer_lines(instance, cluster);
     // An outage of the name service must not lock a node out.
     own.extend(marked(&old, HBA_MARK).into_iter().filter(|line| !is_complete || line.starts_with(b"local ")));

@@ -89,7 +89,7 @@ impl Postgresql {
             let replaced = instance.debian_directory().filter(|_| instance.path(Entry::UpgradeTarget).exists());
             replaced.map(|config| files::replace(&config.join("start.conf"), debian::UPGRADED_START)).transpose()?;
             [Entry::UpgradeTarget, Entry::Hold].iter().try_for_each(|mark| files::remove(&instance.path(*mark)))?;
-            let _ = crate::files::sync_directory(&instance.side);
+            let _ = hastmon_sys::files::sync_directory(&instance.side);
             Ok(())
         })
     }

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hastmon_replica::{Check, Finding};
+use hastmon_sys::program::now;
 
 use super::access::HBA_MARK;
 use super::cluster::Cluster;
@@ -20,8 +21,7 @@ use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::wal::{PAGE_BYTES, parse_lsn};
-use crate::audit::{INTERVAL, Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space, listens_everywhere};
-use crate::program::now;
+use crate::shared::audit::{INTERVAL, Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space, listens_everywhere};
 
 /// A smaller backlog is reported only if replay stands still.
 const MIN_BACKLOG: u64 = 1 << 20;

@@ -73,7 +73,7 @@ pub(super) fn startable(instance: &Instance) -> Result<(), String> {
     if signal.exists() {
         return Err(format!("{} exists: finish the restore while this node has the role init", signal.display()));
     }
-    crate::files::open(&config, OFlags::RDONLY)
+    hastmon_sys::files::open(&config, OFlags::RDONLY)
         .map(drop)
         .map_err(|error| files::cannot("read", &config)(error) + "; create it, or set config=FILE")
 }

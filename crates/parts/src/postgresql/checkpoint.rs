@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use hastmon_sys::program::now;
+
 use super::archive::backlog;
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::job::Job;
 
 /// A server that does not accept a login in this time probably hangs.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hastmon_replica::Position;
+use hastmon_sys::program::now;
 
 use super::control::{self, Control};
 use super::instance::Instance;
@@ -13,8 +14,7 @@ use super::processes;
 use super::records::Records;
 use super::standby::Outside;
 use super::wal::{PAGE_BYTES, segment_start};
-use crate::program::now;
-use crate::unchanged::Unchanged;
+use crate::shared::unchanged::Unchanged;
 
 /// A start that is going to succeed by itself rarely takes longer than this, unless it has WAL to replay.
 const START_TIME: Duration = Duration::from_secs(1);

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use hastmon_replica::Member;
+use hastmon_sys::program::{now, sleep};
 
 use super::cluster::standby_name;
 use super::connection::{Connection, QueryError};
@@ -15,7 +16,6 @@ use super::processes::Postmaster;
 use super::settings::{BLOCKED, Replication};
 use super::stand_in::{self, StandIn};
 use super::wal::parse_lsn;
-use crate::program::{now, sleep};
 
 /// A commit that writes WAL and changes no data.
 const EMPTY_COMMIT: &str = "SELECT pg_logical_emit_message(true, 'hastmon', '')";

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hastmon_replica::{Position, Relation, Upstream};
+use hastmon_sys::program::now;
 
 use super::archive::restore;
 use super::cluster::{CONNECT_TIMEOUT, conninfo, slot_name};
@@ -12,7 +13,6 @@ use super::local_wal::LocalWal;
 use super::need::{self, CONFLICT, End, Logs, Need, SharedWal};
 use super::torn_record::TornRecord;
 use super::wal::{History, parse_lsn, timeline_of};
-use crate::program::now;
 
 /// `server_version_num` divided by this is the major version.
 const VERSION_DIVISOR: u32 = 10_000;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator as _;
+use hastmon_sys::program::{last_lines, now};
 use postgres_protocol::message::backend::{DataRowBody, ErrorResponseBody, Message};
 use postgres_protocol::message::frontend;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -22,7 +23,6 @@ use self::overrides::Purpose;
 use super::instance::Instance;
 use super::password::Password;
 use super::processes::Postmaster;
-use crate::program::{last_lines, now};
 
 /// The time limit of a query that needs no disk. A step of the replica should not take much longer.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
@@ -367,7 +367,7 @@ impl Ping {
 fn dial(postmaster: &Postmaster) -> Result<UnixStream, QueryError> {
     let missing = || "the server has no Unix socket: set unix_socket_directories".to_owned();
     let path = postmaster.socket.as_ref().ok_or_else(missing)?;
-    Ok(crate::files::connect(path)?)
+    Ok(hastmon_sys::files::connect(path)?)
 }
 
 fn values(row: &DataRowBody) -> io::Result<Row> {

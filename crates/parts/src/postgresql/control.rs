@@ -10,7 +10,7 @@ use super::files;
 use super::instance::{Instance, output};
 use super::records::Records;
 use super::wal::parse_lsn;
-use crate::names::file_name;
+use crate::shared::names::file_name;
 
 /// The values of `DBState` in PostgreSQL's `pg_control.h`.
 const SHUT_DOWN: u32 = 1;

@@ -5,12 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hastmon_sys::files::{Replace, replace_file};
+
 use super::archive::shell::quote;
 use super::files;
 use super::instance::{Instance, output};
-use crate::files::{Replace, replace_file};
-use crate::job::Job;
-use crate::names::file_name;
+use crate::shared::job::Job;
+use crate::shared::names::file_name;
 
 /// The content of start.conf.
 pub(super) const MANUAL_START: &str = "# hastmon starts this server. The other values are auto and disabled.\nmanual\n";

@@ -31,10 +31,10 @@ use super::side::Marks;
 use super::slots::{self, Slots};
 use super::takeover::{self, Takeover};
 use super::{check, control, debian, files, mounts, promotion, unlogged};
-use crate::disk::DiskWatch;
-use crate::idle::Idle;
-use crate::kept::KeptData;
-use crate::unchanged::Unchanged;
+use crate::shared::disk::DiskWatch;
+use crate::shared::idle::Idle;
+use crate::shared::kept::KeptData;
+use crate::shared::unchanged::Unchanged;
 
 /// Recovery that stays in one WAL segment for this long, and does not read it, is waiting for WAL that it does not have.
 const RECOVERY_STALL: Duration = Duration::from_secs(30);

@@ -4,11 +4,11 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+pub(super) use hastmon_sys::files::tail;
+use hastmon_sys::files::{self, Replace, replace_file};
 use rustix::fs::{CWD, Mode, OFlags};
 
-use crate::disk::Layout;
-pub(super) use crate::files::tail;
-use crate::files::{self, Replace, replace_file};
+use crate::shared::disk::Layout;
 
 /// Administrators link configuration files, and backups that run in the server's group must be able to read them.
 const SERVER_FILE: Replace = Replace { mode: 0o640, inherit: Some(0o777), follow_link: true, ..Replace::DURABLE };

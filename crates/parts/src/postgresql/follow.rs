@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use hastmon_replica::{CopyId, Relation, Upstream};
+use hastmon_sys::program::now;
 
 use super::cluster::{conninfo, slot_name, standby_name};
 use super::compare::{Comparison, compare};
@@ -16,9 +17,8 @@ use super::settings::Source;
 use super::side::Marks;
 use super::standby::Sample;
 use super::torn_record::TornRecord;
-use crate::backoff::Backoff;
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::backoff::Backoff;
+use crate::shared::job::Job;
 
 /// How long a step waits for a comparison. Most take less, and the primary's commits may be waiting for this copy.
 const COMPARISON_WAIT: Duration = Duration::from_millis(200);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hastmon_sys::program::{now, sleep};
 use rustix::process::Signal;
 
 use super::access::Failure;
@@ -19,7 +20,6 @@ use super::side::Entry;
 use super::slots::{self, Consumers};
 use super::{access, checkpoint, files, limits, promotion, takeover, unlogged};
 use crate::PartState;
-use crate::program::{now, sleep};
 
 /// The polling interval while clients wait for a promotion or a stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

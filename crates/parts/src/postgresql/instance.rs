@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::account::Account;
+use hastmon_sys::program::{PATH, run};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::files;
 use super::side::{self, Entry, Marks};
-use crate::account::Account;
-use crate::kept::KeptData;
-use crate::program::{PATH, run};
+use crate::shared::kept::KeptData;
 
 /// Debian keeps the configuration in VERSION/NAME below this directory.
 pub(super) const DEBIAN_CONFIG: &str = "/etc/postgresql";

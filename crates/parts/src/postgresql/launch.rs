@@ -8,6 +8,7 @@ use std::process::{Child, Command};
 use std::time::{Duration, SystemTime};
 
 use hastmon_replica::Approval;
+use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
 use super::archive::restore;
@@ -17,9 +18,8 @@ use super::processes::{self, Postmaster};
 use super::settings::{self, Replication, Source};
 use super::side::Entry;
 use super::{control, files, slots};
-use crate::disk;
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::disk;
+use crate::shared::job::Job;
 
 /// The number of starts after which a server that keeps exiting has failed. The second start has raised limits.
 const QUICK_ATTEMPTS: u32 = 2;
@@ -214,7 +214,7 @@ mod tests {
         assert!(!launcher.prepare(&instance) && !launcher.prepare(&instance));
         std::fs::write(root.path().join("pg_controldata.go"), "").unwrap();
         while !launcher.prepare(&instance) {
-            crate::program::sleep(Duration::from_millis(10));
+            hastmon_sys::program::sleep(Duration::from_millis(10));
         }
     }
 

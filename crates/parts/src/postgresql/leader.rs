@@ -12,7 +12,7 @@ use super::instance::Instance;
 use super::processes::Postmaster;
 use super::subscriptions::Subscriptions;
 use super::wal::{PAGE_BYTES, parse_lsn, timeline_of};
-use crate::unchanged::Unchanged;
+use crate::shared::unchanged::Unchanged;
 
 /// A standby replies every second. After this long without a reply it no longer counts as a follower.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);

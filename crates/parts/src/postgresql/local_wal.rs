@@ -126,7 +126,7 @@ fn fnv1a(bytes: &[u8]) -> u64 {
 
 fn read_at(path: &Path, at: u64, length: u64) -> Result<Option<Vec<u8>>, String> {
     let mut bytes: Vec<u8> = (0..length).map(|_| 0).collect();
-    match crate::files::open(path, OFlags::RDONLY).and_then(|file| file.read_exact_at(&mut bytes, at)) {
+    match hastmon_sys::files::open(path, OFlags::RDONLY).and_then(|file| file.read_exact_at(&mut bytes, at)) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => Ok(None),
         read => read.map(|()| Some(bytes)).map_err(files::cannot("read", path)),
     }

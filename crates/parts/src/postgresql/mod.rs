@@ -30,10 +30,10 @@ use self::instance::Instance;
 pub(crate) use self::plugin::PostgresqlPlugin;
 use self::side::Entry;
 use self::writer::Writer;
-use crate::audit::Auditor;
-use crate::disk::DiskWatch;
-use crate::replica::ReplicaSetup;
-use crate::role_signal::RoleSignal;
+use crate::shared::audit::Auditor;
+use crate::shared::disk::DiskWatch;
+use crate::shared::replica::ReplicaSetup;
+use crate::shared::role_signal::RoleSignal;
 use crate::{Part, PartState};
 
 mod access;
@@ -203,7 +203,7 @@ impl Part for Postgresql {
     }
 
     #[cfg(target_os = "linux")]
-    fn watch(&self, runs: bool) -> crate::watch::Watch {
+    fn watch(&self, runs: bool) -> crate::shared::watch::Watch {
         RoleSignal::new(&self.directory).watch(runs)
     }
 

@@ -6,12 +6,12 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::files::behind_link;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 
 use super::files;
 use super::instance::Instance;
-use crate::files::behind_link;
 
 /// The files of a tablespace are this deep in the data directory.
 const MAX_DEPTH: u32 = 5;

@@ -6,10 +6,10 @@ use hastmon_replica::Replica;
 
 use super::{Postgresql, PostgresqlReplica, files};
 use crate::Part;
-use crate::disk::DiskWatch;
-use crate::plugin::{Advice, Plugin, Supervision, Survey};
 use crate::process::Launcher;
-use crate::replica::ReplicaSetup;
+use crate::shared::disk::DiskWatch;
+use crate::shared::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct PostgresqlPlugin<'a> {
     /// The data directory.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::time::{Duration, SystemTime};
 
+use hastmon_sys::program::sleep;
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::Signal;
 
@@ -12,7 +13,6 @@ use super::processes::{self, Phase, Postmaster};
 use super::side::Entry;
 use super::slots::Consumers;
 use super::{files, launch};
-use crate::program::sleep;
 
 /// The polling interval. Clients are waiting, and the hook's timeout limits each loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -27,7 +27,7 @@ pub(super) fn announce(instance: &Instance) -> Result<File, String> {
 }
 
 pub(super) fn is_announced(instance: &Instance) -> bool {
-    crate::files::open(&instance.path(Entry::Promoting), OFlags::RDONLY)
+    hastmon_sys::files::open(&instance.path(Entry::Promoting), OFlags::RDONLY)
         .is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared) == Err(rustix::io::Errno::WOULDBLOCK))
 }
 

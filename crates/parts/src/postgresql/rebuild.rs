@@ -20,6 +20,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use hastmon_replica::{Act, Approval, CopyId, Evidence, Facts, Position, Upstream, authorize};
+use hastmon_sys::program::{last_lines, now};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::Signal;
 
@@ -38,10 +39,9 @@ use super::instance::Instance;
 use super::need::Method;
 use super::side::Entry;
 use super::{control, files, processes};
-use crate::backoff::Backoff;
-use crate::names::file_name;
-use crate::program::{last_lines, now};
-use crate::unchanged::Unchanged;
+use crate::shared::backoff::Backoff;
+use crate::shared::names::file_name;
+use crate::shared::unchanged::Unchanged;
 
 /// A rebuild without progress for this long is begun again, with twice the time. The primary's checkpoint, crash recovery
 /// and the final sync print nothing.
@@ -70,7 +70,7 @@ impl Rebuilder {
     pub(super) fn progress(&mut self, instance: &Instance) -> Result<Option<String>, String> {
         // Opening the file for writing would fail on a read-only disk, and wait on a frozen one.
         let path = instance.path(Entry::RebuildLock);
-        let lock = crate::files::open(&path, OFlags::RDONLY).or_else(|_| files::open(&path))?;
+        let lock = hastmon_sys::files::open(&path, OFlags::RDONLY).or_else(|_| files::open(&path))?;
         if flock(lock, FlockOperation::NonBlockingLockShared).is_ok() {
             return Ok(None);
         }

@@ -7,16 +7,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::files::{Replace, replace_file, sibling};
+use hastmon_sys::program::{now, run};
 use rustix::fs::Access;
 
 use super::instance::Instance;
 use super::permissions::{self, is_denied, set_mode};
 use super::side::Entry;
 use super::{files, processes, rebuild};
-use crate::backoff::Backoff;
-use crate::files::{Replace, replace_file, sibling};
-use crate::job::Job;
-use crate::program::{now, run};
+use crate::shared::backoff::Backoff;
+use crate::shared::job::Job;
 
 /// The delay between two rounds doubles, because each round visits all data files.
 const DELAY: Backoff = Backoff { first: Duration::from_millis(500), max: Duration::from_secs(15) };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hastmon_replica::{Act, CopyState, Evidence, Facts, Goal, Report, authorize};
+use hastmon_sys::program::{now, sleep};
 
 use super::closed::Closed;
 use super::connection::{Connection, QueryError};
@@ -18,7 +19,6 @@ use super::side::Entry;
 use super::standby::{Sample, Standby};
 use super::upkeep::Upkeep;
 use super::{files, launch, limits};
-use crate::program::{now, sleep};
 
 /// How long a step waits for a promotion to finish, and how often it checks. Commits are blocked until it is reported.
 const PROMOTION_WAIT: Duration = Duration::from_millis(300);

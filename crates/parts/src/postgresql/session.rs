@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use hastmon_sys::program::now;
 use rustix::process::Pid;
 
 use super::connection::{Connection, Home, Ping, QueryError, USUAL_DATABASE, other_database};
 use super::instance::Instance;
 use super::processes::{self, Postmaster};
-use crate::program::now;
 
 /// A server that answers no query, or accepts no connection, for this long has failed. An overloaded server should not
 /// be taken for one that hangs.

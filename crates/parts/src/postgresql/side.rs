@@ -177,7 +177,7 @@ impl Marks {
     /// Call it as the server's user.
     pub(super) fn read(side: &Path) -> Self {
         let time = |entry| Found::read(side, entry, |path| fs::metadata(path)?.modified());
-        let text = |entry| Found::read(side, entry, crate::files::read_text);
+        let text = |entry| Found::read(side, entry, hastmon_sys::files::read_text);
         Self {
             managed: time(Entry::ServerInput),
             promoted: time(Entry::Promoted),
@@ -187,7 +187,7 @@ impl Marks {
             rebuilt: text(Entry::Rebuilt),
             // A detach creates its mark before it ends the hold, so this order misses neither.
             hold: Found::read(side, Entry::Hold, |path| {
-                fs::metadata(path).map(|_| crate::files::read_text(path).unwrap_or_default())
+                fs::metadata(path).map(|_| hastmon_sys::files::read_text(path).unwrap_or_default())
             }),
             detached: time(Entry::Detached),
         }

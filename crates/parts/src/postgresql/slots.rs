@@ -4,6 +4,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use hastmon_replica::{CopyId, Member, Upstream, Warning, WarningKind};
+use hastmon_sys::program::now;
 use rustix::process::Signal;
 
 use self::mirror::{Round, SlotFile};
@@ -14,9 +15,8 @@ use super::instance::Instance;
 use super::processes::{self, Postmaster};
 use super::side::Entry;
 use super::{files, settings};
-use crate::job::Job;
-use crate::program::now;
-use crate::unchanged::Unchanged;
+use crate::shared::job::Job;
+use crate::shared::unchanged::Unchanged;
 
 mod mirror;
 mod plan;

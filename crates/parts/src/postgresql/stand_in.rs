@@ -13,7 +13,7 @@ use bytes::{Buf as _, BytesMut};
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
-use crate::job::Job;
+use crate::shared::job::Job;
 
 /// The client's name in `synchronous_standby_names`.
 pub(super) const NAME: &str = "hastmon_writes_alone";

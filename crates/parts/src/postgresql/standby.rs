@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use hastmon_replica::{CopyState, Position, Report};
+use hastmon_sys::program::now;
 
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::replay::ReplayRate;
 use super::settings::{BLOCKED, Source};
 use super::wal::parse_lsn;
-use crate::disk::MIN_FREE_BYTES;
-use crate::program::now;
-use crate::unchanged::Unchanged;
+use crate::shared::disk::MIN_FREE_BYTES;
+use crate::shared::unchanged::Unchanged;
 
 /// With more received WAL than this still to replay, a promotion could exceed the default `start_timeout`.
 const MAX_REPLAY_BACKLOG: u64 = 1 << 30;

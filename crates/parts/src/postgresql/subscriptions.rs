@@ -4,14 +4,14 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use hastmon_sys::program::{last_lines, now};
 use postgres_protocol::escape::escape_identifier;
 
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::session::HANG_TIMEOUT;
-use crate::job::Job;
-use crate::program::{last_lines, now};
+use crate::shared::job::Job;
 
 /// The time between two searches. A new subscription is unprotected for this long.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use hastmon_replica::Goal;
+use hastmon_sys::program::now;
 
 use super::connection::Connection;
 use super::decide::Clearance;
@@ -13,8 +14,7 @@ use super::processes::{self, Phase, Postmaster};
 use super::session::HANG_TIMEOUT;
 use super::side::Entry;
 use super::{check, files, origin, unlogged};
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::job::Job;
 
 /// The time between two examinations. Each runs several programs and lists all data files.
 const INTERVAL: Duration = Duration::from_secs(3);

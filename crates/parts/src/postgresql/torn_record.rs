@@ -23,7 +23,7 @@ pub(super) struct TornRecord {
 impl TornRecord {
     /// Finds a record at `offset`, where replay has ended, that reaches the last page of its segment.
     pub(super) fn find(segment: PathBuf, offset: u64, segment_size: u64) -> Option<Self> {
-        let file = crate::files::open(&segment, OFlags::RDONLY).ok()?;
+        let file = hastmon_sys::files::open(&segment, OFlags::RDONLY).ok()?;
         let word = |at| {
             let mut bytes = [0; 8];
             file.read_exact_at(&mut bytes, at).ok().map(|()| u64::from_ne_bytes(bytes))
@@ -36,7 +36,7 @@ impl TornRecord {
     /// Clears the rest of the record's first page, which marks the end of the WAL. The server must then be restarted.
     pub(super) fn erase(&self, _: Approval) -> Result<(), String> {
         let zeros: Vec<u8> = (self.in_segment % PAGE_BYTES..PAGE_BYTES).map(|_| 0).collect();
-        let file = crate::files::open(&self.segment, OFlags::WRONLY);
+        let file = hastmon_sys::files::open(&self.segment, OFlags::WRONLY);
         file.and_then(|file| file.write_all_at(&zeros, self.in_segment)).map_err(files::cannot("write", &self.segment))
     }
 }

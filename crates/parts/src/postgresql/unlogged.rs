@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 use super::control::Control;
 use super::files;
 use super::instance::Instance;
-use crate::hazards::UnloggedFiles;
+use crate::shared::hazards::UnloggedFiles;
 
 /// Whether an unlogged table has pages, or that cannot be ruled out. The files cover all databases, without a login.
 pub(super) fn may_have_rows(instance: &Instance) -> bool {

@@ -7,14 +7,15 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::program::run;
+
 use super::connection::{Connection, QueryError};
 use super::control::{self, Control};
 use super::instance::Instance;
 use super::processes::{Phase, Postmaster};
 use super::session::HANG_TIMEOUT;
 use super::{Postgresql, check, files};
-use crate::plugin::{Contents, Survey};
-use crate::program::run;
+use crate::shared::plugin::{Contents, Survey};
 
 /// Added to the name of the data directory.
 const SUFFIX: &str = ".unused";

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hastmon_replica::{CopyId, Report, Warning, WarningKind};
+use hastmon_sys::program::now;
 use postgres_protocol::escape::escape_literal;
 use postgres_protocol::password::scram_sha_256;
 use rustix::fs::OFlags;
@@ -19,8 +20,7 @@ use super::instance::Instance;
 use super::processes::Postmaster;
 use super::side::Entry;
 use super::{files, limits, repair, settings, slots};
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::job::Job;
 
 /// The time between two rounds. A lost slot or an overwritten `pg_hba.conf` is repaired this late.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -234,7 +234,7 @@ fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<
 fn rotate_log(path: &Path, earlier: &Path) {
     if fs::metadata(path).is_ok_and(|file| file.len() > MAX_LOG_BYTES) {
         let Ok(mut log) = files::open(path) else { return };
-        let old = crate::files::open(earlier, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
+        let old = hastmon_sys::files::open(earlier, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
         let _ = old.and_then(|mut old| io::copy(&mut log, &mut old));
         let _ = log.set_len(0);
     }

@@ -4,15 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_sys::account::Account;
+use hastmon_sys::files::{Replace, replace_file};
+use hastmon_sys::program::{now, sleep};
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::instance::Instance;
 use super::processes::{self, Postmaster, Server};
-use crate::account::Account;
-use crate::files::{Replace, replace_file};
-use crate::names::{file_name, run_directory};
-use crate::program::{now, sleep};
+use crate::shared::names::{file_name, run_directory};
 
 /// The longest wait for killed processes to exit. Those that remain are stuck in the kernel.
 const EXIT_WAIT: Duration = Duration::from_millis(100);

@@ -4,10 +4,9 @@
 use std::path::Path;
 use std::process::Command;
 
+use hastmon_sys::account::{Account, find_group};
 use nix::unistd;
 use rustix::fs::Mode;
-
-use crate::account::{Account, find_group};
 
 /// The prefix of the variables that carry a context to the launcher. The program's own variables get it too, so that
 /// one such as `LD_PRELOAD` does not affect the launcher.

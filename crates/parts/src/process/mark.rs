@@ -21,7 +21,7 @@ mod limit {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     use super::{MARK_VARIABLE, ProcessEntry, table, variable};
-    use crate::proc;
+    use hastmon_sys::proc;
 
     /// The bits for the start time, in hundredths of a second since boot: enough for 348 years.
     const START_TIME_BITS: u32 = 40;

@@ -15,14 +15,15 @@ use std::io;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+pub use hastmon_sys::account::Account;
+use hastmon_sys::program::{now, sleep};
 use rustix::process::{Pid, Signal, kill_process};
 
-pub use crate::account::Account;
-use crate::footprint::Footprint;
-use crate::program::{now, sleep};
+use crate::shared::container;
+use crate::shared::footprint::Footprint;
 #[cfg(target_os = "linux")]
-use crate::watch::{Trigger, Watch};
-use crate::{Part, PartState, container};
+use crate::shared::watch::{Trigger, Watch};
+use crate::{Part, PartState};
 pub use context::Context;
 pub use launch::launch;
 use output::LogFile;

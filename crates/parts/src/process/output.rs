@@ -8,16 +8,16 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::files;
+use hastmon_sys::place::{self, Place};
+use hastmon_sys::program::last_lines;
 #[cfg(target_os = "linux")]
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::fs::{Mode, OFlags};
 #[cfg(target_os = "linux")]
 use rustix::io::Errno;
 
-use crate::files;
-use crate::names::resource_file_name;
-use crate::place::{self, Place};
-use crate::program::last_lines;
+use crate::shared::names::resource_file_name;
 
 use super::{Owner, numbered};
 
@@ -216,12 +216,13 @@ impl fmt::Display for LogFile {
 mod tests {
     use std::fs;
 
+    use hastmon_testing::user_directory::UserDirectory;
+
     use super::*;
-    use crate::account::tests::Lab;
 
     #[test]
     fn links_in_a_log_directory_of_the_service_are_not_followed() {
-        let Some(lab) = Lab::new() else { return };
+        let Some(lab) = UserDirectory::new() else { return };
         lab.link("home/soft.log", "../root/note");
         lab.link("home/logs", "../root");
         fs::hard_link(lab.path("root/note"), lab.path("home/hard.log")).unwrap();

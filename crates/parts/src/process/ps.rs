@@ -3,10 +3,10 @@
 use std::io;
 use std::process::Command;
 
+use hastmon_sys::program::{PATH, run};
 use rustix::process::Pid;
 
 use super::ProcessEntry;
-use crate::program::{PATH, run};
 
 /// The process with this PID; `None` if it has exited.
 pub(super) fn find(process: Pid) -> Option<ProcessEntry> {

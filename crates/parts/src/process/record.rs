@@ -7,14 +7,14 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+#[cfg(target_os = "linux")]
+use hastmon_sys::control_group;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
 #[cfg(target_os = "linux")]
 use rustix::process::{PidfdFlags, pidfd_open};
 
-#[cfg(target_os = "linux")]
-use crate::control_group;
-use crate::names::{file_name, resource_directory, run_directory};
+use crate::shared::names::{file_name, resource_directory, run_directory};
 
 use super::mark::{self, MARK_VARIABLE};
 use super::{Owner, ProcessEntry, numbered, table, unrecorded};

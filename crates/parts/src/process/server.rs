@@ -4,15 +4,15 @@
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use hastmon_sys::account::Account;
+use hastmon_sys::program::sleep;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::context::Context;
 use super::record::ProcessRecord;
 use super::{Launcher, MIN_POLL_INTERVAL, Owner, Process};
 use crate::Part as _;
-use crate::account::Account;
-use crate::program::sleep;
-use crate::watch::Trigger;
+use crate::shared::watch::Trigger;
 
 /// A handle on a program that stays in the foreground, whether or not it runs.
 pub struct Server(Process);

@@ -2,11 +2,11 @@
 
 use std::io;
 
+pub(super) use hastmon_sys::proc::name;
+use hastmon_sys::proc::{self, Stat};
 use rustix::process::Pid;
 
 use super::ProcessEntry;
-pub(super) use crate::proc::name;
-use crate::proc::{self, Stat};
 
 /// The process with this PID; `None` if it has exited.
 pub(super) fn find(process: Pid) -> Option<ProcessEntry> {

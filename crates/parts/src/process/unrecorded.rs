@@ -16,7 +16,7 @@ pub(super) const RECORD_VARIABLE: &str = "HASTMON_RECORD";
 #[cfg(target_os = "linux")]
 pub(super) fn members(record: &Path, group: &str) -> io::Result<Vec<ProcessEntry>> {
     use super::table;
-    use crate::control_group;
+    use hastmon_sys::control_group;
 
     let near = control_group::path_below_own(group).map_or(Ok(Vec::new()), |group| control_group::all_in(&group))?;
     let near: Vec<ProcessEntry> = near.into_iter().filter_map(table::find).collect();
@@ -50,7 +50,7 @@ mod search {
 
     use super::{ProcessEntry, RECORD_VARIABLE};
     use crate::process::table;
-    use crate::program::now;
+    use hastmon_sys::program::now;
 
     /// How long a scan result is reused. Starting a thousand resources takes a minute, and a scan of their host up to a
     /// second.

@@ -8,12 +8,13 @@ mod next_start;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hastmon_sys::program::now;
+
 use super::client::Info;
 use super::instance::Instance;
 use super::settings::{CONTROL_USER, REPLICATION_USER};
-use crate::audit::{Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space, listens_everywhere};
-use crate::program::now;
-use crate::replica::ReplicaSetup;
+use crate::shared::audit::{Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space, listens_everywhere};
+use crate::shared::replica::ReplicaSetup;
 
 /// The settings that clients notice, or that decide whether their writes are kept.
 const COMPARED: [&str; 13] = [

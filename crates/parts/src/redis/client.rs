@@ -5,7 +5,7 @@ use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use crate::program::now;
+use hastmon_sys::program::now;
 
 /// The longest reply that is read. That of `INFO` has a few kilobytes.
 const MAX_REPLY: u64 = 1 << 20;

@@ -16,7 +16,7 @@ pub(super) use self::down::{Damage, Diagnosis, Down, Trial, wants_server};
 use self::down::{decide_in_trial, decide_while_down, starting};
 use super::instance::HUNG_AFTER;
 use super::keep::Save;
-use crate::backoff::Backoff;
+use crate::shared::backoff::Backoff;
 
 /// The time after which the primary's next address is tried. By default it delays a full synchronization by 5 s.
 const NEXT_HOST_AFTER: Duration = Duration::from_secs(10);

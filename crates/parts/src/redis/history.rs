@@ -9,13 +9,13 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use hastmon_replica::{Ancestry, CopyId, Origin, Position, Report};
+use hastmon_sys::files::{self, Replace, replace_file};
 use serde::{Deserialize, Serialize};
 
 use super::client::Info;
 use super::lineage::Lineage;
 use super::mark::{Mark, Marks};
 use super::storage::{Change, Fingerprint};
-use crate::files::{self, Replace, replace_file};
 
 /// The number of replication IDs that are kept. A snapshot from before so many promotions counts as outside data.
 const MAX_ENTRIES: usize = 64;

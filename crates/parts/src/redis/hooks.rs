@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hastmon_replica::{Act, Evidence, Facts, authorize};
+use hastmon_sys::program::{now, sleep};
 use rustix::process::Signal;
 
 use super::client::{Client, Error, Info};
@@ -11,8 +12,7 @@ use super::instance::{
 };
 use super::settings::RedisLine;
 use crate::process::Launcher;
-use crate::program::{now, sleep};
-use crate::watch::Watch;
+use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
 /// How long `status` and `start` wait for a promoted server. The replica helper decides whether it hangs.

@@ -9,6 +9,9 @@ use std::process::Child;
 use std::time::Duration;
 
 use hastmon_replica::{Approval, Report};
+use hastmon_sys::account::Account;
+use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::program::{last_lines, now};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
@@ -17,13 +20,10 @@ use serde::{Deserialize, Serialize};
 use super::client::{Client, DETACH, Error};
 use super::settings::{RedisLine, Settings, WITHOUT_FILES, quote, split};
 use super::storage::Storage;
-use crate::account::Account;
-use crate::files::{self, Replace, replace_file};
-use crate::names::{file_name, resource_directory, run_directory};
 use crate::process::{Launcher, Owner, Server};
-use crate::program::{last_lines, now};
-use crate::replica::ReplicaSetup;
-use crate::role_signal::RoleSignal;
+use crate::shared::names::{file_name, resource_directory, run_directory};
+use crate::shared::replica::ReplicaSetup;
+use crate::shared::role_signal::RoleSignal;
 use crate::unit;
 
 /// The file with the server's socket, user, password and replication port.

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_replica::{Approval, Ground, Kept};
+use hastmon_sys::files;
+use hastmon_sys::program::now;
 use rustix::fs::OFlags;
 
 use super::client::{Client, Error, Info};
 use super::storage::{Stamp, Storage};
-use crate::files;
-use crate::kept::{KeptData, Worth};
-use crate::program::now;
+use crate::shared::kept::{KeptData, Worth};
 
 /// The pause after a failed attempt. The server itself waits as long before it repeats a save.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

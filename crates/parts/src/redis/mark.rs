@@ -4,12 +4,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_sys::files::{self, Replace, replace_file};
 use serde::{Deserialize, Serialize};
 
 use super::lineage::Lineage;
 use super::storage::Fingerprint;
-use crate::files::{self, Replace, replace_file};
-use crate::job::Job;
+use crate::shared::job::Job;
 
 /// The file with the latest [`Mark`].
 const MARK: &str = "redis-files";

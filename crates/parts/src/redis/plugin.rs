@@ -4,10 +4,10 @@ use hastmon_replica::Replica;
 
 use super::{Redis, RedisLine, RedisReplica};
 use crate::Part;
-use crate::disk::DiskWatch;
-use crate::plugin::{Advice, Plugin, Supervision, Survey};
 use crate::process::Launcher;
-use crate::replica::ReplicaSetup;
+use crate::shared::disk::DiskWatch;
+use crate::shared::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct RedisPlugin<'a> {
     /// The server's configuration file.

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_replica::{Approval, Ground, human_bytes};
+use hastmon_sys::files::{self, Replace, replace_file};
 use rustix::fs::OFlags;
 
 use super::decide::Damage;
 use super::keep::Keeper;
 use super::logs::{has_command, intact_part, listed_logs, manifest_for};
 use super::storage::Storage;
-use crate::files::{self, Replace, replace_file};
-use crate::job::Job;
-use crate::kept::Worth;
+use crate::shared::job::Job;
+use crate::shared::kept::Worth;
 
 /// The examination and the repair of one set of files.
 #[derive(Default)]

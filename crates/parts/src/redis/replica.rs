@@ -7,6 +7,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use hastmon_replica::{Approval, CopyState, DiskFault, Evidence, Goal, Origin, Replica, Report, WarningKind};
+use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal};
 
 use self::startup::Startup;
@@ -23,11 +24,10 @@ use super::session::Session;
 use super::settings::{REPLICATION_USER, RedisLine};
 use super::storage::Storage;
 use super::tls;
-use crate::audit::Auditor;
-use crate::idle::Idle;
-use crate::program::now;
-use crate::replica::ReplicaSetup;
-use crate::role_signal::RoleSignal;
+use crate::shared::audit::Auditor;
+use crate::shared::idle::Idle;
+use crate::shared::replica::ReplicaSetup;
+use crate::shared::role_signal::RoleSignal;
 
 /// The time limit for the commands of one step.
 const TIMEOUT: Duration = Duration::from_secs(1);

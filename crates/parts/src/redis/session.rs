@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use hastmon_sys::program::now;
+
 use super::client::{Client, Error, Info};
-use crate::program::now;
 
 #[derive(Default)]
 pub(super) struct Session {

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_config::parse_duration;
+use hastmon_sys::account::Account;
+use hastmon_sys::files;
+use hastmon_sys::place::Place;
+use hastmon_sys::program::PATH;
 
-use crate::account::Account;
-use crate::place::Place;
-use crate::program::PATH;
-use crate::{files, unit};
+use crate::unit;
 
 /// The server's user for hastmon's own commands.
 pub(super) const CONTROL_USER: &str = "hastmon";
@@ -117,7 +118,8 @@ impl RedisLine {
     /// The distribution's units for this configuration file. Fails if one is running: stopping it could lose data.
     pub(super) fn stopped_units(&self) -> Result<Vec<String>, String> {
         let stem = Path::new(&self.config).file_stem().unwrap_or_default().to_string_lossy();
-        let instance = crate::names::file_name(stem.split_once('-').map_or(&*stem, |(_, name)| name)).replace('=', "_");
+        let instance =
+            crate::shared::names::file_name(stem.split_once('-').map_or(&*stem, |(_, name)| name)).replace('=', "_");
         let names = ["redis", "redis-server", "valkey", "valkey-server"];
         let units = names.map(|name| [format!("{name}.service"), format!("{name}@{instance}.service")]);
         let stopped = |(unit, runs)| match runs {

@@ -5,6 +5,8 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use hastmon_replica::Approval;
+use hastmon_sys::account::Account;
+use hastmon_sys::files;
 use rustix::fs::{Access, AtFlags, CWD, OFlags, accessat};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -13,8 +15,6 @@ use super::client::Info;
 use super::logs::listed_logs;
 use super::settings::Settings;
 use super::snapshot::{HEADER_BYTES, Header};
-use crate::account::Account;
-use crate::files;
 
 /// The bytes at each end of a file that identify it. A snapshot begins with its time, and ends with a checksum.
 const SAMPLE_BYTES: usize = 256;

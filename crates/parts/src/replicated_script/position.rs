@@ -1,8 +1,7 @@
 //! Parses the output of a script's `position` event.
 
 use hastmon_replica::{Branch, CopyId, CopyState, Kept, MAX_BRANCHES, Origin, Position, Report};
-
-use crate::program::last_lines;
+use hastmon_sys::program::last_lines;
 
 /// The values of `state`.
 const STATES: [(&str, CopyState); 8] = [

@@ -8,10 +8,10 @@ use hastmon_replica::{
     Act, Approval, CopyId, CopyState, Evidence, Facts, Goal, Origin, Position, Rebuild, Refusal, Relation, Report,
     authorize,
 };
+use hastmon_sys::files::{self, Replace, replace_file};
 use serde::{Deserialize, Serialize};
 
 use super::position::Answer;
-use crate::files::{self, Replace, replace_file};
 
 const FILE: &str = "script-copy";
 /// The lock of the replica helper. It is the only file that earlier releases left for a script.

@@ -5,8 +5,8 @@ use std::ffi::{OsStr, OsString};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use crate::program::{self, PATH};
-pub(super) use crate::program::{now, sleep};
+use hastmon_sys::program::{self, PATH};
+pub(super) use hastmon_sys::program::{now, sleep};
 
 /// The quarters of the stop time allowed for a graceful exit. The rest is for killing.
 const GRACEFUL_QUARTERS: u32 = 3;

@@ -7,14 +7,14 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::files;
+use hastmon_sys::place::Place;
 use rustix::fs::{Mode, OFlags};
 
 use super::command::now;
 use super::environment::{self, Environment};
 use super::family::{UnitFamily, UnitProperties};
-use crate::container::{self, Call, Kind};
-use crate::files;
-use crate::place::Place;
+use crate::shared::container::{self, Call, Kind};
 
 /// Prefix of the recorded lines that hold the properties of a unit.
 const PROPERTY: &str = "container ";

@@ -9,8 +9,9 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::files::{self, Replace, replace_file};
-use crate::names::{file_name, resource_directory};
+use hastmon_sys::files::{self, Replace, replace_file};
+
+use crate::shared::names::{file_name, resource_directory};
 
 /// The drop-in's name. It sorts last, so that no administrator's drop-in overrides it.
 pub(super) const NAME: &str = "zz-hastmon.conf";

@@ -6,11 +6,12 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::account::Account;
+use hastmon_sys::files;
+use hastmon_sys::program::{self, RunOutput};
+
 use super::command::now;
 use super::family::UnitProperties;
-use crate::account::Account;
-use crate::files;
-use crate::program::{self, RunOutput};
 
 /// The properties of a unit that are used here.
 pub(super) const PROPERTIES: [&str; 6] =

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{PartState, control_group};
+use hastmon_sys::control_group;
+
+use crate::PartState;
 
 /// The properties requested from systemd.
 pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::control_group;
+
 use super::family::{UnitFamily, UnitProperties};
-use crate::container::{Container, DEFAULT_FILES};
-use crate::control_group;
-use crate::footprint::{Footprint, Sign, Store};
+use crate::shared::container::{Container, DEFAULT_FILES};
+use crate::shared::footprint::{Footprint, Sign, Store};
 
 /// These directories in /etc describe the host, although units are named after them.
 const OF_THE_HOST: [&str; 4] = ["docker", "network", "ssh", "systemd"];

@@ -5,8 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::files::{Replace, replace_file};
+
 use super::command::{now, run, search_path};
-use crate::files::{Replace, replace_file};
 
 const DROP_IN: &str = "zz-hastmon-replica.conf";
 /// The time limit of a call of systemctl. A reload takes about a second on a busy host.
@@ -47,7 +48,7 @@ pub(crate) fn keep_off_within(unit: &str, resource: &str, within: Option<Duratio
 /// Undoes [`keep_off`], and makes the unit start at boot.
 pub(crate) fn allow(unit: &str) -> Result<(), String> {
     let path = Path::new("/etc/systemd/system").join(format!("{unit}.d")).join(DROP_IN);
-    crate::files::remove(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
+    hastmon_sys::files::remove(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
     let output = run(&search_path(), "systemctl", &["enable", "--quiet", "--", unit], None)?;
     if output.status.success() { Ok(()) } else { Err(format!("cannot enable {unit}: {}", output.first_line())) }
 }

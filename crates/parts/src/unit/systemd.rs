@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_config::masked_output;
+use hastmon_sys::control_group;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
@@ -26,10 +27,10 @@ use super::dependencies::{self, BootChain};
 use super::drop_in::UnitGuard;
 use super::environment::declared_variables;
 use super::family::{PROPERTIES, UnitFamily, UnitProperties};
-use crate::container::CHECK_INTERVAL;
-use crate::footprint::Footprint;
-use crate::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
-use crate::{Part, PartState, control_group};
+use crate::shared::container::CHECK_INTERVAL;
+use crate::shared::footprint::Footprint;
+use crate::shared::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
+use crate::{Part, PartState};
 
 /// The unit type suffixes. A name without one is a service.
 const UNIT_TYPES: [&str; 11] =
@@ -385,7 +386,7 @@ impl Part for Systemd {
         }
         let Ok(guard) = self.guard() else { return Watch::default() };
         let groups = guard.groups();
-        let events: Vec<Trigger> = groups.iter().filter_map(|group| control_group::watch(group)).collect();
+        let events: Vec<Trigger> = groups.iter().filter_map(|group| Trigger::of_control_group(group)).collect();
         let saved = guard.main_processes();
         let main: Vec<OwnedFd> = saved
             .iter()
@@ -525,7 +526,7 @@ impl Systemd {
 
     /// A file that shows `watch`, which cannot ask systemd, that the unit has containers.
     fn container_mark(&self) -> PathBuf {
-        self.run.join("hastmon").join(format!("containers-of-{}", crate::names::file_name(&self.name)))
+        self.run.join("hastmon").join(format!("containers-of-{}", crate::shared::names::file_name(&self.name)))
     }
 
     /// Puts containers on record that their engine has started without the unit, so that a stop ends them.

@@ -16,7 +16,7 @@ use hastmon_host::config_file::text_file;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
-use hastmon_parts::files::{Replace, replace_file};
+use hastmon_sys::files::{Replace, replace_file};
 
 /// The file in the state directory.
 const FILE: &str = "config.lineage";

@@ -7,7 +7,7 @@ use std::{fs, io};
 use hastmon_core::client_hold::Record;
 use hastmon_host::os::thread;
 use hastmon_host::store::note;
-use hastmon_parts::files::{self, Replace, replace_file};
+use hastmon_sys::files::{self, Replace, replace_file};
 
 /// A slow disk must not prevent the move away from it.
 pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(2);

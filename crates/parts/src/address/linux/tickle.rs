@@ -5,10 +5,9 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use hastmon_sys::program::sleep;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, bind, ipproto, sendto, socket_with};
-
-use crate::program::sleep;
 
 /// At most 50,000 packets per second, so that neither they nor the answers crowd out heartbeats.
 const BURST: usize = 100;

@@ -5,15 +5,16 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 
 use hastmon_config::Part;
+use hastmon_sys::files;
 
 use super::{QUERY_TIMEOUT, STATUS_TIMEOUT, Stack, after};
 use crate::compose::images::{Image, has_other_image};
 use crate::compose::model::{Model, Service, env_files};
 use crate::compose::record::Fact;
 use crate::compose::{access, origin};
-use crate::container::{Container, groups};
-use crate::footprint::{Footprint, Sign, Store};
-use crate::{files, volume};
+use crate::shared::container::{Container, groups};
+use crate::shared::footprint::{Footprint, Sign, Store};
+use crate::shared::volume;
 
 impl Stack {
     pub(super) fn check_all(&self) -> Result<(), String> {

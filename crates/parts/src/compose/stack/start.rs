@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hastmon_config as config;
+use hastmon_sys::program::{now, sleep};
 use serde_json::json;
 
 use super::{QUERY_TIMEOUT, Stack, after, ids};
@@ -17,8 +18,7 @@ use crate::compose::judge::Judgement;
 use crate::compose::model::{Model, Service};
 use crate::compose::phases::Phase;
 use crate::compose::record::Fact;
-use crate::container::{Container, Health, State};
-use crate::program::{now, sleep};
+use crate::shared::container::{Container, Health, State};
 
 /// The pause between two health checks during a start.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_replica::human_bytes;
+use hastmon_sys::program::now;
 
 use super::content::{fingerprint, number_of};
 use super::decide::Likeness;
@@ -16,8 +17,7 @@ use super::roots::Access;
 use super::shared::Shared;
 use super::store::PAGE;
 use super::wire::{Peer, Request};
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::job::Job;
 
 /// Up to this total size, content is compared, which takes a few seconds. Above it, sizes and times are.
 const MAX_EXACT_BYTES: u64 = 512 << 20;

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hastmon_sys::files;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Statx, StatxFlags, StatxTimestamp};
 use rustix::io::Errno;
 
 use super::index::{mix, short_mix};
 use super::time_of_day;
-use crate::files;
 
 /// Copies leave a fiftieth of a disk free, but no more than this, for the state directory or a database on it.
 const MAX_RESERVE: u64 = 256 << 20;

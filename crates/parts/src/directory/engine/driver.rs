@@ -10,6 +10,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use hastmon_replica::{Evidence, FilesReport, Goal, Report};
+use hastmon_sys::program::{now, sleep};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 pub(super) use self::report::summarize;
@@ -24,8 +25,7 @@ use super::store::Store;
 use super::trouble::Trouble;
 use super::wire::{Hello, Link, Peer, Request};
 use super::{change, lock, per_file, random, recover, serve};
-use crate::job::Job;
-use crate::program::{now, sleep};
+use crate::shared::job::Job;
 
 /// The longest time between two turns. An unmounted or replaced tree is noticed within it.
 const TICK: Duration = Duration::from_secs(1);

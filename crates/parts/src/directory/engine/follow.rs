@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_replica::Approval;
+use hastmon_sys::program::now;
 
 use super::change::{Reached, Twins};
 use super::decide::Record;
@@ -22,8 +23,7 @@ use super::trouble::{Failure, PATIENCE, Trouble};
 use super::upstream::{Bell, Common, Connection, Follow, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone};
 use super::wire::{End, Hello, Link, Listed, Peer, Rename, Request, Wish};
 use super::{lock, random};
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::job::Job;
 
 /// The pause before asking again for a moment that could not be found or used.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report, WarningKind};
+use hastmon_sys::program::now;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::decide::Record;
@@ -17,8 +18,7 @@ use super::store::Store;
 use super::wire::SERVICE;
 use super::{lock, random, serve};
 use crate::directory::{Tree, mark};
-use crate::program::now;
-use crate::replica::ReplicaSetup;
+use crate::shared::replica::ReplicaSetup;
 
 /// How long a step waits for the answer to a new goal.
 const ANSWER_WAIT: Duration = Duration::from_millis(500);

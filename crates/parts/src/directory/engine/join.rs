@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_replica::{Act, Approval, CopyId, Evidence, Rebuild, Refusal, Upstream};
+use hastmon_sys::program::now;
 
 use super::compare::Comparison;
 use super::decide::Likeness;
@@ -15,9 +16,8 @@ use super::store::Changed;
 use super::upstream::{Connection, Follow, POLL_INTERVAL};
 use super::wire::Peer;
 use super::{per_file, random};
-use crate::backoff::Backoff;
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::backoff::Backoff;
+use crate::shared::job::Job;
 
 /// The pause between two connections. A new primary is ready within moments.
 const RETRY: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };

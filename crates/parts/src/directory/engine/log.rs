@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::files;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,6 @@ use super::decide::Record;
 use super::dir::if_present;
 use super::index::{Entry, Index, Kind, State, Version};
 use super::key::Key;
-use crate::files;
 
 /// The file is rewritten when it has twice its necessary size, and this much more.
 const SLACK_BYTES: u64 = 4 << 20;

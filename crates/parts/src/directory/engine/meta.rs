@@ -7,6 +7,8 @@ use std::os::unix::fs::{fchown, lchown};
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::account::{Account, find_group};
+use hastmon_sys::program::now;
 use nix::unistd::Group;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{self, AtFlags, FileType, Mode, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
@@ -15,8 +17,6 @@ use serde::{Deserialize, Serialize};
 
 use super::dir::{Dir, Stat};
 use super::key::Bytes;
-use crate::account::{Account, find_group};
-use crate::program::now;
 
 /// The kernel's limit for one attribute, and for the list of their names.
 const MAX_ATTRIBUTE_BYTES: usize = 64 << 10;

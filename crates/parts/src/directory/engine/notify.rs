@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use hastmon_sys::program::now;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
 use super::dir::Dir;
 use super::key::Key;
 use super::store::Cause;
-use crate::program::now;
 
 /// A file that is written in place is examined after this time, so that several writes share one transfer.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(200);

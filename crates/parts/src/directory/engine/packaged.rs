@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::index::Version;
 use super::key::Key;
 use super::store::Store;
-use crate::packages;
+use crate::shared::packages;
 
 /// The treatment of a file that was changed on a standby.
 #[derive(Debug, PartialEq, Eq)]

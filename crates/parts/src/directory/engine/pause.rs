@@ -11,12 +11,12 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fs, io};
 
+use hastmon_sys::proc;
+use hastmon_sys::program::{now, sleep};
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 
 use super::lock;
-use crate::proc;
-use crate::program::{now, sleep};
 
 /// The longest pause, even if the caller hangs. It is below the usual time limits of clients and health checks.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(2);

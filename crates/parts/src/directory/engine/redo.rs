@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use hastmon_sys::files;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -17,7 +18,6 @@ use super::dir::if_present;
 use super::key::{Bytes, Key};
 use super::meta::Meta;
 use super::wire::Label;
-use crate::files;
 
 const FILE_NAME: &str = "redo";
 /// A shorter record is written over the last one, whose rest stays. Its sync then needs no change of the file's size.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hastmon_sys::place::Place;
 use rustix::io::Errno;
 
 use super::decide::Identity;
@@ -15,9 +16,8 @@ use super::dir::{Dir, Stat, if_present};
 use super::key::Key;
 use crate::directory::Tree;
 use crate::directory::exclude::Excludes;
-use crate::names::resource_file_name;
-use crate::packages;
-use crate::place::Place;
+use crate::shared::names::resource_file_name;
+use crate::shared::packages;
 
 pub(super) fn other_mount() -> io::Error {
     let text = "it is another file system. Exclude it, or mount it elsewhere with its own directory line";

@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use hastmon_sys::program::now;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::dir::{Names, if_present};
@@ -13,7 +14,6 @@ use super::notify::Notifier;
 use super::roots::Access;
 use super::store::{Cause, Store, observe};
 use super::wire::Rename;
-use crate::program::now;
 
 /// The length of one slice.
 const SLICE: Duration = Duration::from_millis(50);

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use hastmon_sys::program::{now, sleep};
+
 use self::file::Files;
 use self::output::Output;
 use self::pace::{Effort, Pace};
@@ -25,7 +27,6 @@ use super::shared::Shared;
 use super::store::{Cause, MAX_CHANGED, superseded};
 use super::trouble::Trouble;
 use super::wire::{End, Frame, Link, Rename, Wish};
-use crate::program::{now, sleep};
 
 /// A piece of a first copy ends after this many names or bytes. An interruption loses one piece, and each costs some syncs.
 const PIECE_NAMES: usize = 5000;

@@ -13,7 +13,7 @@ use super::shared::Shared;
 use super::store::{Feed, PAGE, superseded};
 use super::wire::{Hello, Link, Listed, Request};
 use super::{compare, per_file, random, recover};
-use crate::channel::Stream;
+use crate::shared::channel::Stream;
 
 pub(super) fn accept(streams: &Receiver<Stream>, shared: &Weak<Shared>) {
     for stream in streams {

@@ -10,7 +10,7 @@ use super::roots::Roots;
 use super::scan::Scanner;
 use super::store::{Store, superseded};
 use crate::marker::Marker;
-use crate::replica::ReplicaSetup;
+use crate::shared::replica::ReplicaSetup;
 
 /// One node's copy.
 pub(super) struct Shared {

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_replica::Kept;
+use hastmon_sys::program::now;
 use jiff::Timestamp;
 use rustix::fs::{Mode, fchmod, fstatvfs, syncfs};
 use rustix::process::geteuid;
@@ -24,8 +25,7 @@ use super::meta::Meta;
 use super::roots::{Access, Root, open_path};
 use super::time_of_day;
 use crate::directory::exclude::PRIVATE_NAME;
-use crate::kept::bound::{self, Disk, Facts, Limit, Rank};
-use crate::program::now;
+use crate::shared::kept::bound::{self, Disk, Facts, Limit, Rank};
 
 pub(super) const STAGING: &str = "staging";
 pub(super) const INCOMING: &str = "incoming";

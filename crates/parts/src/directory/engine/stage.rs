@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 
+use hastmon_sys::program::now;
 use rustix::fs::OFlags;
 
 use super::blocks::{Cache, Chunk, Hashes, MIN_CHUNK};
@@ -22,7 +23,6 @@ use super::store::Cause;
 use super::trouble::{Failure, at};
 use super::upstream::{Common, store_to_install};
 use super::wire::{Body, End, Frame, Header, Label, Link, Origin, Peer};
-use crate::program::now;
 
 /// An interrupted transfer of a new file above this size resumes.
 const RESUMED_BYTES: u64 = 8 << 20;

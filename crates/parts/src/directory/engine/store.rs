@@ -8,6 +8,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::place::create_directories;
+use hastmon_sys::program::now;
 use rustix::fs::{Mode, syncfs};
 
 pub(super) use self::examine::{Cause, observe};
@@ -21,8 +23,6 @@ use super::roots::{Access, Roots};
 use super::side::Shelf;
 use super::trouble::{PATIENCE, Trouble};
 use super::wire::Rename;
-use crate::place::create_directories;
-use crate::program::now;
 
 /// A standby stages this many names for one moment. With more, it is filled piece by piece. That bounds the memory.
 pub(super) const MAX_CHANGED: usize = 100_000;
@@ -184,7 +184,7 @@ impl Store {
     /// Creates the top directory of a tree.
     pub(super) fn create_root(&mut self, key: &Key) -> io::Result<()> {
         let root = self.roots.of(key)?;
-        crate::volume::create_if_missing(&root.tree.name);
+        crate::shared::volume::create_if_missing(&root.tree.name);
         create_directories(&root.tree.path, Mode::from_raw_mode(0o755))?;
         self.record.identities.insert(key.clone(), root.identify()?);
         self.new_roots.push(key.clone());

@@ -20,7 +20,7 @@ use super::key::{Bytes, Key};
 use super::lock;
 use super::meta::{Meta, Owners};
 use super::trouble::Trouble;
-use crate::channel::Channel;
+use crate::shared::channel::Channel;
 
 pub(super) const SERVICE: &str = "directory";
 /// The longest message: the most changes at a time, each with a long path.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
-use crate::watch::{Trigger, Watch};
+use crate::shared::watch::{Trigger, Watch};
 
 /// The check interval while no trigger fires. A fault of any part that causes no event is still reported within 15 s.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

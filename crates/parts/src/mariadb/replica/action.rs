@@ -6,16 +6,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hastmon_replica::{CopyState, Goal, Ground, Report, human_bytes};
+use hastmon_sys::program::now;
 use rustix::process::Signal;
 
-use crate::backoff::Backoff;
-use crate::job::Job;
 use crate::mariadb::clone::{self, Progress};
 use crate::mariadb::decide::Step;
 use crate::mariadb::instance::{Instance, LONG_TIMEOUT, Mark};
 use crate::mariadb::{launch, standby};
-use crate::program::now;
-use crate::replica::ReplicaSetup;
+use crate::shared::backoff::Backoff;
+use crate::shared::job::Job;
+use crate::shared::replica::ReplicaSetup;
 
 const RETRY: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(10) };
 /// A failed clone also rests for this multiple of the time that it took, which spares the primary.
@@ -147,7 +147,7 @@ fn perform(instance: &Instance, setup: &ReplicaSetup, step: Step, progress: &Pro
         }
         Step::EndReaders => {
             standby::end_readers(instance, &mut session()?)?;
-            crate::program::sleep(standby::READER_GRACE);
+            hastmon_sys::program::sleep(standby::READER_GRACE);
         }
         Step::Detach => standby::detach(&mut session()?)?,
         Step::Attach(source) => standby::attach(instance, &mut session()?, setup, &source)?,

@@ -8,10 +8,9 @@ use std::time::Duration;
 use hastmon_replica::{
     Check, CopyId, CopyState, DiskFault, Evidence, Finding, Goal, LeaderReport, Member, Report, Warning, WarningKind,
 };
+use hastmon_sys::program::now;
 
 use super::prover::Prover;
-use crate::channel::Stream;
-use crate::job::Job;
 use crate::mariadb::client::{Error, Session};
 use crate::mariadb::instance::{Instance, Mark, TIMEOUT};
 use crate::mariadb::leader::{Facts, Leader};
@@ -20,9 +19,10 @@ use crate::mariadb::observe::Observation;
 use crate::mariadb::proof::STALL_LIMIT;
 use crate::mariadb::record::{Record, random};
 use crate::mariadb::{accounts, clone, compare, logs};
-use crate::program::now;
-use crate::replica::ReplicaSetup;
-use crate::unchanged::Unchanged;
+use crate::shared::channel::Stream;
+use crate::shared::job::Job;
+use crate::shared::replica::ReplicaSetup;
+use crate::shared::unchanged::Unchanged;
 
 /// The time between two attempts to set the same accounts.
 const ADMIT_AGAIN_AFTER: Duration = Duration::from_secs(3);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hastmon_replica::Member;
+use hastmon_sys::program::now;
 
-use crate::job::Job;
 use crate::mariadb::client::Session;
 use crate::mariadb::compare::changed;
 use crate::mariadb::instance::{Instance, Mark};
@@ -14,7 +14,7 @@ use crate::mariadb::observe::Observation;
 use crate::mariadb::proof::commit::commit;
 use crate::mariadb::proof::{Facts, Outcome, Proof, Proofs};
 use crate::mariadb::record::Record;
-use crate::program::now;
+use crate::shared::job::Job;
 
 pub(super) struct Prover {
     instance: Instance,

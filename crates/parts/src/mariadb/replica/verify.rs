@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use crate::channel::Channel;
-use crate::job::Job;
+use hastmon_sys::program::now;
+
 use crate::mariadb::client::Session;
 use crate::mariadb::compare::{self, Comparison, Progress, changed, digest};
 use crate::mariadb::instance::Instance;
@@ -14,7 +14,8 @@ use crate::mariadb::observe::Observation;
 use crate::mariadb::proof::Proof;
 use crate::mariadb::proof::commit::{read_row, time_of_day};
 use crate::mariadb::record::{Damage, Repair};
-use crate::program::now;
+use crate::shared::channel::Channel;
+use crate::shared::job::Job;
 
 /// How long a step waits for a check that it has begun. One without a changed table then needs no further step.
 const QUICK_CHECK: Duration = Duration::from_millis(20);

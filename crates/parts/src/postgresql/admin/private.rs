@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::program::{now, sleep};
 use rustix::process::Signal;
 
 use crate::postgresql::archive::{backlog, restore};
@@ -12,7 +13,6 @@ use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::{self, Phase, Postmaster};
 use crate::postgresql::side::Entry;
 use crate::postgresql::{files, settings};
-use crate::program::{now, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time in which killed processes exit, unless their disk hangs.

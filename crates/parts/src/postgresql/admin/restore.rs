@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use super::private;
-use crate::kept::KeptData;
 use crate::postgresql::archive::{backlog, restore};
 use crate::postgresql::connection::Connection;
 use crate::postgresql::control::Control;
@@ -13,6 +12,7 @@ use crate::postgresql::processes::Postmaster;
 use crate::postgresql::rebuild::{self, Contents, Created};
 use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
+use crate::shared::kept::KeptData;
 
 /// Whether a server has nothing but what `initdb` has created. Objects of users have higher OIDs.
 const IS_NEW: &str = "SELECT NOT EXISTS (SELECT FROM pg_database WHERE oid >= 16384)
@@ -136,6 +136,6 @@ pub(super) fn install(instance: &Instance) -> Result<(), String> {
     }
     // From here on, a repeat finds no backup, and takes the data for it.
     files::remove(&copy.data.join("PG_VERSION"))?;
-    let _ = crate::files::sync_directory(&copy.data);
+    let _ = hastmon_sys::files::sync_directory(&copy.data);
     abandon(instance)
 }

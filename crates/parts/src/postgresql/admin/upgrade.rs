@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::private::{self, run};
-use crate::kept::KeptData;
 use crate::postgresql::archive::shell::quote;
 use crate::postgresql::connection::Connection;
 use crate::postgresql::debian::MANUAL_START;
@@ -17,6 +16,7 @@ use crate::postgresql::rebuild::{self, Contents, Created};
 use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
 use crate::postgresql::{Postgresql, check, files, slots};
+use crate::shared::kept::KeptData;
 
 /// From this version on, `initdb` enables checksums by default.
 const CHECKSUMS_BY_DEFAULT: u32 = 18;

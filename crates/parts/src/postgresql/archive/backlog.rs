@@ -11,20 +11,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_replica::Kept;
+use hastmon_sys::files::sync_directory;
+use hastmon_sys::program::{now, sleep};
 use rustix::fs::{FlockOperation, OFlags, flock};
 
 use super::shell;
-use crate::files::sync_directory;
-use crate::job::Job;
-use crate::kept::{KeptData, Worth, size_of};
 use crate::postgresql::control::Control;
 use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::side::Entry;
 use crate::postgresql::wal::{segment_start, timeline_of};
-use crate::program::{now, sleep};
-use crate::unchanged::Unchanged;
+use crate::shared::job::Job;
+use crate::shared::kept::{KeptData, Worth, size_of};
+use crate::shared::unchanged::Unchanged;
 
 const STATUS: &str = "archive_status";
 /// A link to the backlog, so that `%p` needs no quotes. `pg_rewind` ignores names with this prefix.
@@ -173,8 +173,8 @@ fn copy_all(instance: &Instance) -> Result<Vec<String>, String> {
     flock(&lock, FlockOperation::LockExclusive).map_err(|error| cannot("lock", &backlog)(error.into()))?;
     let (partial, disk) = (instance.path(Entry::UnarchivedPartial), KeptData::new(backlog.join(STATUS)));
     let copy = |from: &Path, to: &Path| {
-        let mut file = crate::files::open(&partial, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?;
-        io::copy(&mut crate::files::open(from, OFlags::RDONLY)?, &mut file)?;
+        let mut file = hastmon_sys::files::open(&partial, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?;
+        io::copy(&mut hastmon_sys::files::open(from, OFlags::RDONLY)?, &mut file)?;
         File::sync_all(&file)?;
         // The server renames a segment before it overwrites it.
         fs::metadata(from)?;

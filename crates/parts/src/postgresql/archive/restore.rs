@@ -6,6 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
+use hastmon_sys::program::now;
 use rustix::process::Signal;
 
 use super::shell;
@@ -17,7 +18,6 @@ use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::processes;
 use crate::postgresql::side::Entry;
 use crate::postgresql::wal::{segment_start, timeline_of};
-use crate::program::now;
 
 /// A history file without ancestors. A promotion skips its number, and no running standby follows it.
 const RESERVED: &str = "# hastmon has found this timeline in the archive.\n";

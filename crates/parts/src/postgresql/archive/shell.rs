@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_sys::program::{RunOutput, run};
+
 use crate::postgresql::instance::Instance;
-use crate::program::{RunOutput, run};
 
 pub(in crate::postgresql) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))

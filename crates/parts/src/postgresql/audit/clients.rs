@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_replica::{Check, Finding};
+use hastmon_sys::program::now;
 
-use crate::audit::{Memory, TRY_TIMEOUT, Tried, Waits, connect_through, not_listening};
 use crate::postgresql::cluster::{Cluster, ROLE};
 use crate::postgresql::connection::{Connection, QueryError, TOO_MANY_CONNECTIONS, USUAL_DATABASE, may_try};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::leader::WAITS_FOR_WAL;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::wal::parse_lsn;
-use crate::program::now;
+use crate::shared::audit::{Memory, TRY_TIMEOUT, Tried, Waits, connect_through, not_listening};
 
 /// The default of `busy_timeout`: how long a commit may wait, or a catalog stay locked, without a report.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,12 +3,12 @@
 use bytes::BytesMut;
 use postgres_protocol::message::frontend;
 
-use crate::hazards::{Certificate, Hazards, TlsServer};
 use crate::postgresql::cluster::Cluster;
 use crate::postgresql::connection::Connection;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::{files, unlogged};
+use crate::shared::hazards::{Certificate, Hazards, TlsServer};
 
 /// The server loads its certificate at every reload.
 const STATE: &str =

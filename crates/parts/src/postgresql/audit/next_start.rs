@@ -11,15 +11,15 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use hastmon_replica::Finding;
+use hastmon_sys::program::{now, sleep};
 use rustix::process::{Pid, Signal};
 
-use crate::audit::{Inputs, NextStart, START_TIMEOUT, free_port};
 use crate::postgresql::connection::Connection;
 use crate::postgresql::instance::{Instance, output};
 use crate::postgresql::rebuild::Created;
 use crate::postgresql::side::Entry;
 use crate::postgresql::{check, files, launch, processes, rebuild};
-use crate::program::{now, sleep};
+use crate::shared::audit::{Inputs, NextStart, START_TIMEOUT, free_port};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The name of the second server's log, both in its directory and among the files of the logging collector.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use hastmon_sys::program::now;
+
 use super::{Connection, QueryError};
-use crate::program::now;
 
 /// The query reads no table, so no lock delays it. 1262 is `pg_database`. The excluded relations hold large objects, which
 /// no session of hastmon needs. In the select list, the function's result needs no temporary file.

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::program::last_lines;
+
 use super::files;
-use crate::program::last_lines;
 
 /// The beginnings of messages that a healthy start logs too, also when it turns a client away.
 const ROUTINE: [&str; 6] = [

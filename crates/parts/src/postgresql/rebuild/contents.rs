@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Access;
 
 use super::tree::{is_directory, list};
-use crate::kept::size_of;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::permissions::is_denied;
 use crate::postgresql::side::Entry;
 use crate::postgresql::{files, mounts};
+use crate::shared::kept::size_of;
 
 /// The subdirectory of the data directory, and of `pg_wal`, that receives a clone.
 pub(super) const STAGING: &str = "hastmon.clone";

@@ -15,8 +15,6 @@ use super::contents::{self, Contents, STAGING};
 use super::mark::Mark;
 use super::steps::{self, Change, Cleanup, Stage};
 use super::tree::{self, Cancel};
-use crate::kept::Worth;
-use crate::names::file_name;
 use crate::postgresql::archive::backlog;
 use crate::postgresql::control::{self, Control};
 use crate::postgresql::files::{self, cannot};
@@ -24,6 +22,8 @@ use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::permissions;
 use crate::postgresql::side::{self, Entry};
+use crate::shared::kept::Worth;
+use crate::shared::names::file_name;
 
 /// Holds the tablespaces in a kept data directory.
 const KEPT_TABLESPACES: &str = "tablespaces";

@@ -3,12 +3,12 @@
 use hastmon_replica::{Position, Upstream};
 
 use super::contents::Contents;
-use crate::kept::size_of;
 use crate::postgresql::compare::{Comparison, database_bytes};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::mounts;
 use crate::postgresql::need::Method;
+use crate::shared::kept::size_of;
 
 /// A rebuild that is needed, and for which the primary is ready.
 #[derive(Clone)]

@@ -6,7 +6,8 @@ use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::files::sync_directory;
+use hastmon_sys::files::sync_directory;
+
 use crate::postgresql::files::{self, cannot};
 
 /// The name of a file while it is being copied.

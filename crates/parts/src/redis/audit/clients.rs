@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 
 use hastmon_replica::{Check, Finding};
+use hastmon_sys::program::now;
 
-use crate::audit::{Rota, TRY_TIMEOUT, Tried, connect_through, not_listening};
-use crate::program::now;
 use crate::redis::client::{Client, Error, Info};
 use crate::redis::instance::Instance;
 use crate::redis::settings::{CONTROL_USER, TEST_KEYS};
-use crate::replica::ReplicaSetup;
+use crate::shared::audit::{Rota, TRY_TIMEOUT, Tried, connect_through, not_listening};
+use crate::shared::replica::ReplicaSetup;
 
 /// The server refuses this like any other write. The key does not exist, so nothing is stored or replicated.
 const WRITE: [&str; 4] = ["SET", "hastmon:write-test:absent", "", "XX"];

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use crate::hazards::{Certificate, Hazards, TlsServer};
 use crate::redis::client::{Client, Info};
 use crate::redis::settings::quote;
-use crate::replica::ReplicaSetup;
+use crate::shared::hazards::{Certificate, Hazards, TlsServer};
+use crate::shared::replica::ReplicaSetup;
 
 pub(super) fn test(
     setup: &ReplicaSetup,

@@ -7,16 +7,16 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use hastmon_replica::{Check, Finding};
+use hastmon_sys::account::Account;
+use hastmon_sys::files;
+use hastmon_sys::program::{now, sleep};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
-use crate::account::Account;
-use crate::audit::{Inputs, NextStart, START_TIMEOUT, TRY_TIMEOUT, connect_through, free_port, not_listening};
-use crate::files;
-use crate::program::{now, sleep};
 use crate::redis::client::{Client, Error};
 use crate::redis::instance::{Instance, configuration_error, last_errors};
 use crate::redis::settings::{Settings, WITHOUT_FILES, quote};
-use crate::replica::ReplicaSetup;
+use crate::shared::audit::{Inputs, NextStart, START_TIMEOUT, TRY_TIMEOUT, connect_through, free_port, not_listening};
+use crate::shared::replica::ReplicaSetup;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -2,10 +2,10 @@ use std::fs;
 use std::time::Duration;
 
 use hastmon_replica::{Act, Evidence, Facts, authorize};
+use hastmon_sys::program::sleep;
 use tempfile::TempDir;
 
 use super::*;
-use crate::program::sleep;
 use crate::redis::keep::tests::keeper;
 use crate::redis::logs::tests::log;
 

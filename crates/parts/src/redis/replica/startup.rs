@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use hastmon_replica::{CopyState, Goal, Ground, Report};
+use hastmon_sys::program::now;
 
 use super::{RedisReplica, TIMEOUT};
-use crate::program::now;
 use crate::redis::client::Error;
 use crate::redis::decide::{Damage, Decision, Diagnosis, Down, Server, Step, Trial};
 use crate::redis::instance::TRIAL;

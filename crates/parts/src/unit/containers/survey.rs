@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::super::family::{UnitFamily, UnitProperties};
 use super::{Engine, Presence, Target, has_container};
 use crate::PartState;
-use crate::container::{Container, Health, State};
+use crate::shared::container::{Container, Health, State};
 
 /// The state of the containers of an active family. It is unclear only if a unit has none left. Lesser faults are left
 /// to the engine, because hastmon could only restart the whole unit.

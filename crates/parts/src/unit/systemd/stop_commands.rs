@@ -3,10 +3,11 @@
 
 use std::fs;
 
+use hastmon_sys::files;
+
 use super::super::containers;
 use super::super::drop_in::{UnitGuard, write_private};
 use super::super::family::{UnitFamily, UnitProperties};
-use crate::files;
 
 /// Records the units whose stop command is about to run. An entry is the unit's name, followed by systemd's result once
 /// the command has failed.

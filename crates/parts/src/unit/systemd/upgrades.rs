@@ -8,7 +8,7 @@ use super::super::command::now;
 use super::super::drop_in::UnitGuard;
 use super::super::family::{UnitFamily, UnitProperties};
 use super::Systemd;
-use crate::packages;
+use crate::shared::packages;
 
 /// Enough for some hundred packages. A package manager that takes longer probably waits for an answer.
 const LONGEST_UPGRADE: Duration = Duration::from_secs(15 * 60);

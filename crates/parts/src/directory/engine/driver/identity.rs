@@ -3,6 +3,7 @@
 use std::io;
 
 use hastmon_replica::{Act, CopyId, Facts, Goal, Rebuild, authorize};
+use hastmon_sys::program::now;
 use rustix::fs::fsync;
 use rustix::io::Errno;
 
@@ -11,7 +12,6 @@ use crate::directory::engine::decide::{Identity, is_emptied};
 use crate::directory::engine::index::{Kind, State};
 use crate::directory::engine::roots::{Root, open_path};
 use crate::directory::engine::store::{Store, observe};
-use crate::program::now;
 
 /// A refused tree is compared with the index again after this multiple of the time that it took.
 const PAUSE_FACTOR: u32 = 20;

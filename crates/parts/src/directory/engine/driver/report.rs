@@ -6,6 +6,7 @@ use hastmon_replica::{
     Act, Ancestry, Branch, CopyId, CopyState, DiskFault, FilesReport, Goal, Origin, Position, Refusal, Report, Warning,
     WarningKind, human_bytes,
 };
+use hastmon_sys::program::now;
 
 use super::{Driver, Order, identity};
 use crate::directory::engine::decide::Record;
@@ -16,7 +17,6 @@ use crate::directory::engine::store::Store;
 use crate::directory::engine::trouble::{PATIENCE, Trouble};
 use crate::directory::engine::upstream::Follow;
 use crate::directory::engine::wire::Hello;
-use crate::program::now;
 
 /// The number of files that a report names, because each heartbeat carries it.
 const MAX_NAMED: usize = 4;

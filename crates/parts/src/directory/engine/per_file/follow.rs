@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_replica::Approval;
+use hastmon_sys::program::now;
 
 use super::backlog::{Backlog, Outcome};
 use super::fetch::{Content, Fetched, Fetcher};
@@ -23,8 +24,7 @@ use crate::directory::engine::upstream::{
     Common, Connection, Follow, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone,
 };
 use crate::directory::engine::wire::{Ask, Changes, Hello, Label, Lane, Listed, Peer, Request};
-use crate::job::Job;
-use crate::program::now;
+use crate::shared::job::Job;
 
 /// The time limit for a reply that involves no large file.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use hastmon_sys::program::{PATH, RunOutput, now, run, sleep};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
@@ -21,7 +22,6 @@ use crate::directory::engine::pause::Pause;
 use crate::directory::engine::roots::open_path;
 use crate::directory::engine::sqlite::field;
 use crate::directory::engine::{lock, random};
-use crate::program::{PATH, RunOutput, now, run, sleep};
 
 const JOURNAL_MAGIC: [u8; 8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7];
 /// The places of the format version, which is 2 in WAL mode, and of the number that each other commit raises.

@@ -8,9 +8,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Stdio};
 
+use hastmon_sys::program::{PATH, last_lines};
+
 use crate::directory::engine::dir::Dir;
 use crate::directory::engine::wire::Link;
-use crate::program::{PATH, last_lines};
 
 const SOURCE: &str = "/proc/self/fd/3";
 /// In place of ssh: sends the sender's command line, and then joins rsync to the stream.

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hastmon_sys::program::{now, sleep};
 use rustix::fs::syncfs;
 
 use super::image::Database;
@@ -21,7 +22,6 @@ use crate::directory::engine::store::{MAX_PROBLEMS, Skipped};
 use crate::directory::engine::trouble::Trouble;
 use crate::directory::engine::wire::{Answer, Ask, Body, Label, Lane, Link, Request, describe};
 use crate::directory::engine::{lock, random, sqlite};
-use crate::program::{now, sleep};
 
 /// A new file up to this size is sent whole, which takes less time than starting rsync.
 const MAX_NEW_BYTES: u64 = 8 << 20;

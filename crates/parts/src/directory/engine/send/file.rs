@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use hastmon_sys::program::now;
 use rustix::fs::syncfs;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -20,7 +21,6 @@ use crate::directory::engine::meta::{Meta, Owners};
 use crate::directory::engine::random;
 use crate::directory::engine::roots::Access;
 use crate::directory::engine::wire::{Frame, Header, Label, Origin, describe};
-use crate::program::now;
 
 /// A changed file up to this size is sent whole, which is cheaper than asking for its hashes.
 const SMALL_BYTES: u64 = MIN_CHUNK;

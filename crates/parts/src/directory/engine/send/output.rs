@@ -4,10 +4,11 @@ use std::io::{self, Write as _};
 use std::net::Shutdown;
 use std::time::Duration;
 
+use hastmon_sys::program::now;
+
 use crate::directory::engine::blocks::Hashes;
 use crate::directory::engine::key::Key;
 use crate::directory::engine::wire::{Frame, Link};
-use crate::program::now;
 
 /// Small files share their system calls and their packets.
 const BATCH_BYTES: usize = 128 << 10;

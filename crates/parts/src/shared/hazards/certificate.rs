@@ -1,0 +1,225 @@
+//! Watches the dates of the certificates that a server presents. A renewed file does not count until it is loaded.
+
+use std::path::Path;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use hastmon_sys::files;
+use hastmon_sys::program::now;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
+
+#[cfg(feature = "tls")]
+use super::handshake::served_chain;
+
+/// The notice before an expiry. It outlasts a holiday, and automatic renewals usually come earlier.
+const NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
+/// Certificates are read again after this time, because not every server shows that it has loaded new ones.
+const REPEAT: Duration = Duration::from_secs(600);
+/// The same during a warning, and after a failed handshake.
+const REPEAT_SOON: Duration = Duration::from_secs(60);
+
+/// The DER tags of a certificate's optional version, and of a time whose year has two digits.
+const VERSION: u8 = 0xa0;
+const UTC_TIME: u8 = 0x17;
+
+/// A local server that offers TLS.
+pub(crate) struct TlsServer<'a> {
+    /// One address on which it listens, as in its configuration.
+    pub(crate) listen: &'a str,
+    pub(crate) port: u16,
+    /// The message that precedes the handshake, if the protocol has one.
+    pub(crate) request: &'a [u8],
+    /// The certificate's file, which is read if no handshake is possible.
+    pub(crate) file: &'a Path,
+    /// The command that loads the file again.
+    pub(crate) reload: &'a str,
+}
+
+/// The last reading of a server's certificates. The default stands for a server without TLS.
+#[derive(Clone, Default)]
+pub(crate) struct Certificate {
+    stamp: String,
+    due: Duration,
+    /// The server's own certificate, then its issuers. `None` for one that cannot be read.
+    chain: Vec<Option<Validity>>,
+    remedy: String,
+}
+
+impl Certificate {
+    /// Whether to [`read`](Self::read) again. `stamp` changes when the server may have loaded a certificate.
+    pub(crate) fn is_outdated(&self, stamp: &str) -> bool {
+        self.stamp != stamp || now() >= self.due
+    }
+
+    pub(crate) fn read(server: &TlsServer<'_>, stamp: String) -> Self {
+        let served = served_chain(server.listen, server.port, server.request);
+        let is_served = served.is_some();
+        let chain = match served.or_else(|| decode_pem(&files::read_text(server.file).ok()?)) {
+            Some(chain) => chain.iter().map(|der| Validity::of(der)).collect(),
+            None => vec![None],
+        };
+        let remedy =
+            format!("renew {} if it is still the same, then run there: {}", server.file.display(), server.reload);
+        let mut read = Self { stamp, due: now(), chain, remedy };
+        read.due += if is_served && read.warning().is_none() { REPEAT } else { REPEAT_SOON };
+        read
+    }
+
+    /// Replaces the expiry in the file with the one that the server reports for its own certificate.
+    pub(crate) fn set_expiry(&mut self, until: DateTime) {
+        if let Some(Some(own)) = self.chain.first_mut() {
+            own.until = until;
+        }
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        self.warning_at(Offset::UTC.to_datetime(Timestamp::now()))
+    }
+
+    fn warning_at(&self, time: DateTime) -> Option<String> {
+        let show = |time: DateTime| format!("{} {} UTC", time.date(), time.time());
+        let mut problems = Vec::new();
+        for (place, validity) in self.chain.iter().enumerate() {
+            let subject = if place == 0 { "its TLS certificate" } else { "an issuer in its TLS certificate chain" };
+            let (since, problem) = match *validity {
+                None => (DateTime::MAX, "cannot be read, so its expiry is unknown".to_owned()),
+                Some(Validity { until, .. }) if until < time => {
+                    (until, format!("expired on {}, so clients that verify it cannot connect", show(until)))
+                }
+                Some(Validity { from, .. }) if time < from => (time, format!("is not valid before {}", show(from))),
+                Some(Validity { until, .. }) if time.duration_until(until) <= NOTICE => {
+                    (until, format!("expires on {}", show(until)))
+                }
+                Some(_) => continue,
+            };
+            problems.push((since, format!("{subject} {problem}: {}", self.remedy)));
+        }
+        problems.into_iter().min().map(|(_, text)| text)
+    }
+}
+
+/// A build without TLS has only the file.
+#[cfg(not(feature = "tls"))]
+fn served_chain(_listen: &str, _port: u16, _request: &[u8]) -> Option<Vec<Vec<u8>>> {
+    None
+}
+
+fn decode_pem(text: &str) -> Option<Vec<Vec<u8>>> {
+    let mut chain = Vec::new();
+    for block in text.split("-----BEGIN CERTIFICATE-----").skip(1) {
+        let encoded: String = block.split_once('-')?.0.split_whitespace().collect();
+        chain.push(BASE64_STANDARD.decode(encoded).ok()?);
+    }
+    if chain.is_empty() { None } else { Some(chain) }
+}
+
+/// The period in which a certificate is valid, in UTC.
+#[derive(Clone, Copy)]
+struct Validity {
+    from: DateTime,
+    until: DateTime,
+}
+
+impl Validity {
+    /// Reads the dates of an X.509 certificate, which rustls does not expose.
+    fn of(mut der: &[u8]) -> Option<Self> {
+        let mut certificate = take_value(&mut der)?;
+        let mut fields = take_value(&mut certificate)?;
+        if fields.first() == Some(&VERSION) {
+            take_value(&mut fields)?;
+        }
+        let _serial = take_value(&mut fields)?;
+        let _algorithm = take_value(&mut fields)?;
+        let _issuer = take_value(&mut fields)?;
+        let mut dates = take_value(&mut fields)?;
+        Some(Self { from: take_time(&mut dates)?, until: take_time(&mut dates)? })
+    }
+}
+
+/// Removes the first DER value from `input`, and returns its content.
+fn take_value<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let all: &'a [u8] = input;
+    let (&[_tag, first], rest) = all.split_first_chunk::<2>()?;
+    let (length, rest) = if first < 0x80 {
+        (usize::from(first), rest)
+    } else {
+        let (bytes, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
+        (bytes.iter().fold(0_usize, |length, byte| (length << 8) | usize::from(*byte)), rest)
+    };
+    let (content, rest) = rest.split_at_checked(length)?;
+    *input = rest;
+    Some(content)
+}
+
+fn take_time(input: &mut &[u8]) -> Option<DateTime> {
+    let is_short = input.first() == Some(&UTC_TIME);
+    let text = std::str::from_utf8(take_value(input)?).ok()?;
+    let century = match is_short {
+        true if text < "50" => "20",
+        true => "19",
+        false => "",
+    };
+    let text = format!("{century}{text}");
+    let field = |at: usize| text.get(at..at + 2)?.parse::<i8>().ok();
+    DateTime::new(text.get(..4)?.parse().ok()?, field(4)?, field(6)?, field(8)?, field(10)?, field(12)?, 0).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::civil::date;
+
+    use super::*;
+
+    /// Valid from 2026-12-31 to 2126-12-07, so it has both formats of a time.
+    const PEM: &str = "-----BEGIN CERTIFICATE-----
+        MIIBcTCCARegAwIBAgIUe3CkmYpSum4MjxdYgU17oAhQDKkwCgYIKoZIzj0EAwIw
+        DTELMAkGA1UEAwwCZGIwIBcNMjYxMjMxMjAzMTI2WhgPMjEyNjEyMDcyMDMxMjZa
+        MA0xCzAJBgNVBAMMAmRiMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAERdvedvoO
+        73DEKR0lDJfr92cBIavl/XlhUU8ykwvudmuVUws9whRGTCBFJhRfrlcT38fuk8vm
+        FSA1vAlLDMD7xqNTMFEwHQYDVR0OBBYEFH3Q3NOWVWNnMYLOTPTIH2+ikn6oMB8G
+        A1UdIwQYMBaAFH3Q3NOWVWNnMYLOTPTIH2+ikn6oMA8GA1UdEwEB/wQFMAMBAf8w
+        CgYIKoZIzj0EAwIDSAAwRQIhALm14G9qdyRAHXpBZKkxPCCU6zcloU/p5WobNcCK
+        Wh/yAiAujmYID1ob2QexwirLxgexecOS2EFX809mj6fQyvXHXA==
+        -----END CERTIFICATE-----";
+
+    fn der() -> Vec<u8> {
+        decode_pem(PEM).unwrap().remove(0)
+    }
+
+    #[test]
+    fn warning_begins_two_weeks_before_the_expiry() {
+        let certificate = Certificate { chain: vec![Validity::of(&der())], ..Certificate::default() };
+        let on = |year, month, day| certificate.warning_at(date(year, month, day).at(0, 0, 0, 0));
+        assert!(on(2026, 12, 31).unwrap().contains("not valid before 2026-12-31 20:31:26 UTC"));
+        assert_eq!([on(2027, 1, 1), on(2126, 11, 23)], [None, None]);
+        assert!(on(2126, 11, 24).unwrap().contains("expires on 2126-12-07 20:31:26 UTC"));
+        assert!(on(2126, 12, 8).unwrap().contains("expired on"));
+    }
+
+    #[test]
+    fn issuer_that_expires_first_is_named() {
+        let day = |day| date(2030, 1, day).at(0, 0, 0, 0);
+        let chain = [9, 5].map(|last| Some(Validity { from: day(1), until: day(last) })).to_vec();
+        let warning = Certificate { chain, ..Certificate::default() }.warning_at(day(2)).unwrap();
+        assert!(warning.starts_with("an issuer") && warning.contains("2030-01-05"));
+    }
+
+    #[test]
+    fn truncated_certificate_has_no_dates() {
+        let der = der();
+        assert!((0..der.len()).all(|length| Validity::of(&der[..length]).is_none()));
+    }
+
+    #[test]
+    fn file_is_read_if_no_handshake_is_possible() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let server = TlsServer { listen: "*", port: 0, request: &[], file: file.path(), reload: "" };
+        assert!(Certificate::read(&server, String::new()).warning().unwrap().contains("cannot be read"));
+        std::fs::write(file.path(), PEM.repeat(2)).unwrap();
+        let read = Certificate::read(&server, "first".into());
+        assert_eq!(read.chain.iter().flatten().count(), 2);
+        assert!(!read.is_outdated("first") && read.is_outdated("second"));
+    }
+}

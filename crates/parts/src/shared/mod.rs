@@ -1,0 +1,30 @@
+//! The code that several parts use, or that works on all parts of a resource. Nothing here is a part.
+
+pub(crate) mod audit;
+pub(crate) mod backoff;
+pub mod channel;
+pub(crate) mod container;
+pub mod detached;
+pub mod disk;
+pub mod ending;
+pub mod footprint;
+pub(crate) mod hazards;
+pub(crate) mod idle;
+pub(crate) mod job;
+pub mod journal;
+pub(crate) mod kept;
+pub mod lockout;
+pub(crate) mod named;
+pub(crate) mod names;
+#[cfg(target_os = "linux")]
+pub(crate) mod packages;
+pub mod pgbouncer;
+#[cfg(target_os = "linux")]
+pub mod pidfile;
+pub mod plugin;
+pub mod replica;
+pub(crate) mod role_signal;
+pub mod sequence;
+pub(crate) mod unchanged;
+pub mod volume;
+pub mod watch;

@@ -1,0 +1,121 @@
+//! The interface through which hastmon uses every kind of replicated part. [`plugin_of`](crate::plugin_of) selects the kind.
+
+use std::path::PathBuf;
+
+use hastmon_replica::Replica;
+
+use crate::Part;
+use crate::process::Launcher;
+use crate::shared::disk::DiskWatch;
+use crate::shared::replica::ReplicaSetup;
+
+/// One line of a replicated part. An error is a sentence, as for a [`Part`].
+pub trait Plugin {
+    /// Builds the part that promotes and demotes the copy. This must not start a program, wait, or touch a disk.
+    ///
+    /// # Errors
+    /// If the line can never be used on this host.
+    fn hooks(&self, resource: &str, node: &str, launcher: Launcher) -> Result<Box<dyn Part>, String>;
+
+    /// Builds the replica. The caller can ask `disk` while a step is stuck.
+    ///
+    /// # Errors
+    /// If the line can never be used on this host.
+    fn replica(&self, setup: ReplicaSetup, disk: DiskWatch) -> Result<Box<dyn Replica>, String>;
+
+    /// The duties of the process that runs the replica.
+    fn supervision(&self) -> Supervision;
+
+    /// Whether the copy is a sound primary according to the kernel alone, for a store that runs there.
+    fn is_sound_primary(&self) -> bool {
+        false
+    }
+
+    /// For `check` and `apply`: tests the server settings among the options against this node's server.
+    ///
+    /// # Errors
+    /// If one is invalid, or would have no effect.
+    fn check_settings(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// For `check`: the changes that hastmon will make on this node, each as a phrase that follows "will".
+    fn planned_changes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// For `check`: why others on the network could read the replicated data, as a phrase that follows "replication",
+    /// with the remedy. `None` also if the line is unusable, which [`Part::check`] reports.
+    fn exposure(&self) -> Option<&'static str>;
+
+    /// For `check`: whether replication may use the nodes' addresses with this index.
+    fn uses_network(&self, _index: usize) -> bool {
+        true
+    }
+
+    /// For `apply`: why a copy that is in use could not continue if its line had the path `to`.
+    fn move_fault(&self, to: &str) -> Option<String>;
+
+    /// For `setup`: how to begin with this part.
+    fn advice(&self) -> Advice;
+
+    /// For `setup --deploy`: examines this host, and changes nothing.
+    ///
+    /// # Errors
+    /// If the data cannot be examined.
+    fn survey(&self, daemon_runs: bool) -> Result<Survey, String>;
+
+    /// For `setup --deploy`: renames data whose [`Contents`] show no sign of use.
+    ///
+    /// # Errors
+    /// If the data may be in use, or a step fails.
+    fn set_unused_aside(&self) -> Result<(), String> {
+        Err("this part cannot tell whether its data is unused".to_owned())
+    }
+}
+
+/// The duties of the process that runs a replica, besides taking its steps.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Supervision {
+    /// Reports are sent in place of a stuck step, from the disk watch and [`Plugin::is_sound_primary`].
+    pub covers_stuck_steps: bool,
+    /// The copy is stopped if the host shuts down, because nothing else would stop it cleanly.
+    pub ends_with_host: bool,
+}
+
+/// How a first configuration uses a part.
+#[derive(Clone, Copy, Debug)]
+pub struct Advice {
+    /// The part stores the files of another service, and serves no clients itself.
+    pub is_storage: bool,
+    /// The operator's steps before the first start, without a full stop. Empty if there are none.
+    pub preparation: &'static str,
+    /// The first start needs `hastmonctl replica init`.
+    pub needs_init: bool,
+}
+
+/// The facts about a part on a host that is being set up.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    /// The TCP port to try on the other data nodes.
+    pub port: Option<u16>,
+    /// Why other hosts could not replicate from this one.
+    pub obstacle: Option<String>,
+    /// The data, if the deployment must choose among the hosts' copies.
+    pub contents: Option<Contents>,
+}
+
+/// The contents of a data directory, before hastmon runs on a host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// The number that all copies of one database share; `None` without a database.
+    pub database: Option<u64>,
+    /// Why the database must be kept; `None` only if it is certainly unused, or absent.
+    pub use_sign: Option<String>,
+    /// The major version of the data, or else of the newest programs.
+    pub major: Option<u32>,
+    /// The major versions of all installed programs.
+    pub programs: Vec<u32>,
+    /// The configuration file if it is outside the data directory, so that a clone does not bring it.
+    pub outer_config: Option<PathBuf>,
+}

@@ -1,0 +1,215 @@
+//! Runs several parts as one resource: started in order, stopped in reverse. Each error names the part that failed.
+
+use std::time::Duration;
+
+use hastmon_sys::program::now;
+
+use crate::PartState;
+use crate::shared::ending::{Ending, end, while_unblocking};
+pub use crate::shared::named::Named;
+use crate::shared::named::Preparation;
+
+/// An agent's probe may take the start time divided by this, so that a probe that hangs leaves time for the recovery.
+const PROBE_DIVISOR: u32 = 4;
+/// The share of the remaining time for the stop of a recovery, in per cent. The rest is for the start.
+const RECOVERY_SHARE: u32 = 75;
+
+/// Starts all parts, up to the first required one that fails. A failed agent is stopped first. So are the parts that
+/// depend on a failed or missing part: they would go on using its previous instance.
+///
+/// # Errors
+/// A part did not start, or a stop that had to come first failed. The parts before it keep running.
+pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
+    let began = now();
+    let stop_from = |first: usize| {
+        let left = within.saturating_sub(now() - began);
+        stop(parts.get(first..).unwrap_or_default(), left * RECOVERY_SHARE / 100).map_err(|why| why.join("\n"))
+    };
+    for (at, named) in parts.iter().enumerate() {
+        if named.is_optional {
+            // The next status reports a failure.
+            let _ = named.start();
+            continue;
+        }
+        match named.preparation(at + 1 < parts.len(), within / PROBE_DIVISOR) {
+            Preparation::Skip => continue,
+            Preparation::Nothing => {}
+            Preparation::StopDependents => stop_from(at + 1)?,
+            Preparation::Recover => stop_from(at)?,
+        }
+        named.start()?;
+    }
+    Ok(())
+}
+
+/// Stops all parts in reverse order. The remaining parts are stopped even after a failure: another node starts them
+/// if the lease is lost, and this is their chance of a clean stop.
+///
+/// # Errors
+/// One for each part that may still run.
+pub fn stop(parts: &[Named], within: Duration) -> Result<(), Vec<String>> {
+    end(parts, within, Ending::Planned)
+}
+
+/// Like [`stop`], with a separate time limit for each part.
+///
+/// # Errors
+/// One for each part that may still run.
+pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>> {
+    let stop = |(named, limit): (&Named, &Duration)| named.end(|part| part.stop(*limit)).err();
+    let failed: Vec<String> = while_unblocking(parts, || parts.iter().zip(limits).rev().filter_map(stop).collect());
+    if failed.is_empty() { Ok(()) } else { Err(failed) }
+}
+
+/// The combined state of all parts, and messages about parts that have a problem or differ from the others.
+#[must_use]
+pub fn status(parts: &[Named]) -> (PartState, Vec<String>) {
+    let found: Vec<(&Named, PartState)> = parts.iter().map(|named| (named, named.status())).collect();
+    if found.iter().all(|(_, state)| *state == PartState::Stopped) {
+        let messages = parts.iter().filter_map(|named| Some(format!("{}: {}", named.name, named.part.exit_reason()?)));
+        return (PartState::Stopped, messages.collect());
+    }
+    if found.iter().all(|(named, state)| state.is_up() || named.is_optional) {
+        let warnings = found.iter().filter(|(_, state)| *state != PartState::Running).map(describe);
+        return (PartState::Running, warnings.collect());
+    }
+    (PartState::Unclear("some of it runs".to_string()), found.iter().map(describe).collect())
+}
+
+fn describe((named, state): &(&Named, PartState)) -> String {
+    match state {
+        PartState::Running => format!("{}: runs", named.name),
+        PartState::Stopped => {
+            let reason = named.part.exit_reason().map_or(String::new(), |reason| format!(": {reason}"));
+            format!("{}: does not run{reason}", named.name)
+        }
+        PartState::Degraded(why) | PartState::Unclear(why) => format!("{}: {why}", named.name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Part;
+    use crate::shared::ending::share;
+    use std::sync::{Arc, Mutex};
+
+    /// A part that records its starts and stops.
+    struct FakePart {
+        name: &'static str,
+        runs: Mutex<bool>,
+        fails: bool,
+        is_base: bool,
+        calls: Arc<Mutex<Vec<String>>>,
+    }
+
+    impl Part for FakePart {
+        fn check(&self) -> Result<(), String> {
+            Ok(())
+        }
+        fn start(&self) -> Result<(), String> {
+            self.calls.lock().unwrap().push(format!("start {}", self.name));
+            *self.runs.lock().unwrap() = !self.fails;
+            if self.fails { Err("no".to_string()) } else { Ok(()) }
+        }
+        fn stop(&self, _: Duration) -> Result<(), String> {
+            self.calls.lock().unwrap().push(format!("stop {}", self.name));
+            *self.runs.lock().unwrap() = false;
+            if self.fails { Err("no".to_string()) } else { Ok(()) }
+        }
+        fn status(&self) -> PartState {
+            if *self.runs.lock().unwrap() { PartState::Running } else { PartState::Stopped }
+        }
+        fn exit_reason(&self) -> Option<String> {
+            self.fails.then(|| "killed".to_string())
+        }
+        fn stops_instantly(&self) -> bool {
+            self.name == "address"
+        }
+        fn has_dependents(&self) -> bool {
+            self.is_base
+        }
+    }
+
+    const WITHIN: Duration = Duration::from_secs(1);
+
+    /// Three parts that depend on `disk` being first. The one named by `fails` fails.
+    fn parts(fails: &str) -> (Vec<Named>, Arc<Mutex<Vec<String>>>) {
+        let calls = Arc::<Mutex<Vec<String>>>::default();
+        let named = |name: &'static str| Named {
+            name: name.to_string(),
+            is_optional: false,
+            journal: crate::shared::journal::Journal::default(),
+            part: Box::new(FakePart {
+                name,
+                runs: Mutex::default(),
+                fails: name == fails,
+                is_base: name == "disk",
+                calls: Arc::clone(&calls),
+            }),
+        };
+        (["disk", "address", "unit"].map(named).into(), calls)
+    }
+
+    #[test]
+    fn parts_start_in_order_and_stop_in_reverse() {
+        let (parts, calls) = parts("");
+        start(&parts, WITHIN).unwrap();
+        assert_eq!(status(&parts), (PartState::Running, Vec::new()));
+        calls.lock().unwrap().clear();
+        stop(&parts, WITHIN).unwrap();
+        assert_eq!(*calls.lock().unwrap(), ["stop unit", "stop address", "stop disk"]);
+        assert_eq!(status(&parts), (PartState::Stopped, Vec::new()));
+    }
+
+    #[test]
+    fn address_leaves_almost_all_stop_time_to_the_service() {
+        let (parts, _) = parts("");
+        let of = |before: &[Named], seconds| share(before, Duration::from_secs(seconds)).as_millis();
+        assert_eq!([of(&[], 60), of(&parts[1..2], 60), of(&parts[..2], 60)], [60_000, 59_500, 48_000]);
+        assert_eq!(of(&parts[1..2], 1), 800);
+    }
+
+    #[test]
+    fn stopped_part_among_running_ones_reports_its_reason() {
+        let (parts, _) = parts("unit");
+        parts[..2].iter().for_each(|named| named.part.start().unwrap());
+        assert_eq!(status(&parts).1, ["disk: runs", "address: runs", "unit: does not run: killed"]);
+    }
+
+    #[test]
+    fn start_aborts_at_a_failed_part_but_stop_continues() {
+        let (parts, calls) = parts("address");
+        assert_eq!(start(&parts, WITHIN), Err("address: no".to_string()));
+        assert!(!calls.lock().unwrap().contains(&"start unit".to_string()));
+        assert_eq!(stop(&parts, WITHIN), Err(vec!["address: no".to_string()]));
+        assert_eq!(calls.lock().unwrap().last().unwrap(), "stop disk");
+    }
+
+    #[test]
+    fn optional_part_may_fail_to_start_but_not_to_stop() {
+        let (mut parts, _) = parts("address");
+        parts[1].is_optional = true;
+        parts[0].part.start().unwrap();
+        start(&parts, WITHIN).unwrap();
+        assert_eq!(status(&parts), (PartState::Running, vec!["address: does not run: killed".to_string()]));
+        assert!(stop(&parts, WITHIN).is_err());
+    }
+
+    #[test]
+    fn only_dependents_of_a_lost_part_are_restarted() {
+        let (parts, calls) = parts("");
+        start(&parts, WITHIN).unwrap();
+        calls.lock().unwrap().clear();
+        start(&parts, WITHIN).unwrap();
+        assert_eq!(*calls.lock().unwrap(), ["start disk", "start address", "start unit"]);
+        parts[1].part.stop(WITHIN).unwrap();
+        let (state, messages) = status(&parts);
+        assert!(matches!(state, PartState::Unclear(_)));
+        assert_eq!(messages, ["disk: runs", "address: does not run", "unit: runs"]);
+        parts[0].part.stop(WITHIN).unwrap();
+        calls.lock().unwrap().clear();
+        start(&parts, WITHIN).unwrap();
+        assert_eq!(*calls.lock().unwrap(), ["stop unit", "stop address", "start disk", "start address", "start unit"]);
+    }
+}

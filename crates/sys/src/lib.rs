@@ -1,0 +1,11 @@
+//! The jobs on the operating system that parts, probes and both programs share, each implemented once. Callers bring
+//! their own time limits and search orders. This crate knows nothing of hastmon's configuration or cluster.
+
+pub mod account;
+#[cfg(target_os = "linux")]
+pub mod control_group;
+pub mod files;
+pub mod place;
+#[cfg(target_os = "linux")]
+pub mod proc;
+pub mod program;
