@@ -94,6 +94,15 @@ impl Supervisor {
         self.adopt_pause(cx, pause, false);
     }
 
+    /// Ends a pause that only the missing one of two hosts knows. Pauses count their versions, so the time of day ranks
+    /// above all that have come before this takeover.
+    pub(super) fn outrank_unseen_pause(&mut self, cx: &mut Context<'_>, unix_now_s: u64) {
+        if self.pair_mode().is_some() && !self.is_paused() {
+            let next = self.inbound.pause().pause().next(self.inbound.me(), None);
+            self.adopt_pause(cx, Pause { version: next.version.max(unix_now_s), ..next }, false);
+        }
+    }
+
     /// Adopts a peer's pause state if it is newer.
     pub(crate) fn on_pause_heard(&mut self, cx: &mut Context<'_>, pause: Pause) {
         if !self.is_legacy() && pause.is_newer_than(self.inbound.pause().pause()) {

@@ -166,6 +166,7 @@ impl Supervisor {
             change.insert(scope, value);
         }
         self.adopt_restrictions(cx, &change);
+        self.outrank_unseen_pause(cx, unix_now_s);
     }
 }
 

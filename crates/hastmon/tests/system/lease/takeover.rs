@@ -39,7 +39,7 @@ fn takeover_asks_first_and_starts_nothing_beside_a_primary() {
 }
 
 #[test]
-fn takeover_ends_a_stop_also_for_the_host_that_returns() {
+fn takeover_ends_a_stop_and_a_pause_also_for_the_host_that_returns() {
     let lab =
         plan(&["a", "b"]).set("secret", "\"of the laboratory alone\"").set("primary_needs_peer", "off").loopback();
     lab.start_all();
@@ -47,14 +47,17 @@ fn takeover_ends_a_stop_also_for_the_host_that_returns() {
     wait_for("the pair is whole", || lab.ctl("b", &["cluster"]).stdout.starts_with("OK"));
     expect(&lab, "a", "stop res", 0, &[]);
     expect(&lab, "b", "takeover --yes res", 1, &["hastmonctl start res"]);
-    ["a", "b"].into_iter().for_each(|node| lab.power_off(node));
+    lab.power_off("b");
+    lab.ctl("a", &["pause", "res"]);
+    assert!(lab.ctl("a", &["status"]).stdout.contains("paused"));
+    lab.power_off("a");
     lab.start("b");
     lab.role("b", "secondary");
     await_advice(&lab, "b");
     expect(&lab, "b", "takeover --yes res", 0, &["This ends the stop", "res: runs on b"]);
     let stops = lab.count("b", "stop res");
     lab.start("a");
-    lab.role("a", "secondary");
+    wait_for("the pause of a has ended", || lab.ctl("a", &["role", "secondary", "res"]).code == 0);
     wait_for("the pair is whole again", || lab.ctl("a", &["cluster"]).stdout.starts_with("OK"));
     assert_stays(Duration::from_secs(2), "b runs it", || (lab.running("b"), lab.count("b", "stop res")) == (1, stops));
 }
