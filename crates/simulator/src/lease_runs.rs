@@ -461,6 +461,8 @@ fn seeds_that_once_failed_break_no_guarantee() {
         (281_475_441_500_950, FaultMode::Replicated),
         // A node in the role `init` refuses a rename until its daemon is restarted.
         (281_475_587_294_133, FaultMode::Replicated),
+        // One of two hosts returns from a mistaken takeover, while the primary's lease still rests on its pin.
+        (27_021_597_764_222_986, FaultMode::Replicated),
     ] {
         assert_eq!(run_one(seed, mode, None, TraceLevel::Off).1.violations, [""; 0], "seed {seed}");
     }

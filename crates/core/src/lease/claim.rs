@@ -211,6 +211,12 @@ impl Claim {
         self.pinned_quorum_until() == Some(FOREVER)
     }
 
+    /// Whether a voter refuses the higher epoch that this node needs, although the pins never let the lease run out. A
+    /// takeover on that voter has ended its pin.
+    pub fn is_refused_despite_pins(&self) -> bool {
+        self.is_pinned() && self.needs_new_epoch() && !self.refusals.is_empty()
+    }
+
     /// Until when a quorum of pinned votes supports the lease.
     pub fn pinned_quorum_until(&self) -> Option<Instant> {
         if self.has_inherited_pins { Some(FOREVER) } else { nth_latest(self.pinned.values(), self.voters.quorum()) }

@@ -64,7 +64,8 @@ impl Quorum {
         }
         let margin = self.terms().lease.saturating_sub(renewal_overdue_after(&base.resource));
         let is_needed = self.lease.claim.until().is_none_or(|until| until.since(now) <= margin)
-            || self.voting().any(|peer| peer.is_missing(now, base));
+            || self.voting().any(|peer| peer.is_missing(now, base))
+            || self.lease.claim.is_refused_despite_pins();
         if is_needed && let Some(peer) = self.other_voter().map(String::from) {
             self.lease.claim.assume_vote_of(peer);
             self.next_beat = self.next_beat.min(now.max(self.sent_at + base.heartbeat() / HURRY_DIVISOR));
