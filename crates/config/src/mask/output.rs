@@ -5,11 +5,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{MASK, is_like_secret, remove_value, replace, url_password};
+use super::{MASK, is_like_secret, remove_value, replace, short_options, url_password};
 
 /// The endings of names whose value follows a colon or a space. Fewer words count than before `=`, because a unit or a
 /// resource may be named keycloak.
 const ENDINGS: [&str; 6] = ["password", "passwd", "_pass", "secret", "token", "_key"];
+
+/// After "password:", these words continue a sentence, as in "cannot set the password: no such user".
+const PROSE: &str = "access authentication bad can cannot could empty error failed file invalid is missing must no not \
+                     operation permission required the too unable wrong yes";
 
 /// The text with a mask in place of each of the `known` values, and of whatever looks like a password.
 #[must_use]
@@ -25,27 +29,41 @@ pub fn masked_output(text: &str, known: &[String]) -> String {
         found.extend(credentials(word).map(|secret| offset + secret.start..offset + secret.end));
         offset += word.len() + 1;
     }
+    let mut offset = 0;
+    for line in text.split('\n') {
+        found
+            .extend(short_options::attached(line).into_iter().map(|secret| offset + secret.start..offset + secret.end));
+        offset += line.len() + 1;
+    }
     found.retain(|secret| !secret.is_empty());
     found.sort_by_key(|secret| secret.start);
     replace(&text, found)
+}
+
+fn begins_with_prose(text: &str) -> bool {
+    let word = text.split_whitespace().next().unwrap_or_default().trim_end_matches([')', ',', '.']);
+    PROSE.split(' ').any(|prose| prose.eq_ignore_ascii_case(word))
 }
 
 /// The value after the `sign` at this offset, if the name before it is that of a secret.
 fn value_after(text: &str, at: usize, sign: &str) -> Option<Range<usize>> {
     let (before, after) = (text.get(..at)?, text.get(at + 1..)?);
     let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-');
+    let is_spaced = sign == "=" && before.ends_with(' ');
+    let before = if is_spaced { before.trim_end_matches(' ') } else { before };
     let name = before.trim_end_matches('"').rsplit(|letter| !is_in_name(letter)).next()?;
     let has_ending = || ENDINGS.iter().any(|ending| name.to_ascii_lowercase().ends_with(ending));
     let is_secret = match sign {
+        "=" if is_spaced => has_ending(),
         "=" => is_like_secret(name) || name.to_ascii_lowercase().ends_with("pwd"),
         ":" if name.eq_ignore_ascii_case("authorization") => {
             return Some(at + 1..at + 1 + after.find('\n').unwrap_or(after.len()));
         }
-        // In "cannot set the password: no such user" the next word is no secret.
-        ":" => (before.ends_with('"') || !name.contains(|letter: char| letter.is_ascii_lowercase())) && has_ending(),
+        ":" if before.ends_with('"') || !name.contains(|letter: char| letter.is_ascii_lowercase()) => has_ending(),
+        ":" => has_ending() && !begins_with_prose(after),
         _ => name.starts_with("--") && !after.starts_with('-') && has_ending(),
     };
-    let rest = if sign == ":" { after.trim_start_matches(' ') } else { after };
+    let rest = if sign == ":" || is_spaced { after.trim_start_matches(' ') } else { after };
     // The path of a key file is no secret, and an error about that file needs it. A password may begin with a slash too.
     let is_path = rest.starts_with('/') && !name.to_ascii_lowercase().ends_with("password");
     if !is_secret || is_path || rest.starts_with(MASK) {
@@ -86,6 +104,9 @@ mod tests {
             ("fetch https://hunter2@git/x failed", "fetch https://*@git/x failed"),
             ("app --db-password hunter2 failed", "app --db-password * failed"),
             ("sent Authorization: Bearer hunter2", "sent Authorization:*"),
+            ("line 3: password: hunter2 is too short", "line 3: password: * is too short"),
+            ("db_password = 'a b', api_token = hunter2", "db_password = '*', api_token = *"),
+            ("+ mysql -uroot -phunter2 shop\nls -p", "+ mysql -uroot -p* shop\nls -p"),
             ("invalid value known-too, known", "invalid value *, *"),
         ] {
             let masked = masked_output(text, &["known".into(), "known-too".into()]);
@@ -99,6 +120,7 @@ mod tests {
         for text in [
             "unit keycloak: cannot set the password: no such user",
             "Access denied for user 'x'@'db' (using password: YES)",
+            "mysqld: unknown option -p given\nx -pidfile y",
             "sslkey=/etc/x.key cannot be read; run apply --make-key on a",
             "image shop:2@sha256:ab, https://host:8080/@me, postgres://app@db",
         ] {

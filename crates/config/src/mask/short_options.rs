@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::MASK;
 
@@ -76,6 +77,19 @@ pub(crate) fn masked(words: &[String]) -> Vec<String> {
         None => word.clone(),
     };
     words.iter().map(shown).collect()
+}
+
+/// The passwords in a line of output that are written together with their option. In prose, the word after an option
+/// need not be its value.
+pub(super) fn attached(line: &str) -> Vec<Range<usize>> {
+    let (mut scanner, mut offset, mut found) = (Scanner::default(), 0, Vec::new());
+    for word in line.split(' ') {
+        if let Some(start) = scanner.secret_start(word).filter(|_| word.starts_with('-')) {
+            found.push(offset + start..offset + word.len());
+        }
+        offset += word.len() + 1;
+    }
+    found
 }
 
 /// The passwords, in the forms in which a program's message may repeat them.
