@@ -105,7 +105,7 @@ pub(super) fn compare(own: &Accounts, (standby, theirs): (&str, &Accounts), need
         }
     }
     let kinds = [
-        ("accounts are missing", missing, "create them there", "passwd"),
+        ("accounts are missing", missing, "create them there with the same home and shell", "passwd"),
         ("memberships of groups are missing", groups, "add them there", "group"),
         ("accounts have another password", passwords, "copy the passwords and dates of expiry", "shadow"),
         ("accounts or memberships exist only", surplus, "remove them there", "passwd"),

@@ -50,6 +50,7 @@ const SHARED_NAMES: [&str; 12] = [
 ];
 const KEYS: &str = ".ssh";
 const AUTHORIZED_KEYS: &str = ".ssh/authorized_keys";
+const SSHD_SETTINGS: [&str; 2] = ["/etc/ssh/sshd_config", "/etc/ssh/sshd_config.d"];
 const HOST_KEYS: [&str; 3] = ["ecdsa", "ed25519", "rsa"];
 
 /// How much an inventory covers. Each variant includes the earlier ones.
@@ -184,6 +185,9 @@ impl Inventory {
         }
         let host_keys = HOST_KEYS.iter().filter(|_| serves_ssh).map(|kind| format!("/etc/ssh/ssh_host_{kind}_key"));
         files.extend(host_keys.map(|path| (path.into(), "clients of ssh refuse a host with another key".into())));
+        if serves_ssh {
+            files.extend(SSHD_SETTINGS.map(|path| (path.into(), "it decides how clients of ssh are admitted".into())));
+        }
         for (path, why) in files.into_iter().filter(|(path, _)| !local.iter().any(|top| path.starts_with(top))) {
             self.places.entry(text(&path)).or_default().evidence = Some(why);
         }
