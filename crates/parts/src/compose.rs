@@ -34,6 +34,10 @@ mod record;
 #[cfg(target_os = "linux")]
 mod stack;
 
+/// The environment variable that gives a check the images of the last start, if that was on this node. Each line is
+/// `SERVICE=VERSION`.
+pub const LAST_IMAGES_VARIABLE: &str = "HASTMON_LAST_IMAGES";
+
 /// The stack in a directory. `siblings` are all parts of its resource, and `limit` is the time limit of the hook.
 ///
 /// # Errors

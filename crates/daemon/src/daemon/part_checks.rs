@@ -71,7 +71,8 @@ impl LinkWatch {
 pub(super) fn check_targets(daemon: &Daemon) -> Vec<CheckTarget> {
     let targets = daemon.resources().iter().filter_map(|of| {
         let is_detached = matches!(of.restrictions().maintenance(), Some((Maintenance::Detach, _)));
-        Some(CheckTarget { is_detached, ..check_target(of.settings(), &daemon.config().node, of.role())? })
+        let last_images = of.own_last_images().to_vec();
+        Some(CheckTarget { is_detached, last_images, ..check_target(of.settings(), &daemon.config().node, of.role())? })
     });
     targets.collect()
 }
@@ -84,6 +85,7 @@ fn check_target(settings: &Resource, node: &str, role: Role) -> Option<CheckTarg
         node: settings.own_name(node).to_string(),
         role,
         is_detached: false,
+        last_images: Vec::new(),
     })
 }
 
@@ -243,7 +245,8 @@ impl RunningParts {
     /// Lets the parts run without hastmon again, and logs the result.
     pub(super) async fn give_back(self, starter: Rc<Starter>) -> Result<(), String> {
         let Self { resource, exec, node, .. } = self.clone();
-        let target = CheckTarget { resource, exec, node, role: Role::Secondary, is_detached: false };
+        let target =
+            CheckTarget { resource, exec, node, role: Role::Secondary, is_detached: false, last_images: Vec::new() };
         let checked = check_parts(&starter, &target, Some(check::UNDO), self.start_timeout + CHECK_TIMEOUT).await;
         checked
             .map_err(|error| error.to_string())
@@ -365,6 +368,9 @@ async fn check_parts(
     let reason = "hastmon looks whether its parts could work on this node";
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
     command.args([CHECK, resource]).args(mode);
+    if !target.last_images.is_empty() {
+        command.env(hastmon_parts::compose::LAST_IMAGES_VARIABLE, target.last_images.join("\n"));
+    }
     let Some(output) = run(starter, command, limit).await? else {
         let why = format!("the check of the parts has not finished after {}s: does a disk hang?", limit.as_secs());
         return Ok(Checked { images: Err(why), running: Vec::new() });

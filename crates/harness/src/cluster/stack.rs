@@ -17,6 +17,8 @@ pub const PROGRAM: &str = "/var/lib/stack.py";
 pub const FILE: &str = "/var/lib/stack/compose.yaml";
 /// The version that the image's name refers to on a host. Without this file, it is 1.
 pub const IMAGE: &str = "/var/lib/stack.version";
+/// The version of the container on a host.
+pub const STARTED_IMAGE: &str = "/var/lib/engine/image";
 /// Shell commands that the container runs first, if a host has this file. It is unhealthy meanwhile.
 pub const MIGRATION: &str = "/var/lib/stack.migration";
 

@@ -15,8 +15,7 @@ use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::report::{Check, Finding};
 use hastmon_harness::cluster::settings::Settings;
 use hastmon_harness::cluster::site::{WITNESS, has_address};
-use hastmon_harness::cluster::wiki;
-use hastmon_harness::cluster::{ASK_INTERVAL, Cluster};
+use hastmon_harness::cluster::{ASK_INTERVAL, Cluster, stack, wiki};
 use hastmon_harness::process;
 use hastmon_harness::time::{pause, wait_some};
 use hastmon_harness::waiting::{now, within};
@@ -52,6 +51,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "replaced-host", suits: has_usual_servers, play: return_a_replaced_host },
     Recovery { name: "stuck-route", suits: |run| run.has("web"), play: move_without_the_route },
     Recovery { name: "failing-optional", suits: |run| run.has("wiki"), play: fail_the_optional_part },
+    Recovery { name: "pulled-image", suits: |run| run.has("stack") && !run.is_pair(), play: boot_with_a_new_image },
     Recovery { name: "lost-spare", suits: Settings::is_pair, play: lose_the_idle_host },
     Recovery { name: "stopped-pair", suits: Settings::is_pair, play: take_a_stopped_resource_over },
     Recovery { name: "two-takeovers", suits: |run| run.is_pair() && run.has("db"), play: take_over_in_turn },
@@ -254,6 +254,34 @@ fn fail_the_optional_part(scene: &mut Scene, _: &mut Case) -> Result<(), Finding
         outcome = reported.and(restarted);
     })?;
     outcome
+}
+
+/// Both nodes have pulled another version of the stack's image when all hosts lose their power. Nobody has ordered that
+/// version, so the earlier one must return.
+fn boot_with_a_new_image(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, primary) = (scene.cluster, scene.cluster.site.machine(scene.primary("stack")));
+    for node in cluster.site.nodes() {
+        node.save(stack::IMAGE, "2");
+        node.sync();
+    }
+    pause(scene.random.ms(0, 3000));
+    lose(cluster, case, &cluster.site.members().collect::<Vec<_>>());
+    let since = now();
+    cluster.mend();
+    let served = require(cluster, "the stack serves", || !cluster.clients.unserved(since).contains(&"stack"));
+    let version = primary.read(stack::STARTED_IMAGE);
+    for node in cluster.site.nodes() {
+        node.shell(&format!("rm {}", stack::IMAGE));
+        node.sync();
+    }
+    served?;
+    if version != "1\n" || cluster.site.holders("stack") != [primary.name] {
+        return Err((
+            Check::NoRecovery,
+            format!("the new version has started without an order: {}", cluster.summary()),
+        ));
+    }
+    Ok(())
 }
 
 /// One host of a pair runs everything, and the other loses its power.

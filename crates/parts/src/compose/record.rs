@@ -15,6 +15,10 @@ pub(super) enum Fact {
     Ids,
     /// The services of the running stack.
     Services,
+    /// The containers are those of the cluster's last start, and the next start keeps their images.
+    Resumes,
+    /// hastmon has stopped the running stack since the boot.
+    WasStopped,
     /// How far each container has come in the present start.
     Phases,
     /// hastmon controls the stack, so it removes every restart policy that it sees.
@@ -36,6 +40,8 @@ impl Record {
         self.0.join(match fact {
             Fact::Ids => "ids",
             Fact::Services => "services",
+            Fact::Resumes => "resumes",
+            Fact::WasStopped => "was-stopped",
             Fact::Phases => "phases",
             Fact::Controlled => "controlled",
             Fact::MayStart => "may-start",

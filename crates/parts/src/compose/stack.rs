@@ -78,9 +78,7 @@ impl Part for Stack {
     }
 
     fn images(&self) -> Vec<(String, String)> {
-        let stack = self.engine.directory().file_name().unwrap_or_default().to_string_lossy();
-        let images = self.checked.get().into_iter().flatten();
-        images.map(|(service, image)| (format!("{stack}/{service}"), image.version.clone())).collect()
+        self.versions(self.checked.get().map_or(&[], Vec::as_slice))
     }
 
     fn footprint(&self) -> Footprint {
@@ -168,6 +166,10 @@ impl Part for Stack {
             _ if self.can_tell_alone() => {}
             Ok(_) => return Err(self.may_run("a container keeps its restart policy")),
             Err(why) => return Err(self.may_run(&why)),
+        }
+        if self.record.has(Fact::Services) {
+            // A full /run must not fail the stop. Without this fact, the next start may only keep the present version.
+            let _ = self.record.write(Fact::WasStopped, &true);
         }
         [Fact::MayStart, Fact::Services, Fact::Phases].into_iter().try_for_each(|fact| self.record.remove(fact))
     }
@@ -286,6 +288,18 @@ impl Stack {
         // A status check that exceeds its limit would move a stack that runs well.
         let services = self.model_until(containers, self.deadline)?.services.clone();
         self.record.write(Fact::Services, &services).map(|()| services)
+    }
+
+    /// The versions of the images, each under the name by which the cluster knows its service.
+    fn versions(&self, images: &[(String, Image)]) -> Vec<(String, String)> {
+        let stack = self.engine.directory().file_name().unwrap_or_default().to_string_lossy();
+        images.iter().map(|(service, image)| (format!("{stack}/{service}"), image.version.clone())).collect()
+    }
+
+    /// Whether a start keeps the images of the existing containers, as the engine itself would after a crash or a boot.
+    /// Neither is an order to use the images of a later `pull`.
+    fn keeps_images(&self) -> bool {
+        self.record.has(Fact::Services) || (self.record.has(Fact::Resumes) && !self.record.has(Fact::WasStopped))
     }
 
     fn images_of(&self, services: &[Service]) -> Result<Vec<(String, Image)>, String> {

@@ -40,6 +40,12 @@ impl Supervisor {
         self.note_images(cx);
     }
 
+    /// The images of the last start, if that was on this node.
+    pub fn own_last_images(&self) -> &[String] {
+        let start = &self.carryover.last_images.start;
+        if start.node == self.inbound.me() { &start.images } else { &[] }
+    }
+
     /// Adopts a later start from the peers, and records a start on this node.
     pub(in crate::resource) fn note_images(&mut self, cx: &mut Context<'_>) {
         let replies = || self.current.quorum().into_iter().flat_map(|quorum| quorum.replies());

@@ -31,6 +31,8 @@ pub(in crate::daemon) struct CheckTarget {
     pub(super) role: Role,
     /// The cluster has recorded that the resource is detached.
     pub(super) is_detached: bool,
+    /// The container images of the last start, if that was on this node.
+    pub(super) last_images: Vec<String>,
 }
 
 impl CheckTarget {
@@ -144,7 +146,7 @@ mod tests {
             let exec = Program::Parts(vec![address]);
             let target = |at| {
                 let (resource, exec) = (format!("r{at}"), exec.clone());
-                CheckTarget { resource, exec, node: "a".into(), role, is_detached: false }
+                CheckTarget { resource, exec, node: "a".into(), role, is_detached: false, last_images: Vec::new() }
             };
             let mut bench = Self(Schedule::default(), Instant::default());
             bench.0.set_targets(bench.1, (0..resources).map(target).collect());

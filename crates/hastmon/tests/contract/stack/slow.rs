@@ -5,7 +5,7 @@ use std::time::Duration;
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::settings::{Limits, Settings};
 use hastmon_harness::cluster::site::address;
-use hastmon_harness::cluster::stack::{DATA, FILE, IMAGE, MIGRATION};
+use hastmon_harness::cluster::stack::{DATA, FILE, IMAGE, MIGRATION, STARTED_IMAGE};
 use hastmon_harness::cluster::{CONFIG, Cluster};
 use hastmon_harness::time::{assert_stays, wait_some_within};
 
@@ -91,10 +91,28 @@ fn crash_after_a_pull_starts_the_same_version() {
     node.save(IMAGE, "2");
     node.shell("/usr/local/sbin/docker compose stop");
     eventually("it runs again", || runs(node));
-    assert_eq!(node.read("/var/lib/engine/image"), "1\n");
+    assert_eq!(node.read(STARTED_IMAGE), "1\n");
     cluster.wait_until_healthy();
     assert_eq!(cluster.order(primary, "restart stack"), Some(0));
-    assert_eq!(node.read("/var/lib/engine/image"), "2\n");
+    assert_eq!(node.read(STARTED_IMAGE), "2\n");
+}
+
+#[test]
+fn blackout_after_a_pull_starts_the_same_version() {
+    let Some(mut cluster) = create() else { return };
+    let (primary, _) = launch(&mut cluster);
+    let node = cluster.site.machine(primary);
+    for host in cluster.site.nodes() {
+        host.save(IMAGE, "2");
+        host.sync();
+    }
+    WITH_WITNESS.iter().for_each(|name| cluster.site.machine(name).power_off());
+    WITH_WITNESS.iter().for_each(|name| cluster.power_on(cluster.site.machine(name)));
+    eventually("it runs again", || runs(node));
+    assert_eq!(node.read(STARTED_IMAGE), "1\n");
+    eventually("the start has ended", || cluster.site.holders("stack") == [primary]);
+    assert_eq!(cluster.order(primary, "restart stack"), Some(0));
+    assert_eq!(node.read(STARTED_IMAGE), "2\n");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Examines whether a stack can work on this node, and would be the same stack under hastmon. Changes nothing.
+//! Examines whether a stack can work on this node, and would be the same stack under hastmon. Changes nothing but
+//! hastmon's own record.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
@@ -11,7 +12,7 @@ use super::{QUERY_TIMEOUT, STATUS_TIMEOUT, Stack, after};
 use crate::compose::images::{Image, has_other_image};
 use crate::compose::model::{Model, Service, env_files};
 use crate::compose::record::Fact;
-use crate::compose::{access, origin};
+use crate::compose::{LAST_IMAGES_VARIABLE, access, origin};
 use crate::shared::container::{Container, groups};
 use crate::shared::footprint::{Footprint, Sign, Store};
 use crate::shared::volume;
@@ -56,7 +57,7 @@ impl Stack {
         // The daemon raises the limit after a check that has used more than half of it.
         let answer = self.engine.containers(after(QUERY_TIMEOUT.min(self.limit / 4 * 3)));
         let started: Option<Vec<Service>> = self.record.read(Fact::Services);
-        if let Some(services) = started.clone().filter(|_| !groups::of(&self.record.ids()).is_empty()) {
+        if let Some(services) = started.filter(|_| !groups::of(&self.record.ids()).is_empty()) {
             // The status reports the faults of a running stack.
             return Ok(answer.and_then(|containers| self.images_in_use(services, &containers)).unwrap_or_default());
         }
@@ -69,8 +70,24 @@ impl Stack {
         self.check_networks(model)?;
         self.missing_address(model).map_or(Ok(()), Err)?;
         let named = self.images_of(&model.services)?;
-        // A stack that has exited by itself keeps its containers.
-        if started.is_some() { self.images_in_use(model.services.clone(), &containers) } else { Ok(named) }
+        if self.are_of_last_start(&containers, model, &named) {
+            self.record.write(Fact::Resumes, &true)?;
+        } else {
+            self.record.remove(Fact::Resumes)?;
+        }
+        if self.keeps_images() { self.images_in_use(model.services.clone(), &containers) } else { Ok(named) }
+    }
+
+    /// Whether this node has last started the stack, and its containers still have those versions while their names refer
+    /// to others. The record in /run cannot show that after a boot.
+    fn are_of_last_start(&self, containers: &[Container], model: &Model, named: &[(String, Image)]) -> bool {
+        let Ok(last) = std::env::var(LAST_IMAGES_VARIABLE) else { return false };
+        if !containers.iter().any(|container| has_other_image(container, named)) {
+            return false;
+        }
+        let Ok(in_use) = self.images_in_use(model.services.clone(), containers) else { return false };
+        let was_started = |(service, version)| last.lines().any(|line| line == format!("{service}={version}"));
+        self.versions(&in_use).into_iter().all(was_started)
     }
 
     /// `None` if `check` has an error about the engine or the file.

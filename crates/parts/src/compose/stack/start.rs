@@ -102,8 +102,7 @@ impl Stack {
         let images = self.images_of(&model.services)?;
         let mut create: Vec<&str> = ["up", "--no-start", "--no-build"].into_iter().chain(self.no_pull(model)).collect();
         if before.iter().any(|container| has_other_image(container, &images)) {
-            if self.record.has(Fact::Services) {
-                // The stack has exited by itself. A crash after a `pull` is no order to change the version.
+            if self.keeps_images() {
                 create.push("--no-recreate");
             } else if self.engine.is_podman() {
                 // podman-compose does not notice a new image under the same name.
