@@ -12,7 +12,7 @@ use super::format::{format_duration, format_size, quote};
 use super::params::{Name, PARAMETERS, Parameter, Scope};
 use super::probe::Probe;
 use super::program::Program;
-use super::replication::ReplicationMode;
+use super::replication_mode::ReplicationMode;
 use super::secret::MASK;
 use super::{Address, Config, HARDWARE_WATCHDOG, Resource, short_name};
 

@@ -75,6 +75,7 @@ mod process_line;
 mod program;
 pub mod reachability;
 mod replication;
+mod replication_mode;
 #[cfg(test)]
 mod replication_tests;
 mod resolve;
@@ -125,7 +126,8 @@ pub use problem::Severity;
 pub use process_line::ProcessLine;
 pub use program::properties::Properties;
 pub use program::{Part, Program};
-pub use replication::{Replication, ReplicationMode};
+pub use replication::Replication;
+pub use replication_mode::ReplicationMode;
 pub use route::{MAX_ROUTES, Provider, Route};
 pub use shared::{DIGEST, PARTS};
 pub use shared::{MAX_SHARED, SharedSettings};

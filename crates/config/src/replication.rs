@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::postgresql::ServerLine;
+use super::replication_mode::ReplicationMode;
 
 /// How a resource replicates. All its nodes have the same value, witnesses included.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,29 +26,6 @@ pub struct Replication {
     /// `only_copy_needs_quorum off`: a primary with the only in-sync copy has its votes pinned, and outlasts their loss.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub pins_only_copy: bool,
-}
-
-/// When the primary acknowledges a write.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::EnumString,
-)]
-#[serde(rename_all = "lowercase")]
-#[strum(serialize_all = "lowercase")]
-pub enum ReplicationMode {
-    /// Once the in-sync standbys have it. Without a standby, the primary continues alone.
-    #[default]
-    Sync,
-    /// Once the in-sync standbys have it. Without a standby, writes wait.
-    Strict,
-    /// At once. A failover can lose the last writes.
-    Async,
-}
-
-impl ReplicationMode {
-    /// The keyword in the configuration.
-    pub fn as_str(self) -> &'static str {
-        self.into()
-    }
 }
 
 impl super::Resource {

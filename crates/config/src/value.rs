@@ -20,7 +20,7 @@ use super::limits::{
 use super::params::{self, Name, Parameter, ValueKind};
 use super::probe::CheckFailure;
 use super::problem::Problem;
-use super::replication::ReplicationMode;
+use super::replication_mode::ReplicationMode;
 use crate::time::Duration;
 use crate::types::Role;
 

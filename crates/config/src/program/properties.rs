@@ -10,7 +10,7 @@ use super::super::drbd::{self, DEVICE_PREFIX, DrbdLine, DrbdOptions};
 use super::super::limits::{CLEAN_STOP_TIMEOUT, DATABASE_STOP_TIMEOUT};
 use super::super::params::ReplicatedKind;
 use super::super::postgresql;
-use super::super::replication::ReplicationMode::{self, Async, Strict, Sync};
+use super::super::replication_mode::ReplicationMode::{self, Async, Strict, Sync};
 use super::super::words::{PathAndOptions, path_and_options};
 use super::{Part, Program};
 use crate::time::Duration;

@@ -8,7 +8,7 @@ use super::super::address::Address;
 use super::super::lexer::{Lexeme, Token};
 use super::super::params::{self, Name, Parameter, ValueKind};
 use super::super::problem::Problem;
-use super::super::replication::ReplicationMode;
+use super::super::replication_mode::ReplicationMode;
 use super::super::value::Word;
 use super::{Parser, looks_like_keyword, raw};
 
