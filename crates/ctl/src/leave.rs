@@ -4,13 +4,13 @@
 
 use std::io;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use hastmon_core::wire::reply::StatusReply;
 use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::sysexits;
+use hastmon_sys::systemctl;
 
 use crate::cli::CtlArgs;
 use crate::client::{ControlError, about, control_path, end_daemon, print, query};
@@ -81,12 +81,12 @@ fn is_restarted() -> io::Result<bool> {
     if std::env::var_os("MAINPID").is_none() {
         return Ok(false);
     }
-    let ask = |args: &[&str]| {
-        let output = Command::new("systemctl").args(args).output()?;
-        io::Result::Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    };
-    let keeps_workers = ask(&["show", "--property=KillMode", UNIT])?.trim() == "KillMode=process";
-    Ok(keeps_workers && has_restart_job(&ask(&["list-jobs", "--no-legend", "--plain"])?))
+    let kill_mode = systemctl::run(&["show", "--property=KillMode", UNIT], None)?;
+    if kill_mode.output.trim() != "KillMode=process" {
+        return Ok(false);
+    }
+    let jobs = systemctl::run(&["list-jobs", "--no-legend", "--plain"], None)?;
+    Ok(has_restart_job(&jobs.output))
 }
 
 /// Whether the job list has a restart of our unit. Each line has number, unit, type and state.

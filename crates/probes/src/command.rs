@@ -1,13 +1,14 @@
 //! Runs a program in its own process group, and kills the whole group when the attempt ends.
 
-use std::ffi::OsString;
+use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{env, io};
 
+use hastmon_sys::program::{PATH, find, own_path_then};
+use hastmon_sys::systemctl::PLAIN_OUTPUT;
 use rustix::fs::{Access, access};
 use rustix::io::retry_on_intr;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
@@ -19,8 +20,6 @@ use tokio::time::{self, Instant};
 use crate::context::{Context, Counted};
 use crate::outcome::{Outcome, Step, human};
 
-/// Searched after `PATH`, which may be short or unset for a daemon.
-const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Bytes kept from the end of a probe command's output.
 const MAX_OUTPUT: usize = 4 << 10;
 /// The same for the system's tools. The longest output is the process list of `ps`.
@@ -49,7 +48,7 @@ pub(crate) async fn attempt(context: &Context, words: &[String], environment: &[
 
 /// Runs a tool of the system, whose output will be parsed.
 pub(crate) async fn tool(context: &Context, words: &[&str]) -> Step<(ExitStatus, String)> {
-    let environment = [("LC_ALL", "C"), ("SYSTEMD_COLORS", "0")].map(|(name, value)| (name.into(), value.into()));
+    let environment = PLAIN_OUTPUT.map(|(name, value)| (name.into(), value.into()));
     run(context, words.iter().map(|&word| word.into()).collect(), environment.into(), MAX_TOOL_OUTPUT).await
 }
 
@@ -65,7 +64,7 @@ pub(crate) async fn all_ended() {
 /// Finds the executable file of a command.
 pub(crate) fn locate(words: &[String], environment: &[(String, String)]) -> Result<PathBuf, String> {
     let program = words.first().ok_or("the command is empty: name a program")?;
-    let is_executable = |path: &PathBuf| path.is_file() && access(path, Access::EXEC_OK).is_ok();
+    let is_executable = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
     if program.contains('/') {
         return match PathBuf::from(program) {
             path if is_executable(&path) => Ok(path),
@@ -73,10 +72,11 @@ pub(crate) fn locate(words: &[String], environment: &[(String, String)]) -> Resu
             _ => Err(format!("{program} does not exist")),
         };
     }
-    let own = environment.iter().rfind(|(name, _)| name == "PATH").map(|(_, value)| OsString::from(value));
-    let path = own.or_else(|| env::var_os("PATH")).unwrap_or_default();
-    let directories = env::split_paths(&path).chain(env::split_paths(SYSTEM_PATH)).filter(|path| path.is_absolute());
-    let found = directories.map(|directory| directory.join(program)).find(is_executable);
+    let path = match environment.iter().rfind(|(name, _)| name == "PATH") {
+        Some((_, own)) => format!("{own}:{PATH}").into(),
+        None => own_path_then(PATH),
+    };
+    let found = find(path, program, |file| file.is_absolute() && is_executable(file));
     found.ok_or_else(|| format!("program {program} is not in PATH: install it, or give its full path"))
 }
 

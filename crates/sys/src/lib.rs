@@ -5,7 +5,11 @@ pub mod account;
 #[cfg(target_os = "linux")]
 pub mod control_group;
 pub mod files;
+pub mod mounts;
 pub mod place;
+pub mod poll;
 #[cfg(target_os = "linux")]
 pub mod proc;
+pub mod proc_stat;
 pub mod program;
+pub mod systemctl;

@@ -6,6 +6,8 @@ use std::{fs, io};
 use rustix::io::Errno;
 use rustix::process::Pid;
 
+use crate::proc_stat::StatLine;
+
 /// The fields of `/proc/PID/stat` that hastmon uses.
 #[derive(Debug)]
 pub struct Stat {
@@ -51,7 +53,7 @@ pub fn read(process: impl Display, file: &str) -> io::Result<Option<Vec<u8>>> {
 /// # Errors
 /// As for [`read`].
 pub fn stat(process: impl Display) -> io::Result<Option<Stat>> {
-    Ok(read(process, "stat")?.and_then(|text| Stat::parse(&String::from_utf8_lossy(&text))))
+    Ok(read(process, "stat")?.and_then(|text| Stat::parse(&text)))
 }
 
 /// The PID and name of a process: `4711 (nginx)`.
@@ -68,23 +70,16 @@ pub fn bits(name: &str) -> Option<u64> {
     u64::from_str_radix(bits.trim(), 16).ok()
 }
 
-/// The fields of `/proc/PID/stat` from the third one on: `PID (NAME) STATE PARENT GROUP SESSION...`, where the name may
-/// hold anything.
-pub fn stat_fields(text: &str) -> Option<impl Iterator<Item = &str>> {
-    Some(text.rsplit_once(')')?.1.split_whitespace())
-}
-
 impl Stat {
-    fn parse(text: &str) -> Option<Self> {
-        let fields: Vec<&str> = stat_fields(text)?.collect();
-        let field = |number: usize| fields.get(number - 3).copied();
+    fn parse(text: &[u8]) -> Option<Self> {
+        let line = StatLine::parse(text)?;
         Some(Self {
-            is_zombie: matches!(field(3)?, "Z" | "X"),
-            parent: field(4)?.parse().ok()?,
-            group: field(5)?.parse().ok()?,
-            session: field(6)?.parse().ok()?,
-            threads: field(20)?.parse().ok()?,
-            start_time: field(22)?.to_owned(),
+            is_zombie: line.is_zombie(),
+            parent: line.field(4)?,
+            group: line.field(5)?,
+            session: line.field(6)?,
+            threads: line.field(20)?,
+            start_time: line.field(22)?,
         })
     }
 }
@@ -95,10 +90,10 @@ mod tests {
 
     #[test]
     fn stat_is_parsed_whatever_the_process_name() {
-        let text = String::from_utf8_lossy(b"12 (a) Z 7 \xff) S 1 34 56 0 -1 0 0 0 0 0 0 0 0 0 20 0 2 0 789 0");
-        let stat = Stat::parse(&text).unwrap();
+        let text = b"12 (a) Z 7 \xff) S 1 34 56 0 -1 0 0 0 0 0 0 0 0 0 20 0 2 0 789 0";
+        let stat = Stat::parse(text).unwrap();
         assert_eq!((stat.is_zombie, stat.parent, stat.group, stat.session), (false, 1, 34, 56));
         assert_eq!((stat.threads, stat.start_time.as_str()), (2, "789"));
-        assert!(Stat::parse("12 (a) S 1").is_none());
+        assert!(Stat::parse(b"12 (a) S 1").is_none());
     }
 }

@@ -1,8 +1,11 @@
-//! Runs a program to completion and captures its output. Processes that it leaves behind may keep that output open, and
-//! are not waited for.
+//! Finds a program, runs it to completion and captures its output. Processes that it leaves behind may keep that output
+//! open, and are not waited for.
 
+use std::env;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -49,6 +52,27 @@ impl RunOutput {
         let silent = || self.status.map_or_else(|| "it has not ended in time".to_owned(), |status| status.to_string());
         if tail.is_empty() { silent() } else { tail }
     }
+}
+
+/// A search path with this process's `PATH` first, and then `directories`. A daemon's `PATH` may be short or unset.
+pub fn own_path_then(directories: &str) -> OsString {
+    let mut path = env::var_os("PATH").unwrap_or_default();
+    if !path.is_empty() {
+        path.push(":");
+    }
+    path.push(directories);
+    path
+}
+
+/// The first file named `program` in the directories of a search path that `accepts` agrees to.
+pub fn find(path: impl AsRef<OsStr>, program: &str, accepts: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    for directory in env::split_paths(&path) {
+        let file = directory.join(program);
+        if accepts(&file) {
+            return Some(file);
+        }
+    }
+    None
 }
 
 /// Runs a command without input, in the caller's process group, for no longer than `within`.

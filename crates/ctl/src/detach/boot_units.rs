@@ -8,6 +8,7 @@ use std::process::Command;
 use hastmon_core::config::{Part, ProcessLine};
 use hastmon_parts::sequence::Named;
 use hastmon_sys::files::{Replace, replace_file};
+use hastmon_sys::systemctl;
 
 use crate::upgrade::service::SYSTEMD;
 
@@ -58,7 +59,7 @@ pub(super) fn install<'a>(resource: &str, parts: &[(&'a Part, Named)]) -> Result
         let (path, mode) = (Path::new(DIRECTORY).join(name), if part.is_address() { 0o644 } else { 0o600 });
         replace_file(&path, text, Replace { mode, ..Replace::DURABLE })
             .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-        output("systemctl", &["enable", name])?;
+        run_systemctl(&["enable", name])?;
         installed.push((part, name.clone()));
     }
     Ok(installed)
@@ -73,7 +74,7 @@ pub(super) fn remove(resource: &str) -> Result<(), String> {
     for file in fs::read_dir(DIRECTORY).into_iter().flatten().flatten() {
         let name = file.file_name().to_string_lossy().into_owned();
         if name.starts_with(&prefix) && name.ends_with(".service") {
-            output("systemctl", &["disable", "--now", &name])?;
+            run_systemctl(&["disable", "--now", &name])?;
             fs::remove_file(file.path()).map_err(|error| format!("cannot remove {DIRECTORY}/{name}: {error}"))?;
             // Only storage has this file, and only until a boot.
             let _ = fs::remove_file(format!("/run/{name}.skip"));
@@ -132,6 +133,14 @@ fn quoted(word: &str) -> String {
 fn interface_of(address: IpAddr) -> Result<String, String> {
     let line = output("ip", &["-oneline", "address", "show", "to", &address.to_string()])?;
     line.split_whitespace().nth(1).map(str::to_owned).ok_or_else(|| format!("this host does not have {address}"))
+}
+
+fn run_systemctl(args: &[&str]) -> Result<(), String> {
+    match systemctl::run(args, None) {
+        Ok(ran) if ran.succeeded() => Ok(()),
+        Ok(ran) => Err(format!("systemctl {} failed: {}", args.join(" "), ran.errors.trim())),
+        Err(error) => Err(format!("cannot run systemctl: {error}")),
+    }
 }
 
 fn output(program: &str, args: &[&str]) -> Result<String, String> {

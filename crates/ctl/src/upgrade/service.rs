@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 
 use hastmon_host::store::file_name::beside;
 use hastmon_host::store::note;
+use hastmon_sys::systemctl;
 
 /// This directory exists if systemd is process 1 (sd_booted(3)).
 pub(crate) const SYSTEMD: &str = "/run/systemd/system";
@@ -48,11 +49,11 @@ impl Service {
     pub(super) fn find() -> io::Result<Option<Self>> {
         if Path::new(SYSTEMD).exists() {
             let properties = "--property=ActiveState,MainPID,FragmentPath,ExecStart,ExecStop";
-            let output = Command::new("systemctl").args(["show", properties, UNIT]).output()?;
-            if !output.status.success() {
-                return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_string()));
+            let shown = systemctl::run(&["show", properties, UNIT], None)?;
+            if !shown.succeeded() {
+                return Err(io::Error::other(shown.errors.trim().to_string()));
             }
-            return Ok(Self::from_properties(&String::from_utf8_lossy(&output.stdout)));
+            return Ok(Self::from_properties(&shown.output));
         }
         if !Path::new(RC_SCRIPT).exists() {
             return Ok(None);

@@ -32,6 +32,7 @@ use hastmon_parts::plugin_of;
 use hastmon_parts::replica::ReplicaSetup;
 use hastmon_parts::replicated_script::ScriptReplica;
 use hastmon_replica::{CopyState, Evidence, Goal, Refusal, Replica, Report};
+use hastmon_sys::systemctl;
 use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
 use rustix::process::{FlockType, Signal, fcntl_getlk, getpid, kill_process_group};
 use serde::{Deserialize, Serialize};
@@ -144,7 +145,7 @@ fn read_goals(
         outbox.on_goal(&order.1);
         let _ = sender.send(Some(order));
     }
-    if ends_with_host && !is_stop && is_host_shutting_down() {
+    if ends_with_host && !is_stop && systemctl::is_host_stopping() {
         is_stop = sender.send(Some(HelperOrder(0, Goal::Stop, Evidence::default()))).is_ok();
     }
     if is_stop && sender.send(None).is_ok() {
@@ -152,10 +153,6 @@ fn read_goals(
         let _ = never.recv_timeout(LAST_STOP_TIMEOUT);
     }
     exit_with_children();
-}
-
-fn is_host_shutting_down() -> bool {
-    Command::new("systemctl").arg("is-system-running").output().is_ok_and(|ran| ran.stdout == b"stopping\n")
 }
 
 fn serve(setup: &HelperSetup, goals: &Receiver<Option<HelperOrder>>, outbox: &Outbox, channel: &Channel) {

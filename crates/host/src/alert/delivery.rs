@@ -1,12 +1,13 @@
 //! Hands one alert to `sendmail` or `curl`. A URL reaches curl only on its standard input, and curl's messages are
 //! discarded, because they repeat the URL.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use hastmon_core::config::{AlertFormat, AlertTarget};
 use hastmon_core::hooks::{Exit, HookOutcome};
+use hastmon_sys::program::{find, own_path_then};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -35,13 +36,6 @@ const fn program(target: &AlertTarget) -> &'static str {
     if target.is_url() { "curl" } else { "sendmail" }
 }
 
-fn search_path() -> String {
-    match std::env::var("PATH") {
-        Ok(path) if !path.is_empty() => format!("{path}:{DIRECTORIES}"),
-        _ => DIRECTORIES.to_owned(),
-    }
-}
-
 fn not_installed(target: &AlertTarget) -> String {
     let package = if target.is_url() { "the package curl" } else { "a mail server, or a client such as msmtp-mta" };
     format!("{} is not installed: install {package}", program(target))
@@ -49,8 +43,10 @@ fn not_installed(target: &AlertTarget) -> String {
 
 /// Says what to install if this host lacks the program for a receiver. May block.
 pub fn missing_program(target: &AlertTarget) -> Option<String> {
-    let has_program = |directory: PathBuf| directory.join(program(target)).is_file();
-    (!std::env::split_paths(&search_path()).any(has_program)).then(|| not_installed(target))
+    match find(own_path_then(DIRECTORIES), program(target), Path::is_file) {
+        Some(_) => None,
+        None => Some(not_installed(target)),
+    }
 }
 
 /// Delivers a message, or says why that has failed.
@@ -62,7 +58,7 @@ pub async fn deliver(starter: &Starter, target: &AlertTarget, message: &Message)
 async fn run(starter: &Starter, target: &AlertTarget, message: &Message) -> Result<(), String> {
     let name = program(target);
     let mut command = Command::new(name);
-    command.env("PATH", search_path()).stdin(Stdio::piped()).process_group(0);
+    command.env("PATH", own_path_then(DIRECTORIES)).stdin(Stdio::piped()).process_group(0);
     let input = match target {
         AlertTarget::Mail { to, from } => {
             command.arg("-i").args(from.iter().flat_map(|from| ["-f", from.as_str()])).arg(to);

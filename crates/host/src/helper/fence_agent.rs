@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use hastmon_core::config::FenceAgent;
+use hastmon_sys::program::find;
 use zeroize::Zeroizing;
 
 use crate::config_file::secret_file;
@@ -26,7 +27,7 @@ const STATUS_OFF: i32 = 2;
 /// The environment variable with the agent's line as JSON. ps(1) would show arguments.
 const AGENT_VARIABLE: &str = "HASTMON_FENCE_AGENT";
 /// The directories in which agents are installed.
-const DIRECTORIES: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
+const DIRECTORIES: &str = "/usr/local/sbin:/usr/sbin:/sbin";
 /// The option that hastmon replaces with `password` and the content of the file.
 const PASSWORD_FILE: &str = "password_file";
 /// How long to wait for more error output after the agent has exited. A process that it left may keep the pipe open.
@@ -68,8 +69,11 @@ pub fn fault(agent: &FenceAgent) -> Option<String> {
 }
 
 fn program(FenceAgent { agent, .. }: &FenceAgent) -> Result<PathBuf, String> {
-    let mut installed = DIRECTORIES.iter().map(|directory| Path::new(directory).join(format!("fence_{agent}")));
-    let path = if agent.starts_with('/') { Some(agent.into()) } else { installed.find(|path| path.exists()) };
+    let path = if agent.starts_with('/') {
+        Some(agent.into())
+    } else {
+        find(DIRECTORIES, &format!("fence_{agent}"), Path::exists)
+    };
     let path = path.ok_or_else(|| {
         format!("there is no /usr/sbin/fence_{agent}: check the name, or install the package fence-agents")
     })?;

@@ -159,11 +159,11 @@ pub(super) struct Mounts(BTreeMap<String, bool>);
 
 impl Mounts {
     pub(super) fn read() -> Self {
-        let mount = |line: &str| {
-            let mut fields = line.split(' ').skip(1);
-            Some((fields.next()?.replace("\\040", " "), !NOT_ON_DISK.contains(&fields.next()?)))
-        };
-        Self(std::fs::read_to_string("/proc/self/mounts").unwrap_or_default().lines().filter_map(mount).collect())
+        let mut points = BTreeMap::new();
+        for mount in hastmon_sys::mounts::table().unwrap_or_default() {
+            points.insert(mount.directory.to_string_lossy().into_owned(), !NOT_ON_DISK.contains(&mount.kind.as_str()));
+        }
+        Self(points)
     }
 
     /// Reads no file, because the server of a network file system may hang.

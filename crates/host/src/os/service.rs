@@ -5,12 +5,12 @@
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
+use hastmon_sys::systemctl;
 
 use crate::os::{clock, thread};
 
@@ -119,10 +119,7 @@ impl ServiceManager {
         if !is_stopping && Arc::strong_count(&self.is_host_stopping) == 1 {
             let answer = Arc::clone(&self.is_host_stopping);
             // Without a thread, the next call tries again.
-            let _ = thread::spawn("host state", move || {
-                let state = Command::new("systemctl").arg("is-system-running").env_remove(SOCKET).output();
-                answer.store(state.is_ok_and(|state| state.stdout.trim_ascii() == b"stopping"), Ordering::Relaxed);
-            });
+            let _ = thread::spawn("host state", move || answer.store(systemctl::is_host_stopping(), Ordering::Relaxed));
         }
         is_stopping
     }

@@ -6,7 +6,7 @@
 
 use hastmon_core::config::MAX_NAME_LEN;
 #[cfg(target_os = "linux")]
-use hastmon_sys::proc::stat_fields;
+use hastmon_sys::proc_stat::StatLine;
 
 /// The name that the kernel gives to a program started through `/proc/self/exe`.
 #[cfg(target_os = "linux")]
@@ -49,14 +49,9 @@ impl Title {
     /// Locates the title of a program that was started with [`padding`].
     #[must_use]
     pub fn find() -> Self {
-        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // The start and end of the command line are fields 48 and 49, and the iterator starts at field 3.
-        let numbers = stat_fields(&stat).into_iter().flatten().skip(48 - 3).map_while(|field| field.parse().ok());
-        let line = match numbers.take(2).collect::<Vec<u64>>()[..] {
-            [start, end] if start < end => Some(start..end),
-            _ => None,
-        };
-        Self { line }
+        let stat = std::fs::read("/proc/self/stat").unwrap_or_default();
+        let line = StatLine::parse(&stat).and_then(|stat| stat.command_line());
+        Self { line: line.filter(|line| !line.is_empty()) }
     }
 
     /// Gives this process a title.

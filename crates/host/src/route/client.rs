@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use hastmon_core::route::Fault;
+use hastmon_sys::program::{find, own_path_then};
 
 /// Searched after `PATH`, which a service manager keeps short.
-const DIRECTORIES: [&str; 4] = ["/usr/local/bin", "/usr/bin", "/bin", "/snap/bin"];
+const DIRECTORIES: &str = "/usr/local/bin:/usr/bin:/bin:/snap/bin";
 
 /// An installed program.
 #[derive(Clone, Copy)]
@@ -28,10 +29,7 @@ pub(super) struct Ended {
 
 impl Client {
     pub(super) fn path(self) -> Result<PathBuf, String> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let directories =
-            std::env::split_paths(&path).filter(|it| it.is_absolute()).chain(DIRECTORIES.map(PathBuf::from));
-        let found = directories.map(|directory| directory.join(self.program)).find(|path| path.is_file());
+        let found = find(own_path_then(DIRECTORIES), self.program, |file| file.is_absolute() && file.is_file());
         found.ok_or_else(|| format!("{} is not installed: install the package {}", self.program, self.package))
     }
 

@@ -21,7 +21,7 @@ const PLUGIN_PATH: &str = "/usr/libexec/docker/cli-plugins:/usr/lib/docker/cli-p
 pub(super) struct Engine(pub(super) ComposeLine);
 
 fn exists_in(path: &str, program: &str) -> bool {
-    path.split(':').any(|directory| Path::new(directory).join(program).exists())
+    hastmon_sys::program::find(path, program, Path::exists).is_some()
 }
 
 impl Engine {

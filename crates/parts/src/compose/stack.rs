@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use hastmon_config::{self as config, ComposeLine};
+use hastmon_sys::poll;
 use hastmon_sys::program::{now, sleep};
 use rustix::process::{Signal, kill_process};
 
@@ -142,9 +143,7 @@ impl Part for Stack {
         }
         let (known, patience) = (self.record.ids(), graceful.min(now() + GRACE));
         groups::processes(&known).into_iter().for_each(|process| _ = kill_process(process, Signal::TERM));
-        while now() < patience && !groups::of(&known).is_empty() {
-            sleep(POLL_INTERVAL);
-        }
+        poll::until(patience, POLL_INTERVAL, || groups::of(&known).is_empty());
         self.kill(end.saturating_sub(now()))
     }
 

@@ -9,8 +9,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_sys::poll;
 use hastmon_sys::proc;
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::proc_stat::StatLine;
+use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::kernel::{self, Disk, Entry, Link};
@@ -65,12 +67,10 @@ fn may_export(table: &str, directories: &[PathBuf]) -> bool {
 
 fn wait_for(minor: u32, what: &str, is_reached: impl Fn(&Entry) -> bool) -> Result<Entry, String> {
     let deadline = now() + DRAIN_TIME;
-    loop {
-        match kernel::entry(minor)? {
-            Some(entry) if is_reached(&entry) => return Ok(entry),
-            Some(_) if now() < deadline => sleep(POLL_INTERVAL),
-            _ => return Err(format!("DRBD has not {what}")),
-        }
+    let is_final = |found: &Result<Option<Entry>, String>| !matches!(found, Ok(Some(entry)) if !is_reached(entry));
+    match poll::repeat(deadline, POLL_INTERVAL, || kernel::entry(minor), is_final)? {
+        Some(entry) if is_reached(&entry) => Ok(entry),
+        _ => Err(format!("DRBD has not {what}")),
     }
 }
 
@@ -91,8 +91,13 @@ fn kill_users(minor: u32) -> Result<(), String> {
 
 /// Whether a thread of the kernel's NFS server waits for a disk.
 fn has_blocked_nfs_thread() -> Result<bool, String> {
-    let mut all = proc::all().map_err(|error| format!("cannot list the processes: {error}"))?.flatten();
-    Ok(all.any(|pid| fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(" (nfsd) D "))))
+    for pid in proc::all().map_err(|error| format!("cannot list the processes: {error}"))?.flatten() {
+        let text = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+        if StatLine::parse(&text).is_some_and(|stat| stat.name == b"nfsd" && stat.state == b'D') {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Closes the sockets of the NFS server. The listener goes too, or a client could ask again and get a cached reply.

@@ -4,7 +4,8 @@ mod kernel_log;
 
 use std::time::Duration;
 
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::program::{PATH, now, sleep};
+use hastmon_sys::systemctl;
 
 use super::definition::{Definition, DrbdLine};
 use super::device::Metadata;
@@ -76,7 +77,8 @@ impl Part for Drbd {
     fn check(&self) -> Result<(), String> {
         self.check_can_start()?;
         self.definition()?.room()?;
-        if tool("systemctl", &["is-enabled", "drbd.service"]).is_ok_and(|state| state.trim() == "enabled") {
+        let state = systemctl::run_in(PATH.as_ref(), &["is-enabled", "drbd.service"], Some(kernel::TOOL_TIMEOUT));
+        if state.is_ok_and(|state| state.succeeded() && state.output.trim() == "enabled") {
             return Err(
                 "drbd.service would connect the copies at boot by itself. Run: systemctl disable drbd".to_owned()
             );

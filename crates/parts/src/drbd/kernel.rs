@@ -10,7 +10,7 @@ use hastmon_sys::program::{PATH, run};
 /// The only version whose behaviour is tested. DRBD 9 fences, promotes and fails I/O differently.
 const TESTED_VERSION: &str = "8.4.";
 /// The time limit of a tool. The daemon replaces a helper that is silent for 15 s.
-const TOOL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TOOL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The generation of metadata that have never described any data.
 pub(super) const JUST_CREATED: u64 = 4;
 

@@ -4,11 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hastmon_sys::mounts::{Mount, has_option, unescaped};
 use hastmon_sys::program::{PATH, run};
 use rustix::process::{Pid, getpid, getppid};
 
 use super::note::RecordedMount;
-use super::table::{Mount, has_option, unescaped};
 
 /// All mounts, each with its line number as its id.
 pub(super) fn table() -> io::Result<Vec<Mount>> {

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use hastmon_sys::mounts::{has_option, unescaped};
+
 use super::system;
-use super::table::{has_option, unescaped};
 
 /// Checks that fstab does not mount the device or use the directory.
 ///

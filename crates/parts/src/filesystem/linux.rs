@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 use std::fs;
-use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+pub(super) use hastmon_sys::mounts::table;
+use hastmon_sys::mounts::{Mount, table_of};
 use rustix::fs::{Mode, OFlags, getxattr, major, minor};
 use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, mount_change};
@@ -13,7 +14,6 @@ use rustix::process::Pid;
 
 use super::disks;
 use super::note::{MountRecord, RecordedMount};
-use super::table::{Mount, has_option, unescaped};
 use super::users::{self, name, processes};
 
 pub(super) use super::users::unfinished_command;
@@ -25,36 +25,6 @@ const LOOP_MAJOR: u32 = 7;
 /// Local file systems that the kernel shuts down after an error. Network and cluster file systems are left out: asking
 /// them can hang.
 const SHUTDOWN_TYPES: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "f2fs"];
-
-/// All mounts that this process sees.
-pub(super) fn table() -> io::Result<Vec<Mount>> {
-    table_of(Path::new("/proc/self"))
-}
-
-fn table_of(process: &Path) -> io::Result<Vec<Mount>> {
-    let table = fs::read(process.join("mountinfo"))?;
-    Ok(table.split(|byte| *byte == b'\n').filter_map(read_line).collect())
-}
-
-/// Parses a mountinfo line: `36 35 98:0 /root /directory rw,noatime master:1 - ext4 /dev/sda1 rw`, with any number of
-/// optional fields before the dash.
-fn read_line(line: &[u8]) -> Option<Mount> {
-    let text = |field: &[u8]| unescaped(field).to_string_lossy().into_owned();
-    let mut fields = line.split(|byte| *byte == b' ');
-    let id = text(fields.next()?).parse().ok()?;
-    let parent = text(fields.next()?).parse().ok()?;
-    let disk = text(fields.next()?);
-    let (major, minor) = disk.split_once(':')?;
-    let disk = (major.parse().ok()?, minor.parse().ok()?);
-    let root = unescaped(fields.next()?).into();
-    let directory = unescaped(fields.next()?).into();
-    let options = text(fields.next()?);
-    fields.find(|field| *field == b"-")?;
-    let (kind, source) = (text(fields.next()?), text(fields.next()?));
-    let of_all = fields.next().map(text).unwrap_or_default();
-    let read_only = has_option(&options, &["ro"]) || has_option(&of_all, &["ro", "emergency_ro", "shutdown"]);
-    Some(Mount { id, parent, disk, root, directory, kind, source, read_only })
-}
 
 /// The path of a device. A label or UUID maps to its udev symlink: `UUID=...` is in `/dev/disk/by-uuid`.
 pub(super) fn node(device: &str) -> PathBuf {
@@ -394,28 +364,6 @@ fn namespaces() -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn mountinfo_line_is_parsed_with_escapes_and_optional_fields() {
-        let line =
-            br"36 35 98:5 / /srv/my\040www rw,noatime shared:1 master:2 - ext4 /dev/vg0/www rw,errors=remount-ro";
-        let mount = read_line(line).unwrap();
-        assert_eq!((mount.id, mount.parent, mount.disk), (36, 35, (98, 5)));
-        assert_eq!(mount.directory, Path::new("/srv/my www"));
-        assert_eq!((&*mount.kind, &*mount.source, mount.read_only), ("ext4", "/dev/vg0/www", false));
-        assert_eq!(read_line(b"36 35 98:5 / /srv rw"), None);
-        assert_eq!(read_line(b""), None);
-    }
-
-    #[test]
-    fn read_only_after_error_is_detected_in_each_form() {
-        for (options, expected) in
-            [("ro", true), ("rw,emergency_ro", true), ("rw,shutdown", true), ("rw,errors=remount-ro", false)]
-        {
-            let line = format!("36 35 8:1 / /srv rw - ext4 /dev/sda1 {options}");
-            assert_eq!(read_line(line.as_bytes()).unwrap().read_only, expected, "{options}");
-        }
-    }
 
     #[test]
     fn labels_map_to_udev_symlinks() {

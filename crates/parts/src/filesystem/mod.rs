@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::mounts::{Mount, has_option, stack};
 use hastmon_sys::place::Place;
 use hastmon_sys::program::{PATH, run};
 
@@ -26,7 +27,6 @@ use note::{InUse, MountRecord};
 use stop::Stop;
 #[cfg(target_os = "linux")]
 pub(crate) use system::DiskUse;
-use table::{Mount, has_option, stack};
 
 #[cfg(target_os = "linux")]
 mod disks;
@@ -36,7 +36,6 @@ mod stop;
 #[cfg_attr(not(target_os = "linux"), path = "freebsd.rs")]
 #[cfg_attr(target_os = "linux", path = "linux.rs")]
 mod system;
-mod table;
 #[cfg(target_os = "linux")]
 mod users;
 

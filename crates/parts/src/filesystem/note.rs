@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::mounts::Mount;
 use rustix::fs::{Access, access, statvfs};
 
-use super::table::Mount;
 use crate::shared::names::{file_name, run_directory};
 
 /// The state file of one mount point.

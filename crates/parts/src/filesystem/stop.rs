@@ -7,11 +7,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::mounts::{innermost, subtree};
 use hastmon_sys::program::{PATH, now, run, sleep};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::note::MountRecord;
-use super::table::{innermost, subtree};
 use super::{Filesystem, KEEP_USERS, system};
 
 /// The share of a stop in which a busy file system is tried again, in percent. The rest is for finding out who keeps it

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 use sha2::{Digest as _, Sha256};
 
 use super::client::{Error, Session, quote};
@@ -83,15 +84,18 @@ pub(super) fn admit(session: &mut Session, nodes: &BTreeSet<String>, password: &
             "GRANT REPLICATION SLAVE ON *.* TO {user} IDENTIFIED BY {password}; ALTER USER {user} PASSWORD EXPIRE NEVER"
         ))?;
     }
-    let until = now() + TIMEOUT;
-    while let Some(left) = session.rows("SHOW PROCESSLIST")?.iter().find(|row| is_unwanted(row.text("User"))) {
-        if now() > until {
-            return Err(format!("session {} of a former replica does not end", left.text("Id")).into());
-        }
-        session.kill(left.number("Id"))?;
-        sleep(POLL_INTERVAL);
+    let mut left = String::new();
+    let have_ended = || -> Result<bool, Error> {
+        let rows = session.rows("SHOW PROCESSLIST")?;
+        let Some(row) = rows.iter().find(|row| is_unwanted(row.text("User"))) else { return Ok(true) };
+        left = row.text("Id").to_owned();
+        session.kill(row.number("Id"))?;
+        Ok(false)
+    };
+    if poll::try_until(now() + TIMEOUT, POLL_INTERVAL, have_ended)? {
+        return Ok(());
     }
-    Ok(())
+    Err(format!("session {left} of a former replica does not end").into())
 }
 
 pub(super) fn remove_all(session: &mut Session) -> Result<(), Error> {

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use hastmon_replica::Approval;
 use hastmon_sys::files;
-use hastmon_sys::program::{last_lines, now, run, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::{last_lines, now, run};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
@@ -192,9 +193,7 @@ fn clear(instance: &Instance, approval: Approval) -> Result<(), String> {
     let (line, server, until) = (&instance.line, instance.server(), now() + TIMEOUT);
     instance.write(Mark::Ending, "")?;
     server.signal(Signal::TERM);
-    while server.main()?.is_some() && now() < until {
-        sleep(POLL_INTERVAL);
-    }
+    poll::try_until(until, POLL_INTERVAL, || server.main().map(|main| main.is_none()))?;
     server.kill(TIMEOUT)?;
     let (record, entries) = line.act(|data| Ok((read_record(data)?, data_entries(data)?)))?;
     let stage = record.map(|record| record.stage);

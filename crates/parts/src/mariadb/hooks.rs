@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 use rustix::process::Signal;
 
 use super::client::{Error, Session, TOO_MANY_CONNECTIONS};
@@ -33,12 +34,9 @@ impl Mariadb {
     /// The replica helper ends readers that use up the connections.
     fn connect_to_standby(&self) -> Result<Session, Error> {
         let until = now() + TIMEOUT;
-        loop {
-            match self.0.connect(LONG_TIMEOUT) {
-                Err(error) if error.code == TOO_MANY_CONNECTIONS && now() < until => sleep(POLL_INTERVAL),
-                result => return result,
-            }
-        }
+        let is_final =
+            |result: &Result<Session, Error>| !matches!(result, Err(error) if error.code == TOO_MANY_CONNECTIONS);
+        poll::repeat(until, POLL_INTERVAL, || self.0.connect(LONG_TIMEOUT), is_final)
     }
 
     fn promote(&self, is_forced: bool) -> Result<(), String> {
@@ -104,11 +102,9 @@ impl Mariadb {
         instance.write(Mark::Ending, "")?;
         // The shutdown ends this session too.
         let _ = session.run("SHUTDOWN WAIT FOR ALL SLAVES");
-        while instance.server().main()?.is_some() && !has_closed_log(&instance.line.data) {
-            if now() > until {
-                return Err("its shutdown takes too long".to_owned());
-            }
-            sleep(POLL_INTERVAL);
+        let has_ended = || Ok::<_, String>(instance.server().main()?.is_none() || has_closed_log(&instance.line.data));
+        if !poll::try_until(until, POLL_INTERVAL, has_ended)? {
+            return Err("its shutdown takes too long".to_owned());
         }
         instance.remove(Mark::Promoted)
     }
@@ -198,9 +194,7 @@ impl Part for Mariadb {
             // A full /run must not make the stop fail.
             let _ = self.0.write(Mark::Ending, "");
             let until = now() + EXIT_TIMEOUT.min(within / 2);
-            while self.0.server().main()? == Some(main) && now() < until {
-                sleep(POLL_INTERVAL);
-            }
+            poll::try_until(until, POLL_INTERVAL, || self.0.server().main().map(|found| found != Some(main)))?;
         }
         self.0.remove(Mark::Promoted)
     }
@@ -254,9 +248,7 @@ impl Part for Mariadb {
             // The mark only spares a repeated call the login.
             let _ = instance.write(Mark::Ending, "");
             instance.server().signal(Signal::TERM);
-            while !instance.server().is_gone()? {
-                sleep(POLL_INTERVAL);
-            }
+            poll::try_until(poll::NEVER, POLL_INTERVAL, || instance.server().is_gone())?;
             // Crash recovery would need the binary log.
             line.act(|data| if has_closed_log(data) { remove_files(data, "hastmon-") } else { Ok(()) })?;
             line.act(|data| remove_files(data, launch::INIT_FILE))?;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use hastmon_replica::Approval;
 use hastmon_sys::files::{self, Replace, replace_file};
-use hastmon_sys::program::{run, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::run;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 
 use super::instance::{
@@ -20,7 +21,7 @@ use super::seal::{is_sealed, seal};
 use super::settings::{Line, Settings};
 use super::tables::{SEARCH_TIMEOUT, Tables};
 use super::{accounts, log_end, unit};
-use crate::postgresql::mounts::is_mount_point;
+use crate::shared::data_disk::is_mount_point;
 use crate::shared::job::Job;
 
 /// The limit of open files in MariaDB's own unit.
@@ -126,9 +127,7 @@ pub(super) fn end_foreign(line: &Line) -> Result<(), String> {
     let find = || line.act(|data| Ok(process_in(data)));
     let Some(process) = find()? else { return Ok(()) };
     kill_process(process, Signal::TERM).map_err(|error| format!("cannot stop the server: {error}"))?;
-    while find()? == Some(process) {
-        sleep(WAIT_INTERVAL);
-    }
+    poll::try_until(poll::NEVER, WAIT_INTERVAL, || find().map(|found| found != Some(process)))?;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use hastmon_replica::CopyId;
+use hastmon_sys::poll;
 use hastmon_sys::program::{now, sleep};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -153,13 +154,7 @@ impl Downlinks {
             let counts = |(from, (at, status)): (&String, &(Duration, Status))| {
                 *at >= began && status.streams.is_some() && node.as_ref().is_none_or(|node| node == from)
             };
-            while now() < began + INTERVAL * 2 {
-                if locked(&shared).0.iter().any(counts) {
-                    return true;
-                }
-                sleep(POLL_INTERVAL * 2);
-            }
-            false
+            poll::until(began + INTERVAL * 2, POLL_INTERVAL * 2, || locked(&shared).0.iter().any(counts))
         }
     }
 

@@ -238,7 +238,7 @@ impl MariadbReplica {
         let (entries, process, is_clean) =
             line.act(|data| Ok((data_entries(data)?, process_in(data), has_closed_log(data))))?;
         if has_no_data(&entries) || record.is_some_and(Record::is_rebuilding) {
-            crate::postgresql::mounts::check_listed(&line.data.canonicalize().unwrap_or_else(|_| line.data.clone()))?;
+            crate::shared::data_disk::check_listed(&line.data.canonicalize().unwrap_or_else(|_| line.data.clone()))?;
             return Ok(Server::Empty);
         }
         if process.is_some() {

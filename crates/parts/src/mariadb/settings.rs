@@ -59,7 +59,7 @@ const PLACES: [&str; 4] =
     ["innodb_data_home_dir", "innodb_log_group_home_dir", "innodb_undo_directory", "aria_log_dir_path"];
 const USE_DRBD: &str = "put its data on DRBD instead (see drbd in hastmon.conf(5))";
 /// The time limit of a program that only prints something.
-const PRINT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const PRINT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The values of a `mariadb` line.
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ impl Line {
         let search =
             self.options.0.get("bin").cloned().unwrap_or_else(|| format!("{PATH}:/usr/local/libexec:/usr/libexec"));
         let package = if ["mariadb-backup", "mbstream"].contains(&name) { "mariadb-backup" } else { "mariadb-server" };
-        let found = search.split(':').map(|directory| Path::new(directory).join(name)).find(|path| path.is_file());
+        let found = hastmon_sys::program::find(search, name, Path::is_file);
         found.ok_or_else(|| format!("the program {name} is missing: install the package {package}"))
     }
 

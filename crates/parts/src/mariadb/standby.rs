@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hastmon_sys::poll;
 use hastmon_sys::program::{last_lines, now, sleep};
 
 use super::client::{Error, Session, quote};
@@ -342,9 +343,8 @@ pub(super) fn acknowledge_again(instance: &Instance, session: &mut Session) -> R
         seen.status.number("Exec_Master_Log_Pos")
     ))?;
     let until = now() + TIMEOUT;
-    while Observation::read(session, false)?.receiver == Receiver::Connecting && now() < until {
-        sleep(POLL_INTERVAL);
-    }
+    let has_connected = || Observation::read(session, false).map(|seen| seen.receiver != Receiver::Connecting);
+    poll::try_until(until, POLL_INTERVAL, has_connected)?;
     // The receiver counts as connected just before the primary has read its request.
     sleep(READER_GRACE);
     Ok(())

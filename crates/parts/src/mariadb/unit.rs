@@ -3,13 +3,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use hastmon_sys::files::{self, Replace, replace_file};
-use hastmon_sys::program::run;
 
 use super::instance::{Instance, Mark};
-use super::settings::{Line, Settings, output};
+use super::settings::{Line, PRINT_TIMEOUT, Settings};
 
 const UNIT: &str = "mariadb.service";
 const DROP_IN: &str = "/etc/systemd/system/mariadb.service.d/zz-hastmon-replica.conf";
@@ -29,7 +27,11 @@ pub(super) fn serves(line: &Line, settings: &Settings) -> bool {
 }
 
 fn systemctl(arguments: &[&str]) -> Result<(), String> {
-    output(Command::new("systemctl").args(arguments)).map(drop)
+    match hastmon_sys::systemctl::run(arguments, Some(PRINT_TIMEOUT)) {
+        Ok(ran) if ran.succeeded() => Ok(()),
+        Ok(ran) => Err(format!("systemctl: {}", ran.reason())),
+        Err(error) => Err(format!("cannot run systemctl: {error}")),
+    }
 }
 
 /// Returns whether the file has changed.
@@ -79,7 +81,7 @@ pub(super) fn give_back() -> Result<(), String> {
         files::remove(Path::new(DROP_IN)).map_err(|error| format!("cannot remove {DROP_IN}: {error}"))?;
     }
     systemctl(&["daemon-reload"])?;
-    match run(Command::new("systemctl").args(["enable", "--now", UNIT]), None) {
+    match hastmon_sys::systemctl::run(&["enable", "--now", UNIT], None) {
         Ok(ran) if ran.succeeded() => Ok(()),
         Ok(ran) => Err(format!("cannot start {UNIT}: {}", ran.reason())),
         Err(error) => Err(format!("cannot run systemctl: {error}")),

@@ -1,7 +1,8 @@
 //! Ends the commits that wait for a replica, without acknowledging any. With `replication strict`, they would otherwise
 //! block the clone of the replica that they need, or leave no connection for it.
 
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 
 use super::client::{Error, LOCK_TIMEOUT, Row, Session};
 use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
@@ -23,11 +24,8 @@ pub(super) fn end_waiting_commits(instance: &Instance, session: &mut Session) ->
     });
     let (write, until) =
         ("SET STATEMENT lock_wait_timeout = 0 FOR DELETE FROM hastmon.notes WHERE FALSE", now() + TIMEOUT / 2);
-    while !session.fails_with(LOCK_TIMEOUT, write)? {
-        if now() > until {
-            return Err("new writes cannot be held back".to_owned().into());
-        }
-        sleep(POLL_INTERVAL);
+    if !poll::try_until(until, POLL_INTERVAL, || session.fails_with(LOCK_TIMEOUT, write))? {
+        return Err("new writes cannot be held back".to_owned().into());
     }
     let is_waiter = |row: &&Row| row.text("State").contains("semi-sync");
     let is_client =

@@ -3,13 +3,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::time::Duration;
 
 use hastmon_sys::files::{Replace, replace_file};
 
 use super::archive::shell::quote;
 use super::files;
-use super::instance::{Instance, output};
+use super::instance::{Instance, TOOL_TIMEOUT};
 use crate::shared::job::Job;
 use crate::shared::names::file_name;
 
@@ -66,5 +66,13 @@ pub(super) fn remove_drop_ins(name: &str) -> Result<(), String> {
 }
 
 fn reload_systemd() -> Result<(), String> {
-    output(Command::new("systemctl").arg("daemon-reload")).map(drop)
+    systemctl(&["daemon-reload"], TOOL_TIMEOUT)
+}
+
+pub(super) fn systemctl(arguments: &[&str], within: Duration) -> Result<(), String> {
+    match hastmon_sys::systemctl::run(arguments, Some(within)) {
+        Ok(ran) if ran.succeeded() => Ok(()),
+        Ok(ran) => Err(ran.reason()),
+        Err(error) => Err(format!("cannot run systemctl: {error}")),
+    }
 }

@@ -153,17 +153,22 @@ impl Instance {
 
     /// The directory of the programs for this major version, or for the newest one.
     pub(super) fn bin(&self, major: Option<u32>) -> Result<PathBuf, String> {
-        let has_server = |directory: &PathBuf| directory.join("postgres").is_file();
         if let Some(bin) = self.option("bin") {
-            let missing = || format!("the user {} finds no program {bin}/postgres: correct bin=", self.account.name);
-            return Some(PathBuf::from(bin)).filter(has_server).ok_or_else(missing);
+            if Path::new(bin).join("postgres").is_file() {
+                return Ok(bin.into());
+            }
+            return Err(format!("the user {} finds no program {bin}/postgres: correct bin=", self.account.name));
         }
         let majors = major.map_or(OLDEST_MAJOR..=HIGHEST_MAJOR, |major| major..=major).rev();
-        let packaged = majors.flat_map(|n| [format!("/usr/lib/postgresql/{n}/bin"), format!("/usr/pgsql-{n}/bin")]);
-        packaged.chain(PATH.split(':').map(str::to_owned)).map(PathBuf::from).find(has_server).ok_or_else(|| {
+        let packaged: String = majors.map(|n| format!("/usr/lib/postgresql/{n}/bin:/usr/pgsql-{n}/bin:")).collect();
+        let Some(mut found) = hastmon_sys::program::find(packaged + PATH, "postgres", Path::is_file) else {
             let version = major.map_or(String::new(), |major| format!(" {major}"));
-            format!("cannot find the programs of PostgreSQL{version}: install the server, or set bin=DIRECTORY")
-        })
+            return Err(format!(
+                "cannot find the programs of PostgreSQL{version}: install the server, or set bin=DIRECTORY"
+            ));
+        };
+        found.pop();
+        Ok(found)
     }
 
     /// The major and minor version of the programs in `bin`, from a line like `postgres (PostgreSQL) 15.13 (Debian)`.

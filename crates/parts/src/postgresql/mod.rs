@@ -65,7 +65,7 @@ mod launch;
 mod leader;
 mod limits;
 mod local_wal;
-pub(crate) mod mounts;
+mod mounts;
 mod need;
 mod origin;
 mod password;

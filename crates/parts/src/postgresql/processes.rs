@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::proc_stat::StatLine;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -214,12 +215,9 @@ pub(super) fn is_killed(pid: Pid) -> bool {
 
 /// Whether a process, which may be a zombie, has waited for a child. The kernel then adds the child's page faults to it.
 pub(super) fn has_reaped_a_child(pid: Pid) -> bool {
-    /// The place of `cminflt` among the fields after the name; see `proc_pid_stat(5)`.
-    const CHILD_FAULTS: usize = 8;
-    let stat = files::text(&proc_file(pid, "stat"));
-    stat.rsplit_once(')')
-        .and_then(|(_, fields)| fields.split_whitespace().nth(CHILD_FAULTS))
-        .is_some_and(|it| it != "0")
+    let text = files::text(&proc_file(pid, "stat"));
+    let Some(stat) = StatLine::parse(text.as_bytes()) else { return false };
+    stat.child_faults().is_some_and(|faults| faults != 0)
 }
 
 /// A process in a container may have the same paths and user. A sandboxed unit differs only in its mounts.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::time::{Duration, SystemTime};
 
+use hastmon_sys::poll;
 use hastmon_sys::program::sleep;
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::Signal;
@@ -35,12 +36,9 @@ pub(super) fn is_announced(instance: &Instance) -> bool {
 pub(super) fn by_signal(instance: &Instance, postmaster: &Postmaster) -> Result<Option<Postmaster>, String> {
     files::open(&instance.data.join("promote"))?;
     processes::signal(&[postmaster.pid], Signal::USR1);
-    loop {
-        match Postmaster::find(instance).filter(|found| found.pid == postmaster.pid) {
-            Some(found) if found.phase != Phase::Ready => sleep(POLL_INTERVAL),
-            found => return Ok(found),
-        }
-    }
+    let find = || Postmaster::find(instance).filter(|found| found.pid == postmaster.pid);
+    let is_final = |found: &Option<Postmaster>| found.as_ref().is_none_or(|found| found.phase == Phase::Ready);
+    Ok(poll::repeat(poll::NEVER, POLL_INTERVAL, find, is_final))
 }
 
 /// Restarts a server that was just promoted, as a primary and without the `lowered` overrides. Commits stay blocked.
@@ -68,8 +66,6 @@ fn start(instance: &Instance, raised: &Limits) -> Result<bool, String> {
     date(START_TIME)?;
     let mut child = launch::spawn(instance, "", raised)?;
     let is_ready = || Postmaster::find(instance).is_some_and(|found| found.phase == Phase::Ready);
-    while matches!(child.try_wait(), Ok(None)) && !is_ready() {
-        sleep(POLL_INTERVAL);
-    }
+    poll::until(poll::NEVER, POLL_INTERVAL, || !matches!(child.try_wait(), Ok(None)) || is_ready());
     date(Duration::ZERO).map(|()| is_ready())
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use hastmon_replica::{Act, CopyState, Evidence, Facts, Goal, Report, authorize};
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 
 use super::closed::Closed;
 use super::connection::{Connection, QueryError};
@@ -221,14 +222,9 @@ fn qualify(report: &mut Report, follower: &Follower, sample: &Sample) {
 }
 
 fn await_promotion(connection: &mut Connection) -> Result<bool, QueryError> {
-    let until = now() + PROMOTION_WAIT;
-    while now() < until {
-        if connection.row("SELECT pg_is_in_recovery()")? == ["f"] {
-            return Ok(true);
-        }
-        sleep(PROMOTION_POLL);
-    }
-    Ok(false)
+    poll::try_until(now() + PROMOTION_WAIT, PROMOTION_POLL, || {
+        Ok(connection.row("SELECT pg_is_in_recovery()")? == ["f"])
+    })
 }
 
 /// The report for a server that gave no new answer. It proves nothing, because the goal may have changed.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use hastmon_sys::account::Account;
 use hastmon_sys::files::{Replace, replace_file};
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
@@ -86,9 +87,7 @@ impl Writer {
             processes::kill_with_children(postmaster);
             let Ok(left) = self.server.processes() else { return false };
             processes::signal(&left, Signal::KILL);
-            while now() < until && left.iter().any(|pid| self.server.has(*pid)) {
-                sleep(POLL_INTERVAL);
-            }
+            poll::until(until, POLL_INTERVAL, || !left.iter().any(|pid| self.server.has(*pid)));
         }
         self.has_ended()
     }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use hastmon_sys::proc_stat::StatLine;
 use rustix::process::Pid;
 
 use super::instance::HUNG_AFTER;
@@ -22,9 +23,7 @@ impl Usage {
         let pid = main.as_raw_pid();
         let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/task/{pid}/{file}")).ok();
         let (stat, status) = (read("stat")?, read("status")?);
-        // Fields 14 and 15 are the user time and the system time.
-        let after_name = stat.rsplit_once(')')?.1.split_whitespace();
-        let ticks = after_name.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
+        let ticks = StatLine::parse(stat.as_bytes())?.ticks()?;
         let waits = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
         Some(Self { ticks, waits: waits.trim().parse().ok()? })
     }

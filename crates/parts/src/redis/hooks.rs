@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hastmon_replica::{Act, Evidence, Facts, authorize};
+use hastmon_sys::poll;
 use hastmon_sys::program::{now, sleep};
 use rustix::process::Signal;
 
@@ -82,13 +83,7 @@ impl Redis {
         let Ok(approval) = authorize(Act::EndServer, &facts, &evidence) else { return false };
         self.0.end(Signal::TERM, approval);
         // The server's children accept no writes, and a search for them may take too long.
-        while self.0.server.main() != Ok(None) {
-            if now() >= until {
-                return false;
-            }
-            sleep(POLL_INTERVAL);
-        }
-        true
+        poll::until(until, POLL_INTERVAL, || self.0.server.main() == Ok(None))
     }
 
     fn demote(&self, within: Duration, drain: Duration) -> Result<(), Error> {
@@ -133,15 +128,13 @@ fn info_after_script(client: &mut Client) -> Result<Info, Error> {
 fn wait_for_replicas(client: &mut Client, until: Duration, pause: Duration) -> Result<(), Error> {
     // A ping would put this server ahead of its replicas again.
     client.set_ping_period("1000000")?;
-    loop {
+    let have_all = || {
         // Pause each time: the replica helper may just have ended the pause of the promotion.
         client.pause_writes(pause)?;
         let info = client.info()?;
-        if info.replica_offsets().all(|offset| offset >= info.offset()) || now() >= until {
-            return Ok(());
-        }
-        sleep(POLL_INTERVAL);
-    }
+        Ok(info.replica_offsets().all(|offset| offset >= info.offset()))
+    };
+    poll::try_until(until, POLL_INTERVAL, have_all).map(drop)
 }
 
 impl Part for Redis {

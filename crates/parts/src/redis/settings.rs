@@ -80,11 +80,12 @@ impl RedisLine {
         if self.config.contains("valkey") {
             names.reverse();
         }
-        let mut paths = names.iter().flat_map(|name| PATH.split(':').map(move |place| format!("{place}/{name}")));
-        let found = paths.find(|path| Path::new(path).is_file());
-        found.ok_or_else(|| {
-            "neither redis-server nor valkey-server is installed: install one, or add server=PATH".into()
-        })
+        for name in names {
+            if let Some(found) = hastmon_sys::program::find(PATH, name, Path::is_file) {
+                return Ok(found.display().to_string());
+            }
+        }
+        Err("neither redis-server nor valkey-server is installed: install one, or add server=PATH".into())
     }
 
     /// Reads the server's configuration as its user, who can often edit it and include any file.

@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
+use hastmon_sys::proc_stat::StatLine;
 use rustix::io::{ioctl_fionread, read};
 
 use crate::shared::job;
@@ -69,8 +70,7 @@ fn is_responsive(stat: &File) -> bool {
     if stat.read_at(&mut start, 0).is_err() {
         return false;
     }
-    let after_name = start.rsplit(|byte| *byte == b')').next();
-    matches!(after_name, Some([b' ', b'S' | b'R', ..]))
+    StatLine::parse(&start).is_some_and(|stat| matches!(stat.state, b'S' | b'R'))
 }
 
 #[cfg(all(test, target_os = "linux"))]

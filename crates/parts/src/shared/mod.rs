@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod backoff;
 pub mod channel;
 pub(crate) mod container;
+pub(crate) mod data_disk;
 pub mod detached;
 pub mod disk;
 pub mod ending;

@@ -1,12 +1,13 @@
 //! Runs a service manager program with a deadline and captures its output.
 
-use std::env;
 use std::ffi::{OsStr, OsString};
+use std::io;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use hastmon_sys::program::{self, PATH};
+use hastmon_sys::program::{self, PATH, RunOutput};
 pub(super) use hastmon_sys::program::{now, sleep};
+use hastmon_sys::systemctl::{self, PLAIN_OUTPUT};
 
 /// The quarters of the stop time allowed for a graceful exit. The rest is for killing.
 const GRACEFUL_QUARTERS: u32 = 3;
@@ -35,12 +36,7 @@ impl CommandOutput {
 
 /// The search path for programs: this process's `PATH`, then the standard directories.
 pub(super) fn search_path() -> OsString {
-    let mut path = env::var_os("PATH").unwrap_or_default();
-    if !path.is_empty() {
-        path.push(":");
-    }
-    path.push(PATH);
-    path
+    program::own_path_then(PATH)
 }
 
 /// Runs a program to completion, or kills it at the deadline `until` on the clock of `now`.
@@ -54,9 +50,21 @@ pub(super) fn run(
     until: Option<Duration>,
 ) -> Result<CommandOutput, String> {
     let mut command = Command::new(program);
-    command.args(args).env("PATH", path).env("LC_ALL", "C").env("SYSTEMD_COLORS", "0");
-    let result = program::run(&mut command, until.map(|until| until.saturating_sub(now())))
-        .map_err(|error| format!("{program} cannot be started: {error}"))?;
+    command.args(args).env("PATH", path).envs(PLAIN_OUTPUT);
+    combine(program, args, program::run(&mut command, time_left(until)))
+}
+
+/// Like [`run`], for `systemctl`.
+pub(super) fn run_systemctl(path: &OsStr, args: &[&str], until: Option<Duration>) -> Result<CommandOutput, String> {
+    combine(systemctl::PROGRAM, args, systemctl::run_in(path, args, time_left(until)))
+}
+
+fn time_left(until: Option<Duration>) -> Option<Duration> {
+    Some(until?.saturating_sub(now()))
+}
+
+fn combine(program: &str, args: &[&str], result: io::Result<RunOutput>) -> Result<CommandOutput, String> {
+    let result = result.map_err(|error| format!("{program} cannot be started: {error}"))?;
     let late = || {
         // Leave out the options, which only clutter the message.
         let words: Vec<&str> = args.iter().copied().filter(|word| !word.starts_with('-')).collect();

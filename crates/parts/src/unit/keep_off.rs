@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use hastmon_sys::files::{Replace, replace_file};
 
-use super::command::{now, run, search_path};
+use super::command::{now, run_systemctl, search_path};
 
 const DROP_IN: &str = "zz-hastmon-replica.conf";
 /// The time limit of a call of systemctl. A reload takes about a second on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 fn systemctl(args: &[&str], within: Option<Duration>) -> Result<String, String> {
-    let output = run(&search_path(), "systemctl", args, within.map(|time| now() + time))?;
+    let output = run_systemctl(&search_path(), args, within.map(|time| now() + time))?;
     if output.status.success() { Ok(output.text) } else { Err(format!("systemctl: {}", output.first_line())) }
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn keep_off_within(unit: &str, resource: &str, within: Option<Duratio
 pub(crate) fn allow(unit: &str) -> Result<(), String> {
     let path = Path::new("/etc/systemd/system").join(format!("{unit}.d")).join(DROP_IN);
     hastmon_sys::files::remove(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
-    let output = run(&search_path(), "systemctl", &["enable", "--quiet", "--", unit], None)?;
+    let output = run_systemctl(&search_path(), &["enable", "--quiet", "--", unit], None)?;
     if output.status.success() { Ok(()) } else { Err(format!("cannot enable {unit}: {}", output.first_line())) }
 }
 

@@ -17,11 +17,12 @@ use std::time::Duration;
 
 use hastmon_config::masked_output;
 use hastmon_sys::control_group;
+use hastmon_sys::poll;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
-use super::command::{CommandOutput, now, run, search_path, sleep, stop_deadlines};
+use super::command::{CommandOutput, now, run, run_systemctl, search_path, sleep, stop_deadlines};
 use super::containers::{self, Containers, Ending, survey};
 use super::dependencies::{self, BootChain};
 use super::drop_in::UnitGuard;
@@ -622,13 +623,11 @@ impl Systemd {
 
     /// Polls until the unit has stopped or `until` is reached, and returns its state. No poll runs past `last_check`.
     fn state_until(&self, until: Duration, last_check: Duration) -> PartState {
-        loop {
-            let state = self.query_until(Some(last_check)).map_or_else(PartState::Unclear, |family| family.state());
-            if state == PartState::Stopped || now() >= until {
-                return state;
-            }
-            sleep(POLL_INTERVAL);
-        }
+        let state = || match self.query_until(Some(last_check)) {
+            Ok(family) => family.state(),
+            Err(why) => PartState::Unclear(why),
+        };
+        poll::repeat(until, POLL_INTERVAL, state, |state| *state == PartState::Stopped)
     }
 
     /// Sends a signal to all processes of the units. systemd's error for a unit without processes is ignored.
@@ -716,7 +715,7 @@ impl Systemd {
 
     fn systemctl(&self, command: &[&str], names: &[&str], until: Option<Duration>) -> Result<CommandOutput, String> {
         let args = [command, &["--no-pager", "--no-ask-password", "--"], names].concat();
-        run(&self.path, "systemctl", &args, until)
+        run_systemctl(&self.path, &args, until)
     }
 
     fn guard(&self) -> Result<UnitGuard, String> {
@@ -850,16 +849,10 @@ fn halfway_to(end: Duration) -> Duration {
 
 /// Kills all processes in the control groups. Returns whether they are empty by `until`.
 fn kill_groups(groups: &[String], until: Duration) -> bool {
-    loop {
+    poll::until(until, KILL_INTERVAL, || {
         groups.iter().for_each(|group| control_group::kill_all_of(group));
-        if groups.iter().all(|group| control_group::any_process(group) == Ok(None)) {
-            return true;
-        }
-        if now() >= until {
-            return false;
-        }
-        sleep(KILL_INTERVAL);
-    }
+        groups.iter().all(|group| control_group::any_process(group) == Ok(None))
+    })
 }
 
 fn is_readable(descriptor: &OwnedFd) -> bool {

@@ -3,6 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::{fs, io};
 
+use hastmon_sys::proc_stat::StatLine;
 use rustix::process::Pid;
 
 use super::events::{self, Events};
@@ -72,7 +73,7 @@ const fn is_running(state: u8) -> bool {
 fn state(pid: Pid, name: &str, read_arguments: bool) -> Step<Option<u8>> {
     let (name, path) = (name.as_bytes(), |file| format!("/proc/{}/{file}", pid.as_raw_nonzero()));
     let stat = or_empty(fs::read(path("stat")))?;
-    let Some((comm, state)) = parse_stat(&stat) else { return Ok(None) };
+    let Some(StatLine { name: comm, state, .. }) = StatLine::parse(&stat) else { return Ok(None) };
     let is_named = |file: &[u8]| file == name || file.rsplit(|&byte| byte == b'/').next() == Some(name);
     if comm == name {
         return Ok(Some(state));
@@ -91,13 +92,6 @@ fn state(pid: Pid, name: &str, read_arguments: bool) -> Step<Option<u8>> {
     let candidates = if is_truncated { 3 } else { 1 };
     let arguments = or_empty(fs::read(path("cmdline")))?;
     Ok(arguments.split(|&byte| byte == 0).take(candidates).any(is_named).then_some(state))
-}
-
-/// Splits `12 (name) S ...`. The name may contain parentheses.
-fn parse_stat(stat: &[u8]) -> Option<(&[u8], u8)> {
-    let open = stat.iter().position(|&byte| byte == b'(')?;
-    let close = stat.iter().rposition(|&byte| byte == b')')?;
-    Some((stat.get(open + 1..close)?, *stat.get(close + 2)?))
 }
 
 /// A process may exit at any time or be hidden from us. Only our own lack of resources is an error.

@@ -184,8 +184,10 @@ impl Unit {
     }
 }
 
+/// Unlike `hastmon_sys::systemctl::run`, this kills the program when the attempt is dropped.
 pub(super) async fn systemctl(context: &Context, arguments: &[&str]) -> Step<String> {
-    let (status, output) = tool(context, &[&["systemctl", "--full", "--no-pager"], arguments].concat()).await?;
+    let (status, output) =
+        tool(context, &[&[hastmon_sys::systemctl::PROGRAM, "--full", "--no-pager"], arguments].concat()).await?;
     if status.success() {
         Ok(output)
     } else {

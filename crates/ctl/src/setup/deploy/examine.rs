@@ -3,7 +3,6 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use hastmon_core::config::{Address, Config, Host, Part, Program, ReplicatedKind, Resource, Route};
@@ -15,6 +14,7 @@ use hastmon_host::helper::parts::footprint;
 use hastmon_host::left_behind::{Inventory, Order, Scope, elsewhere, is_compared};
 use hastmon_host::os::host::host_name;
 use hastmon_parts::plugin_of;
+use hastmon_sys::systemctl;
 
 use super::protocol::{Daemon, Database, Facts};
 use super::ssh::INSTALLED;
@@ -186,12 +186,12 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
         }
         Part::Unit(name) => {
-            let state = |verb| Command::new("systemctl").args([verb, "--", name]).output().map(|ran| ran.stdout);
+            let answers = |verb, state| systemctl::run(&[verb, "--", name], None).is_ok_and(|ran| ran.output == state);
             // Where hastmon has run before, the unit may belong to a paused resource.
-            if facts.voters.is_none() && state("is-active").is_ok_and(|state| state == b"active\n") {
+            if facts.voters.is_none() && answers("is-active", "active\n") {
                 facts.active.push(name.clone());
             }
-            if state("is-enabled").is_ok_and(|state| state == b"enabled\n") {
+            if answers("is-enabled", "enabled\n") {
                 facts.enabled.push(name.clone());
             }
         }

@@ -183,9 +183,12 @@ fn run(node: &str, arguments: &[String]) -> Result<(), String> {
 }
 
 fn systemctl(arguments: &[&str]) -> Result<(), String> {
-    let failed = |why: &str| format!("systemctl {}: {}", arguments.join(" "), why.trim_end());
-    let ran = Command::new("systemctl").args(arguments).output().map_err(|error| failed(&error.to_string()))?;
-    if ran.status.success() { Ok(()) } else { Err(failed(&String::from_utf8_lossy(&ran.stderr))) }
+    let why = match hastmon_sys::systemctl::run(arguments, None) {
+        Ok(ran) if ran.succeeded() => return Ok(()),
+        Ok(ran) => ran.errors,
+        Err(error) => error.to_string(),
+    };
+    Err(format!("systemctl {}: {}", arguments.join(" "), why.trim_end()))
 }
 
 /// Whether all nodes are up with one configuration, and each resource runs and could fail over to every standby.

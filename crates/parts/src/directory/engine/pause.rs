@@ -12,6 +12,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use hastmon_sys::proc;
+use hastmon_sys::proc_stat::StatLine;
 use hastmon_sys::program::{now, sleep};
 use nix::sys::ptrace;
 use nix::unistd::Pid;
@@ -100,15 +101,16 @@ fn stop_threads(process: i32, until: Duration) -> io::Result<()> {
         let mut is_still = true;
         for task in fs::read_dir(format!("/proc/{process}/task"))? {
             let Ok(id) = task?.file_name().to_string_lossy().parse() else { continue };
-            let stat = fs::read_to_string(format!("/proc/{process}/task/{id}/stat")).unwrap_or_default();
-            match proc::stat_fields(&stat).and_then(|mut fields| fields.next()) {
-                None | Some("Z" | "X") => {}
-                _ if seized.insert(id) => {
+            let text = fs::read(format!("/proc/{process}/task/{id}/stat")).unwrap_or_default();
+            match StatLine::parse(&text) {
+                None => {}
+                Some(stat) if stat.is_zombie() => {}
+                Some(_) if seized.insert(id) => {
                     ptrace::seize(Pid::from_raw(id), ptrace::Options::empty())?;
                     ptrace::interrupt(Pid::from_raw(id))?;
                     is_still = false;
                 }
-                state => is_still &= state == Some("t"),
+                Some(stat) => is_still &= stat.state == b't',
             }
         }
         if is_still {

@@ -7,7 +7,7 @@ use super::private::run;
 use crate::postgresql::archive::shell::quote;
 use crate::postgresql::cluster::{ROLE, SLOT_PREFIX};
 use crate::postgresql::connection::Connection;
-use crate::postgresql::instance::{Instance, output_within};
+use crate::postgresql::instance::Instance;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::session::HANG_TIMEOUT;
 use crate::postgresql::side::Entry;
@@ -53,8 +53,7 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     match unit {
         Some(name) => {
             debian::remove_drop_ins(&name)?;
-            let mut start = Command::new("systemctl");
-            output_within(start.arg("start").arg(format!("postgresql@{name}")), START_TIMEOUT)?;
+            debian::systemctl(&["start", &format!("postgresql@{name}")], START_TIMEOUT)?;
         }
         None if instance.account.act(|| Ok(Postmaster::find(instance).is_some()))? => {}
         None => instance.account.act(|| start(instance))?,

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_sys::poll;
 use hastmon_sys::program::{now, sleep};
 use rustix::process::Signal;
 
@@ -28,7 +29,7 @@ pub(super) fn run(real: &Instance, what: &str, command: &mut Command) -> Result<
 /// Kills the programs that an interrupted command has left running, and the servers on these copies.
 pub(super) fn end_leftovers(real: &Instance, copies: &[&Instance]) -> Result<(), String> {
     let until = now() + EXIT_TIMEOUT;
-    loop {
+    let kill_all = || {
         let mut left = processes::reading(&real.path(Entry::RestoreInput))?;
         for copy in copies {
             // The real server's input does not identify a server on another copy.
@@ -36,12 +37,12 @@ pub(super) fn end_leftovers(real: &Instance, copies: &[&Instance]) -> Result<(),
             alone.side.clone_from(&copy.data);
             left.extend(processes::of_server(&alone)?);
         }
-        match left.first() {
-            None => return Ok(()),
-            Some(pid) if now() > until => return Err(format!("process {pid} of an earlier attempt does not exit")),
-            Some(_) => processes::signal(&left, Signal::KILL),
-        }
-        sleep(POLL_INTERVAL);
+        processes::signal(&left, Signal::KILL);
+        Ok::<_, String>(left.first().copied())
+    };
+    match poll::repeat(until, POLL_INTERVAL, kill_all, |left| !matches!(left, Ok(Some(_))))? {
+        None => Ok(()),
+        Some(pid) => Err(format!("process {pid} of an earlier attempt does not exit")),
     }
 }
 

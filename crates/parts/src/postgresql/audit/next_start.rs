@@ -11,7 +11,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use hastmon_replica::Finding;
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal};
 
 use crate::postgresql::connection::Connection;
@@ -154,10 +155,7 @@ fn start(instance: &Instance, directory: &Path, values: &Values) -> Result<Optio
         Err(error) => return Ok(Some(format!("cannot start postgres: {error}"))),
     };
     let pid = Pid::from_child(&server);
-    while !launch::has_exited(pid) && now() < until {
-        sleep(POLL_INTERVAL);
-    }
-    let has_exited = launch::has_exited(pid);
+    let has_exited = poll::until(until, POLL_INTERVAL, || launch::has_exited(pid));
     let was_recovering = directory.join("postmaster.opts").exists() && processes::has_reaped_a_child(pid);
     if !has_exited {
         processes::signal(&[pid], Signal::KILL);

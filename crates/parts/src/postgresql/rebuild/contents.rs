@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Access;
 
 use super::tree::{is_directory, list};
+use crate::postgresql::files;
 use crate::postgresql::instance::Instance;
 use crate::postgresql::permissions::is_denied;
 use crate::postgresql::side::Entry;
-use crate::postgresql::{files, mounts};
+use crate::shared::data_disk;
 use crate::shared::kept::size_of;
 
 /// The subdirectory of the data directory, and of `pg_wal`, that receives a clone.
@@ -111,7 +112,7 @@ impl Contents {
     /// Whether the node's own files can be moved out of the reach of `pg_rewind`. A directory of root cannot.
     pub(super) fn can_save_own(&self, instance: &Instance) -> bool {
         let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
-        let is_copied = device(&instance.data) != device(&instance.side) || mounts::is_mount_point(&instance.data);
+        let is_copied = device(&instance.data) != device(&instance.side) || data_disk::is_mount_point(&instance.data);
         self.own.iter().all(|path| can_move(path, is_copied))
     }
 
@@ -128,7 +129,7 @@ impl Contents {
         }
         // Missing files may only mean that their disk is not mounted.
         let mut places = locations.iter().chain([&wal]).filter_map(|path| path.canonicalize().ok());
-        places.try_for_each(|path| mounts::check_listed(&path))?;
+        places.try_for_each(|path| data_disk::check_listed(&path))?;
         if let Some(path) = self.data.iter().find(|path| !can_move(path, false)) {
             let (user, path) = (&instance.account.name, path.display());
             return Err(format!("the user {user} cannot move {path}: run chown -R {user}: {path}"));

@@ -6,8 +6,8 @@ use super::contents::Contents;
 use crate::postgresql::compare::{Comparison, database_bytes};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
-use crate::postgresql::mounts;
 use crate::postgresql::need::Method;
+use crate::shared::data_disk;
 use crate::shared::kept::size_of;
 
 /// A rebuild that is needed, and for which the primary is ready.
@@ -51,7 +51,7 @@ impl Plan {
             None if method == Method::Rewind => {
                 LocalWal::find(instance).files_since(fork.offset)?.iter().map(|file| size_of(file)).sum()
             }
-            None if old.is_empty() || mounts::is_mount_point(&instance.data) => old.bytes(),
+            None if old.is_empty() || data_disk::is_mount_point(&instance.data) => old.bytes(),
             // The old data is only renamed, but the clone needs room beside it.
             None => old.bytes().max(database_bytes(instance, primary).unwrap_or_default()),
         };

@@ -9,7 +9,8 @@ use std::time::Duration;
 use hastmon_replica::{Check, Finding};
 use hastmon_sys::account::Account;
 use hastmon_sys::files;
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use crate::redis::client::{Client, Error};
@@ -67,14 +68,12 @@ fn start(
     // A server that exits without reading this gives its reason below.
     let _ = server.stdin.take().map(|mut input| input.write_all(text.as_bytes()));
     let until = now() + START_TIMEOUT;
-    let outcome = loop {
-        match server.try_wait() {
-            Ok(None) if answers(&socket, until) => break Ok(true),
-            Ok(None) if now() < until => sleep(POLL_INTERVAL),
-            Ok(None) => break Err(format!("it takes over {START_TIMEOUT:?}")),
-            Ok(Some(_)) | Err(_) => break Ok(false),
-        }
+    let attempt = || match server.try_wait() {
+        Ok(None) if answers(&socket, until) => Ok(true),
+        Ok(None) => Err(format!("it takes over {START_TIMEOUT:?}")),
+        Ok(Some(_)) | Err(_) => Ok(false),
     };
+    let outcome = poll::repeat(until, POLL_INTERVAL, attempt, Result::is_ok);
     let obstacle = if outcome == Ok(true) { why_unusable(setup, port, tls_port) } else { None };
     // The server may have exited.
     let _ = server.kill();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hastmon_sys::control_group;
-use hastmon_sys::program::{now, sleep};
+use hastmon_sys::poll;
 use rustix::process::Pid;
 
 /// The number of hexadecimal digits in the ID of a container or of an anonymous volume.
@@ -47,16 +47,10 @@ pub(crate) fn kill(ids: &[String]) {
 
 /// Kills the containers. Returns whether their processes are gone by `until`.
 pub(crate) fn kill_until(ids: &[String], until: Duration) -> bool {
-    loop {
+    poll::until(until, KILL_INTERVAL, || {
         kill(ids);
-        if of(ids).is_empty() {
-            return true;
-        }
-        if now() >= until {
-            return false;
-        }
-        sleep(KILL_INTERVAL);
-    }
+        of(ids).is_empty()
+    })
 }
 
 #[cfg(test)]
