@@ -56,24 +56,35 @@ fn expand_paths(prefix: &str, text: &str, found: &mut BTreeSet<String>) {
     }
 }
 
+/// The paths from the crate's root that the code of `module` names, in `use` lines and elsewhere.
+fn named_paths(module: &str, code: &str) -> BTreeSet<String> {
+    let mut named = BTreeSet::new();
+    for (at, _) in code.match_indices("crate::") {
+        expand_paths("", &code[at + "crate::".len()..], &mut named);
+    }
+    for (at, _) in code.match_indices("super::") {
+        // The first `super` of a path has dealt with the others, and a visibility imports nothing.
+        if code[..at].ends_with("super::") || code[..at].ends_with("pub(in ") {
+            continue;
+        }
+        let mut base: Vec<&str> = module.split("::").collect();
+        let mut rest = &code[at..];
+        while let Some(above) = rest.strip_prefix("super::") {
+            base.pop();
+            rest = above;
+        }
+        let base = if base.is_empty() { String::new() } else { base.join("::") + "::" };
+        expand_paths(&base, rest, &mut named);
+    }
+    named
+}
+
 /// The modules of the crate that a file refers to, except its ancestors and descendants.
 fn imports(module: &str, file: &Path, all: &Modules) -> BTreeSet<String> {
     let text = fs::read_to_string(file).unwrap();
     let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
     let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
-    let mut named = BTreeSet::new();
-    for (at, _) in code.match_indices("crate::") {
-        expand_paths("", &code[at + "crate::".len()..], &mut named);
-    }
-    for (at, _) in code.match_indices("use super::") {
-        let mut base: Vec<&str> = module.split("::").collect();
-        let mut rest = &code[at + "use ".len()..];
-        while let Some(above) = rest.strip_prefix("super::") {
-            (base, rest) = (base[..base.len().saturating_sub(1)].to_vec(), above);
-        }
-        let base = if base.is_empty() { String::new() } else { base.join("::") + "::" };
-        expand_paths(&base, rest, &mut named);
-    }
+    let named = named_paths(module, &code);
     let is_ancestor = |one: &str, other: &str| one.is_empty() || other.starts_with(&format!("{one}::")) || one == other;
     let file_of = |path: &String| {
         let ends = path.match_indices("::").map(|(at, _)| at).chain([path.len()]);
@@ -135,6 +146,27 @@ fn modules_of_the_core_form_layers() {
         graph.entry(top(module)).or_default().extend(others);
     }
     assert_eq!(find_cycle(&graph), None);
+}
+
+#[test]
+fn no_replicated_part_imports_another() {
+    const REPLICATED: [&str; 6] = ["directory", "drbd", "mariadb", "postgresql", "redis", "replicated_script"];
+    let (root, mut all) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../parts/src"), Modules::new());
+    modules(&root, &root, &mut all);
+    assert!(REPLICATED.iter().all(|part| all.contains_key(*part)));
+    let part_of = |module: &str| REPLICATED.into_iter().find(|part| module.split("::").next() == Some(part));
+    for (module, file) in &all {
+        let Some(own) = part_of(module) else { continue };
+        for used in imports(module, file, &all) {
+            assert!(part_of(&used).is_none_or(|part| part == own), "{module} imports {used}");
+        }
+    }
+}
+
+#[test]
+fn paths_outside_use_lines_are_read() {
+    let code = "pub(in super::super) fn f() { super::super::c::g(super::d::E, crate::h::I) }";
+    assert_eq!(named_paths("a::b", code).into_iter().collect::<Vec<_>>(), ["a::d::E", "c::g", "h::I"]);
 }
 
 #[test]
