@@ -39,6 +39,13 @@ impl Complaints {
     pub fn clear(&mut self) {
         self.times.clear();
     }
+
+    /// Drops the complaints received while the primary was connected. They meant that it was not yet running the
+    /// resource, and a slow start must not count as a failure. Those of the last heartbeat stay: they may concern its
+    /// death, which a silent connection reveals late.
+    pub(crate) fn forget_early(&mut self, now: Instant, heartbeat: Duration) {
+        self.forget_before(now - (heartbeat + heartbeat / 8));
+    }
 }
 
 #[cfg(test)]

@@ -536,7 +536,7 @@ impl Daemon {
 
     /// Returns why a queued resource has not started; `None` if it is not queued.
     pub(crate) fn queue_reason(&self, supervisor: &Supervisor) -> Option<String> {
-        supervisor.waits_for_slot().then(|| self.resources.start_queue().describe_wait(self.config.max_hooks))
+        supervisor.start_slot.is_queued().then(|| self.resources.start_queue().describe_wait(self.config.max_hooks))
     }
 }
 

@@ -3,6 +3,8 @@
 //! The submodules cover the role (`role_change.rs`), takeover, fencing and complaints (`failover/`), the life cycle of
 //! the worker (`worker/`), this node's vote (`inbound.rs`) and its lease (`lease_slot.rs`). State that lasts only as
 //! long as one role is in the [`RoleMachine`](crate::role::RoleMachine), which `drive_role.rs` drives.
+//! Replication, health checks, routes, client holds and alerts have types of their own, which cannot see the supervisor.
+//! `drive_replication.rs` and `drive_service.rs` drive them.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -21,6 +23,8 @@ mod clients;
 pub(crate) mod context;
 mod drive_replication;
 mod drive_role;
+mod drive_service;
+mod facts;
 pub(crate) mod failover;
 mod health;
 pub(crate) mod inbound;
@@ -52,12 +56,12 @@ pub(crate) use failover::eligibility::TakeoverStatus;
 use failover::failback::Failback;
 use failover::pair::PeerWatch;
 use failover::start_slot::StartSlot;
-use health::Health;
+pub use health::Health;
 use inbound::Inbound;
 use key_rotation::KeyRotation;
 use lease_carryover::LeaseCarryover;
 use lease_slot::LeaseSlot;
-pub(crate) use operation::{Progress, RECONNECT_TIME};
+pub(crate) use operation::{Progress, RECONNECT_TIME, operation_timeout};
 use pause::PauseState;
 use replication::Replicas;
 pub(crate) use replication::comparison::check_contains;
@@ -82,7 +86,7 @@ pub struct Supervisor {
     /// When and why the current role was taken; `None` if it has not changed since startup.
     since: Option<(Instant, RoleReason)>,
     /// The resource's state in the start queue.
-    start_slot: StartSlot,
+    pub(crate) start_slot: StartSlot,
     /// Why the parts of the resource cannot work on this node, according to the latest check.
     parts_fault: Option<String>,
     hold_off_until: Option<Instant>,
@@ -98,7 +102,7 @@ pub struct Supervisor {
     lease_slot: LeaseSlot,
     /// The sessions that peers opened with protocol 1, and this node's vote.
     inbound: Inbound,
-    secrets: KeyRotation,
+    pub(crate) secrets: KeyRotation,
     /// Lease mode: the connection of the primary that this node currently hears.
     primary: Option<ConnId>,
     /// Detects the loss of the primary.
@@ -109,18 +113,17 @@ pub struct Supervisor {
     release_reported_at: Option<Instant>,
     failback: Failback,
     complaints: Complaints,
-    /// The probes of `check` and `require`.
     health: Health,
     /// The copies of the data, if the resource is replicated.
     replicas: Option<Box<Replicas>>,
 
     switchover: Switchover,
-    clients: clients::Clients,
-    routes: routes::Routes,
+    pub(crate) clients: clients::Clients,
+    pub(crate) routes: routes::Routes,
     pause_state: PauseState,
     /// The nodes that this primary cannot reach, for the alert about long absences.
     missing_alert: NodeMissingAlert,
-    down_alert: NotRunningAlert,
+    pub(crate) down_alert: NotRunningAlert,
     /// The script or parts still in use although the configuration has changed. They are not replaced during a pause,
     /// or if the resource could not be stopped.
     old_program: Option<StartedBy>,
@@ -329,8 +332,7 @@ impl Supervisor {
         self.check_primary_silence(cx);
         self.check_fencing(cx);
         self.check_start_slot(cx.now);
-        self.log_missing_nodes(cx);
-        self.check_not_running(cx);
+        self.check_alerts(cx);
         self.legacy.iter_mut().for_each(|legacy| legacy.on_timer(cx));
         self.check_routes(cx);
         self.check_clients(cx);

@@ -87,7 +87,7 @@ impl Daemon {
         for session in self.connections.carried_by(conn) {
             let Some(supervisor) = self.resource_index(session).and_then(|at| self.resources.get(at)) else { continue };
             if let (Some(node), Some(Address { host: Host::Ip(from), .. })) =
-                (supervisor.node_of(session), supervisor.inbound().address(session))
+                (supervisor.inbound().node(session), supervisor.inbound().address(session))
             {
                 self.log_if_accepted_by_key(step, node, *from, &supervisor.settings().name);
             }
@@ -104,7 +104,7 @@ impl Daemon {
     /// Returns the index of a session's resource. The cached index is usually still valid.
     fn resource_index(&mut self, conn: ConnId) -> Option<usize> {
         let session = self.connections.sessions.get_mut(&conn)?;
-        if self.resources.get(session.index).is_none_or(|supervisor| supervisor.node_of(conn).is_none()) {
+        if self.resources.get(session.index).is_none_or(|supervisor| supervisor.inbound().node(conn).is_none()) {
             session.index = self.resources.find(&session.resource)?.0;
         }
         Some(session.index)
@@ -176,7 +176,7 @@ impl Daemon {
         else {
             return step.close(conn);
         };
-        let Some(node) = supervisor.node_of(conn) else { return step.close(conn) };
+        let Some(node) = supervisor.inbound().node(conn) else { return step.close(conn) };
         // A dismissed host admits only the nodes that have dropped it.
         let taken_back_by = self.dismissal(&supervisor.settings().name).map(|_| node.to_string());
         match PeerMessage::decode(message, node) {
@@ -200,7 +200,7 @@ impl Daemon {
         for session in self.connections.carried_by(conn) {
             let Some(InboundSession { resource: name, .. }) = self.connections.remove(session) else { continue };
             if let (Some(why), Some(node)) =
-                (unlogged.take(), self.find(&name).and_then(|(_, supervisor)| supervisor.node_of(session)))
+                (unlogged.take(), self.find(&name).and_then(|(_, supervisor)| supervisor.inbound().node(session)))
             {
                 step.log_refusal(&node, alloc::format!("connection for {name}: {why}"));
             }

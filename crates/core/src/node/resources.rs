@@ -140,7 +140,7 @@ impl Resources {
         let new = CachedState {
             deadline: supervisor.next_deadline(),
             worker: supervisor.worker(),
-            stage: supervisor.queue_state(),
+            stage: supervisor.start_slot.queue_state(supervisor.settings()),
         };
         let old = core::mem::replace(cached, new.clone());
         self.start_queue.update(at, old.stage, new.stage);

@@ -75,17 +75,18 @@ pub(super) fn exits(supervisor: &Supervisor, detail: &StatusDetail) -> Option<St
 /// Names the check that keeps this primary from running the resource. A restart clears the results of the checks.
 pub(super) fn awaited_check(now: Instant, supervisor: &Supervisor) -> Option<Message> {
     let me = supervisor.inbound().me();
-    let mut checks = supervisor.probes().map(|(report, _)| report).filter(|report| report.kind == ProbeKind::Check);
+    let mut checks =
+        supervisor.health().probes().map(|(report, _)| report).filter(|report| report.kind == ProbeKind::Check);
     match checks.find(|check| check.state != ProbeState::Passing && check.last_attempt_failed) {
         Some(check) => Some(brief::probe(me, check)),
-        None => supervisor.has_check_failed(now).then(|| public!("a check has failed on {me}")),
+        None => supervisor.health().has_check_failed(now).then(|| public!("a check has failed on {me}")),
     }
 }
 
 /// Whether the service is down after a failure, so that a start in progress is only another attempt.
 pub(super) fn is_retrying(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> bool {
     let has_failed_check =
-        supervisor.role() == Role::Primary && detail.runs_on.is_none() && supervisor.has_check_failed(now);
+        supervisor.role() == Role::Primary && detail.runs_on.is_none() && supervisor.health().has_check_failed(now);
     detail.recent_exits.is_some()
         || has_failed_check
         || exit(supervisor, detail).is_some()

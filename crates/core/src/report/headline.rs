@@ -22,7 +22,7 @@ pub fn headline(resources: &[Supervisor]) -> String {
     let line =
         format_groups(resources.iter().map(|of| (of.settings().name.as_str(), of.role(), state(of), of.is_paused())));
     let not_running =
-        format_names(resources.iter().filter(|of| of.runs_nowhere()).map(|of| of.settings().name.as_str()));
+        format_names(resources.iter().filter(|of| of.down_alert.is_logged()).map(|of| of.settings().name.as_str()));
     match not_running {
         _ if line.is_empty() => "no resource is configured for this node".to_string(),
         Some(names) => format!("NOBODY RUNS {names}; {line}"),

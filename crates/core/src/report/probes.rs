@@ -17,7 +17,7 @@ pub(super) fn collect(supervisor: &Supervisor) -> Vec<(String, ProbeReport)> {
     let mut all = Vec::new();
     for node in &supervisor.settings().nodes {
         if node == supervisor.inbound().me() {
-            all.extend(supervisor.probes().map(|(report, _)| (node.clone(), report.clone())));
+            all.extend(supervisor.health().probes().map(|(report, _)| (node.clone(), report.clone())));
         } else if let Some(reply) = supervisor.quorum().and_then(|quorum| quorum.reply_of(node)) {
             all.extend(reply.readiness.probes.iter().map(|report| (node.clone(), report.clone())));
         }
@@ -59,21 +59,21 @@ pub(super) fn explain(now: Instant, supervisor: &Supervisor, detail: &StatusDeta
     let replies = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
     let others = replies.filter(|(_, reply)| reply.readiness.check_failed).map(|(node, _)| node);
     let failed: Vec<&str> =
-        supervisor.has_check_failed(now).then_some(&*detail.node).into_iter().chain(others).collect();
+        supervisor.health().has_check_failed(now).then_some(&*detail.node).into_iter().chain(others).collect();
     if !failed.is_empty() {
         sentences.push(format!(
             "A check has failed recently on {}, so a failing check does not move the resource there. A switchover or a failed host still does.",
             failed.join(" and ")
         ));
     }
-    sentences.extend(supervisor.move_delayed_until(now).map(|until| {
+    sentences.extend(supervisor.health().move_delayed_until(now, &supervisor.facts()).map(|until| {
         format!(
             "The failure follows the resource from node to node, so the next move waits for {} s. Look for an overload. To move now: hastmonctl switchover {}",
             until.since(now).as_secs().max(1),
             settings.name
         )
     }));
-    let restart = supervisor.next_restart_in(now).map(|left| left.as_secs().max(1));
+    let restart = supervisor.health().next_restart_in(now, &supervisor.facts()).map(|left| left.as_secs().max(1));
     sentences
         .extend(restart.map(|seconds| format!("The next restart in place is in {seconds} s, unless the checks pass.")));
     sentences

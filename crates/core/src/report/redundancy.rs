@@ -170,7 +170,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
         let rejection = peers.why_rejected(node).into_iter();
         rejection.for_each(|why| add_problem(node, ProblemKind::CannotConnect, public!("{why}")));
     }
-    let differ = statuses.keys().filter(|node| supervisor.has_another_secret(node));
+    let differ = statuses.keys().filter(|node| supervisor.secrets.has_another_secret(node));
     differ.for_each(|node| add_problem(node, ProblemKind::DifferentSecret, SECRET_ADVICE.into()));
     let votes = quorum.readiness().map(|(node, unfit)| (node, unfit.vote));
     let expected = expected_pin(now, supervisor);

@@ -23,7 +23,13 @@ pub struct RouteState<'a> {
 /// The reports of this node and of the nodes that it reaches.
 pub(super) fn collect(supervisor: &Supervisor) -> Vec<(String, RouteReport)> {
     let nodes = supervisor.settings().nodes.iter().filter(|_| !supervisor.settings().routes.is_empty());
-    nodes.flat_map(|node| supervisor.route_reports_of(node).into_iter().map(|report| (node.clone(), report))).collect()
+    let (facts, mut all) = (supervisor.facts(), Vec::new());
+    for node in nodes {
+        for report in supervisor.routes.reports_of(&facts, node) {
+            all.push((node.clone(), report));
+        }
+    }
+    all
 }
 
 /// The state of each route.

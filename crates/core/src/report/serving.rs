@@ -68,7 +68,7 @@ pub fn primary_until(supervisor: &Supervisor) -> Result<Instant, NotServing> {
     // A check that is only logged moves nothing, so the load balancer would be left without any node.
     let checks_count = supervisor.settings().on_check_failure != CheckFailure::Log;
     let counts = |kind| if kind == ProbeKind::Check { checks_count } else { has_no_parts };
-    let mut probes = supervisor.probes().filter(|(report, _)| counts(report.kind));
+    let mut probes = supervisor.health().probes().filter(|(report, _)| counts(report.kind));
     if probes.any(|(report, _)| fails(report)) { Err(NotServing::CheckFails) } else { Ok(until) }
 }
 

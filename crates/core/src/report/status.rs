@@ -433,7 +433,7 @@ fn collect_problems(
         let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
         problems.push(StatusProblem::new(true, text).briefly(public!("{me} keeps the lease until a stop succeeds")));
     }
-    let proxies = supervisor.unreleased_proxies();
+    let proxies = supervisor.clients.unreleased_proxies();
     problems.extend(proxies.map(|text| StatusProblem::new(false, text).briefly("a proxy may still hold its clients")));
     let maintenance = maintenance(supervisor, detail);
     let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, public!("stopped {stop}")));
@@ -531,7 +531,7 @@ fn location_problems(
             problems.push(StatusProblem::new(true, text).briefly(brief::state(node, *state)));
         }
         Location::LeftPaused(node) => add(false, public!("may still run on {node}, where hastmon is off")),
-        Location::MayRun(node) if supervisor.pinned_only_copy(now) == Some(node) => {
+        Location::MayRun(node) if supervisor.inbound().pinned_only_copy(now) == Some(node) => {
             add(true, public!("may still be serving on {node}, which is unreachable and has the only in-sync copy"))
         }
         Location::Unseen(node) => add(true, public!("may run on {node}, which is silent and may need no quorum")),
@@ -652,7 +652,7 @@ fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, 
             ": no quorum, but the only in-sync copy needs none"
         }
         _ if is_isolated || reachable < votes_needed(supervisor) => ": no quorum",
-        0 if detail.runs_on.is_some() && detail.pause.is_none() && !supervisor.votes_for_only_copy(now) => {
+        0 if detail.runs_on.is_some() && detail.pause.is_none() && !supervisor.inbound().votes_for_only_copy(now) => {
             ": no other node may fail now"
         }
         _ => "",

@@ -1,7 +1,7 @@
 //! The daemon state that a supervisor needs for its decisions.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::config::Resource;
@@ -9,6 +9,7 @@ use crate::event::Event;
 use crate::fence::shared::SharedFence;
 use crate::hosts::HostRecords;
 use crate::io::action::Action;
+use crate::io::clients::ClientOrder;
 use crate::io::ids::{ConnId, WorkerId};
 use crate::scheduler::steady_timers::SteadyTimers;
 use crate::scheduler::throttle::Throttles;
@@ -77,6 +78,11 @@ impl Context<'_> {
         self.out.push(Action::Event(Some(settings.name.clone()), event));
     }
 
+    /// Gives an order about the clients of a resource.
+    pub(crate) fn order(&mut self, settings: &Resource, order: ClientOrder) {
+        self.out.push(Action::Clients(settings.name.clone(), order));
+    }
+
     /// Whether the hook for a complaint may run now. Complaints repeat at every heartbeat, and a thousand scripts would
     /// leave no time for the takeovers.
     pub(crate) fn may_complain(&mut self) -> bool {
@@ -90,5 +96,20 @@ impl Context<'_> {
 
     pub(crate) fn refuse(&mut self, conn: ConnId, refusal: HandshakeRefusal) {
         self.out.push(Action::Reply { conn, message: LegacyReply::from(refusal).encode(), keep: false });
+    }
+
+    /// Logs that this host is dismissed, and returns whether it is.
+    pub(in crate::resource) fn log_dismissal(&mut self, settings: &Resource) -> bool {
+        let Some(why) = self.common.hosts.dismissal(&settings.name).map(ToString::to_string) else { return false };
+        self.event(settings, Event::HostDismissed { why });
+        true
+    }
+
+    /// Ends the dismissal of this host, if there is one. `by` is the node or the command that takes it back.
+    pub(crate) fn end_dismissal(&mut self, settings: &Resource, by: &str) {
+        if self.common.hosts.dismissal(&settings.name).is_some() {
+            self.common.hosts.change(&settings.name).dismissal = None;
+            self.event(settings, Event::HostReadmitted { by: by.to_string() });
+        }
     }
 }

@@ -43,7 +43,7 @@ impl Supervisor {
             is_removed: self.leaving && !self.daemon_stopping,
             holds_lease: self.holds_lease(now),
             runs_by_force: self.runs_by_force(),
-            may_be_cut_off: self.carryover.network.is_in_doubt || self.doubts_requirements(),
+            may_be_cut_off: self.carryover.network.is_in_doubt || self.health.doubts_requirements(),
             epoch: self.epoch(),
             voters: self.lease().claim.voters(),
             has_read_record: self.inbound.voter().is_some(),
@@ -61,7 +61,7 @@ impl Supervisor {
                 .quorum()
                 .map_or(PeerVote::Asked, |quorum| self.inbound.pair.vote(&quorum.lease.claim.peer)),
             has_fenced_peer: self.inbound.fence.fenced_node().is_some() && self.assumed_peer().is_some(),
-            silent_at: self.silent_at(),
+            silent_at: self.detector.silent_at(&self.settings),
         }
     }
 
@@ -100,7 +100,7 @@ impl Supervisor {
         let step = self.step_replicas(cx.now, |replicas, facts| replicas.check_lead(cx, facts))?;
         if !missed_member && self.replicas.as_ref()?.misses_member() {
             // The fault may be this node's own, and then the member must stay.
-            self.retest_requirements(cx);
+            self.step_health(|health, facts| health.retest_requirements(cx, facts));
         }
         match step {
             Some(LeadStep::Began) => self.inbound.pair.on_promotion(),
@@ -184,17 +184,6 @@ impl Supervisor {
         self.is_lease_pinned() && self.lease().claim.has_only_copy_pins()
     }
 
-    /// Whether this node's vote is pinned to the only in-sync copy, which then outlasts the loss of all other nodes.
-    pub(crate) fn votes_for_only_copy(&self, now: Instant) -> bool {
-        self.inbound.bound(now).is_some_and(|bound| bound.is_only_copy)
-    }
-
-    /// The other node to which this node's vote is pinned, because that node has the only in-sync copy.
-    pub(crate) fn pinned_only_copy(&self, now: Instant) -> Option<&str> {
-        let bound = self.inbound.bound(now)?;
-        (bound.is_only_copy && bound.holder != self.inbound.me()).then_some(bound.holder)
-    }
-
     /// Reacts to a writable server that has died or hangs. A ready replica is quicker than a crash recovery.
     fn on_copy_failed(&mut self, cx: &mut Context<'_>, report: &Report) {
         if self.is_paused() {
@@ -202,7 +191,7 @@ impl Supervisor {
         }
         let detail = report.detail.clone().unwrap_or_else(|| report.state.to_string());
         let why = format!("the writable copy of the data has failed ({detail})");
-        self.kill_after_grace(cx.now);
+        self.health.kill_after_grace(cx.now);
         if self.quorum().is_some_and(|quorum| quorum.has_standby()) && !self.runs_by_force() {
             self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::CopyFailed(why)));
         } else {
@@ -270,12 +259,7 @@ impl Supervisor {
     pub(super) fn veto(&self, request: &VoteRequest, status: Option<&ReplicaStatus>) -> Option<Veto> {
         self.settings.replication.as_ref().filter(|_| request.kind != VoteKind::Renew)?;
         let Some(status) = status else { return Some(Veto::Unsupported) };
-        self.inbound.in_sync().judge(&status.as_candidate(&request.node), self.needs_set()).err()
-    }
-
-    /// Whether a voter without an in-sync set must abstain.
-    pub(crate) fn needs_set(&self) -> bool {
-        needs_set(&self.settings)
+        self.inbound.in_sync().judge(&status.as_candidate(&request.node), needs_set(&self.settings)).err()
     }
 
     /// Why no candidate could get this node's vote.
@@ -285,7 +269,7 @@ impl Supervisor {
 
     /// Whether this node lacks the set that others have, and no primary or first start is about to change that.
     fn abstains(&self, now: Instant) -> bool {
-        if self.inbound.in_sync().newest().is_some() || !self.needs_set() || self.holds_lease(now) {
+        if self.inbound.in_sync().newest().is_some() || !needs_set(&self.settings) || self.holds_lease(now) {
             return false;
         }
         let peers = || self.settings.nodes.iter().filter_map(|node| self.shown_status(now, node));

@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
 
+use super::alerts::node_missing::missing_nodes;
 use super::inbound::silence_limit;
 use super::steady::RESTART_GRACE;
 use super::{Context, Supervisor};
@@ -77,7 +78,7 @@ impl Supervisor {
 
     /// Handles a report from the worker.
     pub(crate) fn on_worker_report(&mut self, cx: &mut Context<'_>, report: WorkerReport) {
-        self.on_worker_alive(cx);
+        self.current.on_alive(cx, &self.settings);
         self.carryover.has_had_worker = true;
         if self.current.machine.as_mut().is_some_and(|machine| !machine.try_handle_ack(cx.now, &report)) {
             self.update_role(cx, |machine| machine.on_report(report));
@@ -117,10 +118,10 @@ impl Supervisor {
     pub(super) fn drive_role(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let id = self.worker().filter(|_| self.role_deadline().is_some_and(|at| cx.now >= at))?;
         self.leave_steady(cx, None);
-        self.check_network(cx);
-        let (host, awaits_checks) = (self.host_facts(cx.now), self.start_awaits_checks());
+        self.carryover.network = self.carryover.network.updated(cx, &self.facts());
+        let (host, awaits_checks) = (self.host_facts(cx.now), self.health.start_awaits_checks(&self.facts()));
         let is_restarting = self.role == Role::Primary && !self.leaving && !self.is_settled();
-        let (check_history, last_holder) = (self.check_history(), self.last_holder(cx.now));
+        let (check_history, last_holder) = (self.health.history(), self.last_holder(cx.now));
         let machine = self.current.machine.as_mut()?.begin_step(cx.now)?;
         (machine.base.host, machine.base.awaits_checks) = (host, awaits_checks);
         (machine.base.check_history, machine.base.is_restarting) = (check_history, is_restarting);
@@ -139,7 +140,8 @@ impl Supervisor {
             self.on_handover_blocked(cx);
         }
         self.check_election_won(cx);
-        self.update_missing_nodes(cx.now);
+        let missing = missing_nodes(&self.facts());
+        self.missing_alert.update(cx.now, missing);
         self.record_pause(cx);
         self.release_unused_own_vote(cx);
         self.finish_program_change(cx);
@@ -163,7 +165,7 @@ impl Supervisor {
         self.inbound.fence.note_replies(cx.now, &self.settings, quorum.observers());
         let (answered, is_awaited) = (quorum.last_primary_reply().map(|(at, _)| at), quorum.peer_awaits_start_slot());
         self.detector.on_primary_reply(answered);
-        self.witness_on_replies(cx.now, answered, is_awaited);
+        self.current.witness.on_replies(cx.now, &self.settings, answered, is_awaited);
     }
 
     fn route_action(&mut self, cx: &mut Context<'_>, id: WorkerId, action: role::Action) {

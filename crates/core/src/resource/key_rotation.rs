@@ -13,7 +13,7 @@ use crate::io::ids::ConnId;
 
 /// The peers that have not yet presented this node's secret, and what they presented instead.
 #[derive(Debug, Default)]
-pub(super) struct KeyRotation(BTreeMap<String, PeerSecret>);
+pub(crate) struct KeyRotation(BTreeMap<String, PeerSecret>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PeerSecret {
@@ -38,6 +38,11 @@ impl KeyRotation {
             };
             Some((node.clone(), now))
         }));
+    }
+
+    /// Whether `node` is known to have a different secret configured than this node.
+    pub(crate) fn has_another_secret(&self, node: &str) -> bool {
+        self.0.get(node).is_some_and(|other| *other != PeerSecret::MayBeSame)
     }
 }
 
@@ -81,11 +86,6 @@ impl Supervisor {
         if former.is_some() {
             self.reconfigure_role(cx);
         }
-    }
-
-    /// Whether `node` is known to have a different secret configured than this node.
-    pub(crate) fn has_another_secret(&self, node: &str) -> bool {
-        self.secrets.0.get(node).is_some_and(|other| *other != PeerSecret::MayBeSame)
     }
 }
 
@@ -136,7 +136,7 @@ mod tests {
 
     fn mismatched(bench: &DaemonBench) -> Vec<&str> {
         let supervisor = &bench.daemon.resources()[0];
-        ["b", "c"].into_iter().filter(|node| supervisor.has_another_secret(node)).collect()
+        ["b", "c"].into_iter().filter(|node| supervisor.secrets.has_another_secret(node)).collect()
     }
 
     #[test]

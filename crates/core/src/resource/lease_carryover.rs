@@ -9,6 +9,7 @@ use crate::lease::two_node::is_pair;
 use crate::lease::{VoteRequest, Voters};
 use crate::role::Quorum;
 use crate::role::peer_voter_sets::PeerVoterSets;
+use crate::time::Instant;
 use crate::types::State;
 use crate::worker::protocol::WorkerActivity;
 
@@ -21,7 +22,7 @@ pub(super) struct LeaseCarryover {
     /// This node has held the lease since it became primary.
     pub(super) has_held: bool,
     /// The service ran here before it became a resource, and may run without the lease until this time.
-    pub(super) found_running_until: Option<crate::time::Instant>,
+    pub(super) found_running_until: Option<Instant>,
     /// The parts have been checked at least once.
     pub(super) has_checked_parts: bool,
     /// Whether this node reaches the network of its clients.
@@ -50,5 +51,10 @@ impl LeaseCarryover {
     pub(super) fn update(&mut self, settings: &Resource, quorum: &Quorum, is_active: bool) {
         self.has_held |= is_active && quorum.permit().is_some() && !quorum.is_forced();
         self.peer_voters.update(&quorum.peer_voter_sets, &settings.nodes);
+    }
+
+    /// Whether the service ran here before it became a resource, and the first election is not over.
+    pub(super) fn was_found_running(&self, now: Instant) -> bool {
+        !self.has_held && self.found_running_until.is_some_and(|until| now < until)
     }
 }

@@ -66,7 +66,7 @@ impl Supervisor {
             if is_lost {
                 legacy.lost = Some(remote);
             }
-            self.forget_early_complaints(now);
+            self.complaints.forget_early(now, self.settings.heartbeat_interval);
         }
     }
 

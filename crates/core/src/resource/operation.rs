@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use super::clients::PlannedStop;
 use super::{Context, Supervisor};
+use crate::config::Resource;
 use crate::hooks::Hook;
 use crate::io::caller::NEEDS_SECRET;
 use crate::io::ids::WorkerId;
@@ -28,7 +29,6 @@ use crate::role::part_restart::RestartStage;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::operation::Operation;
-use crate::wire::peer::HeartbeatReply;
 
 /// The time that a new role is given to open its sessions. It needs milliseconds unless the host is overloaded.
 pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(3);
@@ -73,11 +73,25 @@ impl NodeState<'_> {
     }
 }
 
-impl Supervisor {
-    fn peer_replies(&self) -> impl Iterator<Item = (&str, &HeartbeatReply)> {
-        self.quorum().into_iter().flat_map(|quorum| quorum.replies())
-    }
+/// The longest time that an operation may take: a failover, and the hooks that it runs.
+pub(crate) fn operation_timeout(settings: &Resource, operation: &Operation) -> Duration {
+    let hooks = match operation {
+        Operation::Restrict(_) | Operation::BeginMaintenance(_) if settings.exec.has_files() => {
+            settings.stop_timeout + crate::replication::LAST_ROUND_TIME
+        }
+        Operation::Restrict(_) | Operation::BeginMaintenance(_) => settings.stop_timeout,
+        Operation::LiftMaintenanceStop | Operation::EndMaintenance => Duration::ZERO,
+        Operation::Lift(Scope::Everywhere) => settings.start_timeout,
+        Operation::Restart | Operation::RestartPart(_) => settings.stop_timeout + settings.start_timeout,
+        Operation::Lift(Scope::Node(_))
+        | Operation::CheckDrain(_)
+        | Operation::CheckDetach
+        | Operation::CheckOff(_) => Duration::ZERO,
+    };
+    takeover_time(settings) + settings.timeout + hooks
+}
 
+impl Supervisor {
     /// The nodes that do not answer, and may still be serving the replicated data.
     pub(crate) fn unseen_primaries(&self, now: Instant) -> Vec<&str> {
         if self.settings.replication.is_none() {
@@ -102,7 +116,7 @@ impl Supervisor {
             answers.push(Answer { node, pinned_to, set: status.set.as_ref(), leads: status.leads.is_some() });
         }
         // The other of two nodes may have assumed this node's vote, unless it is known to be off.
-        let needed = if is_pair(voters) && self.assumed_peer().is_none() && !self.has_casting_vote() {
+        let needed = if is_pair(voters) && self.assumed_peer().is_none() && !self.inbound.has_casting_vote() {
             1
         } else {
             voters / 2 + 1
@@ -124,7 +138,7 @@ impl Supervisor {
             is_unsure: may_be_unsure(self.inbound.why_no_vote(now, true).as_ref()),
             has_recorded: self.recorded_restrictions() == Some(self.restrictions().digest()),
         };
-        let peers = self.peer_replies().map(|(name, reply)| NodeState {
+        let peers = self.facts().replies().map(|(name, reply)| NodeState {
             name,
             role: reply.role,
             state: reply.state,
@@ -148,7 +162,7 @@ impl Supervisor {
     fn recorders_needed(&self, operation: &Operation) -> usize {
         let set = self.inbound.in_sync().newest().filter(|_| self.settings.pins_only_copy());
         let is_only_copy = set.is_some_and(|set| !set.has_member_besides(self.inbound.me()));
-        let lacks_quorum = self.peer_replies().count() < self.settings.nodes.len() / 2;
+        let lacks_quorum = self.facts().replies().count() < self.settings.nodes.len() / 2;
         let lifts =
             matches!(operation, Operation::Lift(_) | Operation::LiftMaintenanceStop | Operation::EndMaintenance);
         let acts_alone = is_only_copy || self.needs_no_peer() || (lifts && self.runs_by_force());
@@ -163,7 +177,7 @@ impl Supervisor {
     pub(crate) fn is_reconnecting(&self, now: Instant) -> bool {
         let quorum = self.active_worker().and(self.quorum());
         let is_new = quorum.is_none_or(|quorum| now.since(quorum.began()) < RECONNECT_TIME);
-        let is_complete = self.peer_replies().count() + 1 >= self.settings.nodes.len();
+        let is_complete = self.facts().replies().count() + 1 >= self.settings.nodes.len();
         is_new && !is_complete && self.role != Role::Init && !self.is_legacy()
     }
 
@@ -263,13 +277,14 @@ impl Supervisor {
         if self.role == Role::Init {
             return Err(format!("{me} has the role init and contacts no node: run the command on another node"));
         }
-        if let Some((node, _)) = self.peer_replies().find(|(_, reply)| reply.readiness.recorded_restrictions.is_none())
+        if let Some((node, _)) =
+            self.facts().replies().find(|(_, reply)| reply.readiness.recorded_restrictions.is_none())
         {
             return Err(format!(
                 "{node} runs an earlier release of hastmon that does not know this request: upgrade it"
             ));
         }
-        let (reached, needed) = (self.peer_replies().count() + 1, self.recorders_needed(operation));
+        let (reached, needed) = (self.facts().replies().count() + 1, self.recorders_needed(operation));
         if reached < needed {
             let why = format!("{me} reaches {reached} of {all} nodes, and {needed} must record the change");
             let name = &self.settings.name;
@@ -357,25 +372,6 @@ impl Supervisor {
         if !self.awaits_client_hold(cx, PlannedStop::Restart) {
             self.restart_as_planned(cx, "an operator restarts it");
         }
-    }
-
-    /// The longest time that an operation may take: a failover, and the hooks that it runs.
-    pub(crate) fn operation_timeout(&self, operation: &Operation) -> Duration {
-        let settings = &self.settings;
-        let hooks = match operation {
-            Operation::Restrict(_) | Operation::BeginMaintenance(_) if settings.exec.has_files() => {
-                settings.stop_timeout + crate::replication::LAST_ROUND_TIME
-            }
-            Operation::Restrict(_) | Operation::BeginMaintenance(_) => settings.stop_timeout,
-            Operation::LiftMaintenanceStop | Operation::EndMaintenance => Duration::ZERO,
-            Operation::Lift(Scope::Everywhere) => settings.start_timeout,
-            Operation::Restart | Operation::RestartPart(_) => settings.stop_timeout + settings.start_timeout,
-            Operation::Lift(Scope::Node(_))
-            | Operation::CheckDrain(_)
-            | Operation::CheckDetach
-            | Operation::CheckOff(_) => Duration::ZERO,
-        };
-        takeover_time(settings) + settings.timeout + hooks
     }
 
     /// Requests fresh replies from the peers, which an idle node would otherwise get only every few heartbeats.
@@ -507,7 +503,7 @@ impl Supervisor {
         // Pinned votes do not expire. A task waits by itself, unless the operator has stated that the node is off.
         let is_task = matches!(operation, Operation::BeginMaintenance(_));
         let is_wait_useless =
-            |node: &str| unseen.contains(&node) && (is_task || self.pinned_only_copy(now) == Some(node));
+            |node: &str| unseen.contains(&node) && (is_task || self.inbound.pinned_only_copy(now) == Some(node));
         let may_run = |holder: &&str| is_unconfirmed(holder) && !is_wait_useless(holder);
         let reason = if self.settings.pins_only_copy() { ", because it has the only in-sync copy" } else { "" };
         let warning = unseen.first().map(|node| {
@@ -561,7 +557,7 @@ impl Supervisor {
     }
 
     fn restart_progress(&self, worker: Option<WorkerId>) -> Progress {
-        if let Some(why) = self.clients.restart_refusal() {
+        if let Some(why) = &self.clients.restart_refusal {
             return Progress::Failed(why.clone());
         }
         let (me, name) = (self.inbound.me(), &self.settings.name);

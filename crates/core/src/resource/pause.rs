@@ -149,7 +149,7 @@ impl Supervisor {
         // The role is irrelevant once the pause is over.
         let role = match self.role {
             _ if !self.is_paused() => Role::Init,
-            _ if self.is_pending_primary() => Role::Primary,
+            _ if self.start_slot.is_pending_primary() => Role::Primary,
             role => role,
         };
         let started_by = pinned.then(|| self.started_by());

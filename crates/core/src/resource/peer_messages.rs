@@ -41,7 +41,7 @@ impl Supervisor {
         LocalStatus {
             role: if self.has_ended() { Role::Init } else { self.role },
             state: known.unwrap_or(unknown),
-            waits_for_slot: self.waits_for_slot(),
+            waits_for_slot: self.start_slot.is_queued(),
             is_forced: self.runs_by_force(),
             veto: None,
         }
@@ -144,11 +144,6 @@ impl Supervisor {
 
     pub(crate) fn close_peers(&mut self, cx: &mut Context<'_>) {
         self.inbound.close_all(cx);
-    }
-
-    /// The peer at the other end of one of this resource's connections.
-    pub(crate) fn node_of(&self, conn: ConnId) -> Option<&str> {
-        self.inbound.node(conn)
     }
 
     /// Handles a message from a connected peer.
@@ -316,7 +311,7 @@ impl Supervisor {
             return self.follow_primary(cx, other);
         }
         self.primary = None;
-        self.forget_early_complaints(cx.now);
+        self.complaints.forget_early(cx.now, self.settings.heartbeat_interval);
         if self.settings.fence.is_some() {
             self.leave_steady(cx, None);
         }

@@ -3,6 +3,7 @@
 use alloc::string::String;
 
 use super::Supervisor;
+use super::health::Health;
 use crate::hooks::failures::{Failure, optional_part_of, part_message, subject_of_line};
 use crate::reason::message::Message;
 use crate::role::{Quorum, RoleMachine};
@@ -26,6 +27,23 @@ impl Supervisor {
     #[must_use]
     pub fn quorum(&self) -> Option<&Quorum> {
         self.role_machine()?.quorum()
+    }
+
+    /// The health checks and requirements on this node.
+    #[must_use]
+    pub const fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Whether all parts run here, and no stop has been decided.
+    #[must_use]
+    pub fn serves_clients(&self) -> bool {
+        self.role == Role::Primary && self.role_machine().is_some_and(RoleMachine::has_parts_up)
+    }
+
+    /// The connected nodes that may run the resource next.
+    pub fn standbys(&self) -> impl Iterator<Item = &str> {
+        self.quorum().into_iter().flat_map(Quorum::standbys)
     }
 
     pub(crate) fn runs_here(&self) -> bool {

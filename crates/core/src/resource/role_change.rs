@@ -68,7 +68,7 @@ impl Supervisor {
                 self.keep_old_program(cx, started_by.or(leftover.take()));
             }
         }
-        if self.log_dismissal(cx) {
+        if cx.log_dismissal(&self.settings) {
             role = (Role::Init, RoleReason::Start);
         }
         if let Some(waiting) = waiting {
@@ -156,7 +156,7 @@ impl Supervisor {
         self.current.changes_only_addresses = !changes_parts;
         self.current.cannot_restart_parts = !restarts_parts;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
-        self.resume_checks(state, snapshot.checks);
+        self.health.resume(state, snapshot.checks);
         if state == State::Run {
             self.defer(cx, RESTART_GRACE);
         }
@@ -291,7 +291,7 @@ impl Supervisor {
         let has_failed = machine.has_failed_address_change();
         if self.current.runs.exec != machine.base.resource.exec {
             self.current.runs = StartedBy::of(&machine.base.resource);
-            self.retest_checks(cx);
+            self.step_health(|health, facts| health.retest_checks(cx, facts));
         }
         if has_failed && self.active_worker().is_some() && !self.is_paused() {
             self.event(cx, Event::Reconfigured { restart: true, after_pause: false });
@@ -351,7 +351,7 @@ impl Supervisor {
             self.restart_as_planned(cx, NEW_PROGRAM);
         } else {
             self.reconfigure_role(cx);
-            self.retest_checks(cx);
+            self.step_health(|health, facts| health.retest_checks(cx, facts));
         }
     }
 

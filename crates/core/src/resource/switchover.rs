@@ -178,9 +178,9 @@ impl Supervisor {
         let (here, runs_on, why_not) = (self.current.state(), self.inbound.runs_on(), why_not.as_deref());
         let (route, replies) = match self.switchover.partner() {
             Some(Partner::To(to)) => {
-                (self.awaited_route(to), self.current.quorum().is_some_and(|it| it.is_connected(to)))
+                (self.routes.awaited_on(&self.facts(), to), self.current.quorum().is_some_and(|it| it.is_connected(to)))
             }
-            _ => (self.awaited_route(self.inbound.me()), false),
+            _ => (self.routes.awaited_on(&self.facts(), self.inbound.me()), false),
         };
         let (is_connected, route) = (replies || there.is_some(), route.as_ref());
         let facts = Facts { now: cx.now, role: self.role, here, there, is_connected, runs_on, why_not, route };

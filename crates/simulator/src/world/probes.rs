@@ -15,7 +15,7 @@ impl World {
                 return false;
             };
             let configured = found.settings().checks.len() + found.settings().requirements.len();
-            found.probes().filter(|(report, _)| report.is_sound()).count() == configured
+            found.health().probes().filter(|(report, _)| report.is_sound()).count() == configured
                 && found.state() == Some(State::Run)
                 && !self.kernel.site_state((host, resource)).is_hung
         })

@@ -9,7 +9,7 @@ use crate::io::caller::Credentials;
 use crate::node::{ConnId, Daemon, DaemonStep, STOPPING, WorkerId};
 use crate::pause::sanitize_operator;
 use crate::report::{status, switch_off};
-use crate::resource::{Progress, RECONNECT_TIME};
+use crate::resource::{Progress, RECONNECT_TIME, operation_timeout};
 use crate::restriction::Scope;
 use crate::time::{Duration, Instant};
 use crate::wire::detail::StatusDetail;
@@ -143,7 +143,7 @@ impl Daemon {
                 step.log_command(Some(&name), &operation.to_string(), &format!("{by} on {node}"));
             }
             self.with_named(step, &name, |supervisor, cx| {
-                until = until.max(now + supervisor.operation_timeout(&operation));
+                until = until.max(now + operation_timeout(supervisor.settings(), &operation));
                 resources.push((name.clone(), supervisor.worker(), Progress::Waiting(String::new())));
                 supervisor.operate(cx, &operation, &by, unix_now_s);
             });

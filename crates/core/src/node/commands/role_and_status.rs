@@ -94,7 +94,7 @@ impl Daemon {
         step.log_command(Some(&settings.name), &command, &auth.client);
         let reason = RoleReason::Operator(who.to_string());
         if takes_back {
-            self.with_resource(step, at, |supervisor, cx| supervisor.end_dismissal(cx, who));
+            self.with_resource(step, at, |supervisor, cx| cx.end_dismissal(supervisor.settings(), who));
         }
         if force && role == Role::Primary {
             self.with_resource(step, at, |supervisor, cx| supervisor.override_restrictions(cx, auth.unix_now_s));

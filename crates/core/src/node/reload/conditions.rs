@@ -57,7 +57,8 @@ fn faults(now: Instant, of: &Supervisor, detail: &StatusDetail) -> Vec<Fault> {
             }
         }
     }
-    faults.extend(of.failed_probes().map(|probe| Fault::new(FaultKind::Probe, probe.subject(), probe.report())));
+    faults
+        .extend(of.health().failed_probes().map(|probe| Fault::new(FaultKind::Probe, probe.subject(), probe.report())));
     for (subject, text) in part_problems(now, of) {
         faults.push(Fault { kind: FaultKind::Part, subject, text: text.to_string() });
     }

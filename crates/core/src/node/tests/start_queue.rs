@@ -246,20 +246,20 @@ fn resource_that_cannot_get_the_lease_goes_after_those_that_can() {
     let file = text(1, &settings).replacen("10.0.0.2 10.0.0.3", "10.0.0.2:1 10.0.0.3:1", 1);
     let mut bench = of_file(&file.replace("complaint_count 100", ""));
     ["r0", "r1", "r2"].iter().for_each(|name| released(&mut bench, name));
-    assert_eq!((supervisor_of(&bench, "r0").waits_for_slot(), &*campaigning(&mut bench)), (false, ""));
+    assert_eq!((supervisor_of(&bench, "r0").start_slot.is_queued(), &*campaigning(&mut bench)), (false, ""));
     // The slot is held as long as votes may be bound, (3 s + 1 s) x 1.01, plus four heartbeats.
     bench.wait(ms(8_000));
-    assert_eq!((supervisor_of(&bench, "r0").waits_for_slot(), &*campaigning(&mut bench)), (false, ""));
+    assert_eq!((supervisor_of(&bench, "r0").start_slot.is_queued(), &*campaigning(&mut bench)), (false, ""));
     bench.wait(ms(100));
     assert_eq!(campaigning(&mut bench), "r1");
     released(&mut bench, "r0");
     wins(&mut bench, "r1");
     bench.hook_ends("r1");
     assert_eq!(campaigning(&mut bench), "r2", "r0 has had its chance");
-    assert!(supervisor_of(&bench, "r0").waits_for_slot());
+    assert!(supervisor_of(&bench, "r0").start_slot.is_queued());
     wins(&mut bench, "r2");
     bench.hook_ends("r2");
-    assert_eq!((supervisor_of(&bench, "r0").waits_for_slot(), &*campaigning(&mut bench)), (false, ""));
+    assert_eq!((supervisor_of(&bench, "r0").start_slot.is_queued(), &*campaigning(&mut bench)), (false, ""));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::Explainer;
 use crate::lease::in_sync::voter::InSyncVoter;
+use crate::lease::in_sync::voter::needs_set;
 use crate::pause::TimeOfDay;
 use crate::replication::{CopyDetail, CopyState, ReplicaStatus};
 use crate::report::best_copy::{Comparison, Heard, heard_nodes};
@@ -99,7 +100,7 @@ impl Explainer<'_> {
             let obstacle = self.supervisor.quorum().and_then(|quorum| quorum.why_no_takeover(node));
             obstacle.is_some_and(|why| why.kind.is_about_data())
         };
-        let (candidate, needs_set) = (status.as_candidate(node), self.supervisor.needs_set());
+        let (candidate, needs_set) = (status.as_candidate(node), needs_set(self.supervisor.settings()));
         let votes =
             heard.iter().filter(|(_, voter)| InSyncVoter::new(voter.set.clone()).judge(&candidate, needs_set).is_ok());
         // Do not count on the assumed vote of a peer that is heard again.

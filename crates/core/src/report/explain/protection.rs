@@ -22,7 +22,9 @@ impl Explainer<'_> {
                 format!("{reach}, but too few of them can vote for a node on this side.")
             }
             (None, _) => format!("{reach}: no node on this side can acquire the lease."),
-            _ if self.detail.runs_on.is_none() || self.supervisor.votes_for_only_copy(self.now) => format!("{reach}."),
+            _ if self.detail.runs_on.is_none() || self.supervisor.inbound().votes_for_only_copy(self.now) => {
+                format!("{reach}.")
+            }
             (Some(1..), 0) => format!("{reach}, but no further node may fail: no standby could take over."),
             (_, 0) => format!("{reach}: no further node may fail."),
             (_, may_fail) => format!("{reach}: {may_fail} more may fail."),

@@ -158,7 +158,7 @@ impl Explainer<'_> {
             (_, None) => why.push(format!("{me} is secondary.")),
         }
         if let Some(waits) = self.detail.waiting_for.as_ref().filter(|_| role == Role::Secondary) {
-            why.push(match self.supervisor.is_pending_primary() {
+            why.push(match self.supervisor.start_slot.is_pending_primary() {
                 true => format!("{me} is waiting to become primary: {waits}."),
                 false => format!("{me} wants to take over: {waits}."),
             });

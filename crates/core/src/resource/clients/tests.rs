@@ -2,9 +2,12 @@
 
 use super::*;
 use crate::hooks::Hook;
+use crate::io::action::Action;
+use crate::io::clients::ClientReport;
 use crate::node::Input;
 use crate::testing::net::{A, B, Net};
 use crate::testing::{RESOURCE, ms, s};
+use crate::types::Role;
 use crate::wire::operation::Operation;
 use crate::wire::request::Request;
 

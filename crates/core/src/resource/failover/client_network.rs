@@ -9,6 +9,7 @@ use alloc::string::String;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::config::{Address, Host, Part, Program, Resource};
+use crate::resource::facts::Facts;
 use crate::resource::{Context, NodeShared, Supervisor};
 use crate::role::Quorum;
 use crate::role::steady_plan::REST_BEATS;
@@ -33,6 +34,25 @@ pub(crate) struct ClientNetwork {
 impl ClientNetwork {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.cut_off_at.filter(|_| self.fault.is_none())
+    }
+
+    /// The state that follows from the present paths and replies. The eligibility test reads it.
+    pub(in crate::resource) fn updated(&self, cx: &Context<'_>, facts: &Facts<'_>) -> Self {
+        let Some((reach, network, prefix)) = worst_subnet(cx.common, facts) else { return Self::default() };
+        let is_reached = reach == Reach::Reached;
+        let is_in_doubt = !is_reached && facts.replies().any(|(_, reply)| reply.readiness.reaches_network);
+        let mut next = Self { is_reached, is_in_doubt, cut_off_at: None, fault: None };
+        if is_in_doubt && reach == Reach::Lost {
+            let at = self.cut_off_at.unwrap_or(cx.now + grace(facts.settings));
+            next.cut_off_at = Some(at);
+            if cx.now >= at {
+                let me = facts.inbound.me();
+                next.fault = Some(format!(
+                    "{me} reaches no other node in {network}/{prefix}, though others do: check its cable and switch port"
+                ));
+            }
+        }
+        next
     }
 }
 
@@ -78,42 +98,28 @@ fn reach(common: &NodeShared, members: &Quorum, network: IpAddr, prefix: u8) -> 
     members.connected_addresses().filter_map(of_node).max()
 }
 
-impl Supervisor {
-    /// The subnet of the resource's addresses that is reached worst. `None` with a single network: a node that is
-    /// cut off there loses its lease.
-    fn worst_subnet(&self, common: &NodeShared) -> Option<(Reach, IpAddr, u8)> {
-        let Program::Parts(parts) = self.program() else { return None };
-        let members = self.quorum().filter(|_| self.settings.addresses().any(|node| !node.alternates.is_empty()))?;
-        let of_part = |part: &Part| {
-            let Part::Address { address, prefix, .. } = part else { return None };
-            let network = network_of(*address, *prefix);
-            Some((reach(common, members, network, *prefix)?, network, *prefix))
-        };
-        parts.iter().filter_map(of_part).min()
+/// The subnet of the resource's addresses that is reached worst. `None` with a single network: a node that is cut off
+/// there loses its lease.
+fn worst_subnet(common: &NodeShared, facts: &Facts<'_>) -> Option<(Reach, IpAddr, u8)> {
+    let Program::Parts(parts) = facts.program else { return None };
+    let members = facts.quorum()?;
+    if facts.settings.addresses().all(|node| node.alternates.is_empty()) {
+        return None;
     }
+    let of_part = |part: &Part| {
+        let Part::Address { address, prefix, .. } = part else { return None };
+        let network = network_of(*address, *prefix);
+        Some((reach(common, members, network, *prefix)?, network, *prefix))
+    };
+    parts.iter().filter_map(of_part).min()
+}
 
+impl Supervisor {
     /// A path to another node has failed or is back.
     pub(crate) fn on_path_changed(&mut self, cx: &mut Context<'_>) {
-        if self.worst_subnet(cx.common).is_some() {
+        if worst_subnet(cx.common, &self.facts()).is_some() {
             self.update_throttled(cx, |_| {});
         }
-    }
-
-    /// Updates what the eligibility test knows about the clients' network.
-    pub(crate) fn check_network(&mut self, cx: &Context<'_>) {
-        let worst = self.worst_subnet(cx.common);
-        let others_reach = |members: &Quorum| members.replies().any(|(_, heard)| heard.readiness.reaches_network);
-        let doubted = worst.filter(|(reach, ..)| *reach != Reach::Reached && self.quorum().is_some_and(others_reach));
-        let lost = doubted.filter(|(reach, ..)| *reach == Reach::Lost);
-        let cut_off_at = lost.map(|_| self.carryover.network.cut_off_at.unwrap_or(cx.now + grace(&self.settings)));
-        let fault = lost.filter(|_| cut_off_at.is_some_and(|at| cx.now >= at)).map(|(_, network, prefix)| {
-            let me = self.inbound.me();
-            format!(
-                "{me} reaches no other node in {network}/{prefix}, though others do: check its cable and switch port"
-            )
-        });
-        let is_reached = matches!(worst, Some((Reach::Reached, ..)));
-        self.carryover.network = ClientNetwork { is_reached, is_in_doubt: doubted.is_some(), cut_off_at, fault };
     }
 }
 

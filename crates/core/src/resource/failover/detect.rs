@@ -4,6 +4,7 @@
 
 use alloc::string::String;
 
+use crate::config::Resource;
 use crate::event::{Event, RoleReason, StaysSecondary};
 use crate::lease::timing;
 use crate::lease::two_node::is_fenced_pair;
@@ -100,6 +101,16 @@ impl FailureDetector {
         self.freed = Some((now, why));
         self.replies_valid_from = now + heartbeat;
     }
+
+    /// Whether the lease has just become free. The votes then count as free, whatever was last heard about them.
+    pub(super) fn is_lease_free(&self, now: Instant, settings: &Resource) -> bool {
+        self.freed.as_ref().is_some_and(|(at, _)| now.since(*at) < settings.heartbeat_interval)
+    }
+
+    /// When the primary's silence reaches the limit.
+    pub(in crate::resource) fn silent_at(&self, settings: &Resource) -> Instant {
+        self.since + timing::silence_limit(settings)
+    }
 }
 
 impl Supervisor {
@@ -126,11 +137,6 @@ impl Supervisor {
         }
     }
 
-    /// When the primary's silence reaches the limit.
-    pub(in crate::resource) fn silent_at(&self) -> Instant {
-        self.detector.since + timing::silence_limit(&self.settings)
-    }
-
     /// Takes over if no other node is primary.
     pub(in crate::resource) fn check_primary_silence(&mut self, cx: &mut Context<'_>) {
         self.detector.next_check = None;
@@ -143,7 +149,8 @@ impl Supervisor {
                 // Check earlier too: this node may become the last one that can run the resource before the hold-off
                 // ends.
                 let heartbeat = self.settings.heartbeat_interval;
-                self.detector.next_check = Some((cx.now + left).min(self.silent_at().max(cx.now + heartbeat)));
+                self.detector.next_check =
+                    Some((cx.now + left).min(self.detector.silent_at(&self.settings).max(cx.now + heartbeat)));
             }
             Some(_) => {}
             None => {
@@ -189,7 +196,12 @@ impl Supervisor {
         let again = self.detector.last_attempt.map_or(now, |last| last + heartbeat);
         let free = self.inbound.bound(now).filter(|bound| bound.holder != self.inbound.me());
         let free = free.map_or(now, |bound| if bound.pinned { now + heartbeat } else { now + bound.left });
-        self.silent_at().max(self.queued_peer_deadline(cx)).max(again).max(free).max(self.preferred_peer_deadline(now))
+        self.detector
+            .silent_at(&self.settings)
+            .max(self.queued_peer_deadline(cx))
+            .max(again)
+            .max(free)
+            .max(self.preferred_peer_deadline(now))
     }
 
     /// When nodes start within a few seconds of each other, the preferred one (by `priority` or configuration order)
@@ -206,7 +218,7 @@ impl Supervisor {
         let limit = timing::silence_limit(&self.settings) + self.settings.heartbeat_interval / HEAD_START_DIVISOR;
         let deadline = better.map(|(_, status)| now - status.connected_for + limit).max();
         // Cap the wait: a node whose connection keeps breaking always looks newly started.
-        deadline.map_or(now, |at| at.min(self.silent_at() + CLUSTER_START_TIME))
+        deadline.map_or(now, |at| at.min(self.detector.silent_at(&self.settings) + CLUSTER_START_TIME))
     }
 
     /// How long to wait for a peer that is queued for a start slot when all nodes start. The wait lasts at most
@@ -218,7 +230,8 @@ impl Supervisor {
         let before =
             self.detector.queued_peer.or(is_awaited.then_some(QueuedPeer { since: cx.now, got_slot_at: None }));
         let Some(awaited) = before.filter(|_| {
-            !self.detector.has_heard && self.queue_state() == crate::scheduler::start_queue::QueueState::Idle
+            !self.detector.has_heard
+                && self.start_slot.queue_state(&self.settings) == crate::scheduler::start_queue::QueueState::Idle
         }) else {
             return cx.now;
         };
@@ -272,11 +285,6 @@ impl Supervisor {
         let reserved = self.inbound.voter().and_then(|voter| voter.reserved_for(cx.now));
         let is_successor = reserved == Some(self.inbound.me());
         self.detector.freed.take().into_iter().for_each(|(_, why)| self.on_freed(cx, why, is_successor));
-    }
-
-    /// Whether the lease has just become free. The votes then count as free, whatever was last heard about them.
-    pub(super) fn is_lease_free(&self, now: Instant) -> bool {
-        self.detector.freed.as_ref().is_some_and(|(at, _)| now.since(*at) < self.settings.heartbeat_interval)
     }
 
     /// Why this node won the lease.

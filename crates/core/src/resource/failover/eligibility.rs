@@ -52,8 +52,8 @@ impl Supervisor {
         };
         let is_starting = |node: &String| self.inbound.state_on(node) == Some((Role::Primary, State::Starting));
         let is_expected = is_advisory
-            && (self.awaits_first_start()
-                || self.has_just_begun(cx.now)
+            && (self.down_alert.awaits_first_start()
+                || self.down_alert.has_just_begun(cx.now, &self.settings)
                 || self.settings.nodes.iter().any(is_starting));
         self.event(cx, Event::ComplaintHeard { from, count, threshold, is_advisory, stays, is_expected });
         if cx.may_complain() {
@@ -74,7 +74,7 @@ impl Supervisor {
             (_, Some(why)) => TakeoverStatus::Blocked(why),
             _ if !self.takes_over_automatically() => TakeoverStatus::Manual,
             (Some(needs_silence), None) => needs_silence,
-            (None, None) if self.waits_for_slot() => TakeoverStatus::WaitsForSlot,
+            (None, None) if self.start_slot.is_queued() => TakeoverStatus::WaitsForSlot,
             (None, None) => TakeoverStatus::Campaigning,
         }
     }
@@ -85,15 +85,8 @@ impl Supervisor {
             let missing = complaints_needed(&self.settings).saturating_sub(self.complaints(now));
             return (missing > 0).then_some(TakeoverStatus::NeedsComplaints(missing));
         }
-        (now < self.silent_at()).then(|| TakeoverStatus::NeedsSilence(self.silent_at().since(now)))
-    }
-
-    /// Drops the complaints received while the primary was connected. They meant that it was not yet running the
-    /// resource, and a slow start must not count as a failure. Those of the last heartbeat stay: they may concern its
-    /// death, which a silent connection reveals late.
-    pub(in crate::resource) fn forget_early_complaints(&mut self, now: Instant) {
-        let heartbeat = self.settings.heartbeat_interval;
-        self.complaints.forget_before(now - (heartbeat + heartbeat / 8));
+        (now < self.detector.silent_at(&self.settings))
+            .then(|| TakeoverStatus::NeedsSilence(self.detector.silent_at(&self.settings).since(now)))
     }
 
     /// Makes a secondary that has won the lease primary, unless something now prevents that.
@@ -115,26 +108,21 @@ impl Supervisor {
         let awaits_parts = matches!(self.program(), Program::Parts(_)) && !self.carryover.has_checked_parts;
         HostFacts {
             restriction: self.why_barred(),
-            parts: self.parts_fault().or_else(|| self.denied_route()),
+            parts: self.parts_fault().or_else(|| self.routes.denial(&self.facts())),
             other_image: self.other_image(now),
             network: self.carryover.network.fault.clone(),
-            requirement: self.unmet_requirement().map(|unmet| unmet.failure()),
+            requirement: self.health.unmet_requirement(),
             is_requirement_strict: self.settings.may_be_on_both(),
-            awaits_requirements: self.awaits_requirements(now),
+            awaits_requirements: self.health.awaits_requirements(now, &self.settings),
             is_checking: awaits_parts
                 || (self.settings.replication.is_some() && self.copy_report().is_none())
                 || (self.program().has_files() && self.files_report().is_none())
                 || self.carryover.network.is_in_doubt,
             is_worker_silent: self.stuck_for(now).is_some(),
-            was_found_running: self.was_found_running(now),
+            was_found_running: self.carryover.was_found_running(now),
             by_operator: self.is_primary_by_operator(),
             copy: self.copy_facts(now),
         }
-    }
-
-    /// Whether the service ran here before it became a resource, and the first election is not over.
-    pub(super) fn was_found_running(&self, now: Instant) -> bool {
-        !self.carryover.has_held && self.carryover.found_running_until.is_some_and(|until| now < until)
     }
 
     /// Whether this node may become primary. Legacy peers have no such test.
@@ -187,7 +175,7 @@ impl Supervisor {
         let may_run =
             |status: &PeerStatus| matches!(status.role, Role::Primary | Role::Secondary) && status.silent_for.is_none();
         !self.is_legacy()
-            && now >= self.silent_at()
+            && now >= self.detector.silent_at(&self.settings)
             && !self.inbound.peer_statuses(now, &self.settings).values().any(may_run)
     }
 

@@ -38,7 +38,7 @@ impl Supervisor {
         let holds = self.role == Role::Primary && is_ready && self.holds_lease(cx.now);
         // A forced primary has no lease yet that the other node could get.
         let holds = holds && !self.runs_by_force() && outlook::why_keep_lease(cx.now, self).is_none();
-        let is_blocked = self.doubts_routes_on(&node)
+        let is_blocked = self.routes.doubts_move_to(&self.facts(), &node)
             || self.is_paused()
             || self.undecided_files(cx.now).is_some()
             || self.copy_report().is_some_and(|own| own.unproven.is_some())

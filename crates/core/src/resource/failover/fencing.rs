@@ -83,24 +83,6 @@ impl Supervisor {
         Some(alloc::format!("{node} has not yet confirmed that it uses the same two-node list, so it is not fenced"))
     }
 
-    /// How many other nodes would take over before this one.
-    fn rank(&self, now: Instant) -> u32 {
-        let ours = (self.settings.priority, self.inbound.me());
-        let statuses = self.inbound.peer_statuses(now, &self.settings);
-        let better =
-            statuses.iter().filter(|(node, status)| status.role == Role::Secondary && (status.priority, **node) < ours);
-        u32::try_from(better.count()).unwrap_or(u32::MAX)
-    }
-
-    /// Which of two nodes holds the lease, determined so that the peer gets the same result. A host that returns after
-    /// being fenced finds an outdated vote for itself on disk.
-    fn holder_of_two(&self, now: Instant) -> Option<&str> {
-        match self.inbound.outdated_own_vote(now) {
-            Some(_) => self.settings.nodes.iter().map(String::as_str).find(|node| *node != self.inbound.me()),
-            None => self.inbound.bound(now).map(|bound| bound.holder),
-        }
-    }
-
     /// Why this one of two hosts must not fence the other: that one may be healthy, and this one could not replace it.
     fn why_unfit_to_fence(&self, now: Instant) -> Option<String> {
         if !is_fenced_pair(&self.settings) || self.runs_here() {
@@ -151,13 +133,14 @@ impl Supervisor {
         }
         // Many resources shut down one after another. One that is still waiting must not fence the host that stays up.
         let may_fence = !cx.common.stopping && self.may_fence(cx.now);
-        let rank = if may_fence { self.rank(cx.now) } else { 0 };
+        let rank = if may_fence { self.inbound.rank(cx.now, &self.settings) } else { 0 };
         let is_holder = self.role == Role::Primary && self.lease().end().is_some();
         let testimony =
             quorum.filter(|_| self.settings.fence.is_some()).map(|quorum| quorum.testimony(cx.now, &self.settings));
         let testimony = testimony.as_ref();
         let settings = &self.settings;
-        let holder = if is_holder { Some(self.inbound.me()) } else { self.holder_of_two(cx.now) };
+        let holder =
+            if is_holder { Some(self.inbound.me()) } else { self.inbound.holder_of_two(cx.now, &self.settings) };
         // Both hosts must count the same resources, or each would let the other go first.
         let peer = settings
             .nodes

@@ -93,7 +93,7 @@ impl Supervisor {
     pub(crate) fn other_image(&self, now: Instant) -> Option<Message> {
         let last = &self.carryover.last_images;
         let is_ordered = now < last.waived_until || last.was_stopped;
-        if !last.start.is_known() || is_ordered || last.has_begun || self.was_found_running(now) {
+        if !last.start.is_known() || is_ordered || last.has_begun || self.carryover.was_found_running(now) {
             return None;
         }
         if !last.are_own_known && self.program().has_stack() {

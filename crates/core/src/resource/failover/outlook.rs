@@ -74,9 +74,42 @@ impl TakeoverOutlook {
     }
 }
 
+/// Why no node runs the resource; `None` if this node is about to.
+pub(in crate::resource) fn why_not_running(now: Instant, supervisor: &Supervisor) -> Option<String> {
+    let quorum = supervisor.quorum();
+    match (supervisor.role, takeover_outlook(now, supervisor)) {
+        (Role::Secondary, Some(TakeoverOutlook::TakesOver(_)) | None) => None,
+        // When a thousand resources start together, the last ones get their start slot after the alert delay.
+        (Role::Primary, _) if supervisor.start_slot.is_queued() => None,
+        // This node has just taken over.
+        (Role::Primary, _) if supervisor.worker().is_some() && (!supervisor.is_settled() || quorum.is_none()) => None,
+        (_, Some(standby)) => Some(format!("this node {}", standby.describe())),
+        (Role::Primary, None) => {
+            let waits = supervisor.role_machine().and_then(|machine| machine.why_waiting(now));
+            let waits = waits.or_else(|| supervisor.describe_worker(now));
+            Some(format!("this node is primary, and {}", waits.as_deref().unwrap_or("does not start it")))
+        }
+        (_, None) => {
+            let mut missing: Vec<String> = Vec::new();
+            if let Some(quorum) = quorum {
+                if let Some((node, _, state)) = quorum.running_peer() {
+                    return Some(format!("{node} reports {state}"));
+                }
+                for (node, _) in quorum.unreachable(&supervisor.settings) {
+                    missing.push(node);
+                }
+            }
+            if missing.is_empty() {
+                return Some("no reachable node takes over".into());
+            }
+            Some(format!("not in reach: {}", missing.join(" and ")))
+        }
+    }
+}
+
 /// The readiness that this node reports to its peers.
 pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
-    let script = supervisor.current_failures();
+    let (script, facts) = (supervisor.current_failures(), supervisor.facts());
     let not_stopped = supervisor.may_still_run().then(|| NOT_STOPPED.into());
     let outlook = takeover_outlook(now, supervisor);
     let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
@@ -90,14 +123,12 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
             .filter(|failure| failure.is_status_unknown())
             .map(|failure| failure.message(supervisor.program()))
             .next(),
-        parts: fault
-            .or_else(|| supervisor.unmet_requirement().map(|unmet| unmet.failure()))
-            .or_else(|| supervisor.denied_route()),
-        routes: supervisor.route_reports(),
-        probes: supervisor.shared_probes(),
+        parts: fault.or_else(|| supervisor.health.unmet_requirement()).or_else(|| supervisor.routes.denial(&facts)),
+        routes: supervisor.routes.reports(&facts),
+        probes: supervisor.health.shared_probes(),
         recorded_restrictions: supervisor.recorded_restrictions(),
-        check_failed: supervisor.has_check_failed(now),
-        was_found_running: supervisor.was_found_running(now),
+        check_failed: supervisor.health.has_check_failed(now),
+        was_found_running: supervisor.carryover.was_found_running(now),
         has_given_up: supervisor.holds_off(now).is_some()
             && matches!(
                 supervisor.role_since(),
@@ -139,7 +170,7 @@ pub(crate) fn takes_over_by_command(now: Instant, supervisor: &Supervisor, node:
         return peers.runs_on_now(now, settings).is_some() && readiness(now, supervisor).needs_primary;
     }
     let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(node));
-    supervisor.has_casting_vote() && reply.is_some_and(|reply| reply.readiness.needs_primary)
+    supervisor.inbound.has_casting_vote() && reply.is_some_and(|reply| reply.readiness.needs_primary)
 }
 
 /// The takeover outlook of this node; `None` unless it is a secondary in lease mode.
@@ -208,7 +239,7 @@ fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, i
     if !supervisor.takes_over_automatically() {
         return TakeoverOutlook::Cannot("auto_takeover is off, so an operator must move the resource".into());
     }
-    if is_pending && supervisor.awaits_requirements(now) {
+    if is_pending && supervisor.health.awaits_requirements(now, &supervisor.settings) {
         return TakeoverOutlook::Cannot("a requirement has not been tested yet".into());
     }
     if is_pending {

@@ -52,14 +52,9 @@ impl Supervisor {
         })
     }
 
-    /// Whether this node has the casting vote. Its in-sync set is then the newest one.
-    pub(crate) fn has_casting_vote(&self) -> bool {
-        self.inbound.pair.casting_vote.is_held()
-    }
-
     /// Whether this node can do without the vote of the other one of two.
     pub(crate) fn needs_no_peer(&self) -> bool {
-        self.has_casting_vote() || self.pair_mode() == Some(PairMode::AddressOnBoth)
+        self.inbound.has_casting_vote() || self.pair_mode() == Some(PairMode::AddressOnBoth)
     }
 
     /// The other of two voters, unless it is known to count other voters (T5).
@@ -72,11 +67,8 @@ impl Supervisor {
     }
 
     fn is_in_contact(&self, now: Instant, peer: &str) -> bool {
-        self.quorum().is_some_and(|quorum| quorum.reply_of(peer).is_some()) || self.hears_heartbeats(now, peer)
-    }
-
-    fn hears_heartbeats(&self, now: Instant, peer: &str) -> bool {
-        self.inbound.peer_statuses(now, &self.settings).get(peer).is_some_and(|status| status.silent_for.is_none())
+        self.quorum().is_some_and(|quorum| quorum.reply_of(peer).is_some())
+            || self.inbound.hears_heartbeats(now, &self.settings, peer)
     }
 
     /// Updates the casting vote, and passes to the role machine whether it may assume the peer's vote.
@@ -116,7 +108,7 @@ impl Supervisor {
             }
             let is_pinned = self.has_pinned_vote_of(cx.now, peer);
             // A returned peer may only reply: in the role init, or if its own connections are blocked.
-            if is_pinned.is_some() || self.hears_heartbeats(cx.now, peer) {
+            if is_pinned.is_some() || self.inbound.hears_heartbeats(cx.now, &self.settings, peer) {
                 self.inbound.pair.on_return(peer);
             }
             match is_pinned {
@@ -139,7 +131,7 @@ impl Supervisor {
     /// Whether this node runs the resource on its casting vote, out of contact with its peer.
     pub(crate) fn serves_alone(&self, now: Instant) -> bool {
         let runs = self.runs_here() && self.holds_lease(now) && !self.runs_by_force();
-        runs && self.has_casting_vote() && self.pair_peer().is_some_and(|peer| !self.is_in_contact(now, peer))
+        runs && self.inbound.has_casting_vote() && self.pair_peer().is_some_and(|peer| !self.is_in_contact(now, peer))
     }
 
     /// Whether the peer has the role `init` and has stopped the resource. In that role it sends no release.
@@ -149,7 +141,7 @@ impl Supervisor {
             && reply.bound.is_none()
             && !reply.readiness.is_unstopped
             && !self.is_paused()
-            && !self.hears_heartbeats(now, peer)
+            && !self.inbound.hears_heartbeats(now, &self.settings, peer)
     }
 
     /// If both nodes have granted the lease that this node holds: whether the peer has pinned its vote.
@@ -177,7 +169,7 @@ impl Supervisor {
         if self.takeover_advice(cx.now).is_some() {
             self.log_cannot_take_over(cx);
         }
-        self.has_casting_vote()
+        self.inbound.has_casting_vote()
     }
 
     /// Returns whether the peer has been silent for long enough, or its daemon has died.
@@ -207,7 +199,7 @@ impl Supervisor {
             self.update_active_role(cx, RoleMachine::poll_peers);
             if self.settings.may_be_on_both() {
                 // This host may be the one that is cut off.
-                self.confirm_requirements(cx);
+                self.step_health(|health, facts| health.confirm_requirements(cx, facts));
             }
         }
         let next = self.peer_watch.suspicion.map_or(suspect_at, |(_, lost_at)| lost_at);
@@ -219,7 +211,7 @@ impl Supervisor {
     fn prepare_address_takeover(&mut self, cx: &mut Context<'_>, peer: &str) -> bool {
         // A peer that refuses the session is alive, and may have the addresses under another name.
         let is_refused = self.quorum().is_some_and(|quorum| quorum.is_refused_by(&self.settings, peer));
-        if is_refused || self.parts_fault().is_some() || !self.are_requirements_sound() {
+        if is_refused || self.parts_fault().is_some() || !self.health.are_requirements_sound(&self.settings) {
             return false;
         }
         self.inbound.withdraw_vote(cx, &self.settings, peer);
@@ -258,7 +250,7 @@ impl Supervisor {
     pub(crate) fn takeover_advice(&self, now: Instant) -> Option<String> {
         let peer = self
             .silent_peer(now)
-            .filter(|_| !self.has_casting_vote() && !self.holds_lease(now) && !self.is_paused())?;
+            .filter(|_| !self.inbound.has_casting_vote() && !self.holds_lease(now) && !self.is_paused())?;
         let (me, name) = (self.inbound.me(), &self.settings.name);
         let loss = match self.inbound.in_sync().newest().filter(|set| set.member_on(me).is_some()) {
             _ if self.settings.replication.is_none() => String::new(),
@@ -286,7 +278,7 @@ impl Supervisor {
 
     /// The command with which a primary that has lost its peer also outlasts its own reboot.
     pub(crate) fn reboot_advice(&self, now: Instant) -> Option<String> {
-        let peer = self.silent_peer(now).filter(|_| self.has_casting_vote())?;
+        let peer = self.silent_peer(now).filter(|_| self.inbound.has_casting_vote())?;
         let (me, name) = (self.inbound.me(), &self.settings.name);
         Some(format!(
             "{me} serves alone, but would wait for {peer} after a reboot. If {peer} is off, run on {me}: {}",

@@ -9,6 +9,7 @@
 use alloc::string::String;
 use core::cmp::Reverse;
 
+use crate::config::Resource;
 use crate::eligibility::Eligibility;
 use crate::event::{Event, GiveUpReason, RoleReason, StaysSecondary};
 use crate::lease::timing;
@@ -25,7 +26,7 @@ use crate::types::{Role, State};
 const DEFER_BEATS: u32 = 5;
 
 #[derive(Debug, Default)]
-pub(in crate::resource) struct StartSlot {
+pub(crate) struct StartSlot {
     state: SlotState,
     /// Set if the node becomes primary once it has a slot.
     primary: Option<PendingPrimary>,
@@ -75,30 +76,29 @@ impl StartSlot {
         self.state = SlotState::Idle;
         self.is_logged = false;
     }
-}
 
-impl Supervisor {
     /// The resource's state in the start queue.
-    pub(crate) const fn queue_state(&self) -> QueueState {
-        match self.start_slot.state {
+    pub(crate) const fn queue_state(&self, settings: &Resource) -> QueueState {
+        match self.state {
             SlotState::Idle => QueueState::Idle,
-            SlotState::Queued { .. } => QueueState::Queued(QueueRank {
-                failed_attempts: self.start_slot.failed_slots,
-                weight: Reverse(self.settings.weight),
-            }),
+            SlotState::Queued { .. } => {
+                QueueState::Queued(QueueRank { failed_attempts: self.failed_slots, weight: Reverse(settings.weight) })
+            }
             SlotState::Held { .. } => QueueState::Taken,
         }
     }
 
-    pub(crate) const fn waits_for_slot(&self) -> bool {
-        matches!(self.start_slot.state, SlotState::Queued { .. })
+    pub(crate) const fn is_queued(&self) -> bool {
+        matches!(self.state, SlotState::Queued { .. })
     }
 
     /// Whether this node was given the primary role, as opposed to taking over, and is waiting for a slot.
     pub(crate) const fn is_pending_primary(&self) -> bool {
-        self.start_slot.primary.is_some()
+        self.primary.is_some()
     }
+}
 
+impl Supervisor {
     /// Assigns a role from the operator or the configuration. The primary role takes effect only once a start slot is
     /// available.
     pub(crate) fn assign_role(&mut self, cx: &mut Context<'_>, role: Role, reason: RoleReason) {
@@ -201,7 +201,7 @@ impl Supervisor {
             self.set_role(cx, Role::Primary, RoleReason::Takeover { complaints });
         } else {
             let highest = self.inbound.voter().map_or(0, Voter::highest_epoch);
-            let released = self.is_lease_free(cx.now);
+            let released = self.detector.is_lease_free(cx.now, &self.settings);
             let released_lease = self.inbound.released_lease(cx.now);
             self.update_active_role(cx, |machine| machine.campaign(highest, released, released_lease));
         }
@@ -210,7 +210,7 @@ impl Supervisor {
     /// Handles the grant of a start slot.
     pub(crate) fn on_slot_granted(&mut self, cx: &mut Context<'_>) {
         self.check_start_slot(cx.now);
-        if !self.waits_for_slot() {
+        if !self.start_slot.is_queued() {
             return;
         }
         self.start_slot.end();
@@ -226,7 +226,7 @@ impl Supervisor {
     /// Handles the resource being queued; `why` is the reason to log.
     pub(crate) fn on_slot_queued(&mut self, cx: &mut Context<'_>, why: String) {
         // A reload re-evaluates all resources, so this may be called again.
-        if !self.waits_for_slot() || core::mem::replace(&mut self.start_slot.is_logged, true) {
+        if !self.start_slot.is_queued() || core::mem::replace(&mut self.start_slot.is_logged, true) {
             return;
         }
         self.event(cx, Event::StartWaits { why });

@@ -3,6 +3,7 @@
 //! A secondary waits for any node that holds the lease (`detect.rs`). A witness also complains about a holder that does
 //! not run the resource. In legacy mode, the role machine polls instead.
 
+use crate::config::Resource;
 use crate::event::Event;
 use crate::lease::timing::complaint_after;
 use crate::resource::{Context, Supervisor};
@@ -36,6 +37,24 @@ impl WitnessState {
         }
         self.is_heard
     }
+
+    /// Handles the peers' replies to the role machine, which may be the only way to hear a primary. A node that waits
+    /// for a start slot also suppresses complaints, but for at most `complaint_interval`.
+    pub(in crate::resource) fn on_replies(
+        &mut self,
+        now: Instant,
+        settings: &Resource,
+        answered: Option<Instant>,
+        peer_queued: bool,
+    ) {
+        let has_answered = answered > self.answered;
+        self.answered = self.answered.max(answered);
+        self.peer_queued_since = if peer_queued { self.peer_queued_since.or(Some(now)) } else { None };
+        let is_awaited = self.peer_queued_since.is_some_and(|since| now.since(since) < settings.complaint_interval);
+        if self.since.is_none() || (!self.is_heard && (has_answered || is_awaited)) {
+            self.reset_silence(now);
+        }
+    }
 }
 
 impl Supervisor {
@@ -58,26 +77,6 @@ impl Supervisor {
             self.current.witness.is_heard = true;
             self.current.witness.reset_silence(cx.now);
             self.update_throttled(cx, RoleMachine::on_primary_running);
-        }
-    }
-
-    /// Handles the peers' replies to the role machine, which may be the only way to hear a primary. A node that waits
-    /// for a start slot also suppresses complaints, but for at most `complaint_interval`.
-    pub(in crate::resource) fn witness_on_replies(
-        &mut self,
-        now: Instant,
-        answered: Option<Instant>,
-        peer_queued: bool,
-    ) {
-        let witness = &mut self.current.witness;
-
-        let has_answered = answered > witness.answered;
-        witness.answered = witness.answered.max(answered);
-        witness.peer_queued_since = peer_queued.then(|| witness.peer_queued_since.unwrap_or(now));
-        let is_awaited =
-            witness.peer_queued_since.is_some_and(|since| now.since(since) < self.settings.complaint_interval);
-        if witness.since.is_none() || (!witness.is_heard && (has_answered || is_awaited)) {
-            witness.reset_silence(now);
         }
     }
 
@@ -108,7 +107,7 @@ impl Supervisor {
 
     fn complain(&mut self, cx: &mut Context<'_>, released: bool) {
         self.current.witness.is_heard = false;
-        let is_expected = released || self.awaits_first_start();
+        let is_expected = released || self.down_alert.awaits_first_start();
         let complaint = self.current.machine.as_mut().map(|machine| machine.base.count_complaint(cx.now, is_expected));
         complaint.into_iter().for_each(|complaint| self.event(cx, complaint));
         if released || cx.may_complain() {

@@ -250,7 +250,7 @@ fn reload_repeats_a_check_without_waiting_for_its_interval() {
 fn primary_that_fails_a_requirement_hands_over_within_moments() {
     let mut net = running(REQUIRE);
     fail(&mut net, &[A], UNIT);
-    net.until(s(1), |net| net.resource(A, RESOURCE).probes().any(|(report, _)| report.last_attempt_failed));
+    net.until(s(1), |net| net.resource(A, RESOURCE).health().probes().any(|(report, _)| report.last_attempt_failed));
     net.until(ms(100), |net| net.runs(B, RESOURCE));
     net.wait(s(5));
     assert!(

@@ -182,4 +182,42 @@ impl Inbound {
     pub(crate) fn runs_on(&self) -> Option<&str> {
         self.connected().find(|peer| peer.runs()).map(|peer| peer.node.as_str())
     }
+
+    /// Whether this node's vote is pinned to the only in-sync copy, which then outlasts the loss of all other nodes.
+    pub(crate) fn votes_for_only_copy(&self, now: Instant) -> bool {
+        self.bound(now).is_some_and(|bound| bound.is_only_copy)
+    }
+
+    /// The other node to which this node's vote is pinned, because that node has the only in-sync copy.
+    pub(crate) fn pinned_only_copy(&self, now: Instant) -> Option<&str> {
+        let bound = self.bound(now)?;
+        (bound.is_only_copy && bound.holder != self.me()).then_some(bound.holder)
+    }
+
+    pub(in crate::resource) fn hears_heartbeats(&self, now: Instant, settings: &Resource, peer: &str) -> bool {
+        self.peer_statuses(now, settings).get(peer).is_some_and(|status| status.silent_for.is_none())
+    }
+
+    /// Whether this node has the casting vote. Its in-sync set is then the newest one.
+    pub(in crate::resource) fn has_casting_vote(&self) -> bool {
+        self.pair.casting_vote.is_held()
+    }
+
+    /// How many other nodes would take over before this one.
+    pub(in crate::resource) fn rank(&self, now: Instant, settings: &Resource) -> u32 {
+        let ours = (settings.priority, self.me());
+        let statuses = self.peer_statuses(now, settings);
+        let better =
+            statuses.iter().filter(|(node, status)| status.role == Role::Secondary && (status.priority, **node) < ours);
+        u32::try_from(better.count()).unwrap_or(u32::MAX)
+    }
+
+    /// Which of two nodes holds the lease, determined so that the peer gets the same result. A host that returns after
+    /// being fenced finds an outdated vote for itself on disk.
+    pub(in crate::resource) fn holder_of_two<'a>(&'a self, now: Instant, settings: &'a Resource) -> Option<&'a str> {
+        match self.outdated_own_vote(now) {
+            Some(_) => settings.nodes.iter().map(String::as_str).find(|node| *node != self.me()),
+            None => self.bound(now).map(|bound| bound.holder),
+        }
+    }
 }

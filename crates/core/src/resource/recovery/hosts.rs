@@ -4,7 +4,7 @@
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 
-use crate::event::{Event, RoleReason};
+use crate::event::RoleReason;
 use crate::hosts::Dismissal;
 use crate::io::session::Contact;
 use crate::lease::Voters;
@@ -102,29 +102,14 @@ impl Supervisor {
 
     fn dismiss(&mut self, cx: &mut Context<'_>, dismissal: Dismissal) {
         cx.common.hosts.change(&self.settings.name).dismissal = Some(dismissal);
-        self.log_dismissal(cx);
+        cx.log_dismissal(&self.settings);
         self.close_peers(cx);
         self.check_hosts(cx);
     }
 
-    /// Logs that this host is dismissed, and returns whether it is.
-    pub(in crate::resource) fn log_dismissal(&self, cx: &mut Context<'_>) -> bool {
-        let Some(why) = cx.common.hosts.dismissal(&self.settings.name).map(ToString::to_string) else { return false };
-        self.event(cx, Event::HostDismissed { why });
-        true
-    }
-
-    /// Ends the dismissal of this host, if there is one. `by` is the node or the command that takes it back.
-    pub(crate) fn end_dismissal(&self, cx: &mut Context<'_>, by: &str) {
-        if cx.common.hosts.dismissal(&self.settings.name).is_some() {
-            cx.common.hosts.change(&self.settings.name).dismissal = None;
-            self.event(cx, Event::HostReadmitted { by: by.to_string() });
-        }
-    }
-
     /// Handles a message from a node that had dropped this host, and therefore lists it again.
     pub(crate) fn on_taken_back(&mut self, cx: &mut Context<'_>, by: &str) {
-        self.end_dismissal(cx, by);
+        cx.end_dismissal(&self.settings, by);
         let role = match (self.settings.role_on_start, self.previous) {
             (Role::Init, Role::Primary) => Role::Secondary,
             (Role::Init, previous) => previous,

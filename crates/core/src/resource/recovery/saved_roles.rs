@@ -38,7 +38,7 @@ impl SavedRoles {
         let to_save = |of: &Supervisor| {
             let (role, in_file) = (of.role(), of.settings().role_on_start);
             let role = if (role, in_file) == (Role::Primary, Role::Init) { Role::Secondary } else { role };
-            let needs_saving = role != in_file && role != Role::Primary && !of.is_pending_primary();
+            let needs_saving = role != in_file && role != Role::Primary && !of.start_slot.is_pending_primary();
             needs_saving.then(|| (of.settings().name.clone(), SavedRole { role, in_file }))
         };
         Self(resources.iter().filter_map(to_save).collect())

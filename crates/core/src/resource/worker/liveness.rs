@@ -3,7 +3,8 @@
 
 use alloc::boxed::Box;
 
-use crate::config::Program;
+use super::current::CurrentWorker;
+use crate::config::{Program, Resource};
 use crate::event::{Event, WorkerFault};
 use crate::hooks::{Hook, orphan};
 use crate::io::action::Action;
@@ -36,35 +37,40 @@ const LOAD_GRACE_DIVISOR: u32 = 4;
 /// A silent worker is replaced before its permit expires, by a heartbeat divided by this value.
 const EARLY_DIVISOR: u32 = 4;
 
-impl Supervisor {
+impl CurrentWorker {
     /// Records a sign of life from the worker.
-    pub(in crate::resource) fn on_worker_alive(&mut self, cx: &mut Context<'_>) {
-        if core::mem::take(&mut self.current.logged_stuck) {
-            self.event(cx, Event::WorkerBack);
+    pub(in crate::resource) fn on_alive(&mut self, cx: &mut Context<'_>, settings: &Resource) {
+        if core::mem::take(&mut self.logged_stuck) {
+            cx.event(settings, Event::WorkerBack);
         }
     }
 
+    fn silent_since(&self) -> Option<Instant> {
+        let since = self.machine.as_ref()?.base.worker.silent_since()?;
+        Some(since.max(self.excused_until))
+    }
+
+    fn silence_limit(&self, settings: &Resource) -> Duration {
+        if !self.is_started {
+            return MAX_SPAWN_WAIT;
+        }
+        (settings.heartbeat_interval * SILENT_HEARTBEATS).max(MIN_SILENCE)
+    }
+}
+
+impl Supervisor {
     /// How long the worker's reply has been outstanding; `None` while the delay is still normal.
     pub fn stuck_for(&self, now: Instant) -> Option<Duration> {
-        let silent_for = now.since(self.silent_since()?);
-        (self.active_worker().is_some() && silent_for >= self.worker_silence_limit()).then_some(silent_for)
+        let silent_for = now.since(self.current.silent_since()?);
+        (self.active_worker().is_some() && silent_for >= self.current.silence_limit(&self.settings))
+            .then_some(silent_for)
     }
 
     /// When the worker will be logged as stuck.
     pub(in crate::resource) fn stuck_at(&self) -> Option<Instant> {
-        let since = self.silent_since().filter(|_| self.active_worker().is_some() && !self.current.logged_stuck)?;
-        Some(since + self.worker_silence_limit())
-    }
-
-    fn silent_since(&self) -> Option<Instant> {
-        Some(self.current.machine.as_ref()?.base.worker.silent_since()?.max(self.current.excused_until))
-    }
-
-    fn worker_silence_limit(&self) -> Duration {
-        if !self.current.is_started {
-            return MAX_SPAWN_WAIT;
-        }
-        (self.settings.heartbeat_interval * SILENT_HEARTBEATS).max(MIN_SILENCE)
+        let since =
+            self.current.silent_since().filter(|_| self.active_worker().is_some() && !self.current.logged_stuck)?;
+        Some(since + self.current.silence_limit(&self.settings))
     }
 
     /// When to replace a worker that hangs while the daemon does not. On a primary the resource would outlive its
@@ -72,11 +78,13 @@ impl Supervisor {
     pub(in crate::resource) fn replace_at(&self) -> Option<Instant> {
         let current = &self.current;
         // A worker that has no process yet runs nothing, and its replacement would have to wait again.
-        let since =
-            self.silent_since().filter(|_| current.is_started && !current.is_suspected && !current.is_killed)?;
+        let since = self
+            .current
+            .silent_since()
+            .filter(|_| current.is_started && !current.is_suspected && !current.is_killed)?;
         let handle = &current.machine.as_ref()?.base.worker;
         let has_begun = handle.has_begun();
-        let long = (self.worker_silence_limit() * LONG_SILENCE_FACTOR).max(MIN_LONG_SILENCE);
+        let long = (self.current.silence_limit(&self.settings) * LONG_SILENCE_FACTOR).max(MIN_LONG_SILENCE);
         // A replacement would abort a `kill` that is under way, and need as long for its own.
         let script = self.script_settings();
         let last_hook = if script.kill_limit().is_some() { Hook::Kill } else { Hook::Stop };

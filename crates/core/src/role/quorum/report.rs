@@ -102,6 +102,11 @@ impl Quorum {
         reply.role == Role::Secondary && (is_checking || is_catching_up)
     }
 
+    /// The connected nodes that may run the resource next.
+    pub(crate) fn standbys(&self) -> impl Iterator<Item = &str> {
+        self.replies().filter(|(_, reply)| matches!(reply.role, Role::Primary | Role::Secondary)).map(|(node, _)| node)
+    }
+
     /// Why `node` cannot take over the resource now. `None` if it can.
     pub(crate) fn why_not_ready(&self, node: &str) -> Option<String> {
         match self.reply_of(node) {

@@ -48,7 +48,7 @@ impl InUse {
             let in_use = ResourceInUse {
                 settings: of.settings().clone(),
                 role: of.role(),
-                is_healthy: runs && of.probes().all(|(probe, _)| probe.state != ProbeState::Failing),
+                is_healthy: runs && of.health().probes().all(|(probe, _)| probe.state != ProbeState::Failing),
             };
             (of.settings().name.clone(), in_use)
         };

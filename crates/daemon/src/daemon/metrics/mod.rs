@@ -231,7 +231,7 @@ fn states(text: &mut MetricsText, daemon: &Daemon) {
 fn probes(text: &mut MetricsText, daemon: &Daemon) {
     let all = || {
         daemon.resources().iter().flat_map(|supervisor| {
-            supervisor.probes().map(|(report, failures)| {
+            supervisor.health().probes().map(|(report, failures)| {
                 let name = supervisor.settings().name.as_str();
                 (
                     [("resource", name), ("keyword", report.kind.into()), ("probe", report.name.as_str())],

@@ -48,7 +48,7 @@ fn primary_that_waits_for_votes_does_not_alert_while_another_node_runs_the_resou
     net.start(A, &file(&["r on d { remote 10.0.0.1 }"]));
     net.wait(s(300));
     assert_eq!((net.resource(A, RESOURCE).role(), net.runs(B, RESOURCE)), (Role::Primary, true));
-    assert!(!net.resource(A, RESOURCE).runs_nowhere(), "{:?}", net.events(A));
+    assert!(!net.resource(A, RESOURCE).down_alert.is_logged(), "{:?}", net.events(A));
 }
 
 #[test]
