@@ -4,6 +4,7 @@
 pub mod apply;
 mod ask;
 mod condition;
+pub mod detach;
 pub mod drain;
 pub(crate) mod fault;
 pub mod give_back;

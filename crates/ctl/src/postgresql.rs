@@ -10,7 +10,7 @@ use std::path::Path;
 
 use hastmon_core::lease::unseen::require_off;
 use hastmon_core::restriction::Maintenance;
-use hastmon_core::rollout::maintenance::{Facts, Outcome, Place, Stage, Task};
+use hastmon_core::rollout::maintenance::{Facts, Outcome, Place, Stage, Task, describe_maintenance};
 use hastmon_core::rollout::verdict::{self, Before, Verdict};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
@@ -25,7 +25,6 @@ use self::standbys::Standbys;
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError::{self, Refused};
 use crate::client::{confirm, control_in_use, done, print};
-use crate::replies::describe_maintenance;
 
 pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, ControlError> {
     let task = match (wanted.task, &wanted.words[..]) {

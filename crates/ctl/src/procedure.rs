@@ -37,15 +37,19 @@ pub(super) fn run<P: Procedure>(
     }
 }
 
-/// Classifies the error of a request.
+/// The error of a request, as a procedure reads it.
 pub(super) fn failure(error: impl Into<ControlError>) -> Failure {
-    match error.into() {
-        ControlError::Refused(why) | ControlError::Call(CallError::Refused(why) | CallError::TooOld(why)) => {
-            Failure::Refused(why)
+    classify(&error.into())
+}
+
+/// Tells whether a failed request was refused, was not sent, or may have taken effect.
+pub(super) fn classify(error: &ControlError) -> Failure {
+    let text = error.to_string();
+    match error {
+        ControlError::Refused(_) | ControlError::Call(CallError::Refused(_) | CallError::TooOld(_)) => {
+            Failure::Refused(text)
         }
-        error @ (ControlError::NoAnswer { .. } | ControlError::Call(CallError::Lost(_))) => {
-            Failure::Lost(error.to_string())
-        }
-        error => Failure::Unsent(error.to_string()),
+        ControlError::NoAnswer { .. } | ControlError::Call(CallError::Lost(_)) => Failure::Lost(text),
+        _ => Failure::Unsent(text),
     }
 }

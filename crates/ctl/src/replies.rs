@@ -3,9 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use hastmon_core::restriction::Maintenance;
 use hastmon_core::types::ErrorCode;
-use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{Entry, PauseReply, Reply, ResourceStatus, RoleReply, StatusReply};
 use hastmon_host::os::{log as log_sink, sysexits};
 
@@ -158,14 +156,6 @@ pub(crate) fn seconds(span: Duration) -> String {
 
 pub(crate) fn exit_code_of<T>(entries: &[Entry<T>]) -> u8 {
     if entries.iter().all(|entry| entry.outcome.is_ok()) { sysexits::OK } else { sysexits::REFUSED }
-}
-
-/// Describes the task that has not ended. Only the daemon knows whether a detach has succeeded, so `explain` advises.
-pub(crate) fn describe_maintenance(detail: &StatusDetail, name: &str) -> Option<String> {
-    match detail.restrictions.maintenance()? {
-        (Maintenance::Detach, of) => Some(format!("detached {of}; see: hastmonctl explain {name}")),
-        _ => detail.restrictions.describe_maintenance(name),
-    }
 }
 
 #[cfg(test)]

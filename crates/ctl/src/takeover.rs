@@ -6,7 +6,6 @@ use std::time::Duration;
 use hastmon_core::restriction::Maintenance;
 use hastmon_core::rollout::takeover::{self, Effect, Plan};
 use hastmon_core::rollout::verdict::Verdict;
-use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{PauseReply, RoleReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
@@ -113,16 +112,14 @@ fn ask(subjects: &[Subject<'_>]) -> Result<bool, ControlError> {
 }
 
 fn order(args: &CtlArgs, control: &Path, Subject { name, plan, .. }: &Subject<'_>) -> Result<(), ControlError> {
-    let resources = vec![(*name).to_owned()];
     if plan.is_paused {
-        let resume = Request::Resume { resources: resources.clone() };
+        let resume = Request::Resume { resources: vec![(*name).to_owned()] };
         let reply = query_within(control, &resume, PauseReply::decode, None)?;
         reply.entries.into_iter().try_for_each(|entry| entry.map(drop).map_err(Refused))?;
     }
     match plan.own_task {
         None => {
-            let force = Request::SetRole { role: Role::Primary, resources, force: true };
-            if show_role_reply(&query(control, &force, RoleReply::decode)?) != sysexits::OK {
+            if show_role_reply(&query(control, &Request::force_primary(name), RoleReply::decode)?) != sysexits::OK {
                 return Err(Refused(format!("hastmon has refused the takeover. Next: hastmonctl explain {name}")));
             }
             Ok(())

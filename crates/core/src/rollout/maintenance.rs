@@ -93,6 +93,14 @@ const fn announced_loss(kind: Maintenance) -> Option<Act> {
     }
 }
 
+/// Describes a task that has not ended, as the reason why another one cannot begin.
+pub fn describe_maintenance(detail: &StatusDetail, name: &str) -> Option<String> {
+    match detail.restrictions.maintenance()? {
+        (Maintenance::Detach, of) => Some(format!("detached {of}; see: hastmonctl explain {name}")),
+        _ => detail.restrictions.describe_maintenance(name),
+    }
+}
+
 /// Where the database runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Place {

@@ -190,6 +190,11 @@ impl RequestError {
 }
 
 impl Request {
+    /// The request that makes the receiving node primary without a vote.
+    pub fn force_primary(resource: &str) -> Self {
+        Self::SetRole { role: Role::Primary, resources: [resource.to_owned()].into(), force: true }
+    }
+
     /// Encodes the request with the field order of legacy nodes. The signature comes last in the first handshake step,
     /// and first in all other requests.
     pub fn encode(&self, via: Via<'_>) -> List {

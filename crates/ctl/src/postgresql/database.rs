@@ -7,7 +7,6 @@ use hastmon_core::config::Resource;
 use hastmon_core::replication::ReplicaCommand;
 use hastmon_core::restriction::Maintenance;
 use hastmon_core::rollout::maintenance::{self, Ask, Facts, Hold, Outcome, Stage};
-use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::{PauseReply, ReloadReply, Reply, RoleReply};
@@ -187,9 +186,7 @@ impl Database {
     }
 
     fn force(&self) -> Result<(), ControlError> {
-        let request =
-            Request::SetRole { role: Role::Primary, resources: vec![self.settings.name.clone()], force: true };
-        match query(&self.control, &request, RoleReply::decode)? {
+        match query(&self.control, &Request::force_primary(&self.settings.name), RoleReply::decode)? {
             Reply::Entries(entries) if entries.iter().all(|entry| entry.outcome.is_ok()) => Ok(()),
             _ => Err(Refused("the daemon refuses the role primary".into())),
         }
