@@ -5,6 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::detect::FreedBy;
+use crate::config::Resource;
 use crate::event::Event;
 use crate::fence::{FenceDecision, FenceView};
 use crate::hooks::{Exit, Hook};
@@ -13,9 +14,19 @@ use crate::lease::Voters;
 use crate::lease::two_node::{is_fenced_pair, is_pair, outgrows_pair};
 use crate::readiness::NoTakeover;
 use crate::reason::Reason;
+use crate::resource::inbound::Inbound;
 use crate::resource::{Context, Supervisor};
 use crate::time::{Duration, Instant};
 use crate::types::Role;
+
+impl Inbound {
+    /// Logs once why `node` is not fenced.
+    fn log_fence_skipped(&mut self, cx: &mut Context<'_>, settings: &Resource, node: String, why: String) {
+        if self.fence.mark_skip_logged(&node) {
+            cx.event(settings, Event::FenceSpared { node, why });
+        }
+    }
+}
 
 impl Supervisor {
     pub(in crate::resource) fn fence_deadline(&self) -> Option<Instant> {
@@ -97,7 +108,12 @@ impl Supervisor {
     /// Whether a call that is due is made now. Otherwise it is postponed.
     fn confirm_call(&mut self, cx: &mut Context<'_>, node: &str) -> bool {
         if let Some(why) = self.why_unfit_to_fence(cx.now) {
-            self.log_fence_skipped(cx, node.to_string(), alloc::format!("this host cannot run the resource: {why}"));
+            self.inbound.log_fence_skipped(
+                cx,
+                &self.settings,
+                node.to_string(),
+                alloc::format!("this host cannot run the resource: {why}"),
+            );
         } else if let Some(other) = cx.common.failing_primaries.first()
             && is_fenced_pair(&self.settings)
             && self.inbound.fence.mark_skip_logged(node)
@@ -207,16 +223,10 @@ impl Supervisor {
         if let Some(why) = cut_off {
             fence.on_exit(cx.now, &node, false);
             let why = alloc::format!("this host is the one that is cut off: {why}");
-            self.log_fence_skipped(cx, node, why);
+            self.inbound.log_fence_skipped(cx, &self.settings, node, why);
         } else {
             let is_again = !fence.mark_attempt_logged(&node);
             self.event(cx, Event::Fencing { node, is_again });
-        }
-    }
-
-    fn log_fence_skipped(&mut self, cx: &mut Context<'_>, node: String, why: String) {
-        if self.inbound.fence.mark_skip_logged(&node) {
-            self.event(cx, Event::FenceSpared { node, why });
         }
     }
 
@@ -227,7 +237,7 @@ impl Supervisor {
         let Some(epoch) = self.inbound.fence.on_exit(cx.now, &node, exit == Exit::Code(0)) else {
             match started_at {
                 Some(_) => self.event(cx, Event::FenceFailed { node, exit, output, is_again: had_failed }),
-                None => self.log_fence_skipped(cx, node, "it is reachable again".to_string()),
+                None => self.inbound.log_fence_skipped(cx, &self.settings, node, "it is reachable again".to_string()),
             }
             return;
         };

@@ -22,6 +22,13 @@ pub const MAX_CLEANUP_WORKERS: u32 = 3;
 /// Spreads worker IDs over all bits of the seed: 2^64 divided by the golden ratio.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
+impl CurrentWorker {
+    /// When to kill this worker if it is asked to exit at `now`.
+    fn exit_deadline(&self, now: Instant, settings: &Resource) -> Instant {
+        now + max_exit_time(&self.runs.settings(settings))
+    }
+}
+
 impl Supervisor {
     /// Describes the worker's state, unless it is running normally.
     pub(crate) fn describe_worker(&self, now: Instant) -> Option<String> {
@@ -68,15 +75,10 @@ impl Supervisor {
 
     /// Counts the time that the worker has to exit from `now`.
     pub(in crate::resource) fn postpone_exit(&mut self, now: Instant) {
-        let deadline = self.exit_deadline(now);
+        let deadline = self.current.exit_deadline(now, &self.settings);
         if let WorkerProcess::Exiting { kill_at: Some(kill_at), .. } = &mut self.worker {
             *kill_at = deadline;
         }
-    }
-
-    /// When to kill a worker that is asked to exit at `now`.
-    fn exit_deadline(&self, now: Instant) -> Instant {
-        now + max_exit_time(&self.current.runs.settings(&self.settings))
     }
 
     /// The settings with the timeouts that the worker uses. It may still be using a previous script.
@@ -184,7 +186,8 @@ impl Supervisor {
     /// Asks a worker to exit that another worker will replace. `successor` is the node for which the lease is reserved.
     pub(in crate::resource) fn retire_worker(&mut self, cx: &mut Context<'_>, reason: &str, successor: Option<String>) {
         if let WorkerProcess::Running(id) = self.worker {
-            self.worker = WorkerProcess::Exiting { id, kill_at: Some(self.exit_deadline(cx.now)) };
+            self.worker =
+                WorkerProcess::Exiting { id, kill_at: Some(self.current.exit_deadline(cx.now, &self.settings)) };
             self.update_role(cx, |machine| machine.shut_down_for_next(reason.to_string(), successor));
         }
     }
@@ -200,7 +203,7 @@ impl Supervisor {
     ) {
         let kill_at = match self.worker {
             WorkerProcess::Exiting { kill_at, .. } => kill_at,
-            _ => Some(self.exit_deadline(cx.now)),
+            _ => Some(self.current.exit_deadline(cx.now, &self.settings)),
         };
         self.worker = WorkerProcess::Exiting { id, kill_at };
         self.update_role(cx, |machine| machine.shut_down_final(reason.to_string(), keep_running));
