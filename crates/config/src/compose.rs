@@ -39,11 +39,6 @@ pub struct ComposeLine {
 }
 
 impl ComposeLine {
-    /// In the output of `status`, this follows the name of a stack that runs, but has a container to start again.
-    pub const RUNS_IN_PART: &str = "runs, but ";
-    /// In the output of `status`, this ends the line of a stack that has a container which may be migrating data.
-    pub const STILL_STARTS: &str = "; the stack is still starting";
-
     /// Parses the words after the keyword. The path of a Compose file stands for its directory with `file=`.
     pub(super) fn parse<'t>(words: &'t [Cow<'t, str>]) -> Result<Self, (usize, Problem<'t>)> {
         let (path, rest) = words.split_first().ok_or((0, Problem::IncompletePart { form: USAGE }))?;

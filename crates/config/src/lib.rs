@@ -65,6 +65,7 @@ mod misread_tests;
 mod node_line_tests;
 mod pair;
 mod params;
+pub mod part_output;
 mod postgresql;
 mod probe;
 mod probe_line;

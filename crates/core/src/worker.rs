@@ -21,10 +21,10 @@ pub use protocol::{
 use runner::{Runner, RunnerStep};
 pub use setup::{OrderlyExit, WorkerSetup};
 
+use crate::config::part_output::{PartOutput, texts};
 use crate::config::{AddressChange, Program, Resource, StopDefaults, StopFailure};
 use crate::event::Event;
 use crate::fence::hardware_watchdog::{self, StopDeadline};
-use crate::hooks::failures::part_faults;
 use crate::hooks::started_by::StartedBy;
 use crate::hooks::{Exit, FinishedHook, Hook, HookAction};
 use crate::lease::timing;
@@ -393,7 +393,8 @@ impl Worker {
         if self.daemon == DaemonStatus::Connected {
             self.report.events.push(WorkerEvent::Finished(finished.clone(), output.clone()));
         }
-        let (FinishedHook { hook, outcome, took }, parts) = (finished, part_faults(&self.resource().exec, &output));
+        let FinishedHook { hook, outcome, took } = finished;
+        let parts = texts(&PartOutput::read(&self.resource().exec, &output).faults);
         self.log_if_orphaned(Event::HookEnded { hook, outcome, took, output, parts, is_left_over: false });
     }
 

@@ -9,20 +9,13 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-use serde::{Deserialize, Serialize};
-
-use crate::config::{ComposeLine, Part, Program};
+use crate::config::part_output::{PartOutput, PartReport, texts};
+use crate::config::{Part, Program};
 use crate::hooks::{Exit, FinishedHook, Hook, HookOutcome, SignalName};
 use crate::reason::message::{HIDDEN, Message};
 
-/// Follows the name of a working part in the output of `status`. An adopted worker of a release prints it too.
-pub(crate) const PART_RUNS: &str = "runs";
-
 /// How many of the last output lines of a hook run are kept. The cause of a failure is usually among them.
 const MAX_OUTPUT_LINES: usize = 5;
-
-/// Prefix of the output lines about an `exec` part (a script among the parts).
-const EXEC_PREFIX: &str = "exec ";
 
 /// Prefix with which `status` reports on a standby that this node must not take over automatically, for example because
 /// its copy of the data is too old.
@@ -34,7 +27,7 @@ pub(crate) fn why_not_ready(output: &[String]) -> Option<&str> {
 }
 
 /// A hook run that failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The hook that was run.
     pub hook: Hook,
@@ -43,20 +36,27 @@ pub struct Failure {
     pub outcome: HookOutcome,
     /// The last lines of the hook's output.
     pub output: Vec<String>,
-    /// The output lines in which parts of the resource report a fault. Each line begins with the name of its part.
-    #[serde(default)]
-    pub parts: Vec<String>,
+    /// The faults that parts of the resource report in the output.
+    pub parts: Vec<PartReport>,
     /// This is a `status` run which found that the resource has exited although nobody stopped it.
-    #[serde(default)]
-    #[serde(rename = "is_end")]
     pub is_unexpected_exit: bool,
 }
 
 impl Failure {
     /// The description of the failure. Its public form names the failed parts of `program`.
     pub(crate) fn message(&self, program: &Program) -> Message {
-        let parts = self.parts.iter().map(|line| part_message(program, line).public_form().into()).collect();
-        Message::new(self.to_string(), Self { parts, ..self.clone() }.to_string())
+        let public = self.parts.iter().map(|report| part_message(program, report).public_form().into());
+        Message::new(self.to_string(), self.describe(&public.collect::<Vec<String>>()))
+    }
+
+    /// `faults` are the lines of the parts, in their full or their public form.
+    fn describe(&self, faults: &[String]) -> String {
+        if self.is_unexpected_exit && faults.is_empty() {
+            return format!("{}: the resource exited unexpectedly", self.hook);
+        }
+        let is_unconfirmed = self.hook == Hook::Start && self.outcome.is_success() && faults.is_empty();
+        let doubt = if is_unconfirmed { ", but status does not say that it runs" } else { "" };
+        format!("{}: {}{doubt}", self.hook, describe_outcome(self.hook, &self.outcome, faults))
     }
 
     /// The description of the failure, followed by the last output line unless the description already has the messages
@@ -73,11 +73,11 @@ impl Failure {
 
     /// The first part that has reported a fault and is not optional.
     pub(crate) fn failed_part<'a>(&self, program: &'a Program) -> Option<&'a Part> {
-        self.parts.iter().filter_map(|line| part_of_line(program, line)).find(|part| !part.is_optional())
+        self.parts.iter().filter_map(|report| report.part_in(program)).find(|part| !part.is_optional())
     }
 
     /// Problems that parts report although `status` succeeded.
-    pub(crate) fn warnings(&self) -> &[String] {
+    pub(crate) fn warnings(&self) -> &[PartReport] {
         if self.hook == Hook::Status && self.outcome.is_success() { &self.parts } else { &[] }
     }
 
@@ -90,26 +90,8 @@ impl Failure {
 /// Examples: "start: exit code 1", "status: unit nginx: does not run".
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_unexpected_exit && self.parts.is_empty() {
-            return write!(f, "{}: the resource exited unexpectedly", self.hook);
-        }
-        write!(f, "{}: {}", self.hook, describe_outcome(self.hook, &self.outcome, &self.parts))?;
-        let is_unconfirmed = self.hook == Hook::Start && self.outcome.is_success() && self.parts.is_empty();
-        if is_unconfirmed { f.write_str(", but status does not say that it runs") } else { Ok(()) }
+        f.write_str(&self.describe(&texts(&self.parts)))
     }
-}
-
-fn part_of_line<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
-    let Program::Parts(parts) = program else { return None };
-    parts.iter().find(|part| line.starts_with(&format!("{part}: ")))
-}
-
-/// The optional part that a line of output comes from, or the stack that lacks only an optional container.
-pub(crate) fn optional_part_of<'a>(program: &'a Program, line: &str) -> Option<&'a Part> {
-    let runs_in_part = |part: &Part| {
-        matches!(part, Part::Compose(_)) && line.starts_with(&format!("{part}: {}", ComposeLine::RUNS_IN_PART))
-    };
-    part_of_line(program, line).filter(|part| part.is_optional() || runs_in_part(part))
 }
 
 /// How much is left of a resource that does not run as a whole.
@@ -123,9 +105,9 @@ pub(crate) struct Remains {
 
 impl Remains {
     /// `output` is that of `status`.
-    fn of(exec: &Program, output: &[String]) -> Self {
+    fn of(exec: &Program, output: &PartOutput) -> Self {
         let Program::Parts(parts) = exec else { return Self::default() };
-        let runs = |part: &Part| output.contains(&format!("{part}: {PART_RUNS}"));
+        let runs = |part: &Part| output.runs(part);
         let needed = || parts.iter().filter(|part| !part.is_address() && !part.is_optional());
         Self {
             lacks_only_addresses: parts.iter().any(Part::is_address) && needed().all(runs),
@@ -134,21 +116,20 @@ impl Remains {
     }
 }
 
-/// Identifies the part that a line of output comes from. An address or a mount stays the same when its options change.
-/// `None` if the part is no longer configured.
-pub(crate) fn subject_of_line(program: &Program, line: &str) -> Option<String> {
-    Some(match part_of_line(program, line)? {
+/// Identifies a part across a reload. An address or a mount stays the same when its options change.
+pub(crate) fn subject_of(part: &Part) -> String {
+    match part {
         Part::Address { address, .. } => format!("address {address}"),
-        part @ (Part::Filesystem { .. } | Part::Replicated { .. }) => public_name(part),
-        part => part.to_string(),
-    })
+        Part::Filesystem { .. } | Part::Replicated { .. } => public_name(part),
+        _ => part.to_string(),
+    }
 }
 
-/// A line of output as a message. Its public form has only the name of the part that the line comes from.
-pub(crate) fn part_message(program: &Program, line: &str) -> Message {
-    match part_of_line(program, line) {
-        Some(part) => Message::new(line, format!("{}: {HIDDEN}", public_name(part))),
-        None => line.to_string().into(),
+/// A report as a message. Its public form has only the name of the part, and nothing if that is no longer configured.
+pub(crate) fn part_message(program: &Program, report: &PartReport) -> Message {
+    match report.part_in(program) {
+        Some(part) => Message::new(report.text.as_str(), format!("{}: {HIDDEN}", public_name(part))),
+        None => report.text.clone().into(),
     }
 }
 
@@ -161,41 +142,6 @@ pub fn public_name(part: &Part) -> String {
         Part::Ocf { agent, .. } => format!("ocf {agent}"),
         _ => part.to_string().split(' ').next().unwrap_or_default().to_string(),
     }
-}
-
-/// Extracts the fault messages of the resource's parts from `output`, the complete output of one hook run.
-pub(crate) fn part_faults(exec: &Program, output: &[String]) -> Vec<String> {
-    let names = part_names(exec);
-    let (mut faults, mut last) = (Vec::new(), None);
-    for line in output {
-        match is_part_fault(&names, line) {
-            // A script part prints its own output before the line that reports its failure, so append its last line.
-            true if line.starts_with(EXEC_PREFIX) => {
-                faults.push(last.take().map_or_else(|| line.clone(), |last: &String| format!("{line}: {last}")));
-            }
-            true => faults.push(line.clone()),
-            false if !names.iter().any(|name| line.starts_with(name.as_str())) => last = Some(line),
-            false => {}
-        }
-    }
-    faults
-}
-
-/// The names of the resource's parts. Each part begins its output lines with its name.
-pub fn part_names(exec: &Program) -> Vec<String> {
-    let Program::Parts(parts) = exec else { return Vec::new() };
-    parts.iter().map(Part::to_string).collect()
-}
-
-/// Whether `line` is a fault message from one of the parts in `names`.
-pub fn is_part_fault(names: &[String], line: &str) -> bool {
-    let message = names.iter().find_map(|name| line.strip_prefix(name.as_str())?.strip_prefix(": "));
-    message.is_some_and(|message| message != PART_RUNS)
-}
-
-/// Whether the output of `status` reports a running part. It does so only while some other part does not run.
-pub(crate) fn has_running_part(exec: &Program, output: &[String]) -> bool {
-    part_names(exec).iter().any(|name| output.contains(&format!("{name}: {PART_RUNS}")))
 }
 
 /// Describes the outcome of a hook run, and explains an exit code of `status` other than 0 or 1. If there are fault
@@ -255,19 +201,20 @@ pub(crate) struct Failures {
 }
 
 impl Failures {
-    /// Records a finished hook run of `exec`, with its output.
+    /// Records a finished hook run of `exec`, with its output and the reports of the parts in it.
     pub(crate) fn record(
         &mut self,
         FinishedHook { hook, outcome, .. }: &FinishedHook,
         exec: &Program,
         output: &[String],
+        parts: &PartOutput,
     ) {
         let skip = output.len().saturating_sub(MAX_OUTPUT_LINES);
         let call = || Failure {
             hook: *hook,
             outcome: outcome.clone(),
             output: output.iter().skip(skip).cloned().collect(),
-            parts: part_faults(exec, output),
+            parts: parts.faults.clone(),
             is_unexpected_exit: false,
         };
         if hook.is_stop() {
@@ -281,7 +228,7 @@ impl Failures {
             Hook::Status => {
                 // A running resource can still have a problem that a part reports, such as an address that another host
                 // also has.
-                let has_warnings = outcome.is_success() && !part_faults(exec, output).is_empty();
+                let has_warnings = outcome.is_success() && !parts.faults.is_empty();
                 self.status = (has_warnings || !outcome.is_expected(Hook::Status)).then(call);
                 // Only an exit code counts here: a `status` that times out indicates a problem of the host, not of the
                 // resource.
@@ -296,13 +243,13 @@ impl Failures {
                     HookOutcome::Ended(Exit::Code(0)) => self.start = None,
                     HookOutcome::Ended(Exit::Code(1)) => {
                         self.stop = None;
-                        self.add_exit_cause(exec, output);
+                        self.add_exit_cause(parts);
                     }
                     _ => {}
                 }
                 self.is_start_unconfirmed = self.start.is_some();
                 if !outcome.is_success() {
-                    self.remains = Remains::of(exec, output);
+                    self.remains = Remains::of(exec, parts);
                 }
             }
             Hook::Connect | Hook::Disconnect | Hook::Complain | Hook::Role { .. } => {}
@@ -310,22 +257,22 @@ impl Failures {
     }
 
     /// Problems that working parts reported in the last `status` run.
-    pub(crate) fn warnings(&self) -> &[String] {
+    pub(crate) fn warnings(&self) -> &[PartReport] {
         self.status.as_ref().map_or(&[], Failure::warnings)
     }
 
     /// Whether the last `status` reported a Compose stack whose start is not over.
     pub(crate) fn has_starting_stack(&self) -> bool {
-        self.warnings().iter().any(|line| line.ends_with(ComposeLine::STILL_STARTS))
+        self.warnings().iter().any(|report| report.is_starting)
     }
 
     /// If the resource exits before the first `status` after its `start`, only that `status` shows the cause. Adds the
     /// cause to the `start` failure.
-    fn add_exit_cause(&mut self, exec: &Program, output: &[String]) {
+    fn add_exit_cause(&mut self, parts: &PartOutput) {
         if let Some(start) =
             self.start.as_mut().filter(|start| start.outcome.is_success() && !self.is_start_unconfirmed)
         {
-            start.parts = part_faults(exec, output);
+            start.parts.clone_from(&parts.faults);
         }
     }
 
@@ -344,9 +291,13 @@ mod tests {
     use super::*;
     use crate::time::Duration;
 
+    fn record(failures: &mut Failures, finished: &FinishedHook, exec: &Program, output: &[String]) {
+        failures.record(finished, exec, output, &PartOutput::read(exec, output));
+    }
+
     fn note(failures: &mut Failures, hook: Hook, code: i32, output: &str) {
         let finished = FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
-        failures.record(&finished, &Program::default(), &output.lines().map(ToString::to_string).collect::<Vec<_>>());
+        record(failures, &finished, &Program::default(), &output.lines().map(ToString::to_string).collect::<Vec<_>>());
     }
 
     fn reported(failures: &Failures) -> Vec<String> {
@@ -358,7 +309,8 @@ mod tests {
         let subject = |line: &str| {
             let text = format!("node a 192.0.2.1\nresource r {{\n{line}\n}}");
             let config = crate::config::load(&text, &crate::config::NodeName::new("a").unwrap()).config.unwrap();
-            subject_of_line(&config.resources[0].exec, &format!("{line}: fails")).unwrap()
+            let exec = &config.resources[0].exec;
+            subject_of(PartReport::read(exec, &format!("{line}: fails")).unwrap().part_in(exec).unwrap())
         };
         assert_ne!(subject("process /bin/one"), subject("process /bin/other"));
         assert_eq!(subject("address 192.0.2.9/24"), subject("address 192.0.2.9/25"));
@@ -377,8 +329,9 @@ mod tests {
             ("redis /hunter2.conf", "redis"),
         ] {
             let program = Program::from_lines(line).expect(line);
-            let output = Vec::from([format!("{}: hunter2", part_names(&program).pop().unwrap())]);
-            let (parts, outcome) = (part_faults(&program, &output), HookOutcome::Ended(Exit::Code(1)));
+            let Program::Parts(all) = &program else { panic!("{line}") };
+            let output = Vec::from([format!("{}: hunter2", all.last().unwrap())]);
+            let (parts, outcome) = (PartOutput::read(&program, &output).faults, HookOutcome::Ended(Exit::Code(1)));
             let failure = Failure { hook: Hook::Start, outcome, output, parts, is_unexpected_exit: false };
             assert!(failure.with_last_line(&program).ends_with(": hunter2"));
             assert_eq!(failure.with_last_line(&program).public_form(), format!("start: {name}: […]"));
@@ -426,23 +379,15 @@ mod tests {
         let finished =
             FinishedHook { hook: Hook::Status, outcome: HookOutcome::Ended(Exit::Code(0)), took: Duration::ZERO };
         let mut failures = Failures::default();
-        failures.record(&finished, &exec, &["process /bin/webd: it is on another host, too".to_string()]);
+        record(&mut failures, &finished, &exec, &["process /bin/webd: it is on another host, too".to_string()]);
         let report = failures.current(false).cloned().collect::<Vec<_>>();
         assert_eq!(
             report[0].with_last_line(&Program::default()).to_string(),
             "status: process /bin/webd: it is on another host, too"
         );
         assert!(!report[0].is_status_unknown());
-        failures.record(&finished, &exec, &["process /bin/webd: runs".to_string()]);
+        record(&mut failures, &finished, &exec, &["process /bin/webd: runs".to_string()]);
         assert_eq!(failures.current(false).cloned().collect::<Vec<_>>(), []);
-    }
-
-    #[test]
-    fn failure_of_a_script_part_includes_its_last_output_line() {
-        let exec = Program::Parts([Part::Exec("/db.sh".to_string()), Part::Unit("x".to_string())].into());
-        let output = ["unit x: runs", "checking", "NOT PROMOTED: too far behind", "exec /db.sh: start: exit status: 1"];
-        let faults = part_faults(&exec, &output.map(ToString::to_string));
-        assert_eq!(faults, ["exec /db.sh: start: exit status: 1: NOT PROMOTED: too far behind"]);
     }
 
     #[test]
@@ -459,21 +404,21 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         let mut failures = Failures::default();
-        failures.record(&finished(Hook::Start, 0), &exec, &[]);
-        failures.record(&finished(Hook::Status, 0), &exec, &[]);
-        failures.record(&finished(Hook::Status, 1), &exec, &[message.to_string()]);
+        record(&mut failures, &finished(Hook::Start, 0), &exec, &[]);
+        record(&mut failures, &finished(Hook::Status, 0), &exec, &[]);
+        record(&mut failures, &finished(Hook::Status, 1), &exec, &[message.to_string()]);
         let end = format!("status: {message}");
         // The resource has just been restarted and runs for a moment.
-        failures.record(&finished(Hook::Start, 0), &exec, &[]);
-        failures.record(&finished(Hook::Status, 0), &exec, &[]);
+        record(&mut failures, &finished(Hook::Start, 0), &exec, &[]);
+        record(&mut failures, &finished(Hook::Status, 0), &exec, &[]);
         assert_eq!((report(&failures, true), report(&failures, false)), (Vec::from([end.clone()]), Vec::new()));
         assert!(
             !failures.current(true).cloned().collect::<Vec<_>>()[0].is_status_unknown(),
             "it does say whether it runs"
         );
         // A deliberate stop is not an unexpected exit.
-        failures.record(&finished(Hook::Stop, 0), &exec, &[]);
-        failures.record(&finished(Hook::Status, 1), &exec, &["stopped".to_string()]);
+        record(&mut failures, &finished(Hook::Stop, 0), &exec, &[]);
+        record(&mut failures, &finished(Hook::Status, 1), &exec, &["stopped".to_string()]);
         assert_eq!(report(&failures, true), [end]);
         // A script may print nothing.
         let mut failures = Failures::default();
@@ -489,11 +434,11 @@ mod tests {
             |hook, code| FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
         let message = "process /bin/webd: /bin/webd has ended; its last words: Address already in use";
         let mut failures = Failures::default();
-        failures.record(&finished(Hook::Start, 0), &exec, &[]);
-        failures.record(&finished(Hook::Status, 1), &exec, &[message.to_string()]);
+        record(&mut failures, &finished(Hook::Start, 0), &exec, &[]);
+        record(&mut failures, &finished(Hook::Status, 1), &exec, &[message.to_string()]);
         assert_eq!(failures.current(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {message}"));
         // Without another `start`, the reported failure does not change.
-        failures.record(&finished(Hook::Status, 1), &exec, &[]);
+        record(&mut failures, &finished(Hook::Status, 1), &exec, &[]);
         assert_eq!(failures.current(false).cloned().collect::<Vec<_>>()[0].to_string(), format!("start: {message}"));
     }
 
@@ -504,14 +449,14 @@ mod tests {
         let finished =
             |hook, code| FinishedHook { hook, outcome: HookOutcome::Ended(Exit::Code(code)), took: Duration::ZERO };
         let mut failures = Failures::default();
-        failures.record(&finished(Hook::Status, 2), &exec, &lines);
+        record(&mut failures, &finished(Hook::Status, 2), &exec, &lines);
         let [failure] = &failures.current(false).cloned().collect::<Vec<_>>()[..] else { panic!("{failures:?}") };
         assert_eq!((failure.to_string(), failure.with_last_line(&Program::default()).to_string()), {
             let report = "status: unit nginx: does not run".to_string();
             (report.clone(), report)
         });
         // Output that does not come from a part is reported like the output of a script.
-        failures.record(&finished(Hook::Start, 1), &exec, &lines[..1]);
+        record(&mut failures, &finished(Hook::Start, 1), &exec, &lines[..1]);
         assert_eq!(
             failures.current(false).cloned().collect::<Vec<_>>()[0].with_last_line(&Program::default()).to_string(),
             "start: exit code 1: a word of a script"

@@ -6,6 +6,7 @@ use alloc::string::ToString as _;
 
 use hastmon_replica::WarningKind;
 
+use crate::config::part_output::quoted_part;
 use crate::config::{Part, Program};
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::hooks::failures::public_name;
@@ -28,14 +29,6 @@ pub(super) fn name_of(part: Option<&Part>) -> Message {
         Some(path) if !keyword.contains('/') => Message::new(format!("{keyword} {path}"), keyword),
         _ => Message::public(keyword),
     }
-}
-
-/// The first part that `text` quotes. A part begins each line of output with its name.
-/// An optional part comes last, because it is never the reason why a resource is down.
-pub(super) fn quoted_part<'a>(program: &'a Program, text: &str) -> Option<&'a Part> {
-    let Program::Parts(parts) = program else { return None };
-    let quoted = parts.iter().filter(|part| parts.len() == 1 || text.contains(&format!("{part}: ")));
-    quoted.min_by_key(|part| part.is_optional())
 }
 
 /// Names the part that `text` quotes.

@@ -12,6 +12,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::config::part_output::texts;
 use crate::event::RoleReason;
 use crate::hosts::Dismissal;
 use crate::pause::TimeOfDay;
@@ -132,7 +133,7 @@ pub(crate) fn explain(
     let failed = crate::report::status::failed_starts(now, supervisor, &explainer.detail);
     why.splice(..0, failed.iter().map(|failed| format!("It cannot be started {failed}.")));
     if let Some(exit) = crate::report::failing::exit(supervisor, &explainer.detail).filter(|_| failed.is_empty()) {
-        why.insert(why.len().min(1), format!("A part has failed: {}.", exit.parts.join("; ")));
+        why.insert(why.len().min(1), format!("A part has failed: {}.", texts(&exit.parts).join("; ")));
     }
     why.extend(supervisor.role_since().map(|(since, reason)| {
         let time = TimeOfDay(unix_now_s.saturating_sub(now.since(*since).as_secs()));

@@ -4,6 +4,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::brief;
+use crate::config::part_output::quoted_part;
 use crate::health::{ProbeKind, ProbeState};
 use crate::hooks::Hook;
 use crate::hooks::failures::Failure;
@@ -36,7 +37,7 @@ pub(super) fn start_brief(now: Instant, supervisor: &Supervisor, error: &str, st
     // A start that has timed out quotes no part. It was waiting for the first one that does not run.
     let status = supervisor.failures(now).find(|failure| failure.hook == Hook::Status);
     let awaited = status.and_then(|status| status.failed_part(program));
-    let part_in = |text: &str| brief::name_of(brief::quoted_part(program, text).or(awaited));
+    let part_in = |text: &str| brief::name_of(quoted_part(program, text).or(awaited));
     let part = part_in(error);
     let same = starts.iter().filter(|(_, why)| part_in(why.as_str()) == part);
     let mut nodes: Vec<&str> = same.map(|(node, _)| node.as_str()).collect();

@@ -12,6 +12,7 @@ pub mod forecast;
 pub mod headline;
 mod images;
 mod location;
+pub(crate) mod parts;
 mod probes;
 mod redundancy;
 pub mod replication;

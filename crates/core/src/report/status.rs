@@ -15,6 +15,7 @@ use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoTakeover;
 use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
+use crate::report::parts::{PartProblem, part_problems};
 use crate::report::redundancy::{self, NodeProblem, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
 use crate::report::{brief, failing, findings, probes, replication, routes, standbys};
@@ -94,7 +95,8 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.nodes = nodes(now, supervisor);
     detail.script_failures =
         supervisor.failures(now).map(|failure| failure.with_last_line(supervisor.program())).collect();
-    detail.part_problems = part_problems(now, supervisor).into_iter().map(|(_, text)| text).collect();
+    let of_parts = part_problems(now, supervisor);
+    detail.part_problems = of_parts.iter().map(PartProblem::text).collect();
     detail.probes = probes::collect(supervisor);
     detail.routes = routes::collect(supervisor);
     detail.replication = replication::collect(now, supervisor);
@@ -107,7 +109,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     let location = locate(now, supervisor, &detail);
     detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);
     detail.is_retrying = failing::is_retrying(now, supervisor, &detail);
-    detail.problems = collect_problems(now, supervisor, &detail, &location);
+    detail.problems = collect_problems(now, supervisor, &detail, &location, &of_parts);
     detail
 }
 
@@ -124,19 +126,6 @@ pub(crate) fn add_hardware_watchdog(detail: &mut StatusDetail, armed: Option<&Re
     if let Some(Err(_)) = armed {
         detail.problems.push(StatusProblem::new(false, "the hardware watchdog is not armed"));
     }
-}
-
-/// Returns the problems that parts report while the resource is running, on this node or on a peer. Each comes with
-/// its subject.
-pub(crate) fn part_problems(now: Instant, supervisor: &Supervisor) -> Vec<(Option<String>, Message)> {
-    let quorum = supervisor.quorum();
-    let others = quorum.into_iter().flat_map(|quorum| quorum.readiness());
-    let others = others.filter_map(|(node, readiness)| {
-        Some((Some(format!("node {node}")), public!("on {node}: ") + readiness.trouble?))
-    });
-    let network = supervisor.network_fault().filter(|_| supervisor.role() == Role::Primary);
-    let network = network.map(|text| (Some("network".into()), Message::public(text)));
-    supervisor.part_problems(now).chain(network).chain(others).collect()
 }
 
 /// Standbys that pass the eligibility test although their `status` cannot tell whether the resource runs.
@@ -377,24 +366,6 @@ fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
     problems
 }
 
-/// Reports [`part_problems`].
-fn degraded_parts(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
-    let problem = |text: &Message| {
-        let mut replies = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
-        let peer = replies.find(|(node, _)| text.starts_with(&format!("on {node}: ")));
-        let node = peer.map_or(detail.node.as_str(), |(node, _)| node);
-        let brief = if peer.is_some_and(|(_, reply)| reply.state == State::Failed) {
-            brief::state(node, State::Failed)
-        } else if supervisor.network_fault() == Some(text.as_str()) {
-            public!("{node} is cut off from the network of the floating address")
-        } else {
-            brief::part(supervisor.program(), text) + public!(" has a problem on {node}")
-        };
-        StatusProblem::new(true, text.clone()).briefly(brief)
-    };
-    detail.part_problems.iter().map(problem).collect()
-}
-
 /// The problems of this node's worker, vote and configuration.
 fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let (me, mut problems) = (&detail.node, Vec::new());
@@ -425,6 +396,7 @@ fn collect_problems(
     supervisor: &Supervisor,
     detail: &StatusDetail,
     location: &Location,
+    of_parts: &[PartProblem<'_>],
 ) -> Vec<StatusProblem> {
     let (role, me) = (supervisor.role(), &detail.node);
     let paused = paused_by(detail);
@@ -472,7 +444,7 @@ fn collect_problems(
     let outages = location_problems(now, supervisor, detail, location);
     problems.extend(outages.into_iter().map(|outage| outage.effect(is_effect).of_absence(is_silent)));
     problems.extend(agent_faults(supervisor).chain(failures_without_move(supervisor)));
-    problems.extend(degraded_parts(supervisor, detail).into_iter().chain(fence_failure(supervisor)));
+    problems.extend(of_parts.iter().map(PartProblem::for_status).chain(fence_failure(supervisor)));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
         let text = public!("this host is cut off: {why}");
         problems.push(StatusProblem::new(true, text).briefly(public!("{me} is cut off from the network")));

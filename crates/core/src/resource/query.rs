@@ -1,11 +1,9 @@
 //! Read-only queries about the resource on this node, for decisions and for reports.
 
-use alloc::string::String;
-
 use super::Supervisor;
 use super::health::Health;
-use crate::hooks::failures::{Failure, optional_part_of, part_message, subject_of_line};
-use crate::reason::message::Message;
+use crate::config::part_output::PartReport;
+use crate::hooks::failures::Failure;
 use crate::role::{Quorum, RoleMachine};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -108,10 +106,9 @@ impl Supervisor {
         self.exits.give_up_failures.iter().filter(matters).chain(self.current_failures())
     }
 
-    /// The problems that working parts report about their environment, each with the name of its part.
-    pub(crate) fn part_problems(&self, now: Instant) -> impl Iterator<Item = (Option<String>, Message)> {
-        let lines = self.failures(now).flat_map(Failure::warnings);
-        let lines = lines.filter(|line| optional_part_of(self.program(), line).is_none());
-        lines.map(|line| (subject_of_line(self.program(), line), part_message(self.program(), line)))
+    /// The problems that working parts report about their environment. Optional parts are reported elsewhere.
+    pub(crate) fn part_warnings(&self, now: Instant) -> impl Iterator<Item = &PartReport> {
+        let warnings = self.failures(now).flat_map(Failure::warnings);
+        warnings.filter(|report| report.optional_part_in(self.program()).is_none())
     }
 }

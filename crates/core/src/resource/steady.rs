@@ -11,8 +11,9 @@ use core::ops::RangeInclusive;
 
 use super::failover::outlook;
 use super::{Context, Supervisor};
+use crate::config::part_output::{PartOutput, texts};
 use crate::event::Event;
-use crate::hooks::failures::{has_running_part, optional_part_of, part_faults, why_not_ready};
+use crate::hooks::failures::why_not_ready;
 use crate::hooks::{Exit, Hook, HookOutcome};
 use crate::io::action::{Action, StatusProbe};
 use crate::io::ids::{ConnId, LinkId, WorkerId};
@@ -274,14 +275,14 @@ impl Supervisor {
         if is_notable((cx.now - took).since(check.due), self.settings.heartbeat_interval) {
             machine.base.lateness.record(cx.now - took, Some(check.due));
         }
+        let PartOutput { faults, running } = PartOutput::read(&steady.probe.exec, &output);
         let lacks_optional_part = self.role == Role::Primary
-            && output.iter().any(|line| optional_part_of(&steady.probe.exec, line).is_some());
+            && faults.iter().chain(&running).any(|report| report.optional_part_in(&steady.probe.exec).is_some());
         // A part can report a problem, or its end, without a change of the exit code.
-        let parts = part_faults(&steady.probe.exec, &output);
-        let has_other_warnings = exit == Exit::Code(0) && parts != machine.failure_record().warnings();
+        let has_other_warnings = exit == Exit::Code(0) && faults != machine.failure_record().warnings();
         if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) || lacks_optional_part || has_other_warnings {
-            let outcome = HookOutcome::Ended(exit.clone());
-            let is_left_over = self.role != Role::Primary && has_running_part(&steady.probe.exec, &output);
+            let (outcome, parts) = (HookOutcome::Ended(exit.clone()), texts(&faults));
+            let is_left_over = self.role != Role::Primary && !running.is_empty();
             self.event(cx, Event::HookEnded { hook: Hook::Status, outcome, took, output, parts, is_left_over });
         } else if self.role == Role::Primary || machine.not_ready().is_some() == why_not_ready(&output).is_some() {
             return false;

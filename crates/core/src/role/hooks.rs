@@ -7,8 +7,9 @@ use super::RoleShared;
 use super::action::Action;
 use super::shared::state_from_status;
 use crate::config::Program;
+use crate::config::part_output::{PartOutput, texts};
 use crate::event::Event;
-use crate::hooks::failures::{has_running_part, part_faults, why_not_ready};
+use crate::hooks::failures::why_not_ready;
 use crate::hooks::{FinishedHook, Hook, Reason};
 use crate::time::Instant;
 use crate::types::State;
@@ -96,7 +97,8 @@ impl RoleShared {
         }
         self.is_unstopped |= finished.hook == Hook::Start && !finished.outcome.failed_to_spawn();
         let warnings = self.failures.warnings().to_vec();
-        self.failures.record(&finished, &self.resource.exec, &output);
+        let reports = PartOutput::read(&self.resource.exec, &output);
+        self.failures.record(&finished, &self.resource.exec, &output, &reports);
         let is_status = finished.hook == Hook::Status;
         let is_unchanged = is_status && warnings == self.failures.warnings();
         if is_status {
@@ -110,9 +112,8 @@ impl RoleShared {
                 self.last_status = Some(finished.outcome.clone());
             }
             let FinishedHook { hook, outcome, took } = finished.clone();
-
-            let parts = part_faults(&self.resource.exec, &output);
-            let is_left_over = is_status && self.state != State::Run && has_running_part(&self.resource.exec, &output);
+            let parts = texts(&reports.faults);
+            let is_left_over = is_status && self.state != State::Run && !reports.running.is_empty();
             self.event(Event::HookEnded { hook, outcome, took, output, parts, is_left_over });
         }
         self.finished.push_back(finished);

@@ -1,13 +1,13 @@
 //! Starts failed optional parts again, and reports them. The resource counts as running all the time.
 
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::RoleMachine;
+use crate::config::part_output::PartReport;
 use crate::config::{AddressChange, Part};
 use crate::event::Event;
-use crate::hooks::failures::{optional_part_of, part_message};
+use crate::hooks::failures::part_message;
 use crate::hooks::{FinishedHook, Hook};
 use crate::reason::message::Message;
 use crate::time::{Duration, Instant};
@@ -25,7 +25,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     /// The latest line of `status` about each part that has failed, and its time.
-    faults: Vec<(Part, String, Instant)>,
+    faults: Vec<(Part, PartReport, Instant)>,
     next_start: Instant,
     delay: Duration,
     is_starting: bool,
@@ -33,14 +33,19 @@ pub(super) struct Outage {
 
 impl RoleMachine {
     /// The optional parts that the last `status` reported, each with its line.
-    fn failed_optional_parts(&self) -> Vec<(Part, String)> {
-        let with_part = |line: &String| Some((optional_part_of(&self.base.resource.exec, line)?.clone(), line.clone()));
-        self.base.failures.warnings().iter().filter_map(with_part).collect()
+    fn failed_optional_parts(&self) -> Vec<(Part, PartReport)> {
+        let mut failed = Vec::new();
+        for line in self.base.failures.warnings() {
+            if let Some(part) = line.optional_part_in(&self.base.resource.exec) {
+                failed.push((part.clone(), line.clone()));
+            }
+        }
+        failed
     }
 
     /// Describes the optional parts that are down, or were a moment ago.
     pub(crate) fn optional_problem(&self) -> Option<Message> {
-        let describe = |(_, line, _): &(Part, String, Instant)| {
+        let describe = |(_, line, _): &(Part, PartReport, Instant)| {
             let text = part_message(&self.base.resource.exec, line);
             if self.base.failures.warnings().contains(line) { text } else { text + " (it was started again)" }
         };
@@ -67,13 +72,13 @@ impl RoleMachine {
         let mut outage = self.optional.take().unwrap_or_default();
         outage.is_starting = false;
         outage.faults.retain(|(_, line, at)| {
-            now.since(*at) < RECOVERY_TIME && optional_part_of(&self.base.resource.exec, line).is_some()
+            now.since(*at) < RECOVERY_TIME && line.optional_part_in(&self.base.resource.exec).is_some()
         });
         for (part, line) in &failed {
             if let Some(known) = outage.faults.iter_mut().find(|(known, ..)| known == part) {
                 (known.1, known.2) = (line.clone(), now);
             } else {
-                self.base.event(Event::OptionalPartFailed { why: line.clone() });
+                self.base.event(Event::OptionalPartFailed { why: line.text.clone() });
                 outage.faults.push((part.clone(), line.clone(), now));
             }
         }

@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn fixed_words_are_those_of_the_release() {
-        assert_eq!([BUSY, BY_UPGRADE, crate::hooks::failures::PART_RUNS], ["Busy: try again.", " (upgrade)", "runs"]);
+        assert_eq!([BUSY, BY_UPGRADE], ["Busy: try again.", " (upgrade)"]);
         for (marker, released) in [
             (STOP_FAILED, "stop has failed, it may still run here"),
             (NOT_LISTENING, "is not in reach: hastmon does not run there (connection refused): start it"),

@@ -6,9 +6,9 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use hastmon_core::config::part_output::Reader;
 use hastmon_core::config::{Program, masked_output};
 use hastmon_core::hooks::Hook;
-use hastmon_core::hooks::failures::{is_part_fault, part_names};
 use tokio::net::unix::pipe;
 
 use super::printable;
@@ -49,7 +49,7 @@ impl HookOutput {
             resource: resource.to_string(),
             hook,
             before: before.unwrap_or_default(),
-            parts: Vec::new(),
+            parts: Reader::default(),
             line: Vec::new(),
             cut: false,
             logged: 0,
@@ -61,7 +61,7 @@ impl HookOutput {
 
     /// Recognizes the lines of these parts.
     pub fn of(mut self, exec: &Program) -> Self {
-        self.lines.get_mut().parts = part_names(exec);
+        self.lines.get_mut().parts = Reader::of(exec);
         self
     }
 
@@ -138,8 +138,8 @@ struct Lines {
     hook: Hook,
     /// The last lines of the previous run, if they must not be logged again.
     before: Vec<String>,
-    /// The names of the resource's parts.
-    parts: Vec<String>,
+    /// Recognizes the lines of the resource's parts.
+    parts: Reader,
     line: Vec<u8>,
     cut: bool,
     logged: u64,
@@ -174,8 +174,7 @@ impl Lines {
     fn log_line(&mut self) {
         let text = self.sanitized(&self.line);
         // The result of the run reports the parts that fail to start or stop.
-        let is_reported =
-            matches!(self.hook, Hook::Start | Hook::Stop | Hook::Kill) && is_part_fault(&self.parts, &text);
+        let is_reported = matches!(self.hook, Hook::Start | Hook::Stop | Hook::Kill) && self.parts.is_fault(&text);
         if self.before.contains(&clipped(&text)) || is_reported {
             return;
         }
@@ -209,7 +208,7 @@ impl Lines {
     /// The line of a part is masked already, and its name must stay as it is.
     fn sanitized(&self, line: &[u8]) -> String {
         let text = printable::line(&String::from_utf8_lossy(line));
-        if self.parts.iter().any(|name| text.starts_with(name)) { text } else { masked_output(&text, &[]) }
+        if self.parts.begins_with_name(&text) { text } else { masked_output(&text, &[]) }
     }
 }
 

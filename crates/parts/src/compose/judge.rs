@@ -1,6 +1,7 @@
 //! Decides which state the containers of a stack amount to. Does no I/O.
 
 use hastmon_config::ComposeLine;
+use hastmon_config::part_output::{incomplete_stack_warning, stack_warning};
 
 use super::model::{Condition, Dependency, Service};
 use crate::PartState;
@@ -119,13 +120,14 @@ impl<'a> Judgement<'a> {
         if !self.any_is_alive {
             return PartState::Stopped;
         }
-        let end = if self.is_starting { ComposeLine::STILL_STARTS } else { "" };
         match (self.failure(engine), self.minor.first(), self.doubtful.first()) {
             (Some(why), ..) => PartState::Unclear(why),
             (None, Some(container), _) => {
-                PartState::Degraded(format!("{}{}{end}", ComposeLine::RUNS_IN_PART, container.describe()))
+                PartState::Degraded(incomplete_stack_warning(&container.describe(), self.is_starting))
             }
-            (None, None, Some(container)) => PartState::Degraded(container.describe() + end),
+            (None, None, Some(container)) => {
+                PartState::Degraded(stack_warning(&container.describe(), self.is_starting))
+            }
             (None, None, None) => PartState::Running,
         }
     }
@@ -152,8 +154,7 @@ mod tests {
             ];
             let containers = [("web", State::Created), ("db", db), ("other", other)].map(container);
             let found = Judgement::of(&services, &containers, &ComposeLine::default());
-            let starts =
-                matches!(found.state(""), PartState::Degraded(why) if why.ends_with(ComposeLine::STILL_STARTS));
+            let starts = matches!(found.state(""), PartState::Degraded(why) if why.ends_with(&stack_warning("", true)));
             (starts, found.due.len(), found.is_halfway)
         };
         let (good, crashed) = (State::Running(Health::Good), State::Exited(Some(1)));

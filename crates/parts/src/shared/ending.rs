@@ -5,6 +5,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread::{self, Scope};
 use std::time::Duration;
 
+use hastmon_config::part_output::fault_line;
 use hastmon_sys::program::now;
 
 use crate::shared::named::Named;
@@ -102,7 +103,7 @@ fn end_in_order(parts: &[Named], within: Duration, how: Ending) -> Result<(), Ve
                         let _ = thread::Builder::new().spawn_scoped(scope, move || named.part.kill(left()));
                     }
                     // This process may be killed before it can report anything else.
-                    eprintln!("{}: has not stopped in time", named.name);
+                    eprintln!("{}", fault_line(&named.name, "has not stopped in time"));
                     overdue.push(call);
                 }
             }

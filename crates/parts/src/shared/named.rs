@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use hastmon_config::part_output::fault_line;
+
 use crate::shared::journal::{Condition, Journal};
 use crate::{Part, PartState};
 
@@ -43,7 +45,7 @@ impl Named {
     /// # Errors
     /// `outcome` is an error.
     pub fn tell(&self, outcome: Result<(), String>) -> Result<(), String> {
-        outcome.map_err(|why| format!("{}: {why}", self.name))
+        outcome.map_err(|why| fault_line(&self.name, &why))
     }
 
     /// The status of the part, which is never "stopped" while a stop is unfinished.

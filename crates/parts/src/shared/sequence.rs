@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hastmon_config::part_output::{fault_line, running_line, stopped_line};
 use hastmon_sys::program::now;
 
 use crate::PartState;
@@ -66,7 +67,7 @@ pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>
 pub fn status(parts: &[Named]) -> (PartState, Vec<String>) {
     let found: Vec<(&Named, PartState)> = parts.iter().map(|named| (named, named.status())).collect();
     if found.iter().all(|(_, state)| *state == PartState::Stopped) {
-        let messages = parts.iter().filter_map(|named| Some(format!("{}: {}", named.name, named.part.exit_reason()?)));
+        let messages = parts.iter().filter_map(|named| Some(fault_line(&named.name, &named.part.exit_reason()?)));
         return (PartState::Stopped, messages.collect());
     }
     if found.iter().all(|(named, state)| state.is_up() || named.is_optional) {
@@ -78,12 +79,9 @@ pub fn status(parts: &[Named]) -> (PartState, Vec<String>) {
 
 fn describe((named, state): &(&Named, PartState)) -> String {
     match state {
-        PartState::Running => format!("{}: runs", named.name),
-        PartState::Stopped => {
-            let reason = named.part.exit_reason().map_or(String::new(), |reason| format!(": {reason}"));
-            format!("{}: does not run{reason}", named.name)
-        }
-        PartState::Degraded(why) | PartState::Unclear(why) => format!("{}: {why}", named.name),
+        PartState::Running => running_line(&named.name),
+        PartState::Stopped => stopped_line(&named.name, named.part.exit_reason().as_deref()),
+        PartState::Degraded(why) | PartState::Unclear(why) => fault_line(&named.name, why),
     }
 }
 

@@ -6,9 +6,10 @@ use alloc::vec::Vec;
 
 use crate::config::DEFAULT_START_TIMEOUT;
 use crate::hooks::Hook;
-use crate::hooks::failures::subject_of_line;
+use crate::hooks::failures::subject_of;
 use crate::node::Daemon;
-use crate::report::status::{detail, part_problems};
+use crate::report::parts::part_problems;
+use crate::report::status::detail;
 use crate::resource::Supervisor;
 use crate::role::RoleMachine;
 use crate::rollout::fault::{Fault, FaultKind};
@@ -51,16 +52,16 @@ fn faults(now: Instant, of: &Supervisor, detail: &StatusDetail) -> Vec<Fault> {
             if failure.parts.is_empty() {
                 faults.push(Fault::new(FaultKind::Hook, format!("{hook} {}", failure.outcome), &text));
             }
-            for line in &failure.parts {
-                let subject = subject_of_line(of.program(), line).map(|part| format!("{hook} {part}"));
+            for report in &failure.parts {
+                let subject = report.part_in(of.program()).map(|part| format!("{hook} {}", subject_of(part)));
                 faults.push(Fault { kind: FaultKind::Hook, subject, text: text.to_string() });
             }
         }
     }
     faults
         .extend(of.health().failed_probes().map(|probe| Fault::new(FaultKind::Probe, probe.subject(), probe.report())));
-    for (subject, text) in part_problems(now, of) {
-        faults.push(Fault { kind: FaultKind::Part, subject, text: text.to_string() });
+    for problem in part_problems(now, of) {
+        faults.push(Fault { kind: FaultKind::Part, subject: problem.subject(), text: problem.text().to_string() });
     }
     for (_, route) in detail.routes.iter().filter(|(node, route)| node == me && route.is_primary) {
         faults.extend(route.why_not_arrived(me).map(|why| Fault::new(FaultKind::Part, route.name.clone(), &why)));

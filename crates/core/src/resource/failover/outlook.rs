@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use crate::config::Resource;
 use crate::eligibility::Eligibility;
 use crate::event::{GiveUpReason, RoleReason};
+use crate::hooks::failures::part_message;
 use crate::lease::timing;
 use crate::lease::two_node::{is_fenced_pair, pins_votes};
 use crate::readiness::{NoTakeover, NoVote, Readiness};
@@ -111,6 +112,7 @@ pub(in crate::resource) fn why_not_running(now: Instant, supervisor: &Supervisor
 pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let (script, facts) = (supervisor.current_failures(), supervisor.facts());
     let not_stopped = supervisor.may_still_run().then(|| NOT_STOPPED.into());
+    let warnings = supervisor.part_warnings(now).map(|report| part_message(supervisor.program(), report));
     let outlook = takeover_outlook(now, supervisor);
     let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
     Readiness {
@@ -142,7 +144,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         is_unstopped: supervisor.owes_stop(),
         unstopped_peer: unstopped_peer(now, supervisor).map(Into::into),
         reaches_network: supervisor.carryover.network.is_reached,
-        trouble: Message::join(not_stopped.into_iter().chain(supervisor.part_problems(now).map(|(_, text)| text))),
+        trouble: Message::join(not_stopped.into_iter().chain(warnings)),
         replica: supervisor.replica_status(now),
     }
 }

@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 
+use crate::config::part_output::PartReport;
 use crate::event::Event;
 use crate::hooks::failures::part_message;
 use crate::reason::message::Message;
@@ -10,7 +11,12 @@ use crate::resource::{Context, Supervisor};
 impl Supervisor {
     /// Why the parts cannot work on this node, according to the latest check.
     pub(crate) fn parts_fault(&self) -> Option<Message> {
-        self.parts_fault.as_ref().map(|line| part_message(self.program(), line))
+        // The check examines the configured parts. During a pause, the program in use may get them only later.
+        let text = self.parts_fault.as_ref()?;
+        Some(match PartReport::read(self.program(), text) {
+            Some(report) => part_message(self.program(), &report),
+            None => text.clone().into(),
+        })
     }
 
     /// Handles the result of a check, and logs it if it has changed.

@@ -67,7 +67,8 @@ fn checks_run_only_on_the_primary_and_requirements_not_on_the_witness() {
 fn check_waits_for_a_stack_that_is_still_starting() {
     let mut net = Net::of([&file(CHECK).replace("exec /r", "compose /srv/shop"); 3].map(String::as_str));
     fail(&mut net, &[A], URL);
-    let line = format!("compose /srv/shop: container web is slow{}", crate::config::ComposeLine::STILL_STARTS);
+    let line =
+        format!("compose /srv/shop: {}", crate::config::part_output::stack_warning("container web is slow", true));
     net.nodes[A].host.output.push(line);
     net.wait(s(120));
     assert!(net.runs(A, RESOURCE) && count(&net, A, "probe_failed") == 0, "{:?}", net.events(A));

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use hastmon_core::config::Part;
+use hastmon_core::config::part_output::fault_line;
 use hastmon_parts::detached::DetachMark;
 
 use super::{IMAGE, faults, faults_by, named};
@@ -36,7 +37,7 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
         return if failed.is_empty() { Ok(ExitCode::SUCCESS) } else { Err(failed.join("\n")) };
     }
     // A node must still take over with a line that an earlier release has accepted.
-    let lockout = |part: &Part| Some(format!("{part}: {}", hastmon_parts::lockout::fault(part)?));
+    let lockout = |part: &Part| Some(fault_line(part, &hastmon_parts::lockout::fault(part)?));
     if let Some(why) = parts.iter().filter(|_| mode.is_some()).find_map(lockout) {
         return Err(why);
     }
@@ -49,7 +50,7 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
     let is_excused = |name: &str| mode.is_none() && named.iter().any(|part| part.is_optional && part.name == name);
     found.retain(|fault| !fault.may_resolve && !is_excused(&fault.part));
     if !found.is_empty() {
-        let lines: Vec<String> = found.iter().map(|fault| format!("{}: {}", fault.part, fault.why)).collect();
+        let lines: Vec<String> = found.iter().map(|fault| fault_line(&fault.part, &fault.why)).collect();
         return Err(lines.join("\n"));
     }
     if mode.is_none() {
