@@ -13,7 +13,7 @@ use hastmon_replica::{CopyState, DiskFault, Goal, Report};
 
 /// A step is stuck if no report has come for this long. It should take about a second at most.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// The time between two checks for that. It adds to the time of a failover.
+/// The time between two checks while a step is stuck. It adds to the time of a failover.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct Outbox {
@@ -45,11 +45,18 @@ impl Outbox {
         let _ = (&self.output).write_all((serde_json::to_string(&(id, report)).unwrap_or_default() + "\n").as_bytes());
     }
 
+    fn time_until_stuck(&self) -> Duration {
+        match &*self.last.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some((reported_at, ..)) => STUCK_AFTER.saturating_sub(clock::now().since(*reported_at)),
+            None => Duration::ZERO,
+        }
+    }
+
     /// Reports in place of stuck steps, until the process ends. The old ID shows that no new goal has been reached.
     /// `is_sound_primary` asks the kernel, for a store that runs there.
     pub(super) fn cover_stuck_steps(&self, is_sound_primary: impl Fn() -> bool) {
         let (_open, never) = mpsc::channel::<()>();
-        while never.recv_timeout(CHECK_INTERVAL).is_err() {
+        while never.recv_timeout(self.time_until_stuck().max(CHECK_INTERVAL)).is_err() {
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
             let Some((_, id, sent)) = last.as_mut().filter(|last| clock::now().since(last.0) > STUCK_AFTER) else {
                 continue;
