@@ -17,6 +17,9 @@
 #![cfg(target_os = "linux")]
 
 mod checks;
+mod idle {
+    mod slow;
+}
 mod kinds;
 mod released;
 mod sabotage;

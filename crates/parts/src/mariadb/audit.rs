@@ -1,14 +1,17 @@
 //! Examines a running server: whether it serves clients, would start again, and has settings like the other nodes.
 
+mod logins;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_replica::{Check, CopyState, Finding, Report, Warning, WarningKind};
 use hastmon_sys::program::now;
 
+use self::logins::{Clients, Logins, application_client};
 use super::client::{DENIED, Error, LOCK_TIMEOUT, NO_SUCH_TABLE, Row, Session};
 use super::instance::{Instance, Mark, names};
 use super::link::locked;
@@ -16,7 +19,7 @@ use super::proof::RECREATE_AFTER;
 use super::seal::Stamp;
 use super::settings::Line;
 use super::{accounts, events, launch, logs, risks};
-use crate::shared::audit::{Inputs, Memory, QUERY_TIMEOUT, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
+use crate::shared::audit::{Inputs, Memory, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
 use crate::shared::hazards::{Certificate, TlsServer};
 use crate::shared::replica::ReplicaSetup;
 
@@ -53,11 +56,17 @@ pub(super) struct Extras {
     pub(super) is_locked_out: bool,
     cache_space: Option<String>,
     cache_due: Duration,
+    clients: Arc<Mutex<Clients>>,
 }
 
 impl Extras {
     pub(super) fn set_goal(&mut self, goal: &hastmon_replica::Goal) {
         self.only_observes = *goal == hastmon_replica::Goal::Observe;
+    }
+
+    /// Call this when the server process has changed.
+    pub(super) fn end_clients(&self) {
+        *locked(&self.clients) = Clients::default();
     }
 
     pub(super) fn complete(&self, report: &mut Report, ports: &[(String, u16)]) {
@@ -78,7 +87,8 @@ pub(super) fn sample(
     mut memory: Memory,
 ) -> Result<Sample, String> {
     let (line, is_primary, mut extras) = (&instance.line, instance.has(Mark::Writable), locked(shared).clone());
-    let mut session = match instance.connect(QUERY_TIMEOUT) {
+    let mut logins = Logins::new(std::mem::take(&mut *locked(&extras.clients)));
+    let mut session = match logins.own(instance) {
         Err(error) if error.is_answer() => {
             locked(shared).is_locked_out = DENIED.contains(&error.code);
             return Ok(Sample { findings: vec![Finding::new(Check::Login, "", error)], memory, ..Sample::default() });
@@ -101,7 +111,7 @@ pub(super) fn sample(
         sample.findings.push(Finding::new(Check::Address, address.to_string(), text));
     }
     if is_primary && !extras.only_observes {
-        test_writes((instance, setup), (&mut session, port), &mut extras, &mut sample)?;
+        test_writes((instance, setup), (&mut session, port), &mut logins, &mut extras, &mut sample)?;
     }
     let fault = keep_up(line, &mut session, is_primary, &mut extras).err();
     // A backup or a restore may hold locks or replace tables for a while.
@@ -111,7 +121,8 @@ pub(super) fn sample(
     extras
         .risks
         .insert("upkeep", lasting.map(|error| format!("cannot examine its accounts, events and logs: {}", error.text)));
-    drop(session);
+    let clients = logins.finish(session);
+    *locked(&extras.clients) = clients;
     if memory.next_start.is_due() {
         sample.findings.extend(memory.next_start.test(option_files(line), || {
             match line.load().and_then(|settings| settings.check(&line.data).map(|()| settings)) {
@@ -199,10 +210,7 @@ fn keep_up(line: &Line, session: &mut Session, is_primary: bool, extras: &mut Ex
 
 /// Logs in like an application. `place` has the options that name the server.
 fn log_in(line: &Line, setup: &ReplicaSetup, place: &[String]) -> Result<Session, Error> {
-    let mut command = line.tool("mariadb")?;
-    command.args(["--no-defaults", "--skip-ssl-verify-server-cert", "--user", accounts::CHECK_USER]).args(place);
-    command.env("MYSQL_PWD", accounts::password(setup));
-    Session::open(command, TRY_TIMEOUT)
+    Session::open(application_client(line, setup, place)?, TRY_TIMEOUT)
 }
 
 fn over_tcp(host: &str, port: u16) -> Vec<String> {
@@ -218,6 +226,7 @@ fn is_local(address: IpAddr, port: u16) -> bool {
 fn test_writes(
     (instance, setup): (&Instance, &ReplicaSetup),
     (own, port): (&mut Session, u16),
+    logins: &mut Logins,
     extras: &mut Extras,
     sample: &mut Sample,
 ) -> Result<(), Error> {
@@ -230,10 +239,16 @@ fn test_writes(
     }
     let before = extras.write_error.take();
     for (address, place) in places {
-        let session = log_in(&instance.line, setup, &place);
+        let session = logins.application(&instance.line, setup, &place);
         let is_unreached = session.is_err() && !address.is_empty();
         let write = "BEGIN; INSERT INTO hastmon.notes (id) VALUES (UUID()); ROLLBACK";
-        let Err(error) = session.and_then(|mut session| session.run(write)) else { continue };
+        let error = match session.and_then(|mut session| session.run(write).map(|()| session)) {
+            Ok(session) => {
+                logins.keep(place, session);
+                continue;
+            }
+            Err(error) => error,
+        };
         let since = before.filter(|(code, _)| *code == error.code).map_or_else(now, |(_, since)| since);
         extras.write_error = Some((error.code, since));
         if DENIED.contains(&error.code) {

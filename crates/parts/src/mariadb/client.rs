@@ -11,8 +11,7 @@ use hastmon_sys::program::last_lines;
 
 /// Follows each answer. No value can look like it, because the client escapes tabs, and no other column is named so.
 const END: &str = "hastmon\tend\n";
-const OPTIONS: [&str; 5] =
-    ["--batch", "--unbuffered", "--binary-mode", "--skip-reconnect", "--default-character-set=utf8mb4"];
+const OPTIONS: [&str; 4] = ["--batch", "--unbuffered", "--skip-reconnect", "--default-character-set=utf8mb4"];
 /// Makes a session independent of the server's defaults.
 const DEFAULTS: &str = "SET sql_mode = '', autocommit = 1, max_statement_time = 0, wait_timeout = 86400, \
     sql_select_limit = 1000000, sql_safe_updates = 0, sql_big_selects = 1, lock_wait_timeout = 2, old_passwords = 0";
@@ -89,6 +88,13 @@ pub(super) struct Session {
 impl Session {
     /// `command` is the client with its login options.
     pub(super) fn open(mut command: Command, timeout: Duration) -> Result<Self, Error> {
+        command.arg("--binary-mode");
+        Self::open_renewable(command, timeout)
+    }
+
+    /// Opens a session that can [log in again](Self::log_in_again). Its client also obeys its other commands, such as `\!`,
+    /// so no statement may contain text that a user has chosen.
+    pub(super) fn open_renewable(mut command: Command, timeout: Duration) -> Result<Self, Error> {
         let spawned = UnixStream::pair().and_then(|(near, far)| {
             command.args(OPTIONS).stdin(OwnedFd::from(far.try_clone()?)).stdout(OwnedFd::from(far));
             Ok(Self { child: command.stderr(Stdio::piped()).spawn()?, stream: BufReader::new(near), timeout })
@@ -98,6 +104,12 @@ impl Session {
         let mut session = spawned.map_err(|error| format!("cannot run the program mariadb: {error}"))?;
         session.run(DEFAULTS)?;
         Ok(session)
+    }
+
+    /// Makes the running client log out, and log in on a new connection. Starting a client costs far more than a login.
+    pub(super) fn log_in_again(mut self) -> Result<Self, Error> {
+        self.run(&format!("connect;\n{DEFAULTS}"))?;
+        Ok(self)
     }
 
     /// Runs statements, of which at most one returns rows.

@@ -153,7 +153,7 @@ impl Replica for MariadbReplica {
         {
             (report.state, report.detail) = (CopyState::Failed, Some(why.to_owned()));
         }
-        self.role.update(&report);
+        self.role.update(&report, self.has_marks_of(report.state));
         let is_settled = match &self.running.primary {
             Some(primary) => is_primary && primary.is_settled(),
             None => {
@@ -198,6 +198,16 @@ impl MariadbReplica {
         }
     }
 
+    /// Whether the marks that `status` reads agree with a reported state.
+    fn has_marks_of(&self, state: CopyState) -> bool {
+        let has = |mark| self.instance.has(mark);
+        if state == CopyState::Writable {
+            has(Mark::Promoted) && has(Mark::Writable) && !has(Mark::Ending)
+        } else {
+            !has(Mark::Promoted)
+        }
+    }
+
     fn try_step(&mut self, goal: &Goal) -> Result<Report, String> {
         // A decision must rest on facts from after the last action.
         if self.running.query.is_none() {
@@ -207,6 +217,7 @@ impl MariadbReplica {
         let process = self.instance.server().main()?;
         if self.running.process != process {
             (self.running, self.changed_at) = (Running { process, ..Running::default() }, now());
+            locked(&self.extras).end_clients();
         }
         let is_ending = self.instance.has(Mark::Ending);
         let reading =

@@ -125,9 +125,20 @@ impl Line {
 
     /// Logs in with the account that MariaDB creates for its system user. Nothing that the session does is replicated.
     pub(super) fn log_in(&self, socket: &str, timeout: Duration) -> Result<Session, Error> {
-        let (mut command, user) = (self.tool("mariadb")?, self.user());
-        command.args(["--no-defaults", "--skip-ssl", "--protocol=socket", "--user", user, "--socket", socket]);
-        let mut session = Session::open(command, timeout).map_err(|mut error| {
+        self.finish_login(Session::open(self.client(socket)?, timeout))
+    }
+
+    /// The client with the options of that login.
+    pub(super) fn client(&self, socket: &str) -> Result<Command, String> {
+        let mut command = self.tool("mariadb")?;
+        command.args(["--no-defaults", "--skip-ssl", "--protocol=socket", "--user", self.user(), "--socket", socket]);
+        Ok(command)
+    }
+
+    /// Prepares the session of a [`client`](Self::client), or adds advice to its refusal.
+    pub(super) fn finish_login(&self, opened: Result<Session, Error>) -> Result<Session, Error> {
+        let user = self.user();
+        let mut session = opened.map_err(|mut error| {
             if super::client::DENIED.contains(&error.code) {
                 error.text += &format!(
                     ". Run in MariaDB: SET sql_log_bin=0; GRANT ALL ON *.* TO {user}@localhost IDENTIFIED VIA unix_socket WITH GRANT OPTION"

@@ -147,6 +147,11 @@ impl Driver {
         self.running.as_ref().is_none_or(|running| running.upkeep.has_run || !running.gets_upkeep)
     }
 
+    /// Whether the last step has found the control file of a running primary.
+    pub(super) fn is_in_production(&self) -> bool {
+        self.data.is_some_and(|data| data.control.is_in_production())
+    }
+
     /// Whether another step would find the same as the last one.
     pub(super) fn is_idle(&self) -> bool {
         self.idle.lasts()

@@ -293,7 +293,10 @@ impl Replica for PostgresqlReplica {
             move || server.act(|instance| audit::sample(instance, &cluster, &hosts, memory))
         });
         let report = self.disk.complete(report);
-        self.role.update(&report);
+        // `status` also reads the control file of a primary, and writes its note again if that is lost.
+        let is_confirmed = report.state != CopyState::Writable
+            || (self.driver.as_ref().is_some_and(Driver::is_in_production) && Writer::has_note(&self.server.directory));
+        self.role.update(&report, is_confirmed);
         self.is_settled = report.detail.is_none() && report.disk.is_none() && !report.audit.is_pending;
         report
     }

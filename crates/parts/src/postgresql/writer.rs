@@ -48,6 +48,10 @@ impl Writer {
         })
     }
 
+    pub(super) fn has_note(directory: &Path) -> bool {
+        Self::noted(directory).is_some()
+    }
+
     fn noted(directory: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(path(directory)).ok()?).ok()
     }

@@ -115,7 +115,8 @@ impl Replica for RedisReplica {
             move || audit::sample(&Instance::new(line, &setup.resource, &setup.node, setup.launcher), &setup, memory)
         });
         self.has_audit_error = report.audit.error.is_some();
-        self.role_signal.update(&report);
+        // `status` makes a new login. So does each round of the audit, provided that the server's port is known.
+        self.role_signal.update(&report, report.port.is_some() && self.auditor.is_current());
         if report.audit.is_pending {
             self.idle_traffic = None;
         }

@@ -34,6 +34,8 @@ const CONFIRM_DELAY: Duration = Duration::from_secs(1);
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server that could not be examined for this long is reported. One failed round is not enough for that.
 const MAX_AGE: Duration = Duration::from_secs(14);
+/// A round begins and ends in a step, so its result may come this long after it was due.
+const MAX_LATENESS: Duration = Duration::from_secs(2);
 /// The time limit of a connection to another node. It allows for two lost packets.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 /// A file system with this part of its size free is never short of space.
@@ -188,6 +190,11 @@ impl Auditor {
         let is_pending = report.state.is_promotable() && (self.audit.is_pending || !is_prepared) && error.is_none();
         let report = self.memory.hazards.complete(report);
         Report { audit: Box::new(Audit { error, is_pending, ..self.audit.clone() }), ..report }
+    }
+
+    /// Whether the latest round has examined the server, and the next one is not overdue.
+    pub(crate) fn is_current(&self) -> bool {
+        self.audit.error.is_none() && now() < self.sampled_at + INTERVAL + MAX_LATENESS
     }
 
     fn record(&mut self, Sample { scheme, settings, space, replay, findings, is_pending, memory }: Sample) {
