@@ -36,10 +36,11 @@ const REFUSALS: [(&str, &str, &str); 4] = [
         "account is locked",
     ),
     (
-        "mariadb -e 'SET GLOBAL max_connections = 10'
-         for n in $(seq 10); do mariadb -u app -e 'DO SLEEP(600)' >/dev/null 2>&1 & echo $! >>/run/sleepers; done",
-        "kill $(cat /run/sleepers) || true
-         until mariadb -e 'SET GLOBAL max_connections = DEFAULT'; do sleep 1; done",
+        "mariadb -e 'SET GLOBAL max_connections = 10'; : >/run/fill
+         for n in $(seq 10); do
+             while [ -e /run/fill ]; do mariadb -u app -e 'DO SLEEP(600)' || sleep 1; done >/dev/null 2>&1 &
+         done",
+        "rm /run/fill; until mariadb -e 'SET GLOBAL max_connections = DEFAULT; KILL USER app'; do sleep 1; done",
         "Too many connections",
     ),
 ];
