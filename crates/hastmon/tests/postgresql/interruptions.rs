@@ -17,6 +17,8 @@ use hastmon_harness::waiting::now;
 const SLOWED: &str = "strace -D -f -qq -b execve -o /dev/null -e trace=fsync -e inject=fsync:delay_exit=80ms";
 /// Longer than a lease, so that a node which was going to take over has done so.
 const ABSENCE: Duration = Duration::from_secs(4);
+/// Longer than a heartbeat, and than a command needs for its first request.
+const REPLY_DELAY: Duration = Duration::from_secs(2);
 const DETACH_DATABASE: [&str; 4] = ["postgresql", "--yes", "detach", "db"];
 
 /// The words of a command line of hastmonctl, after those of a `wrapper`.
@@ -199,12 +201,19 @@ fn after_every_step(task: &'static str) {
     }
 }
 
-/// Cuts `a` off just before a detach, which its daemon still accepts. Once `b` has taken writes, `end` must restore the
-/// link and end the command.
+/// Cuts `a` off just before a detach, which its daemon still accepts, because the replies to its last heartbeat come
+/// late. Once `b` has taken writes, `end` must restore the link and end the command.
 fn detach_meets_a_failover(lines: &str, words: &[&str], end: impl FnOnce(&Cluster, Job)) {
-    let Some(db) = create("lease 10s", lines).map(prepare_for_upgrade) else { return };
-    db.site.hosts.isolate("a");
+    let Some(db) = create("timeout 8s\nlease 12s", lines).map(prepare_for_upgrade) else { return };
+    let witness = wait_some("the witness runs", || db.daemon("w"));
+    process::signal(witness, Signal::STOP);
+    pause(REPLY_DELAY);
+    db.site.hosts.cut_all([("a", "b"), ("a", "w")]);
     let job = db.host("a").begin(&command("", words.iter().copied()));
+    pause(REPLY_DELAY);
+    process::signal(witness, Signal::CONT);
+    wait_for("a accepts the order", || db.host("a").console().contains("is drained"));
+    db.site.hosts.isolate("a");
     db.await_write(|server| server == "b");
     let since = if lines.contains("async") { db.clients.rows.count() } else { 0 };
     db.sql("b", "CREATE TABLE newer AS SELECT 'saved'");
