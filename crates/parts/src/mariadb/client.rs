@@ -112,6 +112,11 @@ impl Session {
         Ok(self)
     }
 
+    /// Whether the client's program or one of its libraries has been replaced or removed since it started.
+    pub(super) fn is_outdated(&self) -> bool {
+        crate::shared::hazards::replaced_file_of(&self.child.id().to_string()).is_some()
+    }
+
     /// Runs statements, of which at most one returns rows.
     pub(super) fn rows(&mut self, sql: &str) -> Result<Vec<Row>, Error> {
         let text = self.exchange(sql).map_err(|error| self.end(&error))?;

@@ -10,7 +10,7 @@ mod unlogged;
 use hastmon_replica::{CopyState, Report, WarningKind};
 
 pub(crate) use self::certificate::{Certificate, TlsServer};
-pub(crate) use self::replaced::Replaced;
+pub(crate) use self::replaced::{Replaced, used_by as replaced_file_of};
 pub(crate) use self::unlogged::UnloggedFiles;
 
 /// The state of all tests for one server.

@@ -41,7 +41,8 @@ impl Logins {
         // This also finds a client program that has been removed, which a promotion would need.
         let command = line.client(&instance.read(Mark::Socket))?;
         self.has_room = self.earlier.own.as_mut().is_some_and(has_room);
-        let opened = match self.earlier.own.take_if(|_| self.has_room) {
+        // Only a new client shows that the program still starts after an upgrade of the host.
+        let opened = match self.earlier.own.take_if(|session| self.has_room && !session.is_outdated()) {
             Some(session) => session.log_in_again(),
             None => Session::open_renewable(command, QUERY_TIMEOUT),
         };

@@ -49,7 +49,8 @@ impl Replaced {
     }
 }
 
-fn used_by(pid: &str) -> Option<String> {
+/// A program or library that the process runs, and whose file has been replaced or removed.
+pub(crate) fn used_by(pid: &str) -> Option<String> {
     let maps = fs::read(format!("/proc/{pid}/maps")).ok()?;
     String::from_utf8_lossy(&maps).lines().find_map(replaced_code).map(str::to_owned)
 }
