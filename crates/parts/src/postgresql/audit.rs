@@ -103,7 +103,7 @@ pub(super) fn sample(
 
 /// The session of the last round, unless it has ended. A reload also calls for a new login, because it may prevent one.
 fn kept_session(postmaster: &Postmaster, reloaded_at: &str) -> Option<Connection> {
-    let mut connection = Home::take(postmaster.pid)?;
+    let mut connection = Home::take(postmaster.pid)?.with_timeout(QUERY_TIMEOUT);
     let [latest] = connection.row(RELOADED_AT).ok()?;
     if latest == reloaded_at {
         return Some(connection);

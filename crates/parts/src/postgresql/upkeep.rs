@@ -15,7 +15,7 @@ use rustix::fs::OFlags;
 use super::access::{self, Failure};
 use super::archive::restore;
 use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
-use super::connection::{Connection, USUAL_DATABASE};
+use super::connection::{Connection, Home, USUAL_DATABASE};
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::side::Entry;
@@ -46,6 +46,20 @@ const TRY_ARCHIVE: &str = "SELECT pg_logical_emit_message(false, 'hastmon', ''),
 const PENDING: &str = "SELECT name FROM pg_settings WHERE pending_restart AND source <> 'command line'
     AND (source = 'configuration file' OR lower(name) IN (SELECT lower(name) FROM pg_file_settings))";
 
+/// A value that changes with each write and each reload, and thus with the rules and the roles that admit a login.
+const SERVER_STATE: &str = "SELECT concat(
+    CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, pg_conf_load_time())";
+
+/// The origin of a round's session. A login costs far more than the queries, so an idle server gets none.
+#[derive(Clone, Copy)]
+enum Login {
+    /// The session is that of an earlier round.
+    Earlier,
+    /// The login is new, and the server is unchanged since the last round.
+    ToIdleServer,
+    ToChangedServer,
+}
+
 /// The state of the server's configuration after a round.
 enum Finding {
     Fit(Vec<Warning>),
@@ -61,6 +75,8 @@ pub(super) struct Upkeep {
     has_succeeded: bool,
     /// The checksum of the replication role as hastmon has last set it. The rounds share it.
     role: Arc<Mutex<Option<String>>>,
+    /// The [`SERVER_STATE`] at the last login.
+    server_state: Arc<Mutex<String>>,
     /// A round has ended, so the server has the configured settings unless a warning says otherwise.
     pub(super) has_run: bool,
     /// The result of the last complete round.
@@ -98,6 +114,7 @@ impl Upkeep {
         }
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());
         let (is_first, is_promoted, role) = (!self.has_succeeded, self.is_promoted, Arc::clone(&self.role));
+        let server_state = Arc::clone(&self.server_state);
         self.task = Some(Job::start(move || {
             rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
             // This needs no login, so it also takes back a setting that prevents one. An earlier release may have started
@@ -107,11 +124,11 @@ impl Upkeep {
             if is_first || written == Ok(true) {
                 postmaster.reload();
             }
-            let mut connection = match access::log_in(&instance, &postmaster, STATEMENT_TIMEOUT) {
+            let mut server_state = server_state.lock().unwrap_or_else(PoisonError::into_inner);
+            let (mut connection, login) = match open_session(&instance, &postmaster, &mut server_state) {
                 Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
                 result => result?,
             };
-            connection.omit_reads_from_audit()?;
             let slots = keep_slots(&mut connection, &cluster, copy);
             if is_promoted {
                 keep_role(
@@ -139,9 +156,35 @@ impl Upkeep {
             warnings.extend(overridden.map(|text| Warning::new(WarningKind::Setting, text)));
             warnings.extend(slots::neglected(&mut connection)?);
             warnings.extend(restart.map(|text| Warning::new(WarningKind::Restart, text)));
+            match login {
+                Login::Earlier => Home::keep(postmaster.pid, connection),
+                Login::ToIdleServer => Home::replace(postmaster.pid, connection),
+                Login::ToChangedServer => connection.close(),
+            }
             Ok(Finding::Fit(warnings))
         }));
     }
+}
+
+/// Reuses the kept session while the server has the state `last`, and logs in otherwise.
+fn open_session(
+    instance: &Instance,
+    postmaster: &Postmaster,
+    last: &mut String,
+) -> Result<(Connection, Login), Failure> {
+    if let Some(mut kept) = Home::take_for_work(postmaster.pid) {
+        match kept.row(SERVER_STATE) {
+            Ok([state]) if state == *last => return Ok((kept.with_timeout(STATEMENT_TIMEOUT), Login::Earlier)),
+            Ok(_) => Home::keep(postmaster.pid, kept),
+            Err(_) => kept.close(),
+        }
+    }
+    let mut connection = access::log_in(instance, postmaster, STATEMENT_TIMEOUT)?;
+    connection.omit_reads_from_audit().map_err(Failure::Other)?;
+    let [state] = connection.row(SERVER_STATE).map_err(Failure::Other)?;
+    let login = if state == *last { Login::ToIdleServer } else { Login::ToChangedServer };
+    *last = state;
+    Ok((connection, login))
 }
 
 /// Names the settings that wait for a restart, and says how to get one.

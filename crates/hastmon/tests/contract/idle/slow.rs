@@ -21,7 +21,7 @@ const PERIODS: usize = 8;
 /// For each server: a script that prints its count of logins, and the most logins in a minute on a primary and on a standby.
 /// Redis also counts the other node's test of its port.
 const LOGINS: [(&str, &str, [u64; 2]); 3] = [
-    ("PostgreSQL", "psql -h /run/postgresql -U postgres -Atc 'SELECT sum(sessions) FROM pg_stat_database'", [10, 10]),
+    ("PostgreSQL", "psql -h /run/postgresql -U postgres -Atc 'SELECT sum(sessions) FROM pg_stat_database'", [6, 6]),
     ("Redis", "redis-cli -s /run/redis/socket INFO stats | sed -n s/total_connections_received://p", [24, 24]),
     ("MariaDB", "mariadb -Ne \"SHOW GLOBAL STATUS LIKE 'Connections'\" | cut -f2", [25, 13]),
 ];

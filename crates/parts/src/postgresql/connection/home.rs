@@ -1,4 +1,5 @@
-//! The database that this process's sessions use, and the session that the server checks keep between their rounds.
+//! The database that this process's sessions use, and the session that the server checks and the upkeep keep between
+//! their rounds.
 //!
 //! PostgreSQL does not drop, rename, move or copy a database that has a session. The lasting session notices such a
 //! statement, and chooses another database for all threads.
@@ -7,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rustix::process::Pid;
 
+use super::overrides::Purpose;
 use super::{Connection, USUAL_DATABASE};
 
 /// The home of each postmaster that has a lasting session.
@@ -50,11 +52,30 @@ impl Home {
         if let Some(state) = find(server) {
             let mut state = lock(&state);
             if connection.login.as_ref().is_some_and(|login| !login.is_sender && login.database == state.database) {
-                state.kept = Some(connection);
+                if let Some(earlier) = state.kept.replace(connection) {
+                    earlier.close();
+                }
                 return;
             }
         }
         connection.close();
+    }
+
+    /// Like [`keep`](Self::keep), but only in place of another session. The server checks keep none on a full server.
+    pub(in crate::postgresql) fn replace(server: Pid, connection: Connection) {
+        match Self::take(server) {
+            Some(earlier) => {
+                earlier.close();
+                Self::keep(server, connection);
+            }
+            None => connection.close(),
+        }
+    }
+
+    /// Takes the kept session if it may change the server.
+    pub(in crate::postgresql) fn take_for_work(server: Pid) -> Option<Connection> {
+        let state = find(server)?;
+        lock(&state).kept.take_if(|kept| kept.login.as_ref().is_some_and(|login| login.purpose == Purpose::Work))
     }
 
     pub(in crate::postgresql) fn take(server: Pid) -> Option<Connection> {

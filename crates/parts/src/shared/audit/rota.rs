@@ -15,7 +15,8 @@ const REPEATED: usize = 7;
 /// The same for addresses that have passed since the server's last change.
 const REPEATED_WHEN_IDLE: usize = 2;
 /// While the server does not change, one database is tried in this many rounds. Each login starts a process with empty caches.
-const IDLE_DATABASE_ROUNDS: u64 = 3;
+/// An idle server gets no other login, so this is also how soon it is seen to refuse them.
+const IDLE_DATABASE_ROUNDS: u64 = 2;
 /// A subject that could not be tested rests for this many rounds, because each refused login is logged.
 const REST_ROUNDS: u64 = 12;
 
@@ -124,6 +125,6 @@ mod tests {
         is_busy.set(false);
         let counts: Vec<_> = (0..200).map(|_| round(&subjects, "").0.len()).collect();
         assert_eq!([counts[0], counts[1000 / REPEATED - 1]], [REPEATED, REPEATED]);
-        assert_eq!(counts[188..].iter().sum::<usize>(), 4, "logins in an idle minute");
+        assert_eq!(counts[188..].iter().sum::<usize>(), 6, "logins in an idle minute");
     }
 }
