@@ -64,6 +64,7 @@ pub(super) fn sample(
     mut memory: Memory,
 ) -> Result<Sample, String> {
     let postmaster = Postmaster::find(instance).ok_or("the server does not run")?;
+    let _turn = Home::await_turn();
     let kept = kept_session(&postmaster, &memory.reloaded_at);
     let is_new = kept.is_none();
     let mut connection = match kept {

@@ -124,6 +124,8 @@ impl Upkeep {
             if is_first || written == Ok(true) {
                 postmaster.reload();
             }
+            // A new primary is not ready before its first round.
+            let _turn = if is_first { None } else { Home::await_turn() };
             let mut server_state = server_state.lock().unwrap_or_else(PoisonError::into_inner);
             let (mut connection, login) = match open_session(&instance, &postmaster, &mut server_state) {
                 Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),

@@ -5,7 +5,10 @@
 //! statement, and chooses another database for all threads.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
+use hastmon_sys::poll;
+use hastmon_sys::program::now;
 use rustix::process::Pid;
 
 use super::overrides::Purpose;
@@ -13,6 +16,12 @@ use super::{Connection, USUAL_DATABASE};
 
 /// The home of each postmaster that has a lasting session.
 static HOMES: Mutex<Vec<(Pid, Weak<Shared>)>> = Mutex::new(Vec::new());
+
+/// Held during a round that uses the kept session. Rounds tend to begin in the same step, and the second would log in.
+static TURN: Mutex<()> = Mutex::new(());
+/// The longest wait for that turn. A round that hangs must not hold up the other.
+const TURN_TIMEOUT: Duration = Duration::from_millis(300);
+const TURN_POLL: Duration = Duration::from_millis(10);
 
 type Shared = Mutex<State>;
 
@@ -45,6 +54,11 @@ impl Home {
     pub(in crate::postgresql) fn database(server: Pid) -> String {
         let Some(state) = find(server) else { return USUAL_DATABASE.to_owned() };
         lock(&state).database.clone()
+    }
+
+    /// Waits briefly for another round to give the kept session back. Keep the result until this round has done so too.
+    pub(in crate::postgresql) fn await_turn() -> Option<MutexGuard<'static, ()>> {
+        poll::repeat(now() + TURN_TIMEOUT, TURN_POLL, || TURN.try_lock().ok(), Option::is_some)
     }
 
     /// Keeps an idle session for [`take`](Self::take), or ends it. WAL senders are left to the standbys.
