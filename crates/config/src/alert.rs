@@ -108,6 +108,20 @@ fn is_mail(word: &str) -> bool {
     word.split_once('@').is_some_and(|(user, domain)| is_name(user, ".-_+='") && is_name(domain, ".-_"))
 }
 
+/// The fault of a line that has its receivers as a mail program takes them. `text` is all that follows the keyword.
+pub(super) fn mail_habit(text: &str) -> Option<Problem<'static>> {
+    let addresses = text.matches('@').count();
+    if addresses == 0 || text.contains("://") {
+        None
+    } else if text.contains('<') {
+        Some(Problem::InvalidAlert("write only the address, without a name or angle brackets"))
+    } else if addresses > 1 && !text.contains('=') {
+        Some(Problem::InvalidAlert("an `alert` line takes only one address"))
+    } else {
+        None
+    }
+}
+
 fn is_url(word: &str) -> bool {
     let word = word.trim_start_matches(['"', '\'']).to_ascii_lowercase();
     word.starts_with("http://") || word.starts_with("https://")

@@ -59,10 +59,24 @@ impl ComposeLine {
                 ("file", files) if line.files.is_none() && !files.is_empty() && !files.contains('/') => {
                     line.files = Some(files.into());
                 }
-                _ => return Err((at, Problem::TextAfterPart { form: USAGE })),
+                (name, value) => return Err((at, Problem::InvalidCompose(why_refused(name, value)))),
             }
         }
         Ok(line)
+    }
+}
+
+/// The fault of an option that the line does not accept.
+fn why_refused(name: &str, value: &str) -> &'static str {
+    match name {
+        "engine" => "`engine` must be docker or podman, in lower case",
+        "unhealthy" => "`unhealthy` must be restart or report, in lower case",
+        "file" if value.is_empty() => "`file` needs a name, such as file=prod.yml",
+        "file" if value.contains('/') => {
+            "`file` takes only names of files in the directory of the stack, without a `/`, such as file=prod.yml"
+        }
+        "file" => "the path already names a Compose file: write only its directory, and all files as file=a.yml:b.yml",
+        _ => "the options of `compose` are engine, file, optional and unhealthy",
     }
 }
 

@@ -14,6 +14,8 @@ use crate::time::Duration;
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(60);
 /// A deletion by mistake is usually noticed by the next morning.
 const DEFAULT_KEEP: Duration = Duration::from_secs(24 * 3600);
+/// A smaller `keep` without a unit was probably meant as hours or days.
+const LEAST_LIKELY_KEEP_S: u64 = 600;
 /// The lag is known only to about a heartbeat.
 const MIN_TIME: Duration = Duration::from_secs(1);
 /// The prefixes that name a volume of a container engine instead of a path.
@@ -95,13 +97,31 @@ fn parse_path(text: &str) -> Result<String, (usize, Problem<'_>)> {
     Ok(path)
 }
 
+/// The warning about a valid word of the line that probably does not mean what its author thinks.
+pub(super) fn doubt(word: &str) -> Option<Problem<'static>> {
+    let seconds: u64 = word.strip_prefix("keep=")?.parse().ok()?;
+    (seconds < LEAST_LIKELY_KEEP_S).then_some(Problem::KeepWithoutUnit(seconds))
+}
+
+/// Why a word that is no option cannot follow the path and these options.
+fn why_stray(word: &str, options: &[(String, String)]) -> &'static str {
+    let is_path = word.starts_with('/') || VOLUME_PREFIXES.iter().any(|prefix| word.starts_with(prefix));
+    match options.last() {
+        Some((name, _)) if name == "exclude" => {
+            "write `exclude=` before each pattern, and put a pattern with spaces in quotes"
+        }
+        _ if is_path => "write one `directory` line for each directory, and options as NAME=VALUE",
+        Some(_) => "write an option as NAME=VALUE, and a time without a space, such as keep=7d",
+        None => "a path with spaces must be in quotes, and an option is written as NAME=VALUE",
+    }
+}
+
 pub(super) fn parse<'t>(path: &'t str, rest: &'t [Cow<'t, str>]) -> PathAndOptions<'t> {
     let path = parse_path(path)?;
     let mut options: Vec<(String, String)> = Vec::new();
     for (at, word) in (1..).zip(rest) {
         let Some((name, value)) = word.split_once('=') else {
-            let why = "write one `directory` line for each directory, and options as NAME=VALUE";
-            return Err((at, Problem::InvalidDirectory(why)));
+            return Err((at, Problem::InvalidDirectory(why_stray(word, &options))));
         };
         DirectoryOptions::default().set(name, value).map_err(|problem| (at, problem))?;
         if name == "exclude" && contains(&path, value) && path.matches('/').count() > 1 {
@@ -152,6 +172,15 @@ mod tests {
             let parts = resource(&format!("directory /a{rest}")).unwrap().exec.copied_directories();
             let [Part::Replicated { options, .. }] = &parts[..] else { panic!("{parts:?}") };
             assert_eq!(DirectoryOptions::of(options).numeric_owners, is_numeric, "{rest}");
+        }
+    }
+
+    #[test]
+    fn keep_takes_days_and_a_number_alone_still_means_seconds() {
+        for (time, seconds) in [("7d", 7 * 86_400), ("7", 7)] {
+            let parts = resource(&format!("directory /a keep={time}")).unwrap().exec.copied_directories();
+            let [Part::Replicated { options, .. }] = &parts[..] else { panic!("{parts:?}") };
+            assert_eq!(DirectoryOptions::of(options).keep, Duration::from_secs(seconds));
         }
     }
 

@@ -22,11 +22,13 @@ const WITHOUT_NODE_LINES: &str = "without node lines";
 /// The parameters that these tests set, or whose default is a list of nodes.
 const NOT_COMPARED: [Name; 5] = [Name::Exec, Name::Key, Name::Nodes, Name::Remote, Name::Friends];
 /// The other conditions that a clause may have, each with a node and a resource that meet it.
-const CONDITIONS: [(&str, &str, &str); 12] = [
+const CONDITIONS: [(&str, &str, &str); 14] = [
     ("on a witness", "w", SCRIPT),
     ("with node lines and fencing", "a", "exec /web\nfence /fence"),
     ("with a kill_timeout", "a", "exec /web\nkill_timeout 1s"),
     ("with postgresql", "a", "postgresql /data"),
+    ("with mariadb", "a", "mariadb /data"),
+    ("with only directories", "a", "directory /data"),
     ("with drbd", "a", "drbd /dev/data"),
     ("with redis", "a", "redis /redis.conf"),
     ("with asynchronous replication", "a", "postgresql /data\nreplication async"),
@@ -36,11 +38,17 @@ const CONDITIONS: [(&str, &str, &str); 12] = [
     ("with only killable parts", "a", "redis /redis.conf"),
     ("with other parts", "a", "filesystem /dev/www /www\nunit web"),
 ];
+const KEYWORDS_OF_0_3: &str = "algorithm attempts complaint_count complaint_interval control exec friends \
+    heartbeat_interval key listen on priority remote resource role_on_start secret timeout";
 
 struct Entry {
     parameter: &'static Parameter,
     scope: String,
     default: String,
+}
+
+fn manual() -> String {
+    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/man/hastmon.conf.5")).unwrap()
 }
 
 fn entries() -> Vec<Entry> {
@@ -53,8 +61,7 @@ fn entries() -> Vec<Entry> {
             default: field("Default: ").unwrap_or("none").to_owned(),
         }
     };
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/man/hastmon.conf.5");
-    std::fs::read_to_string(path).unwrap().split("\n.It Ic ").skip(1).map(entry).collect()
+    manual().split("\n.It Ic ").skip(1).map(entry).collect()
 }
 
 fn config_of(top: &str, node: &str, resource: &str) -> Config {
@@ -106,6 +113,22 @@ fn manual_has_each_keyword_once_with_its_scopes() {
         let found = entries.iter().filter(|entry| entry.parameter.name == parameter.name);
         assert_eq!(found.map(|entry| &entry.scope).collect::<Vec<_>>(), [&scope], "{}", parameter.keyword);
     }
+}
+
+#[test]
+fn index_has_each_keyword_with_its_section_and_marks_those_of_0_3() {
+    let (manual, mut section) = (manual(), "");
+    let mut expected = Vec::new();
+    for line in manual.lines() {
+        section = line.strip_prefix(".Sh ").unwrap_or(section);
+        if let Some(keyword) = line.strip_prefix(".It Ic ").and_then(|rest| rest.split(' ').next()) {
+            let is_legacy = KEYWORDS_OF_0_3.split(' ').any(|legacy| legacy == keyword);
+            expected.push(format!(".It Cm {keyword} Ta {} Ta Sx {section}", if is_legacy { "yes" } else { "no" }));
+        }
+    }
+    expected.sort();
+    let index = manual.split("\n.Sh ").find(|text| text.starts_with("KEYWORD INDEX")).unwrap();
+    assert_eq!(index.lines().filter(|line| line.starts_with(".It Cm ")).collect::<Vec<_>>(), expected);
 }
 
 #[test]

@@ -14,10 +14,10 @@ use super::secret::MASK;
 
 /// A shorter value is masked only together with its name or its `@`. By itself it is too likely to be a part of other
 /// words.
-const MIN_BARE_LEN: usize = 4;
+pub(super) const MIN_BARE_LEN: usize = 4;
 
 /// Whether a parameter or option of this name holds a secret.
-pub(super) fn is_like_secret(name: &str) -> bool {
+pub fn is_like_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     ["pass", "secret", "token", "key", "credential"].iter().any(|part| name.contains(part))
 }

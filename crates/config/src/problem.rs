@@ -137,10 +137,10 @@ pub(super) enum Problem<'a> {
 
     // Values.
     #[error("`{}` is not a duration", clip(.0))]
-    #[strum(message = "write seconds, or a number with a unit: 5, 500ms, 1.5s, 2m, 1h")]
+    #[strum(message = "write seconds, or a number with a unit: 5, 500ms, 1.5s, 2m, 1h, 7d")]
     NotADuration(&'a str),
     #[error("unknown unit `{}`", clip(.0))]
-    #[strum(message = "the units are ms, s, m and h")]
+    #[strum(message = "the units are ms, s, m, h and d")]
     Unit(&'a str),
     #[error("`{}` is not a whole number of milliseconds", clip(.0))]
     TooFine(&'a str),
@@ -362,6 +362,11 @@ pub(super) enum Problem<'a> {
     InvalidDrbd(&'static str),
     #[error("{0}")]
     InvalidDirectory(&'static str),
+    #[error("deleted files are kept for only {0} seconds, because the time has no unit")]
+    #[strum(message = "add the unit that you mean: d for days, h for hours, or s for seconds")]
+    KeepWithoutUnit(u64),
+    #[error("{0}")]
+    InvalidCompose(&'static str),
     #[error("DRBD keeps exactly two copies, but this resource has {0} data nodes")]
     #[strum(message = "use two `node` lines and a `witness`, or choose two nodes with `nodes` in this resource")]
     DrbdNeedsTwoNodes(usize),
@@ -578,6 +583,7 @@ impl Problem<'_> {
             | Self::NoEffect { .. }
             | Self::Twice { .. }
             | Self::RelativePath
+            | Self::KeepWithoutUnit(_)
             | Self::RequiresOwnUnit(_)
             | Self::SecretTouches(_)
             | Self::AddressTwice(_)

@@ -341,9 +341,14 @@ pub fn parse_size(text: &str) -> Option<u64> {
     size("", binary.or_else(|| text.strip_suffix('b')).unwrap_or(&text), 0, u64::MAX).ok()
 }
 
-/// Parses a duration such as `30`, `1.5s`, `2m` or `1h`, for an option of a part.
+/// Parses a duration such as `30`, `1.5s`, `2m`, `1h` or `7d`, for an option of a part.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    duration("", text, Duration::ZERO).ok()
+    parse_duration_up_to(text, MAX_DURATION)
+}
+
+/// The same with another limit, for an option of a command.
+pub fn parse_duration_up_to(text: &str, max: Duration) -> Option<Duration> {
+    duration_within("", text, Duration::ZERO, max).ok()
 }
 
 pub(super) fn count<'t>(word: &'static str, text: &'t str, min: u32, max: u32) -> Result<u32, Problem<'t>> {
@@ -371,7 +376,7 @@ fn duration<'t>(word: &'static str, text: &'t str, min: Duration) -> Result<Dura
     duration_within(word, text, min, MAX_DURATION)
 }
 
-/// Parses `5`, `500ms`, `1.5s`, `2m` or `1h`. The value must be a whole number of milliseconds.
+/// Parses `5`, `500ms`, `1.5s`, `2m`, `1h` or `7d`. The value must be a whole number of milliseconds.
 pub(super) fn duration_within<'t>(
     word: &'static str,
     text: &'t str,
@@ -394,11 +399,12 @@ pub(super) fn duration_within<'t>(
         "" | "s" => 1000,
         "m" => 60_000,
         "h" => 3_600_000,
+        "d" => 86_400_000,
         _ => return Err(Problem::Unit(unit)),
     };
     let whole_ms = whole.parse::<u64>().ok().and_then(|whole| whole.checked_mul(unit_ms)).ok_or_else(out_of_range)?;
     let fraction = fraction.trim_end_matches('0');
-    // An hour has 3.6e6 ms, so a fraction with more than seven digits is never a whole number of milliseconds.
+    // With more than nine digits, the product below could overflow.
     let scale = u32::try_from(fraction.len()).ok().filter(|digits| *digits <= 9).map(|digits| 10_u64.pow(digits));
     let parts = if fraction.is_empty() { Some(0) } else { fraction.parse::<u64>().ok() };
     let (Some(scale), Some(parts)) = (scale, parts) else { return Err(Problem::TooFine(text)) };
@@ -428,6 +434,8 @@ mod tests {
             ("0.001", 1),
             ("1.0000000000000000000000", 1000),
             ("720h", 2_592_000_000),
+            ("7d", 604_800_000),
+            ("1.5d", 129_600_000),
         ] {
             assert_eq!(duration("timeout", text, MIN_DURATION).ok(), Some(Duration::from_millis(ms)), "{text}");
         }
@@ -451,6 +459,7 @@ mod tests {
             ("0", range),
             ("-5", range),
             ("721h", range),
+            ("31d", range),
             ("99999999999999999999999", range),
             ("18446744073709551615h", range),
         ] {

@@ -70,6 +70,12 @@ mod tests {
     }
 
     #[test]
+    fn columns_are_aligned() {
+        let (text, _) = mdoc::render(".Bl -column a b\n.It Cm lease Ta no\n.It Cm priority Ta yes\n.El\n");
+        assert_eq!(text, "lease                   no\npriority                yes\n");
+    }
+
+    #[test]
     fn options_and_lists_render_as_in_man() {
         let source = ".\\\" no text\n.Sh NAME\n.Nm x\n.Nd does it\n.Sh SYNOPSIS\n.Nm\n.Op Fl c Ar config\n.Cm all | Ar name ...\n\
                       .Sh TEXT\nWith\n.Fl c ,\nsee\n.Xr y 5 .\n.Bl -tag -width indent\n.It Fl v , Fl -verbose\nmore\n.It a\nshort\n.El\n\

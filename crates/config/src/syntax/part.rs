@@ -5,10 +5,10 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::super::alert::{AlertTarget, MAX_ALERTS};
+use super::super::alert::{self, AlertTarget, MAX_ALERTS};
 use super::super::client_proxy::{ClientProxy, MAX_PROXIES};
 use super::super::diagnostic::MAX_SHOWN;
-use super::super::directory::VOLUME_PREFIXES;
+use super::super::directory::{self, VOLUME_PREFIXES};
 use super::super::fence_agent::FenceAgent;
 use super::super::lexer::Lexeme;
 use super::super::limits::{MAX_ADDRESSES, MAX_PARTS};
@@ -56,6 +56,11 @@ impl Parser<'_, '_> {
                     self.problems.hide_line(keyword.span.start);
                 }
                 self.warn_of_values(parameter, &spans);
+                for (word, span) in words.iter().zip(&spans).filter(|_| part.has_files()) {
+                    if let Some(doubt) = directory::doubt(word) {
+                        self.problems.report(span.clone(), &doubt);
+                    }
+                }
                 let value = spans.first().cloned().unwrap_or_default();
                 self.current().parts.push(PartLine { part, keyword: keyword.span.clone(), value });
             }
@@ -137,6 +142,13 @@ impl Parser<'_, '_> {
         if let Some(first) = self.tokens.peek().filter(|next| !next.first_on_line) {
             self.problems.hide_line(first.span.start);
         }
+        // Characters such as `<` and `;` would otherwise get the advice to quote them, which leads to the next error.
+        if let Some(rest) = self.rest_of_line()
+            && let Some(problem) = self.text.get(rest.clone()).and_then(alert::mail_habit)
+        {
+            while self.next_if(|next, _| next.span.start < rest.end).is_some() {}
+            return self.problems.report(rest, &problem);
+        }
         let Some((words, spans)) = self.words_of_line(keyword) else { return };
         let end = spans.last().unwrap_or(&keyword.span).clone();
         self.warn_if_part_is_cut(&end);
@@ -145,6 +157,14 @@ impl Parser<'_, '_> {
             Ok(_) => self.problems.report(keyword.span.clone(), &Problem::TooManyAlerts(MAX_ALERTS)),
             Err((at, problem)) => self.problems.report(spans.get(at).cloned().unwrap_or(end), &problem),
         }
+    }
+
+    /// The span of the tokens that [`words_of_line`](Self::words_of_line) would read, if there are any.
+    fn rest_of_line(&self) -> Option<Range<usize>> {
+        let is_on_line = |token: &Token| !token.first_on_line && !matches!(token.kind, Lexeme::Open | Lexeme::Close);
+        let mut line = self.tokens.clone().take_while(is_on_line);
+        let first = line.next()?.span;
+        Some(first.start..line.last().map_or(first.end, |last| last.span.end))
     }
 
     /// Parses a `local_path` line.

@@ -11,6 +11,8 @@ const WIDTH: usize = 78;
 const INDENT: usize = 4;
 /// The minimum space between a list tag and its text.
 const GAP: usize = 2;
+/// The width of each column of a table. It fits the longest keyword.
+const COLUMN: usize = 24;
 
 /// A piece of a line, and whether it joins its neighbours without a space.
 #[derive(Clone, Debug)]
@@ -170,7 +172,10 @@ impl Renderer {
 
     fn item(&mut self, words: &[String]) {
         self.flush();
-        let head = joined(&self.inline(words));
+        let mut head = String::new();
+        for (column, cell) in words.split(|word| word == "Ta").enumerate() {
+            head = format!("{head:start$}{}", joined(&self.inline(cell)), start = column * COLUMN);
+        }
         let Some(list) = self.lists.last_mut() else { return self.unknown.push("It outside of a list".to_string()) };
         let (outer, is_compact) = (list.outer, list.is_compact);
         if let ListMarker::Number(number) = &mut list.mark {
@@ -227,7 +232,7 @@ impl Renderer {
         while let Some((word, after)) = rest.split_first() {
             rest = after;
             match word.as_str() {
-                "No" | "Ta" => {}
+                "No" => {}
                 "Ns" => pieces.last_mut().into_iter().for_each(|last| last.joins_next = true),
                 "Op" | "Pq" | "Dq" | "Ql" => {
                     // These macros enclose the rest of the line, except trailing punctuation.

@@ -1,6 +1,7 @@
 //! Parses the time argument of `--since`: `2h`, `01:30`, `2026-11-23 01:30` or a full RFC 3339 timestamp. Uses this
 //! host's clock and time zone.
 
+use hastmon_core::config::parse_duration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ToSpan as _, Zoned};
@@ -16,7 +17,12 @@ pub fn parse(text: &str, now: &Zoned) -> Option<u64> {
 }
 
 fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let span: Span = text.parse().ok()?;
+    let span: Span = match text.parse() {
+        Ok(span) => span,
+        // Unlike the configuration, jiff has no fractions of a day.
+        Err(_) if text.ends_with('d') => parse_duration(text)?.try_into().ok()?,
+        Err(_) => return None,
+    };
     // jiff would parse `01:30` as a duration, but here it is a time of day.
     (!text.starts_with('-') && !text.contains(':')).then(|| now.checked_sub(span).ok().map(|time| time.timestamp()))?
 }
@@ -59,6 +65,7 @@ mod tests {
             ("2h", "2026-11-22T22:15:00Z"),
             ("90s", "2026-11-23T00:13:30Z"),
             ("1d", "2026-11-22T00:15:00Z"),
+            ("1.5d", "2026-11-21T12:15:00Z"),
             ("2h30m", "2026-11-22T21:45:00Z"),
             ("01:00", "2026-11-23T00:00:00Z"),
             ("23:30", "2026-11-22T22:30:00Z"),
