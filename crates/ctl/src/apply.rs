@@ -15,7 +15,7 @@ use std::time::Duration;
 use hastmon_core::config::Config;
 use hastmon_core::rollout::apply::{Apply, Trial};
 use hastmon_core::rollout::verdict::of_added;
-use hastmon_core::rollout::{Standings, plan};
+use hastmon_core::rollout::{Preview, Standings, plan, replacement_faults};
 use hastmon_core::types::Role;
 use hastmon_host::cluster::apply::{Report, Step, files, request};
 use hastmon_host::cluster::call::{CallError, checked, json_of};
@@ -28,6 +28,7 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 
 use self::give_back::GiveBack;
 use self::nodes::{Nodes, TIMEOUT};
+use self::summary::Outcome;
 use super::client::{ControlError, about, call, confirm, control_in_use, done, print};
 use super::forward::detail_of;
 use super::setup::key::KeyFile;
@@ -56,7 +57,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     let control = control_in_use(args)?;
     let nodes = match guards::keys(source.path(), &config) {
         Ok(keys) => Nodes::of(&control, &config, &files, keys),
-        Err(why) => return Ok(refuse(&[why])),
+        Err(why) => return refuse_change(options, &Validation::default(), &[why]),
     };
     let mut found = validate(&nodes, &files)?;
     if !options.dry_run
@@ -65,46 +66,42 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     {
         found = validate(&nodes, &files)?;
     }
-    let Validation { mut reports, absent, mut faults } = found;
-    faults.extend(guards::lost_update(nodes.me, nodes.identity, options.overwrite, &mut reports));
-    guards::warn_of_missing_directories(&mut reports);
-    let previews = reports.iter().map(|(node, report)| (*node, &report.preview)).collect();
-    faults.extend(hastmon_core::rollout::replacement_faults(&previews, &options.host_is_off));
-    for node in absent.iter().filter(|node| options.host_is_off.iter().all(|off| off != **node)) {
-        faults.extend(reports.get(nodes.me).and_then(|own| guards::unseen_services(&source.as_if(&files), own, node)));
-    }
-    let plan = match if faults.is_empty() { plan(nodes.me, &previews, &absent) } else { Err(faults) } {
+    found.run_guards(&nodes, options, &source.as_if(&files));
+    let Validation { reports, absent, faults } = &found;
+    let plan = match if faults.is_empty() { plan(nodes.me, &found.previews(), absent) } else { Err(faults.clone()) } {
         Ok(plan) => plan,
-        Err(faults) => return Ok(refuse(&faults)),
+        Err(faults) => return refuse_change(options, &found, &faults),
     };
     let reached = reports.keys().copied().collect::<Vec<_>>().join(", ");
     let standings = commit::look(&nodes, &plan.order);
     let is_idle = options.restart.is_empty() && standings.values().all(|of| !of.phase.is_open());
     if is_idle && reports.values().all(|report| report.is_current && report.preview.is_same) {
-        print(&format!("Nothing to do: the configuration is already in effect on {reached}.\n"))?;
-        return Ok(report_absent(&absent));
+        let text = format!("Nothing to do: the configuration is already in effect on {reached}.\n");
+        print(&if options.json { summary::json(reports, absent, Outcome::Unchanged(&text)) } else { text })?;
+        return Ok(report_absent(absent));
     }
     let (id, wait) = (random()?, options.wait.unwrap_or_default());
-    let trial = Trial::new(id, nodes.identity, nodes.me, &plan, &reports, wait, &options.restart);
+    let trial = Trial::new(id, nodes.identity, nodes.me, &plan, reports, wait, &options.restart);
     let method = match trial.forecast(&standings) {
         _ if options.at_once => AT_ONCE.to_string(),
         Ok(moves) => moves + undo_note(&standings),
-        Err(why) => return Ok(refuse(&[why])),
+        Err(why) => return refuse_change(options, &found, &[why]),
     };
-    let give_back = GiveBack::plan(options, &reports, &absent);
-    let effects = summary::text(&reports, options.restart.is_empty()) + &give_back.notes;
-    print(&(effects + &method + &notes(&config, &nodes, &reports, &absent)))?;
+    let give_back = GiveBack::plan(options, reports, absent);
+    let effects = summary::text(reports, options.restart.is_empty()) + &give_back.notes;
+    let text = effects + &method + &notes(&config, &nodes, reports, absent);
+    print(&if options.json { summary::json(reports, absent, Outcome::Changes(&text)) } else { text })?;
     for name in trial.interrupted(&standings) {
         unlogged::warn(&name, detail_of(&control, &name).as_ref());
     }
     if options.dry_run {
-        return print(DRY_RUN).map(|()| report_absent(&absent));
+        return print(if options.json { "" } else { DRY_RUN }).map(|()| report_absent(absent));
     }
     if !options.yes && !confirm("", "you want these changes", &format!("apply this on {reached}"))? {
         return Ok(sysexits::USAGE);
     }
     let (_lock, added) = (lock(&control)?, trial.added(&standings));
-    let apply = Apply::new(nodes.me, &plan, &reports, options.rollback);
+    let apply = Apply::new(nodes.me, &plan, reports, options.rollback);
     let apply = if options.at_once { apply } else { apply.with_trial(trial) };
     let changes_nodes = reports.values().any(|report| report.preview.nodes.len() != nodes.names().len());
     if let Err(why) = commit::run(apply, &nodes, &plan.order, &files, changes_nodes) {
@@ -115,7 +112,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     give_back.run(&nodes, &plan.order)?;
     // A first start may need the nodes that are absent.
     let works = !absent.is_empty() || await_added(&config, &added, wait, || commit::look(&nodes, &plan.order));
-    Ok(if works { report_absent(&absent) } else { sysexits::REFUSED })
+    Ok(if works { report_absent(absent) } else { sysexits::REFUSED })
 }
 
 /// Waits for the resources that the change has added, and reports each. Returns whether all of them work.
@@ -159,6 +156,23 @@ struct Validation<'a> {
     reports: BTreeMap<&'a str, Report>,
     absent: Vec<&'a str>,
     faults: Vec<String>,
+}
+
+impl Validation<'_> {
+    fn previews(&self) -> BTreeMap<&str, &Preview> {
+        self.reports.iter().map(|(node, report)| (*node, &report.preview)).collect()
+    }
+
+    /// Adds the faults and warnings that no single node can find. `new` reads the new files.
+    fn run_guards(&mut self, nodes: &Nodes<'_>, options: &ApplyArgs, new: &ConfigSource) {
+        self.faults.extend(guards::lost_update(nodes.me, nodes.identity, options.overwrite, &mut self.reports));
+        guards::warn_of_missing_directories(&mut self.reports);
+        let replaced = replacement_faults(&self.previews(), &options.host_is_off);
+        self.faults.extend(replaced);
+        for node in self.absent.iter().filter(|node| options.host_is_off.iter().all(|off| off != **node)) {
+            self.faults.extend(self.reports.get(nodes.me).and_then(|own| guards::unseen_services(new, own, node)));
+        }
+    }
 }
 
 fn validate<'a>(nodes: &'a Nodes<'_>, files: &Snapshot) -> Result<Validation<'a>, ControlError> {
@@ -211,6 +225,13 @@ fn saved_edits(control: &Path, files: &Snapshot) -> Option<String> {
 
 fn random() -> io::Result<u64> {
     getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
+}
+
+fn refuse_change(options: &ApplyArgs, found: &Validation<'_>, faults: &[String]) -> Result<u8, ControlError> {
+    if options.json {
+        print(&summary::json(&found.reports, &found.absent, Outcome::Refused(faults)))?;
+    }
+    Ok(refuse(faults))
 }
 
 fn refuse(faults: &[String]) -> u8 {

@@ -16,9 +16,12 @@ use hastmon_core::wire::nv::List;
 use hastmon_core::wire::reply::{AboutReply, Entry, Reply, ResourceStatus, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_host::cluster::call::{CallError, DENIED, Relay};
+use hastmon_host::cluster::peer::Peer;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::history::since;
+use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::{clock, sysexits};
+use tokio::task::LocalSet;
 
 use crate::cli::CtlArgs;
 use crate::upgrade::service::how_to_start;
@@ -285,6 +288,14 @@ pub(crate) fn call(control: &Path, node: Option<&str>, message: &List, timeout: 
         None if reply.i16("error") == Some(ErrorCode::NotImplemented.to_wire()) => Err(CallError::too_old("this node")),
         None => Ok(reply),
     }
+}
+
+/// Sends a call or an encoded request to another node without the local daemon.
+pub(crate) fn call_directly(peer: &Peer, message: &List, timeout: Duration) -> Result<List, CallError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime =
+        runtime.map_err(|error| CallError::Unreachable(format!("{} cannot be called: {error}", peer.name)))?;
+    LocalSet::new().block_on(&runtime, async { peer.call(&Resolver::new(), &operator(), message, timeout).await })
 }
 
 fn exchange<T>(

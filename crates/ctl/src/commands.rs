@@ -19,7 +19,6 @@ use hastmon_host::history::reader::EventFilter;
 use hastmon_host::history::show::{ShowOptions, show};
 use hastmon_host::history::since;
 use hastmon_host::os::{clock, log as log_sink, sysexits};
-use jiff::tz::TimeZone;
 
 use crate::cli::{self, CtlArgs, CtlCommand, NameKind, Shell};
 use crate::client::{self, ControlError, confirm, control_in_use, done, operator, print, query, query_within, status};
@@ -32,7 +31,7 @@ use crate::shorten;
 use crate::view;
 use crate::waiting::{self, Wait};
 use crate::watch::WatchOptions;
-use crate::{cluster, forward, named_node, operate};
+use crate::{cluster, named_node, operate};
 
 /// The reply timeout for a reload. The daemon reads its configuration and checks the new parts, and both may hang.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,7 +40,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 const START_WAIT: Duration = Duration::from_secs(2);
 /// The polling interval while waiting for a start.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum number of resources whose reason for waiting is printed. It is usually the same for all.
+/// The maximum number of resources whose new role or reason for waiting is printed. It is usually the same for all.
 const MAX_REPORTED: usize = 5;
 
 /// The warning shown before a node is forced to be primary without a majority.
@@ -66,7 +65,12 @@ pub fn main(args: &CtlArgs) -> ExitCode {
     client::OPTIONS.get_or_init(|| options(&args.common));
     let outcome = match named_node::check(args) {
         Ok(()) => run(args),
-        Err(error) if matches!(args.command, CtlCommand::Status { probe: true, .. }) => {
+        Err(error)
+            if matches!(
+                args.command,
+                CtlCommand::Status { probe: true, .. } | CtlCommand::Cluster { probe: true, .. }
+            ) =>
+        {
             let (line, code) = probe::line(Err(&error.to_string()));
             print(&line).map(|()| code)
         }
@@ -102,7 +106,8 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, watch: true, .. } => watch(args, names, None),
         CtlCommand::Status { names, probe: true, .. } => probe(args, names),
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
-        CtlCommand::Explain { resource } => explain(args, resource),
+        CtlCommand::Explain { resource, json } => crate::explain::explain(&control_in_use(args)?, resource, *json),
+        CtlCommand::Report { statedir } => crate::report::report(args, statedir.as_deref()),
         CtlCommand::Check { run, json } => {
             let (config, mut checked) =
                 crate::check::check(&ConfigSource::new(&args.common)?, args.control.as_deref(), *run)?;
@@ -110,9 +115,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             print(&if *json { checked.json() } else { checked.text() })?;
             Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
         }
-        CtlCommand::Replica { action, resource, yes, replace } => {
-            replication::replica(args, *action, resource, *yes, *replace)
-        }
+        CtlCommand::Replica(wanted) => replication::replica(args, wanted),
         CtlCommand::Postgresql(wanted) => crate::postgresql::postgresql(args, wanted),
         CtlCommand::IsPrimary { resource } => crate::is_primary::is_primary(args, resource),
         CtlCommand::Detach { resource, undo: true, .. } => crate::detach::undo(args, resource, &[]),
@@ -135,7 +138,8 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Switchover { resource, to } => operate::switchover(&control_in_use(args)?, resource, to.as_deref()),
         CtlCommand::Alert { from, .. } => crate::alert::test(&control_in_use(args)?, from.as_deref()),
         CtlCommand::Import(import) => crate::import::import(import),
-        CtlCommand::Cluster { json } => cluster::cluster(&control_in_use(args)?, *json),
+        CtlCommand::Cluster { probe: true, .. } => probe_cluster(args),
+        CtlCommand::Cluster { json, .. } => cluster::cluster(&control_in_use(args)?, *json),
         CtlCommand::Drain { target, for_shutdown } => operate::drain(&control_in_use(args)?, target, *for_shutdown),
         CtlCommand::Undrain { target } => operate::undrain(&control_in_use(args)?, target),
         CtlCommand::Stop { names } => operate::stop(&control_in_use(args)?, names),
@@ -184,13 +188,39 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
     let reply = query(&control, &request, RoleReply::decode)?;
     let code = show_role_reply(&reply);
     report_unknown(&control, &reply);
-    // Without --force, only on a terminal: scripts should not be delayed for a message that they do not read.
+    // Without --force, only on a terminal: scripts expect no output, and should not be delayed for a message.
+    if !force && io::stderr().is_terminal() {
+        report_role(&control, role, &reply);
+    }
     if code == sysexits::OK && role == Role::Primary && force {
         report_forced(&control, names);
     } else if code == sysexits::OK && role == Role::Primary && io::stderr().is_terminal() {
         report_waiting(&control, names);
     }
     Ok(code)
+}
+
+/// Says what the role means for each resource that has got it. The change may still be in progress.
+fn report_role(control: &Path, role: Role, reply: &RoleReply) {
+    let Reply::Entries(entries) = reply else { return };
+    let node = client::about(control).and_then(|about| about.identity).map(|(node, _)| node);
+    let node = node.as_deref().unwrap_or("this node");
+    let changed: Vec<_> = entries.iter().filter(|entry| entry.outcome.is_ok()).collect();
+    for Entry { resource, .. } in changed.iter().take(MAX_REPORTED) {
+        let effect = match role {
+            Role::Primary => "is to be primary: it runs the resource once it has the votes".to_owned(),
+            Role::Secondary => "is a standby (secondary): it keeps the resource stopped until it takes over".to_owned(),
+            Role::Witness => "is a witness (watchdog): it votes, and does not run the resource".to_owned(),
+            Role::Init => format!(
+                "has the role init: it STOPS the resource, and takes nothing over. To end that: hastmonctl \
+                 role standby {resource}"
+            ),
+        };
+        eprintln!("{resource}: {node} {effect}");
+    }
+    if changed.len() > MAX_REPORTED {
+        eprintln!("The same applies to {} more.", changed.len() - MAX_REPORTED);
+    }
 }
 
 /// Waits briefly for forced resources to run, and reports the state of each. The exit code only says that the role is set.
@@ -281,6 +311,15 @@ fn probe(args: &CtlArgs, names: &[String]) -> Result<u8, ControlError> {
     Ok(code)
 }
 
+fn probe_cluster(args: &CtlArgs) -> Result<u8, ControlError> {
+    let (line, code) = match control_in_use(args).and_then(|control| Ok(cluster::fetch(&control)?)) {
+        Ok(view) => probe::cluster_line(&view),
+        Err(error) => probe::line(Err(&error.to_string())),
+    };
+    print(&line)?;
+    Ok(code)
+}
+
 /// Logs a readable error for each unknown resource name. The regular output has only the error number, which scripts
 /// parse.
 fn report_unknown<T>(control: &Path, reply: &Reply<T>) {
@@ -294,13 +333,6 @@ fn report_unknown<T>(control: &Path, reply: &Reply<T>) {
     for entry in unknown {
         log::error!("{}", no_resource(&entry.resource, known.iter().map(|entry| entry.resource.as_str())));
     }
-}
-
-fn explain(args: &CtlArgs, resource: &str) -> Result<u8, ControlError> {
-    let sentences = forward::explain(&control_in_use(args)?, resource)?;
-    // Use UTC on a host whose time zone is unknown.
-    let zone = Some(TimeZone::system()).filter(|zone| !zone.is_unknown());
-    done(&view::sentences(&sentences, &zone.unwrap_or(TimeZone::UTC)))
 }
 
 fn complete_names(args: &CtlArgs, of: NameKind) -> Result<u8, ControlError> {

@@ -1,4 +1,4 @@
-//! `hastmonctl status --probe`: one line and an exit code, as Nagios, Icinga, Zabbix and Monit expect them of a plugin.
+//! `status --probe` and `cluster --probe`: one line and an exit code, as Nagios, Icinga, Zabbix and Monit expect them.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusProblem;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use hastmon_host::cluster::status::runs;
+use hastmon_host::cluster::view::{ClusterView, Severity};
 use hastmon_host::os::clock;
 use hastmon_host::script::printable;
 
@@ -39,8 +40,22 @@ pub(crate) fn line(found: Result<&[Entry<ResourceStatus>], &str>) -> (String, u8
         Err(why) => (ProbeStatus::Critical, why.lines().collect::<Vec<_>>().join(" ")),
         Ok(entries) => judge(entries),
     };
+    plugin_output(level, &text)
+}
+
+/// The same for the whole cluster.
+pub(crate) fn cluster_line(view: &ClusterView) -> (String, u8) {
+    let level = match view.level {
+        Severity::Ok => ProbeStatus::Ok,
+        Severity::Warning => ProbeStatus::Warning,
+        Severity::Critical => ProbeStatus::Critical,
+    };
+    plugin_output(level, &view.summary)
+}
+
+fn plugin_output(level: ProbeStatus, text: &str) -> (String, u8) {
     // In plugin output, `|` starts the performance data.
-    let text = printable::line(&text).replace('|', "/");
+    let text = printable::line(text).replace('|', "/");
     (format!("{}: {text}\n", level.as_str()), level as u8)
 }
 

@@ -1,45 +1,108 @@
 //! The commands of hastmonctl for replicated data: `in-sync` and `replica`, and the warning of `role --force`.
 
-use hastmon_core::replication::ReplicaCommand;
+use std::path::Path;
+
+use hastmon_core::replication::{CopyDetail, ReplicaCommand};
+use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::PauseReply;
-use hastmon_core::wire::request::Request;
+use hastmon_core::wire::request::{ALL_RESOURCES, Request};
+use hastmon_host::cluster::call::CallError;
 use hastmon_host::os::log::clean;
 use hastmon_host::os::sysexits;
+use hastmon_replica::Act;
 
-use crate::cli::{CtlArgs, ReplicaAction};
-use crate::client::{ControlError, about, confirm, control_in_use, find_running_daemon, query_within, status};
-use crate::replies::show_pause_reply;
+use crate::cli::{CtlArgs, ReplicaAction, ReplicaArgs};
+use crate::client::{ControlError, confirm, control_in_use, status};
+use crate::forward::{ask, detail_of};
+use crate::replies::{no_resource, show_pause_reply};
 
 pub(super) fn in_sync(args: &CtlArgs, resource: &str, nodes: &[String]) -> Result<u8, ControlError> {
-    send(args, resource, ReplicaCommand::InSync(nodes.to_vec()))
+    send(&control_in_use(args)?, None, resource, ReplicaCommand::InSync(nodes.to_vec()))
 }
 
-pub(super) fn replica(
-    args: &CtlArgs,
-    action: ReplicaAction,
-    resource: &str,
-    yes: bool,
-    replace: bool,
-) -> Result<u8, ControlError> {
-    let node = own_name(args);
-    let (command, warning, deed) = match action {
-        ReplicaAction::Recover if replace => (
-            ReplicaCommand::RecoverReplacing,
+pub(super) fn replica(args: &CtlArgs, wanted: &ReplicaArgs) -> Result<u8, ControlError> {
+    let ReplicaArgs { action, resource, yes, replace, .. } = wanted;
+    let command = match (action, replace) {
+        (ReplicaAction::Recover, true) => ReplicaCommand::RecoverReplacing,
+        (_, true) => {
+            log::error!("--replace is only for: hastmonctl replica recover");
+            return Ok(sysexits::USAGE);
+        }
+        (ReplicaAction::Init, _) => return super::replica_init::run(args, resource, *yes),
+        (ReplicaAction::Restart, _) => ReplicaCommand::Restart,
+        (ReplicaAction::Rebuild, _) => ReplicaCommand::Rebuild,
+        (ReplicaAction::Confirm, _) => ReplicaCommand::Confirm,
+        (ReplicaAction::Recover, _) => ReplicaCommand::Recover,
+    };
+    let control = control_in_use(args)?;
+    let detail = detail_of(&control, resource);
+    let remote = match (&wanted.target, &detail) {
+        (None, _) => None,
+        (Some(node), Some(detail)) => remote_target(wanted, node, detail).map_err(ControlError::Refused)?,
+        (Some(_), None) => return Err(why_no_detail(&control, resource)),
+    };
+    let detail = detail.unwrap_or_else(|| StatusDetail { node: "this node".to_owned(), ..StatusDetail::default() });
+    if let Some((warning, deed)) = question(&command, resource, remote.unwrap_or(&detail.node), &detail) {
+        if *yes && command == ReplicaCommand::Confirm && loss(resource, &detail).is_some() {
+            eprint!("{warning}");
+        } else if !yes && !confirm(&warning, "you are sure", &deed)? {
+            return Ok(sysexits::USAGE);
+        }
+    }
+    send(&control, remote, resource, command)
+}
+
+fn why_no_detail(control: &Path, resource: &str) -> ControlError {
+    match status(control, &[ALL_RESOURCES.to_owned()]) {
+        Ok(known) => ControlError::Refused(no_resource(resource, known.iter().map(|entry| entry.resource.as_str()))),
+        Err(why) => CallError::Unreachable(why).into(),
+    }
+}
+
+/// The node to pass the command to, unless it is this one. The error comes before any question, if that node would
+/// refuse: a witness has the secret, so other nodes accept no order from it that gives up data.
+fn remote_target<'a>(wanted: &ReplicaArgs, node: &'a str, detail: &StatusDetail) -> Result<Option<&'a str>, String> {
+    if node == detail.node {
+        return Ok(None);
+    }
+    let resource = &wanted.resource;
+    let Some(data) = &detail.replication else { return Err(format!("{resource} has no replicated data")) };
+    let nodes: Vec<&str> = data.copies.iter().map(|copy| copy.node.as_str()).collect();
+    if !nodes.contains(&node) {
+        return Err(format!("{node} has no copy of {resource}; these nodes have one: {}", nodes.join(", ")));
+    }
+    let (action, primary) = match (wanted.action, detail.runs_on.as_deref()) {
+        (ReplicaAction::Rebuild | ReplicaAction::Restart, Some(primary)) if primary == node => {
+            return Err(format!(
+                "Nothing was done: {node} is the primary of {resource}. If you mean its copy, first run: hastmonctl \
+                 switchover {resource}"
+            ));
+        }
+        (ReplicaAction::Restart | ReplicaAction::Init, _) => return Ok(Some(node)),
+        (ReplicaAction::Rebuild, Some(primary)) if primary == detail.node => return Ok(Some(node)),
+        (ReplicaAction::Rebuild, Some(primary)) => ("rebuild", format!(" or on the primary {primary}")),
+        (ReplicaAction::Rebuild, None) => ("rebuild", String::new()),
+        (ReplicaAction::Confirm, _) => ("confirm", String::new()),
+        (ReplicaAction::Recover, _) => (if wanted.replace { "recover --replace" } else { "recover" }, String::new()),
+    };
+    Err(format!(
+        "Nothing was done: {node} does not accept this from {}, because it changes data. Run on {node}{primary}: \
+         hastmonctl replica {action} {resource} {node}",
+        detail.node
+    ))
+}
+
+/// The warning and the deed to confirm, if the command gives up data on `node`.
+fn question(command: &ReplicaCommand, resource: &str, node: &str, detail: &StatusDetail) -> Option<(String, String)> {
+    Some(match command {
+        ReplicaCommand::RecoverReplacing => (
             format!(
                 "The files of {resource} that {node} has set aside REPLACE those of the last primary, which are \
                  set aside in turn. The service then no longer sees the later changes in them.\n"
             ),
             format!("replace the last primary's files with those of {node}"),
         ),
-        _ if replace => {
-            log::error!("--replace is only for: hastmonctl replica recover");
-            return Ok(sysexits::USAGE);
-        }
-        ReplicaAction::Restart => return send(args, resource, ReplicaCommand::Restart),
-        ReplicaAction::Recover => return send(args, resource, ReplicaCommand::Recover),
-        ReplicaAction::Init => return super::replica_init::run(args, resource, yes),
-        ReplicaAction::Rebuild if is_about_directories(args, resource) => (
-            ReplicaCommand::Rebuild,
+        ReplicaCommand::Rebuild if is_about_directories(detail) => (
             format!(
                 "The data of {resource} on {node} is replaced with that of the primary. If {node} has run it last, \
                  it goes BACK to a standby's files. Files that differ here are set aside. If only the directories need \
@@ -47,16 +110,7 @@ pub(super) fn replica(
             ),
             format!("give up the data on {node}"),
         ),
-        ReplicaAction::Confirm if is_about_directories(args, resource) => (
-            ReplicaCommand::Confirm,
-            format!(
-                "The directories of {resource} on {node} count as they are now. Files that they lack are REMOVED on \
-                 the other nodes, which keep them only for the time of the option `keep`.\n"
-            ),
-            format!("go on with the files on {node}"),
-        ),
-        ReplicaAction::Rebuild => (
-            ReplicaCommand::Rebuild,
+        ReplicaCommand::Rebuild => (
             format!(
                 "The data of {resource} on {node} is replaced with that of the primary. That node cannot take over \
                  meanwhile. The old data is set aside only if there is room, and never with DRBD. If only its \
@@ -64,38 +118,60 @@ pub(super) fn replica(
             ),
             format!("replace the data on {node}"),
         ),
-        ReplicaAction::Confirm => (
-            ReplicaCommand::Confirm,
-            format!("The data that `hastmonctl status {resource}` names for {node} will be LOST.\n"),
-            format!("accept the loss on {node}"),
-        ),
-    };
-    if !yes && !confirm(&warning, "you are sure", &deed)? {
-        return Ok(sysexits::USAGE);
-    }
-    send(args, resource, command)
+        ReplicaCommand::Confirm => {
+            (loss(resource, detail).unwrap_or_else(|| no_loss(resource, detail)), format!("accept the loss on {node}"))
+        }
+        _ => return None,
+    })
 }
 
-/// The name of the node whose copy a command acts on.
-fn own_name(args: &CtlArgs) -> String {
-    let control = args.control.clone().or_else(|| find_running_daemon(args));
-    let identity = control.as_deref().and_then(about).and_then(|about| about.identity);
-    identity.map_or_else(|| "this node".to_owned(), |(node, _)| node)
+/// The copies that wait for a decision. Those of the database come first.
+fn waiting(detail: &StatusDetail) -> impl Iterator<Item = &CopyDetail> {
+    let copies = detail.replication.iter().flat_map(|data| data.copies.iter().chain(&data.files));
+    copies.filter(|copy| copy.needs_operator)
 }
 
 /// Whether directories wait for a decision, and no database does.
-fn is_about_directories(args: &CtlArgs, resource: &str) -> bool {
-    let entries = control_in_use(args).ok().and_then(|control| status(&control, &[resource.to_owned()]).ok());
-    let detail = entries.and_then(|entries| entries.into_iter().next()?.outcome.ok()?.detail?.replication);
-    let Some(detail) = detail else { return false };
-    let waiting: Vec<_> = detail.copies.iter().chain(&detail.files).filter(|copy| copy.needs_operator).collect();
-    !waiting.is_empty() && waiting.iter().all(|copy| copy.has_files)
+fn is_about_directories(detail: &StatusDetail) -> bool {
+    waiting(detail).next().is_some() && waiting(detail).all(|copy| copy.has_files)
 }
 
-fn send(args: &CtlArgs, resource: &str, command: ReplicaCommand) -> Result<u8, ControlError> {
+/// The problem of this node's copy, and what a confirmation loses. Like the daemon, it puts the database first.
+fn loss(resource: &str, detail: &StatusDetail) -> Option<String> {
+    let node = &detail.node;
+    let is_confirmable = |copy: &&CopyDetail| copy.node == *node && (copy.has_files || detail.pending_loss.is_some());
+    let copy = waiting(detail).find(is_confirmable)?;
+    let effect = match detail.pending_loss {
+        _ if copy.has_files => format!(
+            "The directories of {resource} on {node} count as they are now. Files that they lack are REMOVED on the \
+             other nodes, which keep them only for the time of the option `keep`."
+        ),
+        Some(Act::EndServer) => "The server is ended. The data that only its memory holds will be LOST.".to_owned(),
+        Some(Act::DropDamaged) => {
+            "The server starts with the data before the damage, or else EMPTY. The rest will be LOST.".to_owned()
+        }
+        _ => "The data that is not replicated, such as all rows of unlogged tables, will be LOST.".to_owned(),
+    };
+    // The problem advises the command that is now asking.
+    let advice = format!(". To accept the loss, run on {node}: hastmonctl replica confirm {resource}");
+    let problem = copy.detail.as_deref().unwrap_or("the copy needs a decision").replace(&advice, "");
+    Some(format!("{resource} on {node}: {}\n{effect}\n", clean(&problem)))
+}
+
+/// The warning if this node knows of no loss that it could confirm.
+fn no_loss(resource: &str, detail: &StatusDetail) -> String {
+    let mut text = format!("No loss of data of {resource} is known to wait for a confirmation on {}.\n", detail.node);
+    for copy in waiting(detail) {
+        let problem = clean(copy.detail.as_deref().unwrap_or("no reason is known"));
+        text += &format!("The copy on {} needs a decision: {problem}\n", copy.node);
+    }
+    text
+}
+
+fn send(control: &Path, node: Option<&str>, resource: &str, command: ReplicaCommand) -> Result<u8, ControlError> {
     let request = Request::Replica { resource: resource.to_owned(), command };
     // No timeout here: the daemon limits its own wait.
-    show_pause_reply(&query_within(&control_in_use(args)?, &request, PauseReply::decode, None)?)
+    show_pause_reply(&ask(control, node, &request, PauseReply::decode)?)
 }
 
 /// A line for each replicated resource, with the writes that a forced promotion on this node would lose. Empty if the
@@ -107,4 +183,61 @@ pub(super) fn force_warnings(args: &CtlArgs, names: &[String]) -> String {
         Some(clean(&format!("{}: {warning}", entry.resource)) + "\n")
     });
     lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_core::replication::ReplicationDetail;
+    use hastmon_replica::Refusal;
+
+    use super::*;
+
+    /// The view of `node` of the data nodes a and b.
+    fn seen_from(node: &str, runs_on: Option<&str>) -> StatusDetail {
+        let copies = ["a", "b"].map(|node| CopyDetail { node: node.into(), ..CopyDetail::default() }).to_vec();
+        let replication = Some(ReplicationDetail { files: copies.clone(), copies, ..ReplicationDetail::default() });
+        StatusDetail { node: node.into(), runs_on: runs_on.map(Into::into), replication, ..StatusDetail::default() }
+    }
+
+    #[test]
+    fn command_goes_only_to_a_node_that_accepts_it() {
+        use ReplicaAction::{Confirm, Rebuild, Restart};
+        let target = |action, from, node| {
+            let wanted = ReplicaArgs { yes: true, replace: false, action, resource: "db".into(), target: None };
+            remote_target(&wanted, node, &seen_from(from, Some("a")))
+        };
+        assert_eq!(target(Confirm, "b", "b"), Ok(None));
+        assert_eq!([target(Restart, "w", "b"), target(Rebuild, "a", "b")], [Ok(Some("b")), Ok(Some("b"))]);
+        for (action, from, node, end) in [
+            (Rebuild, "w", "b", "Run on b or on the primary a: hastmonctl replica rebuild db b"),
+            (Confirm, "a", "b", "Run on b: hastmonctl replica confirm db b"),
+            (Rebuild, "b", "a", "first run: hastmonctl switchover db"),
+            (Restart, "a", "w", "these nodes have one: a, b"),
+        ] {
+            let why = target(action, from, node).unwrap_err();
+            assert!(why.ends_with(end), "{why}");
+        }
+    }
+
+    #[test]
+    fn confirmation_names_the_problem_and_the_loss_of_this_node() {
+        for (act, effect) in
+            [(Act::EndServer, "its memory"), (Act::DropDamaged, "EMPTY"), (Act::DropUnreplicated, "unlogged tables")]
+        {
+            let mut detail = StatusDetail { pending_loss: Some(act), ..seen_from("b", None) };
+            let data = detail.replication.as_mut().unwrap();
+            data.copies[1].needs_operator = true;
+            data.copies[1].detail = Some(format!("the cause; {}", Refusal::OnlyCopy(act).explain("db", "b")));
+            (data.files[1].needs_operator, data.files[1].has_files) = (true, true);
+            let text = loss("db", &detail).unwrap();
+            assert!(text.starts_with("db on b: the cause; ") && text.contains(effect), "{text}");
+            assert!(!text.contains("hastmonctl"), "{text}");
+
+            detail.pending_loss = None;
+            assert!(loss("db", &detail).unwrap().contains("REMOVED on the other nodes"));
+            detail.node = "a".into();
+            assert_eq!(loss("db", &detail), None);
+            assert!(no_loss("db", &detail).contains("The copy on b needs a decision: the cause"));
+        }
+    }
 }

@@ -168,7 +168,7 @@ fn summary<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone,
     }
 }
 
-fn problems_of(entry: &Entry<ResourceStatus>) -> &[StatusProblem] {
+pub(crate) fn problems_of(entry: &Entry<ResourceStatus>) -> &[StatusProblem] {
     let detail = entry.outcome.as_ref().ok().and_then(|status| status.detail.as_ref());
     detail.map_or(&[], |detail| detail.problems.as_slice())
 }

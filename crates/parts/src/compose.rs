@@ -60,3 +60,10 @@ pub fn new(
 pub fn new(_: &config::ComposeLine, _: &str, _: &[config::Part], _: Duration) -> Result<Box<dyn Part>, String> {
     Err("`compose` needs Linux".to_owned())
 }
+
+/// The names and values in a stack's .env on this host.
+#[cfg(target_os = "linux")]
+pub fn variables(line: &config::ComposeLine) -> Vec<(String, String)> {
+    let text = engine::Engine(line.clone()).env_text();
+    engine::variables(&text).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}

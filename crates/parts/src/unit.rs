@@ -49,6 +49,15 @@ pub fn new(name: String, resource: String, siblings: Vec<String>) -> impl Part {
     Manager::new(name, resource, siblings)
 }
 
+/// The variables that a unit and its environment files set on this host. Empty if they cannot be read in time.
+#[cfg(target_os = "linux")]
+pub fn variables(name: &str, within: std::time::Duration) -> Vec<(String, String)> {
+    let arguments = ["show", "--property=Id,Environment,EnvironmentFiles", "--", name];
+    let Ok(ran) = hastmon_sys::systemctl::run(&arguments, Some(within)) else { return Vec::new() };
+    let units = family::UnitProperties::parse(&ran.output);
+    units.iter().flat_map(|unit| environment::declared_variables(unit).unwrap_or_default()).collect()
+}
+
 /// The units that a daemon guards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims {

@@ -10,11 +10,9 @@ use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::cluster::call::{CallError, checked};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::config_file::snapshot::Snapshot;
-use hastmon_host::net::resolver::Resolver;
 use hastmon_host::script::printable;
-use tokio::task::LocalSet;
 
-use crate::client::{call, operator};
+use crate::client::{call, call_directly};
 
 /// The time for a step that reads files or checks parts, both of which may hang.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,12 +61,7 @@ impl<'a> Nodes<'a> {
         let control =
             if !self.control.exists() && self.next_control.exists() { self.next_control } else { self.control };
         match (call(control, peer.map(|_| node), message, timeout), peer) {
-            (Err(CallError::Unreachable(why)), Some(peer)) => {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                let runtime = runtime.map_err(|_| CallError::Unreachable(why))?;
-                let direct = async { peer.call(&Resolver::new(), &operator(), message, timeout).await };
-                LocalSet::new().block_on(&runtime, direct)
-            }
+            (Err(CallError::Unreachable(_)), Some(peer)) => call_directly(peer, message, timeout),
             (reply, _) => reply,
         }
     }

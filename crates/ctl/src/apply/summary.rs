@@ -5,6 +5,46 @@ use std::collections::BTreeMap;
 use hastmon_core::rollout::Effect;
 use hastmon_host::cluster::apply::Report;
 use hastmon_host::script::printable;
+use serde_json::json;
+
+/// The schema version of `apply --dry-run --json`.
+const SCHEMA: u32 = 1;
+
+/// The result of a dry run, with the text or the faults that it would print.
+#[derive(Clone, Copy)]
+pub(super) enum Outcome<'a> {
+    Unchanged(&'a str),
+    Changes(&'a str),
+    Refused(&'a [String]),
+}
+
+/// The output of `apply --dry-run --json`. It leaves out the hashes of secrets that the reports have.
+pub(super) fn json(reports: &BTreeMap<&str, Report>, absent: &[&str], outcome: Outcome<'_>) -> String {
+    let (outcome, text, errors) = match outcome {
+        Outcome::Unchanged(text) => ("unchanged", text, [].as_slice()),
+        Outcome::Changes(text) => ("changes", text, [].as_slice()),
+        Outcome::Refused(faults) => ("refused", "", faults),
+    };
+    let node = |(name, report): (&&str, &Report)| {
+        json!({
+            "name": name,
+            "diff": report.diff,
+            "resources": report.preview.effects,
+            "servers": report.preview.copies,
+            "changes_secret": report.preview.changes_secret,
+            "warnings": report.warnings,
+        })
+    };
+    let all = json!({
+        "schema": SCHEMA,
+        "outcome": outcome,
+        "text": text,
+        "errors": errors,
+        "nodes": Vec::from_iter(reports.iter().map(node)),
+        "unreachable": absent,
+    });
+    format!("{all:#}\n")
+}
 
 /// Nodes with the same diff, warning or effect are listed together. `is_all`: no further restarts are requested.
 pub(super) fn text(reports: &BTreeMap<&str, Report>, is_all: bool) -> String {

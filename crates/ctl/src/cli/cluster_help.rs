@@ -1,11 +1,25 @@
 //! The usage and help texts of the commands that act on the whole cluster, at most 80 columns wide.
 
-pub(super) const CLUSTER_USAGE: &str = "hastmonctl cluster [--json] [-d] [-c config] [-n node]";
+pub(super) const CLUSTER_USAGE: &str = "hastmonctl cluster [--json | --probe] [-d] [-c config] [-n node]";
 
 pub(super) const CLUSTER_HELP: &str = "\
 Asks all nodes, and shows whether anything is wrong, then a table of the nodes
 and a table of the resources. It works on any node, including a witness. The
-exit code is 0 whatever it finds; for monitoring, use status --probe.";
+exit code is 0 whatever it finds.
+
+With --probe, it prints only the first line. The exit code is then 0 if all is
+well, 1 for a warning, and 2 if a problem is critical or hastmon is down.";
+
+pub(super) const REPORT_USAGE: &str = "hastmonctl report [-d] [-c config] [-n node] [-s statedir] > FILE";
+
+pub(super) const REPORT_HELP: &str = "\
+Prints the state of the cluster, this node's configuration, and from each node
+its version, status, explanations and last events. It changes nothing. A node
+that does not answer is named and left out, even if it is this one.
+
+Secrets are masked. Names, addresses, paths and the output of scripts are not,
+so read the report before you send it. Run it as root on a data node: only
+there can hastmon recognize the passwords in the environment files of services.";
 
 pub(super) const TAKEOVER_USAGE: &str = "hastmonctl takeover [-dy] [-c config] [-n node] RESOURCE...";
 
@@ -43,7 +57,7 @@ Guards a job that must run on one node only. Any user may run it:
 Exit code 1, without output, if the resource does not run here; 66 if there is
 no such resource, 71 if hastmon does not answer.";
 
-pub(super) const DETACH_USAGE: &str = "hastmonctl detach [--undo] [--yes] [-d] [-c config] [-n node] RESOURCE";
+pub(super) const DETACH_USAGE: &str = "hastmonctl detach [--undo] [-dy] [-c config] [-n node] RESOURCE";
 
 pub(super) const DETACH_HELP: &str = "\
 Run this on the primary. The resource keeps running there, and starts at boot,

@@ -12,7 +12,7 @@ use hastmon_host::cli::CommonArgs;
 use super::import::{self, ImportArgs};
 use super::postgresql;
 use super::values::{
-    ApplyArgs, DrillArgs, HistoryArgs, NameKind, ReplicaAction, SetupArgs, Shell, pause_duration, role_parser,
+    ApplyArgs, DrillArgs, HistoryArgs, NameKind, ReplicaArgs, SetupArgs, Shell, pause_duration, role_parser,
 };
 use super::{cluster_help, help};
 use crate::man;
@@ -43,10 +43,10 @@ pub enum CtlCommand {
         #[arg(long)]
         force: bool,
         /// With --force: do not ask
-        #[arg(long, requires = "force")]
+        #[arg(short, long, requires = "force")]
         yes: bool,
         /// The new role
-        #[arg(value_parser = role_parser())]
+        #[arg(value_parser = role_parser(), hide_possible_values = true)]
         role: Role,
         /// Resources, or "all"
         #[arg(required = true, value_name = "NAME")]
@@ -80,6 +80,9 @@ pub enum CtlCommand {
         /// As JSON
         #[arg(long)]
         json: bool,
+        /// One line and an exit code, for Nagios and the like
+        #[arg(long, conflicts_with = "json")]
+        probe: bool,
     },
     /// Send a test alert
     #[command(alias = "notify", after_help = cluster_help::ALERT_HELP, override_usage = cluster_help::ALERT_USAGE)]
@@ -140,7 +143,7 @@ pub enum CtlCommand {
     #[command(after_help = cluster_help::DETACH_HELP, override_usage = cluster_help::DETACH_USAGE)]
     Detach {
         /// Do not ask
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
         /// Take a detached resource back
         #[arg(long)]
@@ -170,20 +173,8 @@ pub enum CtlCommand {
     },
     /// Restart, rebuild or initialize a replica
     #[command(after_help = help::REPLICA_HELP, override_usage = help::REPLICA_USAGE)]
-    Replica {
-        /// Do not ask
-        #[arg(long)]
-        yes: bool,
-        /// With recover: replace the last primary's files
-        #[arg(long)]
-        replace: bool,
-        /// restart, rebuild, confirm, recover or init
-        #[arg(hide_possible_values = true)]
-        action: ReplicaAction,
-        /// The resource
-        resource: String,
-    },
-    /// Restore, upgrade or detach a PostgreSQL database
+    Replica(ReplicaArgs),
+    /// Restore or upgrade a PostgreSQL database
     #[command(after_help = postgresql::HELP, override_usage = postgresql::USAGE)]
     Postgresql(postgresql::PostgresqlArgs),
     /// Record which copies have all writes (for scripts)
@@ -198,8 +189,19 @@ pub enum CtlCommand {
     /// Explain why a resource runs where it does, or nowhere
     #[command(after_help = help::EXPLAIN_HELP, override_usage = help::EXPLAIN_USAGE)]
     Explain {
-        /// The resource
+        /// As JSON
+        #[arg(long)]
+        json: bool,
+        /// The resource (default: all resources of this node)
+        #[arg(default_value = ALL_RESOURCES, hide_default_value = true)]
         resource: String,
+    },
+    /// Collect what a bug report needs, with secrets masked
+    #[command(after_help = cluster_help::REPORT_HELP, override_usage = cluster_help::REPORT_USAGE)]
+    Report {
+        /// State directory, overriding the configuration
+        #[arg(short, long, value_name = "DIR")]
+        statedir: Option<PathBuf>,
     },
     /// Check the configuration and show its effects
     #[command(after_help = help::CHECK_HELP, override_usage = help::CHECK_USAGE)]
@@ -215,7 +217,7 @@ pub enum CtlCommand {
     #[command(after_help = help::TEST_EXEC_HELP, override_usage = help::TEST_EXEC_USAGE)]
     TestExec {
         /// Confirm that it runs on no node
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
         /// The resource
         resource: String,
@@ -257,7 +259,7 @@ pub enum CtlCommand {
         #[arg(long, conflicts_with = "watch")]
         json: bool,
         /// Show live changes, like the watch command
-        #[arg(short, long)]
+        #[arg(short, long, hide = true)]
         watch: bool,
         /// One line and an exit code, for Nagios and the like
         #[arg(long, conflicts_with_all = ["json", "watch"])]

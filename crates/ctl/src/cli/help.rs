@@ -5,8 +5,8 @@ pub(super) const CTL_USAGE: &str = "hastmonctl [-dhV] [-c config] [-n node] [--c
 
 pub(super) const ROLE_USAGE: &str = "\
 hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
-       hastmonctl role --force [--yes] [-d] [-c conf] [-n node] primary name...
-where ROLE is init, primary, secondary or watchdog";
+       hastmonctl role --force [-dy] [-c config] [-n node] primary name...
+where ROLE is init, primary, secondary (or standby), or watchdog (or witness)";
 
 pub(super) const SWITCHOVER_USAGE: &str = "hastmonctl switchover [-d] [-c config] [-n node] RESOURCE [NODE]";
 
@@ -21,7 +21,8 @@ The command waits for the result; interrupting it does not cancel the move.
 Or run it on a secondary, with that node's own name as NODE: the primary then
 hands the resource over to it, regardless of priorities.
 
-Exit code 1 if the resource has not moved; the output says why.";
+Exit code 1 if the resource has not moved, or if it has moved but its database
+server fails a check there. The last line says which, and why.";
 
 pub(super) const DRILL_USAGE: &str = "hastmonctl drill [-dy] [-c config] [-n N] [--json] RESOURCE [NODE]";
 
@@ -48,7 +49,7 @@ primary. With a quorum of them, the primary's daemon can be stopped safely.
 Without one, the exit code is 1: stopping that daemon would stop the resource,
 because another node could start it.
 
-DURATION is a number with ms, s, m, h or d, such as 30m; a year at most.";
+DURATION is a time as in the configuration: 90s, 30m, 1.5h, 7d; a year at most.";
 
 pub(super) const RESUME_USAGE: &str = "hastmonctl resume [-d] [-c config] [-n node] all|name...";
 
@@ -58,7 +59,7 @@ until then, no node takes over a resource that its daemon left running. If it
 will never return, run on another node: hastmonctl takeover NAME";
 
 pub(super) const STATUS_USAGE: &str = "\
-hastmonctl status [--json | --probe | -w] [-d] [-c config] [-n node]
+hastmonctl status [--json | --probe] [-d] [-c config] [-n node]
                   [all|name...]";
 
 pub(super) const WATCH_USAGE: &str = "\
@@ -72,11 +73,11 @@ restart of the daemon.
 
 Exit code 64 without a terminal.";
 
-pub(super) const EXPLAIN_USAGE: &str = "hastmonctl explain [-d] [-c config] [-n node] RESOURCE";
+pub(super) const EXPLAIN_USAGE: &str = "hastmonctl explain [--json] [-d] [-c config] [-n node] [RESOURCE]";
 
 pub(super) const EXPLAIN_HELP: &str = "\
 Shows this node's view. If two nodes disagree, trust the one that runs the
-resource.
+resource. Without a name, it explains all resources, the worst first.
 
 Exit code 1 if there is no resource of that name.";
 
@@ -88,25 +89,17 @@ whose configuration differs. Warnings do not change the exit code.
 
 Exit code 78 if there is an error, otherwise 0.";
 
-pub(super) const REPLICA_USAGE: &str = "hastmonctl replica [--yes] [--replace] [-c config] ACTION RESOURCE";
+pub(super) const REPLICA_USAGE: &str = "hastmonctl replica [-dy] [--replace] [-c config] ACTION RESOURCE [NODE]";
 
 pub(super) const REPLICA_HELP: &str = "\
-restart stops the standby server on this node and starts it again, for example
-after a change of its settings. rebuild asks, and then replaces its data with
-that of the primary. If two copies conflict at a first start, run it on the
-node with the unwanted one. confirm asks, and then accepts the loss of unsaved
-or unreplicated data. init shows what the new DRBD devices of all nodes hold,
-asks, and then prepares them. Follow the progress with: hastmonctl status
+Actions:                                                     Run it on:
+  restart  stop a standby server and start it again          any node
+  rebuild  REPLACE a standby's data with the primary's       NODE or the primary
+  confirm  accept a LOSS of data that waits for a decision   NODE
+  recover  bring back the files that a node has set aside    NODE
+  init     prepare new DRBD devices on all data nodes        any node
 
-With directories, recover brings back the files that this node has set aside,
-unless they conflict. With --replace it asks, and then puts those of one incident
-in place of the last primary's files, which are kept; stop the resource first.
-If only the files need a decision, rebuild leaves the database alone. If a
-directory of the primary was replaced or lost, confirm goes on with what is
-there now, and rebuild gives it up for a standby's.
-
-Otherwise restart and rebuild are refused on the primary.
-First run: hastmonctl switchover RESOURCE";
+For one action: hastmonctl help replica ACTION";
 
 pub(super) const IN_SYNC_USAGE: &str = "hastmonctl in-sync [-d] [-c config] [-n node] RESOURCE NODE...";
 
@@ -117,7 +110,7 @@ the named nodes may be promoted from now on. Writes must already wait for them.
 Exit code 0 once a majority has recorded the change. After any other exit code,
 either the old or the new set may be in force.";
 
-pub(super) const TEST_EXEC_USAGE: &str = "hastmonctl test-exec [--yes] [-d] [-c config] [-n node] RESOURCE";
+pub(super) const TEST_EXEC_USAGE: &str = "hastmonctl test-exec [-dy] [-c config] [-n node] RESOURCE";
 
 pub(super) const TEST_EXEC_HELP: &str = "\
 Starts the resource on this node twice, stops it twice, runs status after each
@@ -172,7 +165,7 @@ bash: hastmonctl completion bash > /etc/bash_completion.d/hastmonctl
 zsh:  hastmonctl completion zsh > a directory of $fpath, as _hastmonctl
 fish: hastmonctl completion fish > ~/.config/fish/completions/hastmonctl.fish";
 
-pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run] [--rollback] [--overwrite]
+pub(super) const APPLY_USAGE: &str = "hastmonctl apply [--dry-run [--json]] [--rollback] [--overwrite]
                         [--wait time] [--restart name] [--at-once]
                         [-dy] [-c config] [-n node]
        hastmonctl apply --make-key [-c config]";
@@ -196,7 +189,7 @@ socket, name the old socket with --control, or send the daemon a HUP signal.";
 
 pub(super) const HISTORY_USAGE: &str = "\
 hastmonctl history [-d] [-c config] [-s statedir] [-n N] [--since T]
-               [--resource R] [--level L] [--json] [-f | --cluster]";
+               [--level L] [--json] [-f | --cluster] [RESOURCE]";
 
 pub(super) const HISTORY_HELP: &str = "\
 Shows past events: roles, votes, leases, script calls with their last lines of
@@ -208,7 +201,7 @@ T is an age (30m, 2h, 3d), a local time (01:30, 2026-11-23,
 \"2026-11-23 01:30\"), or a time with a zone (2026-11-23T00:30:00Z).
 Use --node to name this node, because -n is the number of events.
 
-  hastmonctl history --since 2h --resource web --level info
+  hastmonctl history web --since 2h --level info
   hastmonctl history -f
   hastmonctl history --json | jq -r 'select(.kind == \"role_changed\").text'";
 
@@ -238,6 +231,10 @@ The same for the PostgreSQL database that runs on a:
       --witness w=192.0.2.3 --address 192.0.2.11/24 \\
       --postgresql /var/lib/postgresql/17/main --set-aside
 
+With --yes, the data of a standby is replaced only if you add --set-aside. Files
+that differ in its directories are then REPLACED with those of the primary, and
+Debian's unused database with a clone. The old data is kept on that standby.
+
 Exit code 1 if the file exists or a step fails, 75 if a failover would not work
 yet, 78 if the configuration is invalid or a host is not suitable.";
 
@@ -252,29 +249,41 @@ Inspect                                 Operate
   watch      live status                  stop, start     keep a resource down
   history    past events                  restart         restart it in place
   is-primary  guard a cron job            drill           time a move and back
-                                          takeover        after a host is lost
 
-Configure                               Maintain
-  apply      put edits on all nodes       upgrade     use the installed version
+Configure                               Repair
+  apply      put edits on all nodes       takeover    after a host is lost
   check      find problems                replica     restart or rebuild a copy
-  reload     load edits on this node      postgresql  restore, upgrade, detach
-  dump       print all settings           role        set this node's role
-  setup      set up a cluster             leave       end only the daemon
-  import     convert from keepalived      in-sync     record copies (scripts)
-  test-exec  test a resource's script     completion  for bash, zsh or fish
-  detach     give it back to systemd      alert       send a test alert
+  dump       print all settings           postgresql  restore or upgrade
+  setup      set up a cluster             role        set this node's role
+  import     convert from keepalived      report      collect a bug report
+  alert      send a test alert
+  detach     give it back to systemd
+
+Details: hastmonctl help COMMAND. More commands: hastmonctl help all
+The manual and exit codes: hastmonctl man";
+
+/// Takes the place of the last paragraph of [`CTL_HELP`] in `hastmonctl help all`.
+pub(super) const RARE_COMMANDS: &str = "\
+For scripts, packages and rare tasks
+  reload      load edits on this node alone
+  upgrade     restart the daemon with the installed version
+  leave       end the daemon for a restart; its resources keep running
+  test-exec   test a resource's script
+  in-sync     record which copies have all writes, from a replicating script
+  completion  print the completion for bash, zsh or fish
 
 Details: hastmonctl help COMMAND. The manual and exit codes: hastmonctl man";
 
 pub(super) const ROLE_HELP: &str = "\
 Roles:
   primary    runs the resource
-  secondary  keeps the resource stopped here, and takes over when the
-             primary fails
-  watchdog   witness: watches the others, complains if no node runs the resource
-  init       off: nothing runs, nothing is checked
+  secondary  or standby: keeps the resource stopped here, and takes over when
+             the primary fails
+  watchdog   or witness: votes, and never runs the resource
+  init       STOPS the resource and its database server here. This node then
+             takes nothing over, until you give it another role
 
-To move a resource, run hastmonctl switchover on its primary.
+To move a resource, run on any node: hastmonctl switchover NAME
 
 --force: a primary starts its resource only after a majority of the nodes has
 voted for it, so that no two nodes run it. --force skips this wait, for when a
@@ -300,7 +309,7 @@ mode 0600.";
 
 /// Commands that users of other tools often try, each with a text that names the hastmonctl equivalent. `NAME` is
 /// replaced by the arguments, `FIRST` by the first argument.
-pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 2] = [
+pub(super) const COMMAND_SUGGESTIONS: [(&[&str], &str); 8] = [
     (
         &["move", "migrate", "failover", "promote"],
         "\
@@ -319,5 +328,58 @@ To follow new events:
   hastmonctl history -f --resource FIRST
 For all resources and hastmon itself:
   hastmonctl history",
+    ),
+    (
+        &["unpause", "unfreeze"],
+        "\
+To end a pause:
+  hastmonctl resume NAME
+To end a stop instead:
+  hastmonctl start NAME",
+    ),
+    (
+        &["maintenance", "freeze"],
+        "\
+To work on a service, which is then neither restarted nor moved:
+  hastmonctl pause RESOURCE
+To work on a host, after its resources have moved away:
+  hastmonctl drain NODE
+To keep a service down on all nodes:
+  hastmonctl stop RESOURCE
+To end these: hastmonctl resume, hastmonctl undrain, hastmonctl start",
+    ),
+    (
+        &["standby", "demote"],
+        "\
+To move all resources off a node, and keep them off:
+  hastmonctl drain NODE
+To move one resource to a standby:
+  hastmonctl switchover RESOURCE
+To make this node a standby again after the role init:
+  hastmonctl role standby RESOURCE",
+    ),
+    (
+        &["rebuild", "reinit", "resync"],
+        "\
+To replace a standby's data with the primary's, run on that standby:
+  hastmonctl replica rebuild NAME",
+    ),
+    (
+        &["restore", "recover"],
+        "\
+To replace a PostgreSQL database with a backup:
+  hastmonctl postgresql restore FIRST COMMAND
+To bring back the files that this node has set aside:
+  hastmonctl replica recover FIRST
+To return to the previous configuration:
+  hastmonctl apply --rollback",
+    ),
+    (
+        &["validate", "verify", "configtest"],
+        "\
+To check the configuration on this node:
+  hastmonctl check
+To have all nodes check it, and see what it would change:
+  hastmonctl apply --dry-run",
     ),
 ];

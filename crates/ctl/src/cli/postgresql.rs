@@ -3,29 +3,27 @@
 use super::values::HostSpec;
 
 pub(super) const USAGE: &str = "\
-hastmonctl postgresql [--yes] [--dry-run] restore RESOURCE COMMAND
-       hastmonctl postgresql [--yes] [--dry-run] [--link] [--all-nodes]
+hastmonctl postgresql [-y] [--dry-run] restore RESOURCE COMMAND
+       hastmonctl postgresql [-y] [--dry-run] [--link] [--all-nodes]
                   [--before-start COMMAND] upgrade RESOURCE DIR [OPTION...]
-       hastmonctl postgresql [--yes] [--dry-run] detach RESOURCE
-       hastmonctl postgresql [--yes] continue|undo RESOURCE";
+       hastmonctl postgresql [-y] continue|undo RESOURCE";
 
 pub(super) const HELP: &str = "\
 Each task is checked while the database runs, and asks before it stops anything.
 
 restore recovers the backup that COMMAND writes to $PGDATA, and replaces the
 database on all nodes with it. upgrade runs pg_upgrade into DIR; run it on
-the primary, then on each standby, or add --all-nodes. detach makes the primary
-an ordinary server, so that hastmon can be removed.
+the primary, then on each standby, or add --all-nodes.
 
 The cluster keeps the database stopped until a task has ended, even after a
 reboot. continue ends an interrupted task, as repeating its command does. undo
-returns to the old data, or takes a detached server back.";
+returns to the old data. For one task: hastmonctl help postgresql TASK";
 
 /// The arguments of `hastmonctl postgresql`.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct PostgresqlArgs {
     /// Do not ask
-    #[arg(long)]
+    #[arg(short, long)]
     pub yes: bool,
     /// State that this unreachable primary is off
     #[arg(long, value_name = "NAME")]
@@ -45,7 +43,7 @@ pub struct PostgresqlArgs {
     /// upgrade: run this on the new data in $PGDATA
     #[arg(long, value_name = "COMMAND")]
     pub before_start: Option<String>,
-    /// restore, upgrade, detach, continue or undo
+    /// restore, upgrade, continue or undo
     #[arg(hide_possible_values = true)]
     pub task: PostgresqlTask,
     /// The resource
@@ -82,6 +80,7 @@ pub enum PostgresqlTask {
     /// Upgrade to another major version
     Upgrade,
     /// Run the server without hastmon
+    #[value(hide = true)]
     Detach,
     /// End an interrupted task
     Continue,

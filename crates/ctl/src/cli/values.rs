@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
-use hastmon_core::config::{Part, ReplicatedKind};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use hastmon_core::config::{Part, ReplicatedKind, parse_duration_up_to};
 use hastmon_core::event::Level;
 use hastmon_core::types::Role;
 
@@ -191,7 +191,7 @@ pub struct DeployArgs {
     /// Do not ask
     #[arg(short, long, requires = "deploy")]
     pub yes: bool,
-    /// Allow renaming Debian's unused database
+    /// Allow replacing the data of standbys
     #[arg(long, requires = "deploy")]
     pub set_aside: bool,
     /// State that this unreachable primary is off
@@ -233,6 +233,9 @@ pub struct HistoryArgs {
     /// Merge the events of all reachable nodes
     #[arg(long, conflicts_with_all = ["follow", "statedir"])]
     pub cluster: bool,
+    /// The same as --resource
+    #[arg(value_name = "RESOURCE", conflicts_with = "resource")]
+    pub operand: Option<String>,
 }
 
 /// The maximum number of rounds of one drill; more than anybody would wait for.
@@ -261,6 +264,9 @@ pub struct ApplyArgs {
     /// Only show what would change
     #[arg(long)]
     pub dry_run: bool,
+    /// With --dry-run: as JSON
+    #[arg(long, requires = "dry_run")]
+    pub json: bool,
     /// Do not ask
     #[arg(short, long)]
     pub yes: bool,
@@ -283,7 +289,7 @@ pub struct ApplyArgs {
     #[arg(long, value_name = "NAME")]
     pub host_is_off: Vec<String>,
     /// Create apply.key if missing, and print its line
-    #[arg(long, conflicts_with_all = ["dry_run", "rollback", "overwrite"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "json", "rollback", "overwrite"])]
     pub make_key: bool,
 }
 
@@ -308,6 +314,25 @@ pub struct DrillArgs {
     /// The target node
     #[arg(value_name = "NODE")]
     pub to: Option<String>,
+}
+
+/// The arguments of `hastmonctl replica`.
+#[derive(Args, Debug, PartialEq, Eq)]
+pub struct ReplicaArgs {
+    /// Do not ask
+    #[arg(short, long)]
+    pub yes: bool,
+    /// With recover: replace the last primary's files
+    #[arg(long)]
+    pub replace: bool,
+    /// restart, rebuild, confirm, recover or init
+    #[arg(hide_possible_values = true)]
+    pub action: ReplicaAction,
+    /// The resource
+    pub resource: String,
+    /// The node whose copy is meant (default: this node)
+    #[arg(value_name = "NODE")]
+    pub target: Option<String>,
 }
 
 /// The action of `hastmonctl replica`.
@@ -346,7 +371,17 @@ pub enum NameKind {
 }
 
 pub(super) fn role_parser() -> impl TypedValueParser<Value = Role> {
-    PossibleValuesParser::new(Role::ALL.map(Role::as_str)).try_map(|word| word.parse::<Role>())
+    /// The words that the guides use for two of the roles.
+    const ALIASES: [(&str, Role); 2] = [("standby", Role::Secondary), ("witness", Role::Witness)];
+    let value = |role: Role| {
+        let aliases = ALIASES.iter().filter(|(_, of)| *of == role).map(|(alias, _)| *alias);
+        PossibleValue::new(role.as_str()).aliases(aliases)
+    };
+    let role = |word: String| match ALIASES.iter().find(|(alias, _)| *alias == word) {
+        Some((_, role)) => Ok(*role),
+        None => word.parse::<Role>(),
+    };
+    PossibleValuesParser::new(Role::ALL.map(value)).try_map(role)
 }
 
 fn level_parser() -> impl TypedValueParser<Value = Level> {
@@ -357,19 +392,10 @@ fn level_parser() -> impl TypedValueParser<Value = Level> {
 /// The longest timed pause: a year.
 const MAX_PAUSE: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// Parses a pause duration: a number with a unit, as in the configuration.
-pub(super) fn pause_duration(word: &str) -> Result<Duration, String> {
-    let at = word.find(|c: char| !c.is_ascii_digit()).unwrap_or(word.len());
-    let (number, unit) = word.split_at(at);
-    let unit_ms = match unit {
-        "ms" => 1,
-        "" | "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("not a duration such as 90s, 30m or 2h".to_string()),
-    };
-    let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
-    let span = ms.map(Duration::from_millis).filter(|span| !span.is_zero() && *span <= MAX_PAUSE);
-    span.ok_or_else(|| "not a duration such as 90s, 30m or 2h, of a year at most".to_string())
+/// Parses the time of a pause or a wait, in the syntax of the configuration.
+pub(super) fn pause_duration(word: &str) -> Result<Duration, &'static str> {
+    match parse_duration_up_to(word, MAX_PAUSE) {
+        Some(span) if !span.is_zero() => Ok(span),
+        _ => Err("not a time such as 90s, 30m, 1.5h or 7d, of a year at most"),
+    }
 }

@@ -34,36 +34,38 @@ _hastmonctl() {
             choice='-c --config --control -d --debug -h --help -n --node'
             case $command in
             '') choice+=' -V --version' ;;
-            role) choice+=' --force --yes' ;;
+            role) choice+=' --force -y --yes' ;;
             takeover) choice+=' -y --yes' ;;
             alert) choice+=' --test' ;;
-            cluster) choice+=' --json' ;;
+            cluster) choice+=' --json --probe' ;;
+            explain) choice+=' --json' ;;
             drain) choice+=' --for-shutdown' ;;
             pause) choice+=' --for' ;;
-            status) choice+=' --json --probe -w --watch' ;;
-            watch) choice+=' -s --statedir' ;;
+            status) choice+=' --json --probe' ;;
+            watch|report) choice+=' -s --statedir' ;;
             history) choice+=' -s --statedir --lines --since --resource --level --json -f --follow --cluster' ;;
             check) choice+=' --run --json' ;;
-            detach) choice+=' --undo --yes' ;;
-            apply) choice+=' --dry-run --at-once --restart --wait --rollback --overwrite --host-is-off --make-key -y --yes' ;;
+            detach) choice+=' --undo -y --yes' ;;
+            apply) choice+=' --dry-run --json --at-once --restart --wait --rollback --overwrite --host-is-off --make-key -y --yes' ;;
             reload) choice+=' --dry-run' ;;
             dump) choice+=' --short -o --output' ;;
             import) choice+=' --host --witness -o --output' ;;
-            setup) choice+=' --witness --instance --alert --fence --address --unit --optional-unit --compose --local-path --process --postgresql --mariadb --redis --drbd --mount --directory --exec --check --require --route --resource --deploy --package --ssh --ssh-user --dry-run --yes --set-aside --host-is-off --wait' ;;
-            postgresql) choice+=' --yes --link --dry-run --all-nodes --ssh --before-start --host-is-off' ;;
-            test-exec) choice+=' --yes' ;;
-            replica) choice+=' --yes --replace' ;;
+            setup) choice+=' --witness --instance --alert --fence --address --unit --optional-unit --compose --local-path --process --postgresql --mariadb --redis --drbd --mount --directory --exec --check --require --route --resource --deploy --package --ssh --ssh-user --dry-run -y --yes --set-aside --host-is-off --wait' ;;
+            postgresql) choice+=' -y --yes --link --dry-run --all-nodes --ssh --before-start --host-is-off' ;;
+            test-exec) choice+=' -y --yes' ;;
+            replica) choice+=' -y --yes --replace' ;;
             drill) choice+=' --rounds -y --yes --json' ;;
             esac
         else
             case $command:$count in
-            :*|help:0) choice='role switchover cluster takeover alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help' ;;
-            role:0) choice='init primary secondary watchdog' ;;
+            :*|help:0) choice='role switchover cluster takeover alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history report apply reload dump setup import help'
+                [ "$command" != help ] || choice+=' all' ;;
+            role:0) choice='init primary secondary standby watchdog witness' ;;
             role:*|status:*|watch:*|pause:*|resume:*|stop:*|start:*) choice="all $(hastmonctl "${options[@]}" complete-names resources 2>/dev/null)" ;;
-            switchover:0|takeover:*|drill:0|explain:0|restart:0|is-primary:0|detach:0|test-exec:0|replica:1|postgresql:1|in-sync:0)
+            switchover:0|takeover:*|drill:0|explain:0|history:0|restart:0|is-primary:0|detach:0|test-exec:0|replica:1|postgresql:1|in-sync:0)
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
-            switchover:1|drill:1|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
-            postgresql:0) choice='restore upgrade detach continue undo' ;;
+            switchover:1|drill:1|replica:2|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
+            postgresql:0) choice='restore upgrade continue undo' ;;
             replica:0) choice='restart rebuild confirm recover init' ;;
             import:0) choice=keepalived ;;
             import:*) compopt -o default 2>/dev/null ;;

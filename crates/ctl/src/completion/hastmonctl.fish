@@ -1,6 +1,6 @@
 # Completion of hastmonctl for fish. The names of resources and nodes are those of the configuration.
 
-set -l commands role switchover cluster takeover alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history apply reload dump setup import help
+set -l commands role switchover cluster takeover alert drain undrain stop start restart is-primary detach pause resume explain check test-exec replica postgresql in-sync drill upgrade leave man completion status watch history report apply reload dump setup import help
 complete -c hastmonctl -f
 complete -c hastmonctl -s c -l config -r -F -d 'Configuration'
 complete -c hastmonctl -l control -r -F -d 'Control socket'
@@ -11,18 +11,16 @@ complete -c hastmonctl -n 'not __fish_seen_subcommand_from drill history' -s n -
 complete -c hastmonctl -s h -l help -d 'Help'
 complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -s V -l version -d 'Version'
 complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -a "$commands"
-complete -c hastmonctl -n '__fish_seen_subcommand_from role' -a 'init primary secondary watchdog'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role' -a 'init primary secondary standby watchdog witness'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -l force -d 'Do not wait for votes'
-complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica postgresql' -l yes -d 'Do not ask'
-complete -c hastmonctl -n '__fish_seen_subcommand_from drill apply takeover' -s y -l yes -d 'Do not ask'
-complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start' -a all
-complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start switchover takeover drill restart is-primary detach explain test-exec replica postgresql in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
-complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill drain undrain in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica postgresql drill apply takeover setup detach' -s y -l yes -d 'Do not ask'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start help' -a all
+complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start switchover takeover drill restart is-primary detach explain history test-exec replica postgresql in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
+complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill drain undrain replica in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from pause' -l for -x -d 'Resume automatically after this time'
-complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status check history drill' -l json -d 'As JSON'
-complete -c hastmonctl -n '__fish_seen_subcommand_from status' -s w -l watch -d 'Show live changes'
-complete -c hastmonctl -n '__fish_seen_subcommand_from status' -l probe -d 'One line and an exit code'
-complete -c hastmonctl -n '__fish_seen_subcommand_from watch history' -s s -l statedir -r -F -d 'State directory'
+complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status explain check history drill apply' -l json -d 'As JSON'
+complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status' -l probe -d 'One line and an exit code'
+complete -c hastmonctl -n '__fish_seen_subcommand_from watch history report' -s s -l statedir -r -F -d 'State directory'
 complete -c hastmonctl -n '__fish_seen_subcommand_from drain' -l for-shutdown -d 'Fail unless the host can be switched off'
 complete -c hastmonctl -n '__fish_seen_subcommand_from drill' -s n -l rounds -x -d 'Number of round trips'
 complete -c hastmonctl -n '__fish_seen_subcommand_from history' -s n -l lines -x -d 'Only the last N events'
@@ -44,8 +42,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l package -r -F -
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l ssh -x -d 'Destination of a host for ssh'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l ssh-user -x -d 'User to log in as'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l dry-run -d 'Only show the plan'
-complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l yes -d 'Do not ask'
-complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l set-aside -d 'Allow renaming an unused database'
+complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l set-aside -d 'Allow replacing the data of standbys'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l wait -x -d 'Time limit'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l witness -x -d 'Host that votes and runs nothing'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l address -x -d 'Floating address'
@@ -63,7 +60,6 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l redis -r -F -d 
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l unit -x -d 'Systemd unit to run'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l optional-unit -x -d 'Unit whose failure moves nothing'
 complete -c hastmonctl -n '__fish_seen_subcommand_from detach' -l undo -d 'Take a detached resource back'
-complete -c hastmonctl -n '__fish_seen_subcommand_from detach' -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l process -x -d 'Program that stays in the foreground'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l exec -r -F -d 'Script of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l fence -r -F -d 'Fence script'
@@ -73,7 +69,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
 complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm recover init'
 complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -l replace -d 'With recover: replace the files of the last primary'
-complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -a 'restore upgrade detach continue undo'
+complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -a 'restore upgrade continue undo'
 complete -c hastmonctl -n '__fish_seen_subcommand_from apply setup postgresql' -l host-is-off -x -d 'State that this unreachable primary is off'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l link -d 'Use hard links'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -l dry-run -d 'Only check'

@@ -104,6 +104,79 @@ fn pause_takes_an_optional_duration() {
 }
 
 #[test]
+fn options_take_times_as_the_configuration_does() {
+    for word in ["90", "500ms", "1.5s", "2m", "0.5h", "7d", "1.5d"] {
+        let span = hastmon_core::config::parse_duration(word);
+        let command = ctl(&format!("hastmonctl pause --for {word} web")).unwrap().command;
+        assert_eq!(command, CtlCommand::Pause { span, names: names(&["web"]) }, "{word}");
+    }
+}
+
+#[test]
+fn every_command_that_asks_takes_y() {
+    use clap::CommandFactory;
+    let parser = CtlArgs::command();
+    let mut count = 0;
+    for command in parser.get_subcommands() {
+        for option in command.get_arguments().filter(|option| option.get_long() == Some("yes")) {
+            assert_eq!(option.get_short(), Some('y'), "{}", command.get_name());
+            count += 1;
+        }
+    }
+    assert_eq!(count, 9);
+}
+
+#[test]
+fn role_accepts_the_words_of_the_guides() {
+    assert_eq!(ctl("hastmonctl role standby web").unwrap().command, role(Role::Secondary, &["web"]));
+    assert_eq!(ctl("hastmonctl role witness web").unwrap().command, role(Role::Witness, &["web"]));
+}
+
+#[test]
+fn history_takes_a_resource_without_an_option() {
+    assert_eq!(ctl("hastmonctl history web -f").unwrap(), ctl("hastmonctl history -f --resource web").unwrap());
+}
+
+#[test]
+fn options_and_arguments_without_an_effect_are_refused() {
+    for line in ["apply --json", "apply --make-key --json", "cluster --probe --json", "replica init db b"] {
+        assert_eq!(ctl(&format!("hastmonctl {line}")).unwrap_err().code, 64, "{line}");
+    }
+}
+
+#[test]
+fn each_action_has_its_help() {
+    use clap::CommandFactory;
+    let parser = CtlArgs::command();
+    for name in ["replica", "postgresql"] {
+        let actions = parser.find_subcommand(name).unwrap().get_positionals().next().unwrap().get_possible_values();
+        assert_eq!(actions.len(), 5);
+        for action in actions.iter().map(|action| action.get_name()) {
+            let help = ctl(&format!("hastmonctl help {name} {action}")).unwrap_err();
+            assert!(
+                help.code == 0 && help.text.starts_with(&format!("Usage: hastmonctl {name} {action} ")),
+                "{help:?}"
+            );
+            assert!(help.text.lines().all(|line| line.len() <= 80), "{}", help.text);
+            assert_eq!(ctl(&format!("hastmonctl -n a {name} {action} db --help")).unwrap_err(), help);
+        }
+    }
+    assert_eq!(ctl("hastmonctl help replica nosuch").unwrap_err().code, 64);
+}
+
+#[test]
+fn hidden_commands_work_but_are_not_offered() {
+    for (line, topic, word) in [("postgresql detach db", "postgresql", "detach"), ("status -w", "status", "--watch")] {
+        ctl(&format!("hastmonctl {line}")).unwrap();
+        assert!(!ctl(&format!("hastmonctl help {topic}")).unwrap_err().text.contains(word), "{line}");
+    }
+    for (typed, hidden) in [("remove", "removal-notice"), ("deploy", "deploy-step"), ("complete", "complete-names")] {
+        let exit = ctl(&format!("hastmonctl {typed}")).unwrap_err();
+        assert!(exit.code == 64 && !exit.text.contains(hidden), "{}", exit.text);
+    }
+}
+
+#[test]
 fn repeated_option_uses_the_last_value() {
     let args = daemon("hastmon -F -c a -F -c b -P x -P y").unwrap();
     assert_eq!((args.common.config, args.pidfile.to_str()), (Some("b".into()), Some("y")));
@@ -210,6 +283,12 @@ fn unknown_common_command_gets_a_suggestion() {
         ("hastmonctl move web b", "\n  hastmonctl switchover web b\n"),
         ("hastmonctl move web b", "\n  hastmonctl explain web\n"),
         ("hastmonctl failover", "\n  hastmonctl switchover NAME\n"),
+        ("hastmonctl unpause web", "\n  hastmonctl resume web\n"),
+        ("hastmonctl maintenance on", "\n  hastmonctl drain NODE\n"),
+        ("hastmonctl standby", "\n  hastmonctl drain NODE\n"),
+        ("hastmonctl rebuild db b", "\n  hastmonctl replica rebuild db b\n"),
+        ("hastmonctl restore db", "\n  hastmonctl postgresql restore db COMMAND\n"),
+        ("hastmonctl validate", "\n  hastmonctl check\n"),
         ("hastmonctl logs", "\n  hastmonctl history\n"),
         ("hastmonctl logs db", "\n  hastmonctl history --resource db\n"),
     ] {
@@ -260,7 +339,8 @@ fn history_uses_n_for_a_count() {
     for line in [
         "hastmonctl history --level loud",
         "hastmonctl history -n x",
-        "hastmonctl history web",
+        "hastmonctl history web db",
+        "hastmonctl history web --resource db",
         "hastmonctl history -n -1",
     ] {
         assert_eq!(ctl(line).unwrap_err().code, 64, "{line}");
@@ -343,6 +423,9 @@ fn help_exits_with_0_and_fits_80_columns() {
         "hastmonctl completion -h",
         "hastmonctl pause -h",
         "hastmonctl resume -h",
+        "hastmonctl cluster -h",
+        "hastmonctl report -h",
+        "hastmonctl replica -h",
     ];
     for exit in ctl_lines.map(|line| ctl(line).unwrap_err()).into_iter().chain([daemon]) {
         assert_eq!(exit.code, 0);

@@ -79,6 +79,8 @@ mod reload;
 #[cfg(test)]
 mod replicating_scripts;
 #[cfg(test)]
+mod report;
+#[cfg(test)]
 mod restart;
 #[cfg(test)]
 mod roles;

@@ -564,6 +564,46 @@ fn status_waits_for_the_replacement_of_a_killed_daemon() {
 }
 
 #[test]
+fn role_says_its_effect_on_a_terminal() {
+    let lab = plan(&["a", "b", "w"]).loopback();
+    lab.start("a");
+    for (word, role, effect) in
+        [("standby", "secondary", "res: a is a standby"), ("init", "init", "res: a has the role init: it STOPS")]
+    {
+        let line = format!("{} role {word} all -c {} -n a", hastmonctl().display(), lab.config().display());
+        let output = run(Command::new("script").args(["-qec", &line, "/dev/null"]));
+        assert!(output.code == 0 && output.stdout.contains(effect), "{output:?}");
+        assert_eq!(lab.res("a").role, role);
+    }
+}
+
+#[test]
+fn explain_needs_no_name_and_the_cluster_can_be_probed() {
+    let lab = plan(&["a", "b", "w"]).resources(["web".to_owned(), "db".to_owned()]).loopback();
+    let probe = |code: i32, start: &str| {
+        wait_for(&format!("the probe says {start}"), || {
+            let output = lab.ctl("b", &["cluster", "--probe"]);
+            output.code == code && output.stdout.starts_with(start) && output.stdout.lines().count() == 1
+        });
+    };
+    probe(2, "CRITICAL: Cannot reach hastmon");
+    lab.start_all();
+    probe(2, "CRITICAL: ");
+    lab.standard_roles();
+    probe(0, "OK: ");
+    assert_eq!(lab.ctl("a", &["pause", "db"]).code, 0);
+    probe(1, "WARNING: ");
+
+    let text = lab.ctl("a", &["explain"]).stdout;
+    assert!(text.contains("=== db ===\n") && text.contains("=== web ===\n"), "{text}");
+    let found = json(&lab.ctl("a", &["explain", "--json", "web"]));
+    let [resource] = &found["resources"].as_array().unwrap()[..] else { panic!("{found}") };
+    let heading = resource["sentences"][0]["heading"].as_str().unwrap();
+    assert!(found["schema"] == 1 && resource["name"] == "web" && resource["sentences"][0]["text"].is_string());
+    assert!(lab.ctl("a", &["explain", "web"]).stdout.starts_with(&format!("{heading}:\n")), "{found}");
+}
+
+#[test]
 fn bash_completes_commands_options_resources_and_nodes() {
     let lab = plan(&["a", "b", "w"]).resources(["web".to_owned(), "storage".to_owned()]).loopback();
     let complete = |line: &str| {
@@ -604,12 +644,14 @@ fn bash_completes_commands_options_resources_and_nodes() {
 }
 
 #[test]
-fn one_screen_of_help_and_every_completion_list_every_command() {
+fn help_fits_one_screen_and_help_all_and_every_completion_list_every_command() {
     let help = run(Command::new(hastmonctl()).arg("-h")).stdout;
     assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
     let mut parser = <hastmon_ctl::cli::CtlArgs as clap::CommandFactory>::command();
     parser.build();
     let commands: Vec<&str> = parser.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| it.get_name()).collect();
+    let all = run(Command::new(hastmonctl()).args(["help", "all"]));
+    assert!(all.code == 0 && all.stdout.lines().all(|line| line.len() <= 80), "{all:?}");
     for command in &commands {
         let forms = [
             format!("  {command}  "),
@@ -617,7 +659,9 @@ fn one_screen_of_help_and_every_completion_list_every_command() {
             format!(", {command}  "),
             format!(": hastmonctl {command}"),
         ];
-        assert!(forms.iter().any(|form| help.contains(form)), "{command}: {help}");
+        let is_rare = ["leave", "in-sync", "upgrade", "reload", "test-exec", "completion"].contains(command);
+        assert_eq!(forms.iter().any(|form| help.contains(form)), !is_rare, "{command}: {help}");
+        assert!(forms.iter().any(|form| all.stdout.contains(form)), "{command}: {all:?}");
     }
     assert!(commands.contains(&"explain") && !commands.contains(&"complete-names"), "{commands:?}");
     for shell in ["bash", "zsh", "fish"] {

@@ -118,6 +118,28 @@ fn data_from_outside_the_cluster_is_replaced_only_on_request() {
 }
 
 #[test]
+fn copy_of_another_node_is_restarted_from_any_node_but_rebuilt_only_from_the_primary() {
+    let Some(lab) = &cluster("") else { return };
+    lab.start_all();
+    let primary = wait_in_sync(lab);
+    let standby = other(primary);
+    lab.wait_status(primary, "primary", "run");
+    let id = file(lab, standby, "copy");
+    let refused = lab.ctl("w", &["replica", "rebuild", "-y", "res", standby]);
+    assert!(refused.code == 1 && refused.stderr.contains(&format!("Run on {standby}")), "{refused:?}");
+    let question = lab.ctl(primary, &["replica", "rebuild", "res", standby]);
+    assert!(question.code == 64 && question.stderr.contains(&format!("res on {standby} is replaced")), "{question:?}");
+    let restarted = lab.ctl("w", &["replica", "restart", "res", standby]);
+    assert!(restarted.code == 0 && restarted.stdout.contains("starting again"), "{restarted:?}");
+    wait_in_sync(lab);
+    assert_eq!(file(lab, standby, "copy"), id);
+    let rebuilt = lab.ctl(primary, &["replica", "rebuild", "-y", "res", standby]);
+    assert_eq!(rebuilt.code, 0, "{rebuilt:?}");
+    let path = lab.node_dir(standby).join("store/copy");
+    wait_for("the standby has a new copy", || fs::read_to_string(&path).is_ok_and(|new| new != id));
+}
+
+#[test]
 fn test_exec_accepts_the_example_and_finds_mistakes() {
     for (before, yes, code, expected) in [
         ("", "--yes", 0, "The script keeps the contract"),

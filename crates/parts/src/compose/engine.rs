@@ -183,7 +183,7 @@ fn finish(command: &mut Command, until: Option<Duration>) -> Result<RunOutput, S
 }
 
 /// The names and values in the text of .env, even if Compose would refuse it.
-fn variables(env: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn variables(env: &str) -> impl Iterator<Item = (&str, &str)> {
     env.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
         let (name, value) = line.split_once('=')?;
         Some((name.split_whitespace().last()?, value.split(" #").next()?.trim().trim_matches(['"', '\''])))

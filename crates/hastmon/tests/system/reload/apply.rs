@@ -107,6 +107,27 @@ fn apply(lab: &Lab, node: &str, wanted: &str) -> String {
 }
 
 #[test]
+fn dry_run_prints_only_json_whatever_its_outcome() {
+    let lab = cluster();
+    let dry_run = |code: i32, outcome: &str| {
+        let output = ctl(&lab, "a", "apply --dry-run --json");
+        let found: Value = serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        assert!(output.code == code && found["outcome"] == outcome, "{output:?}");
+        assert!(!output.stdout.contains("of the laboratory"), "{output:?}");
+        found
+    };
+    assert_eq!(dry_run(0, "unchanged")["nodes"].as_array().unwrap().len(), 3);
+    edit(&lab, "a", "attempts 5", "attempts 6");
+    let b = &dry_run(0, "changes")["nodes"][1];
+    assert!(b["name"] == "b" && b["resources"]["res"] == "changed", "{b}");
+    assert!(b["diff"].as_str().unwrap().contains("attempts 6") && text(&lab, "b").contains("attempts 5"), "{b}");
+    assert_eq!(lab.stop("w"), 0);
+    assert_eq!(dry_run(75, "changes")["unreachable"][0], "w");
+    edit(&lab, "a", lab.script("b").to_str().unwrap(), "/nonexistent/b.sh");
+    assert!(dry_run(78, "refused")["errors"].to_string().contains("/nonexistent/b.sh"));
+}
+
+#[test]
 fn included_resource_is_added_everywhere_and_a_rollback_removes_it() {
     let lab = cluster();
     expect(&lab, "b", "apply --rollback", 1, "no previous configuration");
