@@ -20,7 +20,8 @@ mod frozen;
 mod hooks;
 #[cfg(target_os = "linux")]
 mod kernel;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod model_tests;
 #[cfg(target_os = "linux")]
 mod notes;
