@@ -5,6 +5,7 @@ use std::path::Path;
 
 use hastmon_core::restriction::Scope;
 use hastmon_core::rollout::Failure;
+use hastmon_core::rollout::detach::guards_data;
 use hastmon_core::rollout::drain::{Answer, Ask, Drain};
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::PauseReply;
@@ -127,12 +128,16 @@ fn why_needed(control: &Path, node: &str) -> Result<Vec<String>, ControlError> {
 pub(super) fn undrain(control: &Path, node: &str) -> Result<u8, ControlError> {
     let view = cluster::fetch(control)?;
     let own = view.node.clone();
-    // Once a detach is recorded, the daemon keeps its drains.
-    let would_lift = |name: &str| {
-        detail_of(control, name)
-            .is_none_or(|of| of.restrictions.maintenance().is_none() && of.restrictions.drain_of(node).is_some())
+    let is_partly_detached = |name: &String| {
+        let has_mark = DetachMark::new(name, &own).is_set();
+        match detail_of(control, name) {
+            _ if node == own => false,
+            None => has_mark,
+            // Once a detach is recorded, the daemon keeps its drains.
+            Some(detail) if detail.restrictions.maintenance().is_some() => false,
+            Some(detail) => (has_mark && detail.restrictions.drain_of(node).is_some()) || guards_data(&detail, node),
+        }
     };
-    let is_partly_detached = |name: &String| node != own && DetachMark::new(name, &own).is_set() && would_lift(name);
     let (kept, lifted): (Vec<_>, Vec<_>) = resources_of(view, node)?.into_iter().partition(is_partly_detached);
     if kept.is_empty() {
         return Ok(run(control, Drain::undo(node, lifted)));

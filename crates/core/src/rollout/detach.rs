@@ -13,15 +13,19 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 pub use primary_wait::PrimaryWait;
+use primary_wait::has_stale_member;
 
 use super::maintenance::{Facts, describe_maintenance};
 use super::round::{Failure, Next, Procedure, Replies};
 use crate::config::{Part, Program, ReplicatedKind, Resource};
-use crate::restriction::{DETACH_AUTHOR, Maintenance, Scope, UNDO_AUTHOR};
+use crate::lease::two_node::is_pair;
+use crate::restriction::{DETACH_AUTHOR, Maintenance, Restriction, Scope, UNDO_AUTHOR};
 use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::detail::StatusDetail;
 use crate::wire::operation::Operation;
+
+const STILL_DRAINED: &str = "The other nodes are still drained. When they are in reach: hastmonctl undrain NODE\n";
 
 /// An action of the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +89,15 @@ pub enum Answer {
 /// Whether a task of [`maintenance`](super::maintenance) detaches this part, instead of [`Ask::GiveBackParts`].
 pub fn has_own_task(part: &Part) -> bool {
     part.is_postgresql()
+}
+
+/// Whether the drain of `drained` is left from a detach on this node, and still keeps older data from being served. An
+/// undo clears the mark of a copy before that copy is writable again, so the mark alone does not show this.
+pub fn guards_data(detail: &StatusDetail, drained: &str) -> bool {
+    let is_own = |drain: &Restriction| drain.is_for_detach() && drain.node == detail.node;
+    detail.replication.is_some()
+        && detail.restrictions.drain_of(drained).is_some_and(is_own)
+        && (detail.runs_on.is_none() || has_stale_member(detail))
 }
 
 /// An action, or a question whose answer decides on the next steps.
@@ -343,6 +356,10 @@ impl Detach {
                     "{name} is detached on {node}: run the command there. Only if {node} is off for good: hastmonctl takeover {name}"
                 ));
             }
+            None if self.has_own_drains() => {
+                self.plan_end_of_undo();
+                return Ok(());
+            }
             _ => {
                 self.summary = format!("{name} is not detached.\n");
                 return Ok(());
@@ -374,17 +391,41 @@ impl Detach {
         }
         // The mark shows that this host was not reinstalled.
         let may_force = self.has_newest_redis() && has_mark;
-        let wait = PrimaryWait::new(&self.settings, may_force, !has_task);
+        // Without a quorum, only one of two hosts can remove the other copies from the in-sync set.
+        let keeps_drains =
+            needs_start && !has_task && self.detail.lacks_quorum() && !is_pair(self.settings.nodes.len());
+        let wait = PrimaryWait::new(&self.settings, may_force, !has_task && !keeps_drains);
         self.push(Step::Do(Ask::AwaitPrimary(wait)), OnFailure::Advise);
         self.push(Step::Do(Ask::ClearMark), OnFailure::End);
-        self.undrain(OnFailure::End);
+        if keeps_drains {
+            self.summary += STILL_DRAINED;
+        } else {
+            self.undrain(OnFailure::End);
+        }
         Ok(())
+    }
+
+    /// Whether drains of a detach on this node are in effect.
+    fn has_own_drains(&self) -> bool {
+        self.detail.restrictions.drains().any(|(_, drain)| drain.is_for_detach() && drain.node == self.node)
+    }
+
+    /// Finishes a command that has left only its drains. Without the mark, nothing shows which of them an operator had
+    /// ordered before, so all become ordinary ones.
+    fn plan_end_of_undo(&mut self) {
+        let wait = PrimaryWait::new(&self.settings, false, !self.has_part(has_own_task));
+        self.push(Step::Do(Ask::AwaitPrimary(wait)), OnFailure::Advise);
+        self.push(Step::KeepOlderDrains, OnFailure::End);
+        self.summary = format!("hastmon runs {} again.\n{STILL_DRAINED}", self.settings.name);
+    }
+
+    fn has_redis(&self) -> bool {
+        self.has_part(|part| matches!(part, Part::Replicated { kind: ReplicatedKind::Redis, .. }))
     }
 
     /// Whether the resource has a Redis, and the cluster's record shows that no other node has run it since the detach.
     fn has_newest_redis(&self) -> bool {
-        let has_redis = self.has_part(|part| matches!(part, Part::Replicated { kind: ReplicatedKind::Redis, .. }));
-        has_redis && Facts::new(&self.detail, &[]).is_reserved
+        self.has_redis() && Facts::new(&self.detail, &[]).is_reserved
     }
 
     /// Lifts the drains that the detach has added.
@@ -400,7 +441,8 @@ impl Detach {
     /// The error of an undo after which this node has not become primary.
     fn advice(&self, has_mark: bool) -> String {
         let (name, why) = (&self.settings.name, self.cause.as_deref().unwrap_or_default());
-        let remedy = if self.has_newest_redis() {
+        let is_unrecorded = self.detail.restrictions.maintenance().is_none();
+        let remedy = if self.has_newest_redis() || (self.has_redis() && is_unrecorded && self.has_own_drains()) {
             format!("If no other node runs it, to keep this data: hastmonctl takeover {name}. ")
         } else {
             String::new()

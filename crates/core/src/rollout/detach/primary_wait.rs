@@ -53,7 +53,7 @@ impl PrimaryWait {
 }
 
 /// Whether another copy could be promoted although it receives nothing. Its node must stay drained.
-fn has_stale_member(detail: &StatusDetail) -> bool {
+pub(super) fn has_stale_member(detail: &StatusDetail) -> bool {
     let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
     copies.any(|copy| copy.node != detail.node && copy.is_in_sync && copy.state != Some(CopyState::Streaming))
 }

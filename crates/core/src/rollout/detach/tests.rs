@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
-use crate::restriction::Restriction;
 use crate::rollout::verdict::Verdict;
 use crate::wire::detail::NodeDetail;
 
@@ -269,7 +268,7 @@ fn detach_can_be_finished_or_undone_after_every_step() {
                 undone.undo().unwrap();
                 assert!(undone.is_run_by_hastmon(), "{undone:?}");
                 // Only the mark says which drains the undo may lift.
-                let expected = if world.mark.is_some() { None } else { world.drain_author() };
+                let expected = if world.mark.is_some() { None } else { world.drain_author().and(Some(UNDO_AUTHOR)) };
                 assert_eq!(undone.drain_author(), expected, "{world:?}");
             }
         }
@@ -283,18 +282,25 @@ fn undo_can_be_repeated_after_every_step() {
             let start = World::detached(lines);
             for (mut world, _) in start.after_each_step(&Detach::undo(&start.settings, "a", &[]), fault) {
                 let (had_mark, was_recorded) = (world.mark.is_some(), world.is_recorded());
+                let has_drain = world.drain_author().is_some();
+                if world.is_standby_stale && world.detail.runs_on.is_none() && world.is_new_copy {
+                    assert!(guards_data(&world.clone().look(), "b"), "{world:?}");
+                }
                 let result = world.undo();
                 world.look();
                 if had_mark {
                     assert_eq!(result.unwrap(), "hastmon runs r again.\n");
                     assert!(world.is_run_by_hastmon() && world.drain_author().is_none(), "{world:?}");
-                } else if was_recorded {
+                } else if was_recorded || world.is_new_copy {
                     // Without the mark, this host might have been reinstalled, so only an operator may force its Redis.
                     assert!(result.unwrap_err().to_string().contains("to keep this data: hastmonctl takeover r"));
                     assert!(world.is_new_copy && world.drain_author().is_some(), "{world:?}");
+                } else if has_drain {
+                    assert_eq!(result.unwrap(), format!("hastmon runs r again.\n{STILL_DRAINED}"));
+                    assert!(world.is_run_by_hastmon() && !guards_data(&world.look(), "b"), "{world:?}");
                 } else {
                     assert_eq!(result.unwrap(), "r is not detached.\n");
-                    assert!(world.is_run_by_hastmon() || world.is_new_copy, "{world:?}");
+                    assert!(world.is_run_by_hastmon(), "{world:?}");
                 }
             }
         }
