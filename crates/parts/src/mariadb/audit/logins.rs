@@ -11,8 +11,9 @@ use crate::mariadb::settings::Line;
 use crate::shared::audit::{QUERY_TIMEOUT, TRY_TIMEOUT};
 use crate::shared::replica::ReplicaSetup;
 
-/// Has a row while half of the server's connections are free.
-const ROOM: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Threads_connected' AND Value * 2 <= @@max_connections";
+/// Has a row while half of the server's connections are free, and at least 50. A pool can fill a small server at once.
+const ROOM: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Threads_connected'
+    AND Value * 2 <= @@max_connections AND Value + 50 <= @@max_connections";
 
 /// The client programs that one round leaves to the next.
 #[derive(Default)]
