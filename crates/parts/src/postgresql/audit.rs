@@ -94,10 +94,11 @@ pub(super) fn sample(
     }
     sample.settings.clone_from(&memory.settings);
     // After a failed check, a new login shows whether the server admits anybody. A full server needs the connection.
-    if sample.findings.is_empty() && !memory.is_full {
-        Home::keep(postmaster.pid, connection);
+    let has_failed = std::mem::take(&mut memory.has_failed_login) || !sample.findings.is_empty();
+    if has_failed || memory.is_full {
+        Home::give_up(postmaster.pid, connection);
     } else {
-        connection.close();
+        Home::keep(postmaster.pid, connection);
     }
     Ok(Sample { memory, ..sample })
 }

@@ -109,7 +109,7 @@ impl Upkeep {
                 Err(why) => self.error = Some(why),
             }
         }
-        if self.task.is_some() || now() < self.due {
+        if self.task.is_some() || (!Home::take_login_request(postmaster.pid) && now() < self.due) {
             return;
         }
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());

@@ -73,6 +73,8 @@ pub(crate) struct Memory {
     pub(crate) settings_due: Duration,
     /// The server had no connection left for an ordinary client, or the database of the checks has a connection limit.
     pub(crate) is_full: bool,
+    /// A login as a client has failed in this round, with or without a finding.
+    pub(crate) has_failed_login: bool,
     /// The libraries that databases have needed.
     pub(crate) libraries: BTreeSet<String>,
     /// The server's state at the last successful login through each address, and the time of that login.

@@ -138,3 +138,20 @@ fn idle_server_that_refuses_only_new_logins_is_not_ok() {
         await_summary(&cluster, |summary| summary == "ok");
     }
 }
+
+#[test]
+fn idle_postgresql_that_cannot_fork_is_not_ok() {
+    let Some(cluster) = start() else { return };
+    let primary = cluster.site.machine("a");
+    primary.shell(
+        "psql -h /run/postgresql -U postgres -c 'ALTER SYSTEM SET autovacuum = off' -c 'SELECT pg_reload_conf()'",
+    );
+    // The upkeep stops logging in after some rounds without a write.
+    pause(PERIOD * 2);
+    let began = now();
+    primary.shell(&format!(
+        "setpriv --reuid postgres --regid postgres --clear-groups prlimit --nproc=1: --pid $(head -1 {DATA}/postmaster.pid)"
+    ));
+    await_summary(&cluster, |summary| summary.contains("the connection to the local server failed"));
+    println!("noticed after {:.1?}", now() - began);
+}

@@ -163,7 +163,14 @@ pub(super) fn test(
         Some(database) if database.is_busy => Tried::Done(Vec::new()),
         Some(database) if may_try(postmaster, name) => {
             let writes = is_primary && !database.is_read_only;
-            try_database((instance, postmaster), name, writes, &libraries, &mut memory.libraries)
+            try_database(
+                (instance, postmaster),
+                name,
+                writes,
+                &libraries,
+                &mut memory.libraries,
+                &mut memory.has_failed_login,
+            )
         }
         _ => Tried::TooEarly,
     });
@@ -215,17 +222,22 @@ fn stuck_wal(connection: &mut Connection, waits: &mut Waits, limit: Duration) ->
     }))
 }
 
-/// Adds the database's libraries to `needed`.
+/// Adds the database's libraries to `needed`. Sets `has_failed` after any error, also one that is no finding.
 fn try_database(
     server: (&Instance, &Postmaster),
     name: &str,
     writes: bool,
     libraries: &Libraries<'_>,
     needed: &mut BTreeSet<String>,
+    has_failed: &mut bool,
 ) -> Tried {
-    let Ok(connection) = Connection::open_as_client(server.0, server.1, name) else { return Tried::TooEarly };
+    let Ok(connection) = Connection::open_as_client(server.0, server.1, name) else {
+        *has_failed = true;
+        return Tried::TooEarly;
+    };
     let mut connection = connection.with_timeout(TRY_TIMEOUT);
     let result = connection.query(&if writes { format!("{LIBRARIES}; {WRITE}") } else { LIBRARIES.to_owned() });
+    *has_failed |= result.is_err();
     let failed = |check, subject, why: QueryError| {
         vec![Finding::new(check, subject, format!("database {name}: {}", String::from(why)))]
     };

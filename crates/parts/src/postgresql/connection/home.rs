@@ -28,6 +28,8 @@ type Shared = Mutex<State>;
 struct State {
     database: String,
     kept: Option<Connection>,
+    /// The upkeep has lost its session to a failed check, and must log in at once.
+    needs_login: bool,
 }
 
 /// The lasting session owns this value. No connection is kept without it, because nothing would make that give way.
@@ -35,7 +37,7 @@ pub(in crate::postgresql) struct Home(Arc<Shared>);
 
 impl Home {
     pub(in crate::postgresql) fn new(server: Pid) -> Self {
-        let state = Arc::new(Mutex::new(State { database: USUAL_DATABASE.to_owned(), kept: None }));
+        let state = Arc::new(Mutex::new(State { database: USUAL_DATABASE.to_owned(), kept: None, needs_login: false }));
         let mut homes = lock(&HOMES);
         homes.retain(|(_, home)| home.strong_count() > 0);
         homes.push((server, Arc::downgrade(&state)));
@@ -86,16 +88,33 @@ impl Home {
         }
     }
 
+    /// Ends a session that was kept. If the upkeep has relied on it, a login of the upkeep is due, which reports a refusal.
+    pub(in crate::postgresql) fn give_up(server: Pid, connection: Connection) {
+        if let Some(state) = find(server) {
+            lock(&state).needs_login |= is_for_work(&connection);
+        }
+        connection.close();
+    }
+
+    /// Whether [`give_up`](Self::give_up) has asked for a login since the last call.
+    pub(in crate::postgresql) fn take_login_request(server: Pid) -> bool {
+        find(server).is_some_and(|state| std::mem::take(&mut lock(&state).needs_login))
+    }
+
     /// Takes the kept session if it may change the server.
     pub(in crate::postgresql) fn take_for_work(server: Pid) -> Option<Connection> {
         let state = find(server)?;
-        lock(&state).kept.take_if(|kept| kept.login.as_ref().is_some_and(|login| login.purpose == Purpose::Work))
+        lock(&state).kept.take_if(|kept| is_for_work(kept))
     }
 
     pub(in crate::postgresql) fn take(server: Pid) -> Option<Connection> {
         let state = find(server)?;
         lock(&state).kept.take()
     }
+}
+
+fn is_for_work(connection: &Connection) -> bool {
+    connection.login.as_ref().is_some_and(|login| login.purpose == Purpose::Work)
 }
 
 fn find(server: Pid) -> Option<Arc<Shared>> {
