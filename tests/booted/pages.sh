@@ -7,7 +7,9 @@
 #   - Dates, times, durations (2026-12-18, 18:02:33.485, 3.4 s, 480ms), versions and epochs may differ. Addresses may not.
 #   - A `lateness:` line may appear, because a busy machine causes one for a minute. So may the `waiting:` and `done:` lines of a slow command.
 #   - A read-only command is repeated until its output matches, for as long as a reader would wait.
-# A command that must fail has the line `(exit code 1)` after its output.
+# A command that must fail has the line `(exit code 1)` after its output. If the output has the line `> yes`, that answer is typed at the question.
+#
+# A `diff` block begins with a line such as `# /etc/hastmon/hastmon.conf, on a and b`. tests/lib/edit applies the rest to that file.
 #
 # These lines act on hosts. Each can name several, such as `a, b and w`:
 #     (pull the plug of a)    (shut a down)    (switch a on again)    (reinstall a)
@@ -99,10 +101,30 @@ let_in() { # NODE
     done >"$HASTMON_HOSTS/$1/root/etc/ssh/ssh_known_hosts"
 }
 
+on_terminal() { # NODE COMMAND
+    TERM=xterm timeout $((patience * 3)) $hosts on "$1" env NO_COLOR=1 PAGER=cat SHELL=/bin/bash script -qec "stty cols 100 rows 50; cd; $2" /dev/null
+}
+# Copies a terminal's output, and writes yes to descriptor 3 at the first question. An earlier answer would be echoed in the wrong place.
+answer_yes() {
+    local line prompt
+    while IFS= read -r line || [ -n "$line" ]; do
+        printf '%s\n' "$line"
+        if [[ $line == *'Type yes to '* ]]; then
+            IFS= read -r -N 2 prompt && printf %s "$prompt" && echo yes >&3
+            break
+        fi
+    done
+    exec cat 3>&-
+}
 # Runs a command on a terminal, and prints the text that remains visible.
-types() { # NODE COMMAND
-    TERM=xterm timeout $((patience * 3)) $hosts on "$1" env NO_COLOR=1 PAGER=cat SHELL=/bin/bash script -qec "stty cols 100 rows 50; cd; $2" /dev/null </dev/null |
-        sed 's/\x1b\[[0-9;]*m//g; s/\r*$//; s/.*\r//'
+types() { # NODE COMMAND SHOWN
+    local keys=$HASTMON_HOSTS/keys
+    if [[ $3 == *$'\n> yes\n'* ]]; then
+        [ -p "$keys" ] || mkfifo "$keys"
+        on_terminal "$1" "$2" <"$keys" | { exec 3>"$keys" && answer_yes; }
+    else
+        on_terminal "$1" "$2" </dev/null
+    fi | sed 's/\x1b\[[0-9;]*m//g; s/\r*$//; s/.*\r//'
 }
 
 # Normalises a text: surrounds each word with spaces, and replaces the values that may differ with fixed ones.
@@ -123,7 +145,7 @@ try() { # LINE NODE COMMAND SHOWN [CODE]
     echo "$2# $3"
     while :; do
         code=0
-        came=$(types "$2" "$3") || code=$?
+        came=$(types "$2" "$3" "$4") || code=$?
         if [ $code = "${5:-0}" ] && { [ -z "$4" ] || fits "$4" "$came"; }; then break; fi
         if ! [[ "$3 " =~ $looks ]] || [ $SECONDS -ge $end ]; then
             fail "$page:$1: $2# $3"$'\n'"-- the page shows"$'\n'"$4-- actual output, with exit code $code"$'\n'"$came"
@@ -132,6 +154,16 @@ try() { # LINE NODE COMMAND SHOWN [CODE]
     done
     [ -z "$came" ] || echo "$came"
     if [[ "$3 " =~ $looks ]]; then sleep $reading_time; fi
+}
+
+edit_as_shown() { # LINE HEADER CHANGE...
+    local node is_header='^# (/[^ ]+), on ([abw]( and [abw])*)$'
+    [[ $2 =~ $is_header ]] || fail "$page:$1: a diff block must begin with its file and its hosts"
+    local file=${BASH_REMATCH[1]} names=${BASH_REMATCH[2]// and / }
+    printf '%s\n' "${@:2}"
+    for node in $names; do
+        printf '%s\n' "${@:3}" | on "$node" sh -c "$(<tests/lib/edit)" edit "$file" || fail "$page:$1: cannot edit $file on $node"
+    done
 }
 
 act() { # LINE
@@ -155,7 +187,7 @@ before_section() { :; }
 # Runs all steps of the page in order.
 follow() { # PAGE
     local page=$1
-    local lines inside='' at=0 steps=0 line shown exit_code
+    local lines inside='' at=0 steps=0 line shown exit_code first
     local is_typed='^([abw])# (.+)$' is_action='^\((pull the plug of|shut|switch|reinstall) .*\)$' is_code='^\(exit code ([0-9]+)\)$'
     mapfile -t lines <$page
     while [ $at -lt ${#lines[@]} ]; do
@@ -164,6 +196,11 @@ follow() { # PAGE
         case $line in
         '```console') inside=yes && continue ;;
         '```') inside= && continue ;;
+        '```diff')
+            first=$at
+            until [[ ${lines[at]-'```'} == '```' ]]; do at=$((at + 1)); done
+            edit_as_shown $((first + 1)) "${lines[@]:first:at-first}"
+            ;;
         '#'*) [ -n "$inside" ] || before_section "${line#* }" ;;
         esac
         [ -n "$inside" ] || continue

@@ -1,10 +1,11 @@
 """Runs the examples of docs/drbd.md under systemd, with the conventions of tests/booted/pages.sh.
 
 An example is a section of the page. Its block that begins with `resource` stands for `setup --deploy`: it is put on all hosts, and hastmon is started.
-Clients write while the plug is pulled.
+Clients write while the plug is pulled. The guests have no terminal, so `--yes` takes the place of an answer.
 """
 
 import re
+import shlex
 import subprocess
 
 import rig
@@ -32,6 +33,9 @@ def fits(shown, output):
 
 
 def type_in(node, command, shown):
+    shown, questions = re.subn(r"^Type yes to .*\n> yes\n", "", shown, flags=re.MULTILINE)
+    if questions:
+        command += " --yes"
     say(f"{node}# {command}")
     code, output = None, ""
 
@@ -46,18 +50,31 @@ def type_in(node, command, shown):
         say(f"exit code {code}\n{output}".rstrip())
 
 
-def blocks_with_kinds(heading):
-    section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return re.findall(r"^```(\w*)\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+def edit(block):
+    say(block)
+    path, names, changes = re.fullmatch(r"# (/\S+), on (.+?)\n(.*)", block, re.DOTALL).groups()
+    script = (HERE / "../lib/edit").read_text()
+    for name in names.split(" and "):
+        getattr(rig, name).do(f"printf %s {shlex.quote(changes)} | sh -c {shlex.quote(script)} edit {path}")
+
+
+def blocks_in(text):
+    return re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+
+
+def section_of(heading):
+    return PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
 
 
 def blocks(heading):
-    return [block for _, block in blocks_with_kinds(heading)]
+    return [block for _, block in blocks_in(section_of(heading))]
 
 
-def follow(heading, before_power_loss):
-    for kind, block in blocks_with_kinds(heading):
-        if block.startswith("resource "):
+def follow(text, before_power_loss=lambda: None):
+    for kind, block in blocks_in(text):
+        if kind == "diff":
+            edit(block)
+        elif block.startswith("resource "):
             start_hastmon(NODES + block)
         elif match := re.match(r"# (/\S+), on a and b\n", block):
             for node in a, b:
@@ -85,7 +102,7 @@ def guide_nfs():
 
     fresh("systemd")
     c.power_on()
-    follow("An NFS server", start_writer)
+    follow(section_of("An NFS server"), start_writer)
     wait_for_writes(c)
     primary, standby = wait_until_in_sync()
     require_all_writes(primary, "cat /srv/files/export/*.log")
@@ -119,7 +136,7 @@ def guide_mariadb():
 
     fresh("systemd", disk_mb=256)
     c.power_on()
-    follow("MariaDB", start_writer)
+    follow(section_of("MariaDB"), start_writer)
     start_writer("22222222")
     wait_until_in_sync()
     require_all_writes(c, f"{client} -e 'SELECT record FROM written'")

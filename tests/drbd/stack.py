@@ -1,10 +1,9 @@
 """Runs the steps of docs/compose.md that put a database container on DRBD, with a real Docker. This host is the client."""
 
-import re
 import subprocess
 
 from checks import wait_for_status, wait_until_in_sync
-from guide import type_in
+from guide import follow
 from rig import HERE, WORK, a, b, fresh, host, require, say, start_hastmon, wait_for
 
 # Each call of Docker takes an emulated processor a second or more.
@@ -69,9 +68,7 @@ def set_up_disk():
 
 
 def follow_page():
-    section = (HERE / "../../docs/compose.md").read_text().split("### Or keep it in its container, on DRBD\n")[1]
-    for command, shown in re.findall(r"^a# (.*)\n(OK.*)?", section, re.MULTILINE):
-        type_in(a, command, shown)
+    follow((HERE / "../../docs/compose.md").read_text().split("### Or keep it in its container, on DRBD\n")[1])
 
 
 def lose_power():

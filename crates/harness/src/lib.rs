@@ -16,7 +16,7 @@
 //! | `command`, `status`, `terminal`, `picture` | running commands, and reading what they print |
 //! | `peer`, `recorded` | an independent implementation of protocol 0, and the traffic of legacy nodes |
 //! | `cloud`, `webhook` | mocks of providers, and a receiver of alerts |
-//! | `tls_recipe` | the commands of docs/encryption.md |
+//! | `guide`, `tls_recipe` | the examples of a guide, and those of docs/encryption.md |
 
 #![cfg(target_os = "linux")]
 #![expect(
@@ -32,6 +32,7 @@ pub mod cloud;
 pub mod cluster;
 pub mod command;
 pub mod events;
+pub mod guide;
 pub mod hosts;
 pub mod lab;
 pub mod peer;

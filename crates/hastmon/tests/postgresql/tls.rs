@@ -1,6 +1,7 @@
 //! Runs the recipe of docs/encryption.md under load. Only its paths are replaced.
 
-use hastmon_harness::cluster::machine::{CONFIG_DIRECTORY, DATABASE_HOME, Machine};
+use hastmon_harness::cluster::DATA;
+use hastmon_harness::cluster::machine::{CONFIG_DIRECTORY, DATABASE_HOME, Machine, postgresql_bin};
 use hastmon_harness::cluster::postgresql::{self, TWO_COPIES};
 use hastmon_harness::tls_recipe;
 
@@ -10,12 +11,14 @@ mod slow {
     #[test]
     fn tls_recipe_loses_no_row_and_survives_a_failover() {
         let Some(db) = postgresql::start(&TWO_COPIES, "remote_apply on", "") else { return };
+        let data = format!("{DATA} bin={}", postgresql_bin().display());
         for (node, command) in tls_recipe::steps("PostgreSQL") {
             if let Some(arguments) = command.strip_prefix("hastmonctl ") {
-                let output = db.ctl(node, &arguments.split(' ').collect::<Vec<_>>());
+                let output = db.ctl(&node, &arguments.split(' ').collect::<Vec<_>>());
                 assert_eq!(output.code, 0, "{output:?}");
             } else {
-                db.host(node).shell(
+                let command = command.replace("/var/lib/postgresql/15/main", &data);
+                db.host(&node).shell(
                     &command.replace("/etc/postgresql", DATABASE_HOME).replace("/etc/hastmon", CONFIG_DIRECTORY),
                 );
             }

@@ -3,8 +3,8 @@
 //!
 //! A `console` code block has lines such as `a# hastmonctl status`, which is run on host a, as root, on a terminal. If
 //! the page shows output, the real output must match, apart from numbers and line breaks. A line `...` matches
-//! anything. After a change, `HASTMON_WRITE_PAGES=1 cargo test -p hastmon --test system docs` writes the current output
-//! into the pages. Review it before you commit it.
+//! anything. A `diff` block edits a file. After a change, `HASTMON_WRITE_PAGES=1 cargo test -p hastmon --test system
+//! docs` writes the current output into the pages. Review it before you commit it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -17,6 +17,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use hastmon_harness::command::{Output, run};
+use hastmon_harness::guide::{self, Step};
 use hastmon_harness::hosts::Hosts;
 use hastmon_harness::programs::{hastmon, hastmonctl};
 use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause};
@@ -147,32 +148,8 @@ impl DocHosts {
     }
 }
 
-/// A command in a page and the output shown for it, which begins at line `from`.
-struct DocStep {
-    page: &'static str,
-    node: String,
-    command: String,
-    from: usize,
-    shown: Vec<String>,
-}
-
-fn steps(page: &'static str) -> Vec<DocStep> {
-    let text = fs::read_to_string(root().join(page)).unwrap();
-    let mut steps: Vec<DocStep> = Vec::new();
-    let mut inside = false;
-    for (at, line) in text.lines().enumerate() {
-        let prompt = line.split_once("# ").filter(|(node, _)| ["a", "b", "w"].contains(node));
-        match (line, prompt) {
-            ("```console", _) => inside = true,
-            ("```", _) => inside = false,
-            (_, Some((node, command))) if inside => {
-                let (node, command) = (node.to_owned(), command.to_owned());
-                steps.push(DocStep { page, node, command, from: at + 1, shown: Vec::new() });
-            }
-            _ if inside => steps.last_mut().expect("a command before its output").shown.push(line.to_owned()),
-            _ => {}
-        }
-    }
+fn steps(page: &str) -> Vec<Step> {
+    let steps = guide::steps(&fs::read_to_string(root().join(page)).unwrap());
     assert!(!steps.is_empty(), "{page} has commands");
     steps
 }
@@ -206,14 +183,14 @@ fn matches_page(shown: &[String], have: &[String]) -> bool {
 }
 
 /// Runs a command from a page. Returns its output, and a description of the failure if it does not match the page.
-fn try_step(site: &DocHosts, step: &DocStep) -> (String, Option<String>) {
+fn try_step(site: &DocHosts, page: &str, step: &Step) -> (String, Option<String>) {
     let shown = words(&step.shown.join("\n"));
     let is_read_only = READ_ONLY_COMMANDS.iter().any(|command| step.command.starts_with(command));
     let start = now_ns();
     loop {
         let late = u128::from(now_ns() - start) > WAIT_TIMEOUT.as_nanos();
         let output = site.run_on_terminal(&step.node, &step.command);
-        let place = format!("{}:{}: {}# {}", step.page, step.from, step.node, step.command);
+        let place = format!("{page}:{}: {}# {}", step.line, step.node, step.command);
         if output.code == 0 && (shown.is_empty() || matches_page(&shown, &words(&output.stdout))) {
             return (output.stdout, None);
         }
@@ -251,7 +228,7 @@ fn documented_commands_print_the_documented_output() {
                 // There is no condition to wait for, so give the cluster time to settle.
                 pause(Duration::from_secs(5));
             }
-            let (printed, fault) = try_step(&site, &step);
+            let (printed, fault) = try_step(&site, page, &step);
             let is_written = write && !step.shown.is_empty() && !step.shown.contains(&"...".to_owned());
             assert!(
                 is_written || fault.is_none(),
@@ -261,7 +238,7 @@ fn documented_commands_print_the_documented_output() {
             if !is_written {
                 continue;
             }
-            let from = step.from.checked_add_signed(longer).unwrap();
+            let from = step.line.checked_add_signed(longer).unwrap();
             let new: Vec<String> = printed.trim_end().lines().map(str::to_owned).collect();
             longer += new.len().cast_signed() - step.shown.len().cast_signed();
             text.splice(from..from + step.shown.len(), new);

@@ -18,7 +18,7 @@ mod slow {
         for (node, command) in tls_recipe::steps("Redis") {
             if let Some(files) = command.strip_prefix("scp ") {
                 let files = files.replace("192.0.2.2:/etc/redis", &directory("b"));
-                shell(&format!("cp {}", files.replace("/etc/redis", &directory(node))));
+                shell(&format!("cp {}", files.replace("/etc/redis", &directory(&node))));
                 continue;
             }
             let command = command
@@ -26,7 +26,7 @@ mod slow {
                 .replace("--restart cache", &format!("--restart {NAME}"))
                 .replace("chown redis", &format!("chown {SERVER_UID}"))
                 .replace("/etc/redis", DATA);
-            cluster.site.machine(node).shell(&command);
+            cluster.site.machine(&node).shell(&command);
         }
         let old = wait_in_sync(cluster);
         sync_and_power_off(cluster, old);
