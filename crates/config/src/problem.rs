@@ -549,7 +549,7 @@ pub(super) enum Problem<'a> {
     #[error(
         "complaint_interval {interval} is shorter than (complaint_count {count} + 1) x heartbeat_interval {heartbeat} = {needed}"
     )]
-    #[strum(message = "complaints expire before there are enough of them for a takeover")]
+    #[strum(message = "complaints expire before there are enough of them for a failover")]
     ShortInterval { interval: String, count: u32, heartbeat: String, needed: String },
     #[error("lease {lease} is shorter than {MIN_LEASE_HEARTBEATS} x heartbeat_interval {heartbeat} = {needed}")]
     #[strum(message = "one late heartbeat would stop the resource")]

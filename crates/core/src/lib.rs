@@ -7,6 +7,7 @@
 extern crate alloc;
 
 pub mod alert;
+pub mod cause;
 pub mod client_hold;
 pub mod complaints;
 mod eligibility;

@@ -13,13 +13,15 @@ use hastmon_host::os::log::clean;
 use crate::client::{self, ControlError, done};
 use crate::forward::detail_of;
 use crate::unlogged;
-use crate::view::{Screen, roughly};
+use crate::view::{Screen, in_zone, local_zone, roughly};
 
 /// The daemon waits for the other nodes for less than this.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most problems that are listed below the tables. `--json` has all of them.
 const MAX_PROBLEMS: usize = 10;
 const UNKNOWN: &str = "unknown";
+/// The installed page that has the name of each cause as a heading.
+const GUIDE: &str = "/usr/share/doc/hastmon/docs/troubleshooting.md";
 
 /// A line of output, with the severity that decides its colour.
 pub(crate) type Line = (Severity, String);
@@ -100,18 +102,32 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
         lines.extend([Line::default(), (Severity::Ok, note.to_string())]);
     }
     lines.extend(view.problems.first().map(|_| Line::default()));
+    lines.extend(cause_lines(view));
+    lines
+}
+
+fn cause_lines(view: &ClusterView) -> Vec<Line> {
     // A daemon of an earlier release names no causes.
     let plain = view.problems.iter().map(|problem| Cause { problem: problem.clone(), ..Cause::default() });
     let causes = if view.causes.is_empty() { plain.collect() } else { view.causes.clone() };
-    for Cause { problem, advice, consequences, .. } in causes.iter().take(MAX_PROBLEMS) {
-        let next = problem.command.as_ref().or(advice.as_ref()).map_or(String::new(), |next| format!(". Next: {next}"));
-        lines.push((problem.level, clean(&format!("! {problem}{next}"))));
-        let shown = consequences.iter().take(MAX_PROBLEMS);
-        lines.extend(shown.map(|text| (problem.level, format!("    {}", clean(text)))));
+    let mut lines = Vec::new();
+    for cause in causes.iter().take(MAX_PROBLEMS) {
+        let level = cause.problem.level;
+        let next = cause.next_step().map_or(String::new(), |next| format!(". Next: {next}"));
+        lines.push((level, clean(&format!("! {}{next}", cause.title()))));
+        let shown = cause.consequences.iter().take(MAX_PROBLEMS);
+        lines.extend(shown.map(|text| (level, format!("    {}", clean(text)))));
+        for (index, way) in cause.choice.iter().enumerate() {
+            let head = if index == 0 { "  Next: " } else { "        " };
+            lines.push((level, clean(&format!("{head}{}", in_zone(&way.to_string(), &local_zone())))));
+        }
     }
     let cut = causes.iter().take(MAX_PROBLEMS).map(|cause| cause.consequences.len().saturating_sub(MAX_PROBLEMS));
     let more = causes.len().saturating_sub(MAX_PROBLEMS) + cut.sum::<usize>();
     lines.extend((more > 0).then(|| (Severity::Ok, format!("{more} more: hastmonctl cluster --json"))));
+    if causes.iter().any(|cause| !cause.name.is_empty()) {
+        lines.extend([Line::default(), (Severity::Ok, format!("Each [name] is a heading in {GUIDE}"))]);
+    }
     lines
 }
 

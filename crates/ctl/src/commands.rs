@@ -106,7 +106,9 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, watch: true, .. } => watch(args, names, None),
         CtlCommand::Status { names, probe: true, .. } => probe(args, names),
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
-        CtlCommand::Explain { resource, json } => crate::explain::explain(&control_in_use(args)?, resource, *json),
+        CtlCommand::Explain { resource, verbose, json } => {
+            crate::explain::explain(&control_in_use(args)?, resource, *verbose, *json)
+        }
         CtlCommand::Report { statedir } => crate::report::report(args, statedir.as_deref()),
         CtlCommand::Check { run, json } => {
             let (config, mut checked) =

@@ -102,8 +102,8 @@ fn steps_on(node: &str, steps: Vec<(String, Duration)>) -> Vec<(String, Duration
 
 /// This node's explanation. A witness sees neither scripts nor checks, so it adds the explanation of the primary, or if
 /// there is none, those of the standbys.
-pub(super) fn explain(control: &Path, resource: &str) -> Result<Vec<(String, String)>, ControlError> {
-    let request = Request::Explain { resource: resource.to_string() };
+pub(super) fn explain(control: &Path, resource: &str, is_brief: bool) -> Result<Vec<(String, String)>, ControlError> {
+    let request = Request::Explain { resource: resource.to_string(), is_brief };
     let mut sentences = query(control, &request, ExplainReply::decode)?.0.map_err(ControlError::Refused)?;
     let needs_more =
         |of: &StatusDetail| role_on(of, &of.node) == Some(Role::Witness) && of.restrictions.stop().is_none();

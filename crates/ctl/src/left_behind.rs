@@ -92,7 +92,7 @@ impl Search {
         };
         let mut data_nodes = detail.nodes.iter().filter(|it| matches!(it.role, Some(Role::Primary | Role::Secondary)));
         let Some(node) = forward::holder(&detail).or_else(|| data_nodes.next().map(|it| it.node.as_str())) else {
-            return self.skip("no node is primary or secondary");
+            return self.skip("no node is the primary or a standby");
         };
         let request = with_json(op(OP).with_str("resource0", &self.resource), &Order { scope, ..Order::default() });
         let reply = client::call(control, Some(node).filter(|node| *node != self.here), &request, CALL_TIMEOUT);

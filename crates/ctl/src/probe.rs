@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hastmon_core::cause::CauseName;
 use hastmon_core::restriction::LONG_DRAIN;
 use hastmon_core::types::Role;
 use hastmon_core::wire::detail::StatusProblem;
@@ -90,7 +91,8 @@ fn long_drain(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let mut drains = entry.outcome.as_ref().ok()?.detail.as_ref()?.restrictions.drains();
     let age = |since_unix_s| Duration::from_secs(clock::unix_time_s().saturating_sub(since_unix_s));
     let (node, _) = drains.find(|(_, drain)| drain.maintenance.is_none() && age(drain.since_unix_s) > LONG_DRAIN)?;
-    Some(StatusProblem::new(false, format!("{node} has been drained for over a day (hastmonctl undrain {node})")))
+    let text = format!("{node} has been drained for over a day (hastmonctl undrain {node})");
+    Some(StatusProblem::new(CauseName::Drained, false, text))
 }
 
 /// Reports a resource in role init that runs nowhere, which the daemon does not list as a problem. With legacy nodes it
@@ -102,14 +104,15 @@ fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> 
         return None;
     }
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);
-    Some(StatusProblem::new(has_lease, "role init here, and no primary is known (see hastmonctl explain)".to_string()))
+    let text = "role init here, and no primary is known (see hastmonctl explain)";
+    Some(StatusProblem::new(CauseName::NotRunning, has_lease, text))
 }
 
 /// A daemon of an earlier release leaves out a trouble that it cannot encode, and all that follow it.
 fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !runs(status))?;
     status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.problems.is_empty())?;
-    Some(StatusProblem::new(true, "not known to run, and the daemon's reply gives no reason".to_string()))
+    Some(StatusProblem::new(CauseName::NotRunning, true, "not known to run, and the daemon's reply gives no reason"))
 }
 
 #[cfg(test)]

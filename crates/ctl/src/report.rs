@@ -74,7 +74,8 @@ impl Way<'_> {
 
     /// The sentences are not wrapped, because a line break could hide a secret from the masking.
     fn explanation(&self, resource: &str) -> Section {
-        let reply = self.call(&Request::Explain { resource: resource.to_owned() }.encode(Via::ControlSocket))?;
+        let reply =
+            self.call(&Request::Explain { resource: resource.to_owned(), is_brief: false }.encode(Via::ControlSocket))?;
         let sentences = ExplainReply::decode(&reply).map_err(|error| error.to_string())?.0?;
         Ok(sentences.iter().map(|(heading, text)| clean(&format!("{heading}: {text}")) + "\n").collect())
     }

@@ -21,7 +21,7 @@ use crate::verdict::{self, DAEMON_TIME};
 
 /// The state of a cluster in which the resource runs without a quorum.
 const FORCED_ADVICE: &str = "\
-There is no quorum, so after a restart of this host the takeover must be repeated.
+There is no quorum, so after a restart of this host or its hastmon the takeover must be repeated.
 Bring the missing nodes back, or replace them with hastmonctl setup --deploy.
 ";
 
@@ -104,7 +104,7 @@ fn ask(subjects: &[Subject<'_>]) -> Result<bool, ControlError> {
     }
     let (nodes, are) = (missing.join(" and "), if missing.len() == 1 { "is" } else { "are" });
     let warning = format!(
-        "\n{nodes} {are} not in reach. A host that is only cut off may still serve: the service would then run\n\
+        "\n{nodes} {are} unreachable. A host that is only cut off may still serve: the service would then run\n\
          twice, and data may be lost. Switch it off, and later let it boot only where it reaches this host.\n"
     );
     let statement = format!("{nodes} {are} off");

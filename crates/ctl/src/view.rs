@@ -153,7 +153,7 @@ fn verdict(problems: &[(&str, &StatusProblem)], absence: &Absence<'_>) -> Option
     let findings = problems.iter().map(|(name, found)| {
         let level = if found.is_severe { Severity::Critical } else { Severity::Warning };
         let problem = Problem { level, resources: vec![(*name).into()], text: found.text.to_string(), command: None };
-        Finding { problem, kind: found.kind, brief: None }
+        Finding { name: found.name, problem, kind: found.kind, brief: None }
     });
     let causes = causes::group(&causes::sorted(findings), absence);
     let (worst, others) = causes.split_first()?;
@@ -180,22 +180,28 @@ fn is_crash_looping(status: &ResourceStatus) -> bool {
 
 /// The suffix with which the daemon marks a timestamp in a sentence.
 const UTC: &str = " UTC";
-/// The length of a timestamp such as `2026-12-21 10:14:50`, in bytes.
-const TIME_LEN: usize = 19;
+/// The formats of timestamps, each with its length in bytes.
+const TIME_FORMATS: [(&str, usize); 2] = [("%Y-%m-%d %H:%M:%S", 19), ("%Y-%m-%d %H:%M", 16)];
 
 /// Converts the UTC timestamps in a sentence to `zone` and names the zone. The history shows local times, so UTC would
 /// be misleading next to it.
-fn in_zone(sentence: &str, zone: &TimeZone) -> String {
-    let time_before = |end: usize| sentence.get(end.checked_sub(TIME_LEN)?..end);
+pub(crate) fn in_zone(sentence: &str, zone: &TimeZone) -> String {
     let mut text = sentence.to_string();
-    for time in sentence.match_indices(UTC).filter_map(|(end, _)| time_before(end)) {
-        let zoned = time.parse::<DateTime>().and_then(|time| time.to_zoned(TimeZone::UTC));
-        if let Ok(zoned) = zoned {
-            let here = zoned.with_time_zone(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string();
-            text = text.replace(&format!("{time}{UTC}"), &here);
+    for (end, _) in sentence.match_indices(UTC) {
+        for (format, len) in TIME_FORMATS {
+            let Some(time) = end.checked_sub(len).and_then(|start| sentence.get(start..end)) else { continue };
+            if let Ok(zoned) = DateTime::strptime(format, time).and_then(|time| time.to_zoned(TimeZone::UTC)) {
+                let here = zoned.with_time_zone(zone.clone()).strftime(&format!("{format} %Z")).to_string();
+                text = text.replace(&format!("{time}{UTC}"), &here);
+            }
         }
     }
     text
+}
+
+/// The time zone of this host, or UTC if that is unknown.
+pub(crate) fn local_zone() -> TimeZone {
+    Some(TimeZone::system()).filter(|zone| !zone.is_unknown()).unwrap_or(TimeZone::UTC)
 }
 
 /// Sentences under their headings, with times in this zone.
@@ -236,7 +242,9 @@ pub(crate) mod tests {
         runs_on: Option<&str>,
         problems: &[(bool, &str)],
     ) -> Entry<ResourceStatus> {
-        let problems = problems.iter().map(|(is_severe, text)| StatusProblem::new(*is_severe, (*text).to_string()));
+        let problems = problems
+            .iter()
+            .map(|(is_severe, text)| StatusProblem::new(Default::default(), *is_severe, (*text).to_string()));
         let detail = StatusDetail {
             runs_on: runs_on.map(ToString::to_string),
             problems: problems.collect(),
@@ -374,6 +382,7 @@ pub(crate) mod tests {
             shown("b became primary at 2026-12-21 17:14:50 UTC: x."),
             "b became primary at 2026-12-22 02:14:50 JST: x."
         );
+        assert_eq!(shown("since about 2026-12-21 17:14 UTC."), "since about 2026-12-22 02:14 JST.");
         for text in ["in UTC", " UTC", "é2026-12-21 17:14:5 UTC", "2026-13-21 17:14:50 UTC", "no time"] {
             assert_eq!(shown(text), text);
         }

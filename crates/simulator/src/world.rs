@@ -296,7 +296,7 @@ impl World {
 
     /// The text of `hastmonctl explain` on a host, if its daemon replies.
     pub(crate) fn explain(&mut self, host: HostId) -> Option<String> {
-        let reply = self.ask(host, Request::Explain { resource: RESOURCE.to_string() })?;
+        let reply = self.ask(host, Request::Explain { resource: RESOURCE.to_string(), is_brief: true })?;
         let sentences = ExplainReply::decode(&reply).ok()?.0.ok()?;
         Some(sentences.into_iter().map(|(_, sentence)| sentence + "\n").collect())
     }

@@ -72,7 +72,7 @@ pub enum StaysSecondary {
     #[error("its script says that it is not ready")]
     NotReady,
     /// This node fails the eligibility test, and another one passes it.
-    #[error("this node is not eligible, and another one is")]
+    #[error("this node cannot run the resource, and another one can")]
     Ineligible,
     /// This node's copy of replicated data may not be promoted.
     #[error("its copy of the data cannot be promoted")]
@@ -103,7 +103,7 @@ pub enum GiveUpReason {
     #[error("the script could not be started for {}, and it is not known whether the resource runs", HumanDuration(*.0))]
     ScriptFails(Duration),
     /// This node fails the eligibility test, and has not started the resource.
-    #[error("this node is not eligible to run the resource: {0}")]
+    #[error("this node cannot run the resource: {0}")]
     Ineligible(String),
     /// This node alone is cut off from the network of the resource's address.
     #[error("{0}")]

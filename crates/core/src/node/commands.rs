@@ -87,14 +87,15 @@ impl Daemon {
                 }
                 self.on_switchover(step, conn, &resource, to);
             }
-            Request::Explain { resource } if matches!(client, Client::ControlSocket(_)) => {
+            Request::Explain { resource, is_brief } if matches!(client, Client::ControlSocket(_)) => {
                 let explained = match (self.resource(&resource), self.dismissal(&resource)) {
                     (Some(supervisor), Some(dismissal)) if !supervisor.may_still_run() => {
                         Ok(crate::report::explain::explain_dismissal(supervisor, dismissal).into_sentences())
                     }
                     (Some(supervisor), _) => {
                         let now = (step.now, auth.unix_now_s);
-                        let found = crate::report::explain::explain(now, supervisor, self.queue_reason(supervisor));
+                        let found =
+                            crate::report::explain::explain(now, supervisor, self.queue_reason(supervisor), is_brief);
                         let lost = self.lost_paths(step.now, supervisor.settings());
                         let found = found.with_lost_paths(auth.unix_now_s, &resource, &lost);
                         Ok(found.with_hardware_watchdog(self.hardware_watchdog.as_ref()).into_sentences())

@@ -15,7 +15,7 @@ use crate::wire::v0_session::{HandshakeRefusal, LegacyReply};
 
 /// The reason for refusing protocol 0, written for the administrator of a cluster that is being upgraded.
 const NO_LEGACY: &str = "the peer uses protocol 0 of hastmon 0.3, which cannot prevent two primaries; to allow it: hastmon \
-     --legacy-peers (see hastmon(8), UPGRADE)";
+     --legacy-peers (see hastmon(8), UPGRADE FROM 0.3)";
 
 impl DaemonStep<'_> {
     /// Refuses a protocol 0 request in lease mode, because serving it would bypass the lease.

@@ -6,6 +6,7 @@ use alloc::string::ToString as _;
 
 use hastmon_replica::WarningKind;
 
+use crate::cause::CauseName;
 use crate::config::part_output::quoted_part;
 use crate::config::{Part, Program};
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
@@ -76,11 +77,26 @@ pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) 
     } else if readiness.has_given_up {
         public!("the service kept exiting on {node}")
     } else if readiness.needs_primary {
-        public!("{node} would lack the votes for a takeover")
+        public!("{node} would lack the votes for a failover")
     } else if why.message().len() <= MAX_QUOTE_LEN {
         unexplained + ": " + why.message()
     } else {
         unexplained
+    }
+}
+
+/// The name for the reason why a standby would not take over.
+pub(super) fn name_of_obstacle(program: &Program, readiness: &Readiness) -> CauseName {
+    let faulty_part = readiness.parts.as_ref().and_then(|fault| quoted_part(program, fault));
+    match readiness.takeover.as_ref().map(|why| why.kind).unwrap_or_default() {
+        NoTakeover::Data | NoTakeover::AwaitsMoment => CauseName::StandbyNotInSync,
+        NoTakeover::Restricted => CauseName::Drained,
+        NoTakeover::WorkerSilent => CauseName::WorkerHangs,
+        NoTakeover::BrokenScript | NoTakeover::StartsFailed => CauseName::ServiceFails,
+        NoTakeover::OtherImage => CauseName::StackCannotStart,
+        NoTakeover::Other if matches!(faulty_part, Some(Part::Compose(_))) => CauseName::StackCannotStart,
+        NoTakeover::Other if readiness.has_given_up => CauseName::ServiceFails,
+        NoTakeover::Other | NoTakeover::NotReady => CauseName::StandbyNotReady,
     }
 }
 

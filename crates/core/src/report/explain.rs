@@ -105,16 +105,19 @@ struct Explainer<'a> {
     primary: Option<&'a str>,
     /// The nodes that this one does not reach.
     absent: Vec<NodeProblem>,
+    /// The general rules are left out.
+    is_brief: bool,
 }
 
 /// Explains a resource from this node's point of view. `unix_now_s` is `now` in seconds since 1970. `queue_reason` says
-/// why a queued resource has not started.
+/// why a queued resource has not started. `is_brief` leaves out the general rules.
 pub(crate) fn explain(
     (now, unix_now_s): (Instant, u64),
     supervisor: &Supervisor,
     queue_reason: Option<String>,
+    is_brief: bool,
 ) -> Explanation {
-    let explainer = Explainer::new(now, supervisor, queue_reason);
+    let explainer = Explainer::new(now, supervisor, queue_reason, is_brief);
     let mut why = match supervisor.role() {
         _ if supervisor.keeps_lease() => explainer.why_lease_is_kept(),
         _ if supervisor.is_left_running() => explainer.why_left_running(),
@@ -160,8 +163,8 @@ pub(crate) fn explain(
     why.extend(crate::report::status::move_advice(supervisor).map(|move_it| capitalize(&move_it) + "."));
     why.extend(explainer.describe_silent_nodes());
     let (change, script) = (explainer.change(), explainer.script_failures());
-    let probes = crate::report::probes::explain(now, supervisor, &explainer.detail);
-    let data = crate::report::replication::explain(unix_now_s, supervisor, &explainer.detail, explainer.is_brief());
+    let probes = crate::report::probes::explain(now, supervisor, &explainer.detail, is_brief);
+    let data = crate::report::replication::explain(unix_now_s, supervisor, &explainer.detail, is_brief);
     let ready = explainer.detail.standbys.iter().filter(|verdict| verdict.causes.is_empty());
     let standbys = ready.map(|verdict| format!("{}.", verdict.describe())).collect();
     let (paused, protection) = (explainer.paused(), explainer.protection());
@@ -230,7 +233,7 @@ pub(crate) fn explain_refusal(now: Instant, supervisor: &Supervisor, why: String
 }
 
 impl<'a> Explainer<'a> {
-    fn new(now: Instant, supervisor: &'a Supervisor, queue_reason: Option<String>) -> Self {
+    fn new(now: Instant, supervisor: &'a Supervisor, queue_reason: Option<String>, is_brief: bool) -> Self {
         let statuses = supervisor.inbound().peer_statuses(now, supervisor.settings());
         let is_connected = |role: Role, status: &PeerStatus| status.role == role && status.silent_for.is_none();
         let nodes_with =
@@ -244,18 +247,15 @@ impl<'a> Explainer<'a> {
             secondaries: nodes_with(Role::Secondary).collect(),
             primary: nodes_with(Role::Primary).next(),
             absent,
+            is_brief,
         }
-    }
-
-    /// Whether the general rules are left out. While the resource runs without a node, they would hide that problem.
-    fn is_brief(&self) -> bool {
-        !self.absent.is_empty() && self.detail.runs_on.is_some() && self.detail.protection != Protection::None
     }
 
     fn problems(&self) -> Vec<String> {
         let mut sentences: Vec<String> =
             self.absent.iter().map(|of| format!("{} {}.", of.node, of.describe())).collect();
-        sentences.extend(self.describe_reserve().filter(|_| self.is_brief()));
+        let hides_protection = self.is_brief && self.detail.protection != Protection::None;
+        sentences.extend(self.describe_reserve().filter(|_| hides_protection && !self.absent.is_empty()));
         sentences.extend(crate::report::replication::explain_findings(&self.detail));
         let is_listed = |node: &String| self.absent.iter().any(|absent| absent.node == *node);
         let verdicts = self.detail.standbys.iter().filter(|it| !it.causes.is_empty() && !is_listed(&it.node));
@@ -288,7 +288,7 @@ impl<'a> Explainer<'a> {
             1 => "1 is".to_string(),
             needed => format!("{needed} are"),
         };
-        format!("{} of {voters} nodes are in reach, and {needed} needed", reachable.unwrap_or(0))
+        format!("{} of {voters} nodes are reachable, and {needed} needed", reachable.unwrap_or(0))
     }
 }
 

@@ -4,6 +4,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::brief;
+use crate::cause::CauseName;
 use crate::config::part_output::quoted_part;
 use crate::health::{ProbeKind, ProbeState};
 use crate::hooks::Hook;
@@ -61,7 +62,7 @@ pub(super) fn exits(supervisor: &Supervisor, detail: &StatusDetail) -> Option<St
     let part = || brief::part(supervisor.program(), &last.map(ToString::to_string).unwrap_or_default());
     let error = exit(supervisor, detail).map(|exit| exit.message(supervisor.program()));
     let Some(times) = machine.crash_loop_exits() else {
-        let problem = StatusProblem::new(true, public!("on {me}: ") + error?);
+        let problem = StatusProblem::new(CauseName::ServiceFails, true, public!("on {me}: ") + error?);
         return Some(problem.briefly(part() + public!(" has failed on {me}")));
     };
     let is_severe = detail.recent_exits.is_some();
@@ -70,7 +71,7 @@ pub(super) fn exits(supervisor: &Supervisor, detail: &StatusDetail) -> Option<St
     if let Some(error) = error {
         text = text + "; " + error;
     }
-    Some(StatusProblem::new(is_severe, text).briefly(part() + public!(" {what} on {me}")))
+    Some(StatusProblem::new(CauseName::ServiceFails, is_severe, text).briefly(part() + public!(" {what} on {me}")))
 }
 
 /// Names the check that keeps this primary from running the resource. A restart clears the results of the checks.

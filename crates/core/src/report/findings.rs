@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::brief;
+use crate::cause::CauseName;
 use crate::reason::message::{Message, public};
 use crate::replication::{Check, CopyState, Finding, describe_finding};
 use crate::wire::detail::{StatusDetail, StatusProblem};
@@ -34,13 +35,17 @@ pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
                 is_primary && copy.findings.iter().any(|it| it.check.affects_clients() && it.check != Check::Library);
             let text = of_clients(&copy.node, is_primary, &copy.findings);
             let brief = brief_of_clients(&copy.node, &copy.findings);
-            problems.extend(text.map(|text| StatusProblem { brief, ..StatusProblem::new(is_severe, text) }));
+            problems.extend(text.map(|text| StatusProblem {
+                brief,
+                ..StatusProblem::new(CauseName::ServerCheckFails, is_severe, text)
+            }));
         }
         for check in [Check::Start, Check::Archive, Check::Unknown] {
             let first = copy.findings.iter().find(|it| it.check == check && !(has_verdict && check == Check::Unknown));
             let text = first.map(|it| describe_finding(&copy.node, is_primary, it));
-            problems
-                .extend(text.map(|text| StatusProblem::new(false, text).briefly(brief::finding(&copy.node, check))));
+            problems.extend(text.map(|text| {
+                StatusProblem::new(CauseName::ServerCheckFails, false, text).briefly(brief::finding(&copy.node, check))
+            }));
         }
     }
     problems

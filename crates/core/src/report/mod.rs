@@ -21,6 +21,7 @@ pub mod routes;
 pub mod serving;
 pub mod shell;
 pub mod standbys;
+mod standstill;
 pub mod status;
 pub(crate) mod switch_off;
 pub mod test_exec;

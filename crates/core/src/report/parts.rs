@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::brief;
+use crate::cause::CauseName;
 use crate::config::Part;
 use crate::config::part_output::quoted_part;
 use crate::hooks::failures::{part_message, subject_of};
@@ -74,13 +75,15 @@ impl PartProblem<'_> {
     /// The entry for the list of problems in `status`.
     pub(super) fn for_status(&self) -> StatusProblem {
         let node = self.node;
-        let brief = match self.source {
-            Source::Peer { has_failed_stop: true, .. } => brief::state(node, State::Failed),
-            Source::Network => public!("{node} is cut off from the network of the floating address"),
+        let (name, brief) = match self.source {
+            Source::Peer { has_failed_stop: true, .. } => (CauseName::StopFailed, brief::state(node, State::Failed)),
+            Source::Network => {
+                (CauseName::NetworkFault, public!("{node} is cut off from the network of the floating address"))
+            }
             Source::OwnPart(part) | Source::Peer { part, .. } => {
-                brief::name_of(part) + public!(" has a problem on {node}")
+                (CauseName::ServiceFails, brief::name_of(part) + public!(" has a problem on {node}"))
             }
         };
-        StatusProblem::new(true, self.text()).briefly(brief)
+        StatusProblem::new(name, true, self.text()).briefly(brief)
     }
 }

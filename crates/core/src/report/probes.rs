@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::cause::CauseName;
 use crate::config::CheckFailure;
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::reason::message::public;
@@ -33,26 +34,28 @@ pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
         let (is_check, failure) = (report.kind == ProbeKind::Check, public!("on {node}: ") + report.failure());
         let brief = super::brief::probe(node, report);
         match report.state {
-            ProbeState::Failing => Some(StatusProblem::new(is_check, failure).briefly(brief)),
+            ProbeState::Failing => Some(StatusProblem::new(CauseName::CheckFails, is_check, failure).briefly(brief)),
             // The resource keeps its state while its unit is restarted.
-            ProbeState::Pending if is_check && report.last_attempt_failed && primary.state == Some(State::Run) => {
-                Some(StatusProblem::new(false, failure + "; the service may still be starting").briefly(brief))
-            }
+            ProbeState::Pending if is_check && report.last_attempt_failed && primary.state == Some(State::Run) => Some(
+                StatusProblem::new(CauseName::CheckFails, false, failure + "; the service may still be starting")
+                    .briefly(brief),
+            ),
             ProbeState::Pending | ProbeState::Passing => None,
         }
     };
     detail.probes.iter().filter_map(problem).collect()
 }
 
-/// The sentences of `explain`: each probe's state, and what a failure leads to.
-pub(super) fn explain(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<String> {
+/// The sentences of `explain`: each probe's state, and what a failure leads to. `is_brief` leaves that out while all pass.
+pub(super) fn explain(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, is_brief: bool) -> Vec<String> {
     let describe = |(node, report): &(String, ProbeReport)| format!("{} {}.", report.kind, report.describe(node));
     let mut sentences: Vec<String> = detail.probes.iter().map(describe).collect();
     let settings = supervisor.settings();
-    if !settings.checks.is_empty() {
+    let shows_rules = !is_brief || detail.probes.iter().any(|(_, report)| report.state == ProbeState::Failing);
+    if shows_rules && !settings.checks.is_empty() {
         sentences.push(check_policy(settings.on_check_failure).to_string());
     }
-    if !settings.requirements.is_empty() {
+    if shows_rules && !settings.requirements.is_empty() {
         let policy = "A primary that fails a requirement hands over to a node that passes. If no node passes, the resource stays where it is.";
         sentences.push(policy.to_string());
     }

@@ -10,10 +10,11 @@ use hastmon_replica::{Relation, WarningKind};
 use super::best_copy::{Comparison, heard_nodes};
 use super::shell::shell_quote;
 use super::{brief, files};
+use crate::cause::CauseName;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
-use crate::reason::message::{Message, public};
+use crate::reason::message::public;
 use crate::replication::{
     Check, CopyDetail, CopyState, Finding, Position, ReplicaStatus, ReplicationDetail, Report, describe_finding,
 };
@@ -288,7 +289,7 @@ pub(super) fn awaited_initialization(supervisor: &Supervisor, detail: &StatusDet
         && detail.replication.iter().flat_map(|data| &data.copies).all(|copy| copy.needs_operator);
     let text =
         public!("not running until its disks are initialized: hastmonctl replica init {}", supervisor.settings().name);
-    let problem = StatusProblem::new(true, text).briefly("its disks are not initialized");
+    let problem = StatusProblem::new(CauseName::NoData, true, text).briefly("its disks are not initialized");
     is_new.then_some(StatusProblem { kind: TroubleKind::Uninitialized, ..problem })
 }
 
@@ -297,22 +298,27 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
     let unwritable = copies.iter().filter(|copy| detail.runs_on.as_ref() == Some(&copy.node)).filter_map(|copy| {
         let fault = copy.disk.filter(|fault| fault.is_failure())?;
         let text = public!("the primary {} cannot write: {fault}", copy.node);
-        Some(StatusProblem::new(true, text).briefly(brief::disk(&copy.node, fault)))
+        Some(StatusProblem::new(CauseName::DiskProblem, true, text).briefly(brief::disk(&copy.node, fault)))
     });
     let failed =
         copies.iter().chain(files).filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(
             |copy| {
                 let why = copy.detail.as_deref().unwrap_or("no reason is known");
-                let what = if copy.needs_operator { "needs a decision" } else { "has failed" };
+                let (name, what) = match (copy.needs_operator, copy.has_files) {
+                    (true, true) => (CauseName::FilesNeedDecision, "needs a decision"),
+                    (true, false) => (CauseName::CopyNeedsDecision, "needs a decision"),
+                    (false, _) => (CauseName::CopyFailed, "has failed"),
+                };
                 let brief = public!("the {} on {} {what}", copy.noun(), copy.node);
-                StatusProblem::detailed(detail.runs_on.is_none(), brief, why.to_string())
+                StatusProblem::detailed(name, detail.runs_on.is_none(), brief, why.to_string())
             },
         );
     let degraded = copies.iter().chain(files).flat_map(|copy| {
         copy.alarms().map(|(kind, text)| {
             let text = public!("the {} on {} has a problem: ", copy.noun(), copy.node) + text.clone();
             let disk = copy.disk.filter(|_| kind == WarningKind::Unknown).map(|fault| brief::disk(&copy.node, fault));
-            StatusProblem::new(false, text).briefly(disk.unwrap_or_else(|| brief::warning(&copy.node, kind)))
+            let name = if disk.is_some() { CauseName::DiskProblem } else { CauseName::CopyWarning };
+            StatusProblem::new(name, false, text).briefly(disk.unwrap_or_else(|| brief::warning(&copy.node, kind)))
         })
     });
     let is_idle = |copy: &&CopyDetail| {
@@ -320,38 +326,39 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
             && detail.runs_on.is_some()
             && matches!(copy.state, Some(CopyState::Empty | CopyState::Down | CopyState::Standby | CopyState::Diverged))
     };
-    let idle = copies
-        .iter()
-        .filter(is_idle)
-        .map(|copy| StatusProblem::new(false, public!("the replica on {} is not streaming", copy.node)));
+    let idle = copies.iter().filter(is_idle).map(|copy| {
+        StatusProblem::new(CauseName::StandbyNotInSync, false, public!("the replica on {} is not streaming", copy.node))
+    });
+    unwritable.chain(failed).chain(degraded).chain(idle).chain(lack_of_copies(supervisor, detail, copies)).collect()
+}
+
+/// Reports too few in-sync copies for a failover, for writes or for a start.
+fn lack_of_copies(supervisor: &Supervisor, detail: &StatusDetail, copies: &[CopyDetail]) -> Option<StatusProblem> {
     let has_replica = copies.iter().any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
     let is_usable = |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(CopyState::is_promotable);
-    let summary = match (&detail.runs_on, in_sync_nodes(copies).as_slice()) {
+    let no_standby = |is_severe, text| StatusProblem::new(CauseName::StandbyNotInSync, is_severe, text).effect(true);
+    let problem = match (&detail.runs_on, in_sync_nodes(copies).as_slice()) {
         (Some(_), _) if is_strict(supervisor) && !has_replica => {
-            Some((true, "writes wait: no replica is known to be streaming (replication strict)".to_string()))
+            no_standby(true, public!("writes wait: no replica is known to be streaming (replication strict)"))
         }
-        (Some(_), [only]) if copies.len() > 1 => Some((false, format!("{only} has the only in-sync copy of the data"))),
-        (Some(_), _) => {
-            (!has_replica && copies.len() > 1).then(|| (false, "no replica is known to be streaming".into()))
-        }
+        (Some(_), _) if copies.len() <= 1 => return None,
+        (Some(_), [only]) => no_standby(false, public!("{only} has the only in-sync copy of the data")),
+        (Some(_), _) if has_replica => return None,
+        (Some(_), _) => no_standby(false, public!("no replica is known to be streaming")),
         (None, _) if copies.iter().all(|copy| copy.state == Some(CopyState::Empty) && !copy.needs_operator) => {
-            Some((true, "no node has any data: create or restore the database on one node".to_string()))
+            let text = "no node has any data: create or restore the database on one node";
+            StatusProblem::new(CauseName::NoData, true, text)
         }
-        (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => None,
-        (None, nodes) => Some((true, format!("waiting for an in-sync copy of the data: {}", nodes.join(" or ")))),
+        (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => return None,
+        (None, nodes) => {
+            let text = public!("waiting for an in-sync copy of the data: {}", nodes.join(" or "));
+            StatusProblem::new(CauseName::NoInSyncCopy, true, text)
+        }
     };
     // The copies that would end the problem: those of the standbys, or else those that could be promoted.
     let is_awaited = |copy: &&CopyDetail| detail.runs_on.as_ref().map_or(copy.is_in_sync, |node| *node != copy.node);
     let mut awaited = copies.iter().filter(is_awaited).peekable();
-    let are_absent = awaited.peek().is_some() && awaited.all(|copy| copy.state.is_none());
-    unwritable
-        .chain(failed)
-        .chain(degraded)
-        .chain(idle)
-        .chain(summary.map(|(is_severe, text)| {
-            StatusProblem::new(is_severe, Message::public(text)).effect(detail.runs_on.is_some()).of_absence(are_absent)
-        }))
-        .collect()
+    Some(problem.of_absence(awaited.peek().is_some() && awaited.all(|copy| copy.state.is_none())))
 }
 
 /// The sentences of `explain` for the failed checks of all servers.
@@ -385,7 +392,7 @@ pub(super) fn explain(unix_now_s: u64, supervisor: &Supervisor, detail: &StatusD
         let since = missing_for.map(|span| format!(" since {}", TimeOfDay(unix_now_s.saturating_sub(span.as_secs()))));
         sentences.push(format!("{node} is missing writes{} and may not take over.", since.unwrap_or_default()));
     }
-    if is_brief && !is_strict(supervisor) {
+    if is_brief {
         return sentences;
     }
     if !files.is_empty() {

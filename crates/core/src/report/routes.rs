@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::cause::CauseName;
 use crate::reason::message::public;
 use crate::resource::Supervisor;
 use crate::route::RouteReport;
@@ -80,6 +81,6 @@ pub(super) fn problems(detail: &StatusDetail) -> impl Iterator<Item = StatusProb
             let warning = report.warning.as_ref()?;
             (false, public!("{name}: {warning}"), public!("some clients may not follow {name}"))
         };
-        Some(StatusProblem::new(is_severe, text).briefly(brief))
+        Some(StatusProblem::new(CauseName::RouteFails, is_severe, text).briefly(brief))
     })
 }

@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{brief, findings};
+use crate::cause::CauseName;
 use crate::config::{Part, Program};
 use crate::readiness::{Cause, Readiness, Verdict};
 use crate::reason::message::{Message, public};
@@ -204,7 +205,12 @@ fn slow_disk(node: &Node<'_>) -> Option<Message> {
 pub(super) fn next_starts(now: Instant, supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> {
     heard_nodes(now, supervisor).into_iter().filter_map(|node| {
         let why = node.readiness.next_start? + "; run hastmonctl check there";
-        Some(StatusProblem::detailed(false, public!("hastmon on {} would not start again", node.name), why))
+        Some(StatusProblem::detailed(
+            CauseName::NextStartFails,
+            false,
+            public!("hastmon on {} would not start again", node.name),
+            why,
+        ))
     })
 }
 
@@ -250,6 +256,18 @@ fn describe_briefly(cause: Cause, name: &str, nodes: &[Node<'_>]) -> Message {
     }
 }
 
+const fn name_of(cause: Cause) -> CauseName {
+    match cause {
+        Cause::Unreachable => CauseName::NodeUnreachable,
+        Cause::Space | Cause::SlowVoter => CauseName::DiskProblem,
+        Cause::Replication => CauseName::StandbyNotInSync,
+        Cause::Image => CauseName::StackCannotStart,
+        Cause::Clients => CauseName::ServerCheckFails,
+        Cause::Route => CauseName::RouteFails,
+        Cause::Takeover | Cause::Port | Cause::Replay | Cause::Settings | Cause::Unknown => CauseName::StandbyNotReady,
+    }
+}
+
 /// The causes that no other problem reports, and the faults that would make the primary a bad standby later.
 pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let (nodes, mut problems) = (heard_nodes(now, supervisor), Vec::new());
@@ -275,18 +293,19 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
                 _ => TroubleKind::Other,
             };
             let brief = public!("{node} is not ready: ") + describe_briefly(cause.0, node, &nodes);
-            StatusProblem { kind, ..StatusProblem::new(false, text).briefly(brief) }
+            StatusProblem { kind, ..StatusProblem::new(name_of(cause.0), false, text).briefly(brief) }
         }));
     }
     for primary in nodes.iter().filter(|node| node.role == Role::Primary) {
         let name = primary.name;
         if let Some(space) = primary.copy.and_then(|copy| copy.audit.space.as_ref()) {
             let brief = public!("{name} is short of disk space or memory");
-            problems.push(StatusProblem::new(false, public!("on {name}: {space}")).briefly(brief));
+            problems
+                .push(StatusProblem::new(CauseName::DiskProblem, false, public!("on {name}: {space}")).briefly(brief));
         }
         if let Some(text) = slow_disk(primary) {
             let brief = public!("the disk of the state directory on {name} is slow");
-            problems.push(StatusProblem::new(false, text).briefly(brief));
+            problems.push(StatusProblem::new(CauseName::DiskProblem, false, text).briefly(brief));
         }
     }
     problems

@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::cause::CauseName;
 use crate::config::{DIGEST, PARTS};
 use crate::eligibility::is_eligible_peer;
 use crate::hooks::Hook;
@@ -18,7 +19,7 @@ use crate::report::location::{Location, locate};
 use crate::report::parts::{PartProblem, part_problems};
 use crate::report::redundancy::{self, NodeProblem, ProblemKind, redundancy, votes_needed};
 use crate::report::restriction;
-use crate::report::{brief, failing, findings, probes, replication, routes, standbys};
+use crate::report::{brief, failing, findings, probes, replication, routes, standbys, standstill};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
 use crate::restriction::Maintenance;
@@ -108,6 +109,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.differences = peers.differences(now, settings);
     let location = locate(now, supervisor, &detail);
     detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);
+    detail.needs_takeover = standstill::needs_takeover(now, supervisor, &detail, &location);
     detail.is_retrying = failing::is_retrying(now, supervisor, &detail);
     detail.problems = collect_problems(now, supervisor, &detail, &location, &of_parts);
     detail
@@ -116,7 +118,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
 /// Adds the addresses at which peers are unreachable. A lost path reduces only the redundancy.
 pub(crate) fn add_lost_paths(detail: &mut StatusDetail, lost: Vec<LostPath>) {
     let message = lost.iter().map(|path| public!("{} not reached at {}", path.node, path.address));
-    detail.problems.extend(message.map(|text| StatusProblem::new(false, text)));
+    detail.problems.extend(message.map(|text| StatusProblem::new(CauseName::NetworkFault, false, text)));
     detail.lost_paths = lost;
 }
 
@@ -124,7 +126,7 @@ pub(crate) fn add_lost_paths(detail: &mut StatusDetail, lost: Vec<LostPath>) {
 pub(crate) fn add_hardware_watchdog(detail: &mut StatusDetail, armed: Option<&Result<Duration, String>>) {
     detail.hardware_watchdog = armed.cloned();
     if let Some(Err(_)) = armed {
-        detail.problems.push(StatusProblem::new(false, "the hardware watchdog is not armed"));
+        detail.problems.push(StatusProblem::new(CauseName::FencingFails, false, "the hardware watchdog is not armed"));
     }
 }
 
@@ -138,7 +140,12 @@ fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail
     let others = others.filter_map(|(node, reply)| Some((node, reply.readiness.script.clone()?)));
     let describe = |(node, why): (&str, Message)| {
         let brief = public!("state unknown on standby {node}");
-        StatusProblem::new(false, brief.clone() + ", so a switchover to it is refused (" + why + ")").briefly(brief)
+        StatusProblem::new(
+            CauseName::ServiceFails,
+            false,
+            brief.clone() + ", so a switchover to it is refused (" + why + ")",
+        )
+        .briefly(brief)
     };
     here.into_iter().chain(others).map(describe).collect()
 }
@@ -272,14 +279,14 @@ fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
     let (node, paused) = detail.pause.as_ref()?;
     let left = paused.left.map(|left| format!("for another {} s", left.as_secs()));
     let until = left.unwrap_or_else(|| "until it is resumed".to_string());
-    Some(StatusProblem::new(false, public!("paused by {} on {node} {until}", paused.by)))
+    Some(StatusProblem::new(CauseName::Paused, false, public!("paused by {} on {node} {until}", paused.by)))
 }
 
 /// Makes the pause the cause of an outage that has no other cause, because only the pause prevents the recovery.
 fn blame_pause(pause: StatusProblem, others: &[StatusProblem]) -> StatusProblem {
     let mut severe = others.iter().filter(|problem| problem.is_severe).peekable();
     let is_cause = severe.peek().is_some() && severe.all(|problem| problem.kind == TroubleKind::Effect);
-    if is_cause { StatusProblem::new(true, pause.text + ", so nobody starts it") } else { pause }
+    if is_cause { StatusProblem::new(CauseName::Paused, true, pause.text + ", so nobody starts it") } else { pause }
 }
 
 /// Reports a task of `hastmonctl postgresql` with its progress.
@@ -298,7 +305,7 @@ fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusP
     } else {
         public!("the {task} on {} has not ended", of.node)
     };
-    Some(StatusProblem::new(!is_detached && detail.runs_on.is_none(), text).briefly(brief))
+    Some(StatusProblem::new(CauseName::TaskUnfinished, !is_detached && detail.runs_on.is_none(), text).briefly(brief))
 }
 
 /// Reports a standby that this primary has failed to fence.
@@ -306,7 +313,7 @@ fn fence_failure(supervisor: &Supervisor) -> Option<StatusProblem> {
     let node = supervisor.inbound().fence.failing_node().filter(|_| supervisor.role() == Role::Primary)?;
     let name = &supervisor.settings().name;
     let text = public!("fencing of {node} failed; retrying (hastmonctl history --resource {name})");
-    Some(StatusProblem::new(false, text).briefly(public!("fencing of {node} failed")))
+    Some(StatusProblem::new(CauseName::FencingFails, false, text).briefly(public!("fencing of {node} failed")))
 }
 
 /// Reports the fence agents that failed their latest test.
@@ -315,7 +322,12 @@ fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> 
     faults
         .filter(|(node, _)| supervisor.settings().fence_agent(node).is_some())
         .map(|(node, why)| {
-            StatusProblem::detailed(false, public!("the fence agent for {node} does not work"), why.clone())
+            StatusProblem::detailed(
+                CauseName::FencingFails,
+                false,
+                public!("the fence agent for {node} does not work"),
+                why.clone(),
+            )
         })
         .map(|problem| StatusProblem { kind: TroubleKind::FenceAgent, ..problem })
 }
@@ -342,7 +354,10 @@ fn stop_failure(supervisor: &Supervisor) -> Option<StatusProblem> {
     } else {
         return None;
     };
-    Some(StatusProblem { kind: TroubleKind::StopFailed, ..StatusProblem::new(true, text).briefly(brief) })
+    Some(StatusProblem {
+        kind: TroubleKind::StopFailed,
+        ..StatusProblem::new(CauseName::StopFailed, true, text).briefly(brief)
+    })
 }
 
 /// Reports failed optional parts, and why a failing resource is not moved.
@@ -350,7 +365,7 @@ fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
     let (name, me) = (&supervisor.settings().name, supervisor.inbound().me());
     let optional = |node: &str, text: Message| {
         let brief = brief::part(supervisor.program(), &text) + public!(" has a problem on {node}");
-        StatusProblem::new(false, text).briefly(brief)
+        StatusProblem::new(CauseName::ServiceFails, false, text).briefly(brief)
     };
     let mut problems = Vec::new();
     if let Some(machine) = supervisor.role_machine() {
@@ -358,7 +373,7 @@ fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
         problems.extend(machine.also_failed_on().map(|node| {
             let brief = public!("stays on {me}, because it failed on {node} too");
             let remedy = public!(". If {node} is repaired: hastmonctl switchover {name} {node}");
-            StatusProblem::new(false, brief.clone() + remedy).briefly(brief).effect(true)
+            StatusProblem::new(CauseName::ServiceFails, false, brief.clone() + remedy).briefly(brief).effect(true)
         }));
     }
     let replies = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
@@ -369,23 +384,25 @@ fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
 /// The problems of this node's worker, vote and configuration.
 fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let (me, mut problems) = (&detail.node, Vec::new());
-    let mut add = |is_severe: bool, text: Message, brief: Message| {
-        problems.push(StatusProblem::new(is_severe, text).briefly(brief));
+    let mut add = |name: CauseName, is_severe: bool, text: Message, brief: Message| {
+        problems.push(StatusProblem::new(name, is_severe, text).briefly(brief));
     };
     if let Some(silent_for) = supervisor.stuck_for(now) {
         let text = public!("worker silent for {} s", silent_for.as_secs());
-        add(true, text, public!("the worker on {me} does not respond"));
+        add(CauseName::WorkerHangs, true, text, public!("the worker on {me} does not respond"));
     }
     if detail.why_no_votes.is_some() {
-        add(false, "this node does not vote".into(), public!("{me} gives no vote"));
+        add(CauseName::NoVote, false, "this node does not vote".into(), public!("{me} gives no vote"));
     }
     if let Some(advice) = move_advice(supervisor) {
-        add(false, Message::public(advice), public!("the configuration no longer allows {me} to run it"));
+        let brief = public!("the configuration no longer allows {me} to run it");
+        add(CauseName::ConfigurationDiffers, false, Message::public(advice), brief);
     }
     let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly()));
     for (nodes, text) in group_by_text(differences) {
         let nodes = nodes.join(", ");
-        add(false, text + public!(" on {nodes}"), public!("the configurations of {me} and {nodes} differ"));
+        let brief = public!("the configurations of {me} and {nodes} differ");
+        add(CauseName::ConfigurationDiffers, false, text + public!(" on {nodes}"), brief);
     }
     problems
 }
@@ -403,12 +420,18 @@ fn collect_problems(
     let mut problems = Vec::from_iter(stop_failure(supervisor));
     if supervisor.keeps_lease() {
         let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
-        problems.push(StatusProblem::new(true, text).briefly(public!("{me} keeps the lease until a stop succeeds")));
+        problems.push(
+            StatusProblem::new(CauseName::StopFailed, true, text)
+                .briefly(public!("{me} keeps the lease until a stop succeeds")),
+        );
     }
     let proxies = supervisor.clients.unreleased_proxies();
-    problems.extend(proxies.map(|text| StatusProblem::new(false, text).briefly("a proxy may still hold its clients")));
+    problems.extend(proxies.map(|text| {
+        StatusProblem::new(CauseName::ClientsHeld, false, text).briefly("a proxy may still hold its clients")
+    }));
     let maintenance = maintenance(supervisor, detail);
-    let stopped = detail.restrictions.stop().map(|stop| StatusProblem::new(false, public!("stopped {stop}")));
+    let stopped =
+        detail.restrictions.stop().map(|stop| StatusProblem::new(CauseName::Stopped, false, public!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
         return paused
             .into_iter()
@@ -422,13 +445,16 @@ fn collect_problems(
     }
     problems.extend(maintenance);
     problems.extend(
-        detail.is_forced.then(|| StatusProblem::detailed(true, "forced by an operator".into(), FORCED_PROBLEM)),
+        detail
+            .is_forced
+            .then(|| StatusProblem::detailed(CauseName::Forced, true, "forced by an operator".into(), FORCED_PROBLEM)),
     );
     let failed_starts = failed_starts(now, supervisor, detail);
     // A service that starts nowhere is one problem, although its error differs between the hosts.
     for (index, failed) in failed_starts.iter().enumerate() {
         let brief = failing::start_brief(now, supervisor, failed, &failing::starts(now, supervisor, detail));
-        problems.push(StatusProblem::new(true, failed.clone()).briefly(brief).effect(index > 0));
+        problems
+            .push(StatusProblem::new(CauseName::ServiceFails, true, failed.clone()).briefly(brief).effect(index > 0));
     }
     problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
     problems.extend(findings::problems(detail));
@@ -447,7 +473,10 @@ fn collect_problems(
     problems.extend(of_parts.iter().map(PartProblem::for_status).chain(fence_failure(supervisor)));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
         let text = public!("this host is cut off: {why}");
-        problems.push(StatusProblem::new(true, text).briefly(public!("{me} is cut off from the network")));
+        problems.push(
+            StatusProblem::new(CauseName::NetworkFault, true, text)
+                .briefly(public!("{me} is cut off from the network")),
+        );
     }
     problems.extend(redundancy_problems(now, supervisor, detail, !failed_starts.is_empty()));
     problems.extend(own_problems(now, supervisor, detail));
@@ -455,7 +484,7 @@ fn collect_problems(
     let complaints = supervisor.complaints(now);
     if complaints > 0 && detail.runs_on.is_none() && !problems.iter().any(|problem| problem.is_severe) {
         let text = public!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" });
-        problems.push(StatusProblem::new(false, text));
+        problems.push(StatusProblem::new(CauseName::NotRunning, false, text));
     }
     problems.extend(standbys::next_starts(now, supervisor));
     problems.sort_by_key(|problem| !problem.is_severe);
@@ -490,9 +519,16 @@ fn location_problems(
     if detail.runs_on.is_none() && is_primary && !start_failed {
         let state = supervisor.state().unwrap_or(State::Unknown);
         let brief = failing::awaited_check(now, supervisor).unwrap_or_else(|| brief::state(&detail.node, state));
-        problems.push(StatusProblem::new(true, public!("primary, state {state}")).briefly(brief));
+        problems
+            .push(StatusProblem::new(CauseName::NotRunning, true, public!("primary, state {state}")).briefly(brief));
     }
-    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(is_severe, text));
+    let name = match location {
+        Location::NotRunning(_, State::Failed) => CauseName::StopFailed,
+        Location::LeftPaused(_) => CauseName::DaemonDown,
+        Location::MayRun(_) | Location::Unseen(_) | Location::Unknown => CauseName::NodeUnreachable,
+        Location::Running(_) | Location::NotRunning(..) | Location::Nowhere => CauseName::NotRunning,
+    };
+    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(name, is_severe, text));
     match location {
         _ if witness_sees_primary(supervisor) => {}
         Location::Running(_) => {}
@@ -500,7 +536,7 @@ fn location_problems(
         Location::NotRunning(_, State::Failed) if !detail.part_problems.is_empty() => {}
         Location::NotRunning(node, state) => {
             let text = public!("primary {node}, state {state}");
-            problems.push(StatusProblem::new(true, text).briefly(brief::state(node, *state)));
+            problems.push(StatusProblem::new(name, true, text).briefly(brief::state(node, *state)));
         }
         Location::LeftPaused(node) => add(false, public!("may still run on {node}, where hastmon is off")),
         Location::MayRun(node) if supervisor.inbound().pinned_only_copy(now) == Some(node) => {
@@ -530,26 +566,30 @@ fn redundancy_problems(
     let obstacle = standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| why.kind);
     let has_given_up_here = detail.is_retrying && matches!(standby, Some(TakeoverOutlook::HoldsOff(..)));
     let own_outlook = |is_severe| {
-        let problem = StatusProblem::new(is_severe, detail.takeover_outlook.clone()?);
-        let brief = brief::no_takeover(supervisor.program(), &detail.node, &outlook::readiness(now, supervisor));
+        let (text, readiness) = (detail.takeover_outlook.clone()?, outlook::readiness(now, supervisor));
+        let problem = StatusProblem::new(brief::name_of_obstacle(supervisor.program(), &readiness), is_severe, text);
+        let brief = brief::no_takeover(supervisor.program(), &detail.node, &readiness);
         Some(problem.briefly(brief).effect(obstacle.is_some_and(NoTakeover::is_about_data) || has_given_up_here))
     };
-    if matches!(obstacle, Some(NoTakeover::NotReady | NoTakeover::Data | NoTakeover::AwaitsMoment))
-        && detail.runs_on.is_none()
-    {
+    if detail.runs_on.is_none() && obstacle.is_some_and(|kind| causes_outage(supervisor, detail, kind)) {
         problems.extend(own_outlook(true));
     }
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
         let is_severe = reachable < votes_needed(supervisor) && !supervisor.is_pinned_as_only_copy();
         let brief = public!("{} reaches only {reachable} of {} votes", detail.node, detail.voters);
         let text = describe_votes(now, supervisor, detail, reachable);
-        problems.push(StatusProblem::new(is_severe, text).briefly(brief).of_absence(true));
+        problems.push(StatusProblem::new(CauseName::NodeUnreachable, is_severe, text).briefly(brief).of_absence(true));
     }
-    for (is_severe, advice, brief) in [
-        (true, supervisor.takeover_advice(now), "needs an operator for a takeover"),
-        (false, supervisor.reboot_advice(now), "would wait for the other host after a reboot"),
+    for (name, is_severe, advice, brief) in [
+        (CauseName::TakeoverNeeded, true, supervisor.takeover_advice(now), "needs an operator for a takeover"),
+        (
+            CauseName::NodeUnreachable,
+            false,
+            supervisor.reboot_advice(now),
+            "would wait for the other host after a reboot",
+        ),
     ] {
-        let problem = advice.map(|text| StatusProblem::new(is_severe, Message::public(text)).of_absence(true));
+        let problem = advice.map(|text| StatusProblem::new(name, is_severe, Message::public(text)).of_absence(true));
         problems.extend(problem.map(|problem| problem.briefly(public!("{} {brief}", detail.node))));
     }
     let is_new = |kind: Option<NoTakeover>| match kind {
@@ -587,11 +627,30 @@ fn redundancy_problems(
     problems
 }
 
+/// Whether this standby's own obstacle is a reason why the resource runs nowhere. While all nodes are reachable, the
+/// primary's failure says more than a part that cannot run here.
+fn causes_outage(supervisor: &Supervisor, detail: &StatusDetail, obstacle: NoTakeover) -> bool {
+    let lacks_a_node = detail.reachable.is_some_and(|reachable| reachable < detail.voters);
+    match obstacle {
+        NoTakeover::NotReady | NoTakeover::Data | NoTakeover::AwaitsMoment => true,
+        NoTakeover::OtherImage | NoTakeover::BrokenScript | NoTakeover::Restricted => lacks_a_node,
+        NoTakeover::Other => lacks_a_node && supervisor.parts_fault().is_some(),
+        NoTakeover::StartsFailed | NoTakeover::WorkerSilent => false,
+    }
+}
+
 /// The problem of a peer. Its text lacks the peer's name, so that peers can share it.
 fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem) -> StatusProblem {
     let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(&of.node));
     let Some(readiness) = reply.map(|reply| &reply.readiness).filter(|_| of.what == ProblemKind::NoTakeover) else {
-        return StatusProblem::new(false, of.describe()).briefly(public!("{} {}", of.node, of.predicate()));
+        let name = match of.what {
+            ProblemKind::Unreachable => CauseName::NodeUnreachable,
+            ProblemKind::NoReply | ProblemKind::CannotConnect => CauseName::NetworkFault,
+            ProblemKind::DifferentSecret => CauseName::ConfigurationDiffers,
+            ProblemKind::NoVote => CauseName::NoVote,
+            ProblemKind::NoTakeover | ProblemKind::RoleInit => CauseName::StandbyNotReady,
+        };
+        return StatusProblem::new(name, false, of.describe()).briefly(public!("{} {}", of.node, of.predicate()));
     };
     let text = match &readiness.takeover {
         Some(why) if readiness.is_last_resort => public!("would take over only as a last resort: ") + why.message(),
@@ -602,7 +661,8 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
         || readiness.has(NoTakeover::OtherImage)
         || (readiness.has_given_up && detail.is_retrying);
     let brief = brief::no_takeover(supervisor.program(), &of.node, readiness);
-    StatusProblem::new(false, text).briefly(brief).effect(is_effect)
+    let name = brief::name_of_obstacle(supervisor.program(), readiness);
+    StatusProblem::new(name, false, text).briefly(brief).effect(is_effect)
 }
 
 /// Describes the reachable votes, for example "2 of 3 votes, without a: no other node may fail now".

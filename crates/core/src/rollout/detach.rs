@@ -25,7 +25,7 @@ use crate::types::Role;
 use crate::wire::detail::StatusDetail;
 use crate::wire::operation::Operation;
 
-const STILL_DRAINED: &str = "The other nodes are still drained. When they are in reach: hastmonctl undrain NODE\n";
+const STILL_DRAINED: &str = "The other nodes are still drained. When they are reachable: hastmonctl undrain NODE\n";
 
 /// An action of the command.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -98,7 +98,7 @@ pub fn plan(name: &str, detail: &StatusDetail) -> Result<Plan, String> {
     // A regular start also brings the files that were edited on the last primary during the stop.
     if plan.missing.is_empty() && plan.own_task.is_none() && detail.restrictions.stop().is_some() {
         return Err(format!(
-            "it is stopped, and all nodes are in reach. To start it without a loss: hastmonctl start {name}"
+            "it is stopped, and all nodes are reachable. To start it without a loss: hastmonctl start {name}"
         ));
     }
     if let Some(data) = detail.replication.as_ref().filter(|_| plan.own_task.is_none()) {
@@ -119,7 +119,7 @@ fn check_other_nodes(name: &str, detail: &StatusDetail) -> Result<(), String> {
     {
         let node = &of.node;
         return Err(format!(
-            "the {task} on {node} has not ended, and {node} is in reach. Run on {node}: hastmonctl takeover {name}"
+            "the {task} on {node} has not ended, and {node} is reachable. Run on {node}: hastmonctl takeover {name}"
         ));
     }
     for other in detail.nodes.iter().filter(|of| of.node != *me && of.role != Some(Role::Witness)) {
@@ -134,7 +134,7 @@ fn check_other_nodes(name: &str, detail: &StatusDetail) -> Result<(), String> {
                 return Err(format!("it runs on {node}. To move it without a loss: hastmonctl switchover {name} {me}"));
             }
             (Some(Role::Primary), Some(state @ (State::Starting | State::Stopping))) => {
-                return Err(format!("it is {state} on {node}, which is in reach. Next: hastmonctl explain {name}"));
+                return Err(format!("it is {state} on {node}, which is reachable. Next: hastmonctl explain {name}"));
             }
             _ => {}
         }
@@ -176,7 +176,7 @@ impl Plan {
         }
         for node in &self.outvoted {
             lines.push(format!(
-                "{node} is in reach, and its copy may have writes that {me} lacks. They are not served."
+                "{node} is reachable, and its copy may have writes that {me} lacks. They are not served."
             ));
         }
         if let Some((node, pause)) = &detail.pause {
@@ -219,7 +219,7 @@ pub fn verdict(detail: &StatusDetail) -> Verdict {
     let own_copy = detail.replication.iter().flat_map(|data| &data.copies).find(|copy| copy.node == *me);
     match (detail.script_failures.first(), &detail.runs_on) {
         (_, Some(node)) if is_disputed(detail) => Verdict::Pending(WORK_TIME, format!("{node} must stop it first")),
-        (_, Some(node)) => Verdict::Failed(format!("{node} has come into reach, and runs it")),
+        (_, Some(node)) => Verdict::Failed(format!("{node} is reachable again, and runs it")),
         (Some(failure), None) if state != Some(State::Starting) => Verdict::Pending(RETRY_TIME, failure.to_string()),
         _ => {
             let why = detail.waiting_for.as_ref().map_or_else(|| "it is starting".into(), |why| why.to_string());

@@ -136,7 +136,7 @@ impl Trial {
                 roll::last_copy(&terms, &terms.before, node).filter(|name| terms.before.is_in_sync(node, name))
             {
                 return Err(format!(
-                    "{name}: {node} has the only copy in reach, and after its restart {name} would stay down. Bring the standby back first"
+                    "{name}: {node} has the only reachable copy, and after its restart {name} would stay down. Bring the standby back first"
                 ));
             }
         }

@@ -16,6 +16,7 @@ use super::probes::{probe, with_probe};
 use super::replication;
 use super::routes::{route, with_route};
 use super::sentences::{NOT_LISTENING, STOP_FAILED};
+use crate::cause::CauseName;
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
 use crate::readiness::Verdict;
@@ -56,10 +57,12 @@ impl Protection {
 /// A problem shown in `status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusProblem {
+    /// The heading under which the manual has the remedy.
+    pub name: CauseName,
     /// Whether the resource is not running, may be running where it should not, or is unusable for some clients. Other
     /// problems reduce only the redundancy.
     pub is_severe: bool,
-    /// The only part that a decision may depend on.
+    /// Its relation to the other problems.
     pub kind: TroubleKind,
     /// The problem, with its error and remedy.
     pub text: Message,
@@ -97,13 +100,13 @@ const KIND_FIELDS: [(TroubleKind, &str); 5] = [
 
 impl StatusProblem {
     /// A trouble that is only displayed.
-    pub fn new(is_severe: bool, text: impl Into<Message>) -> Self {
-        Self { is_severe, kind: TroubleKind::Other, text: text.into(), brief: None }
+    pub fn new(name: CauseName, is_severe: bool, text: impl Into<Message>) -> Self {
+        Self { name, is_severe, kind: TroubleKind::Other, text: text.into(), brief: None }
     }
 
     /// A problem whose text is its brief form, followed by `more`.
-    pub(crate) fn detailed(is_severe: bool, brief: Message, more: impl Into<Message>) -> Self {
-        Self::new(is_severe, brief.clone() + ": " + more).briefly(brief)
+    pub(crate) fn detailed(name: CauseName, is_severe: bool, brief: Message, more: impl Into<Message>) -> Self {
+        Self::new(name, is_severe, brief.clone() + ": " + more).briefly(brief)
     }
 
     /// Sets the form for a headline.
@@ -247,6 +250,8 @@ pub struct StatusDetail {
     pub is_vote_recovered: bool,
     /// Whether the resource may be running although no primary reports it.
     pub is_location_uncertain: bool,
+    /// Whether this node cannot start the resource until a missing node or copy returns, or an operator takes over.
+    pub needs_takeover: bool,
     /// The nodes that do not answer, and [may still be serving](crate::lease::unseen) the replicated data.
     pub unseen_primaries: Vec<String>,
     /// The loss of data on this node that waits for `replica confirm`.
@@ -400,6 +405,7 @@ impl StatusDetail {
             .with_flag(&name("continues_alone"), self.continues_alone)
             .with_flag(&name("last_resort"), self.is_last_resort)
             .with_flag(&name("retrying"), self.is_retrying)
+            .with_flag(&name("needs_takeover"), self.needs_takeover)
             .with_some(self.replication.as_ref(), |list, copies| replication::with_detail(list, i, copies))
     }
 
@@ -428,6 +434,9 @@ impl StatusDetail {
             };
             if let Some((_, field)) = KIND_FIELDS.iter().find(|(kind, _)| *kind == problem.kind) {
                 list = list.with_u8(&format!("{field}{i}.{j}"), 1);
+            }
+            if problem.name != CauseName::Unnamed {
+                list = list.with_str(&format!("trouble_name{i}.{j}"), problem.name.into());
             }
             list = list
                 .with_str(&format!("trouble{i}.{j}"), &text)
@@ -514,6 +523,7 @@ impl StatusDetail {
             continues_alone: fields.flag(&name("continues_alone")),
             is_last_resort: fields.flag(&name("last_resort")),
             is_retrying: fields.flag(&name("retrying")),
+            needs_takeover: fields.flag(&name("needs_takeover")),
             is_location_uncertain: fields.flag(&name("is_unsure")),
             unseen_primaries: (0..MAX_ITEMS).map_while(|j| item("unseen", j)).collect(),
             pending_loss: LOSSES.iter().find(|row| fields.str(&name("pending_loss")) == Some(row.1)).map(|row| row.0),
@@ -577,7 +587,8 @@ fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProble
         None => TroubleKind::Other,
     };
     let text = fields.message_of(&format!("trouble{i}.{j}"), text);
-    Some(StatusProblem { is_severe, kind, text, brief: fields.message(&format!("brief{i}.{j}")) })
+    let name = fields.str(&format!("trouble_name{i}.{j}")).and_then(|name| name.parse().ok()).unwrap_or_default();
+    Some(StatusProblem { name, is_severe, kind, text, brief: fields.message(&format!("brief{i}.{j}")) })
 }
 
 fn micros(span: Duration) -> u64 {
@@ -660,7 +671,8 @@ mod tests {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
         let texts = (text(), select(&Protection::ALL[..]), many(option::of(text()), 4));
-        let problem = (any::<bool>(), text()).prop_map(|(flag, text)| StatusProblem::new(flag, text).briefly("short"));
+        let problem = (select(<CauseName as strum::VariantArray>::VARIANTS), any::<bool>(), text());
+        let problem = problem.prop_map(|(name, flag, text)| StatusProblem::new(name, flag, text).briefly("short"));
         let path = (text(), text(), span(), text());
         let path = path.prop_map(|(node, address, lost_for, why)| LostPath { node, address, lost_for, why });
         let nodes = (many(node(), 0..4), many(path, 0..4));
@@ -697,6 +709,7 @@ mod tests {
                 continues_alone: pause.3,
                 is_last_resort: pause.3,
                 is_retrying: !pause.3,
+                needs_takeover: pause.2,
                 unseen_primaries: texts.2.iter().flatten().cloned().collect(),
                 pending_loss: pause.2.then_some(Act::DropUnreplicated),
                 epoch: lease.0,

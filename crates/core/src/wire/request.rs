@@ -101,6 +101,8 @@ pub enum Request {
     Explain {
         /// The resource.
         resource: String,
+        /// Leave out the general rules. Earlier releases ignore this.
+        is_brief: bool,
     },
     /// Suspends starts, stops and takeovers in the whole cluster. An extension, for the control socket only.
     Pause {
@@ -234,7 +236,9 @@ impl Request {
                 }
                 nodes.iter().enumerate().fold(list, |list, (at, node)| list.with_str(&nth("node", at), node))
             }
-            Self::Explain { resource } => encode_control(via, CMD_EXPLAIN, None, core::slice::from_ref(resource)),
+            Self::Explain { resource, is_brief } => {
+                encode_control(via, CMD_EXPLAIN, None, core::slice::from_ref(resource)).with_flag("brief", *is_brief)
+            }
             Self::Status { resources } => encode_control(via, CMD_STATUS, None, resources),
             Self::Operate { resources, operation, by } => {
                 operation.append_to(encode_control(via, CMD_OPERATE, None, resources)).with_str("by", by)
@@ -321,7 +325,7 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
             let order = if cmd == CMD_INIT_SOURCE { source } else { Initialization::Replica };
             Request::Replica { resource: resource()?, command: ReplicaCommand::Init(order) }
         }
-        CMD_EXPLAIN => Request::Explain { resource: resource()? },
+        CMD_EXPLAIN => Request::Explain { resource: resource()?, is_brief: list.flag("brief") },
         CMD_ABOUT => Request::About,
         CMD_LEAVE => Request::Leave,
         cmd => return Err(RequestError::UnknownCommand(cmd)),
@@ -430,7 +434,7 @@ mod tests {
             (resource(), proptest::option::of(resource()))
                 .prop_map(|(resource, to)| Request::Switchover { resource, to }),
             many(resource(), 1..9).prop_map(|resources| Request::Status { resources }),
-            resource().prop_map(|resource| Request::Explain { resource }),
+            (resource(), any::<bool>()).prop_map(|(resource, is_brief)| Request::Explain { resource, is_brief }),
             (many(resource(), 1..9), resource(), proptest::option::of(any::<u64>().prop_map(Duration::from_millis)))
                 .prop_map(|(resources, by, span)| Request::Pause { resources, by, span }),
             many(resource(), 1..9).prop_map(|resources| Request::Resume { resources }),

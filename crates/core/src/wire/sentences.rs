@@ -160,7 +160,11 @@ mod tests {
     #[test]
     fn a_reworded_message_keeps_its_meaning_for_released_and_current_readers() {
         let detail = StatusDetail {
-            problems: [StatusProblem { kind: TroubleKind::StopFailed, ..StatusProblem::new(true, "reworded") }].into(),
+            problems: [StatusProblem {
+                kind: TroubleKind::StopFailed,
+                ..StatusProblem::new(crate::cause::CauseName::Unnamed, true, "reworded")
+            }]
+            .into(),
             node_problems: [("b".into(), "reworded".into()), ("c".into(), "reworded".into())].into(),
             not_listening: ["b".into()].into(),
             ..StatusDetail::default()

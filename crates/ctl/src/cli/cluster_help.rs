@@ -28,7 +28,7 @@ The way out when a resource is down and no node starts it by itself. Run it on
 the node that should serve. It shows the copies and the loss, and asks whether
 the missing hosts are off: one that is only cut off may still be serving.
 It then ends a pause, stop, drain or detach, and waits for the start.
-It refuses if a node in reach runs the resource, or has better data.
+It refuses if a reachable node runs the resource, or has better data.
 On the last of two hosts, it interrupts nothing. That host then starts alone
 after a reboot, and the other can be removed.
 Exit code 1 if a resource does not run here, 64 if it is not confirmed.";

@@ -154,7 +154,7 @@ pub enum CtlCommand {
     /// Say what stops if hastmon is removed from this host
     #[command(hide = true)]
     RemovalNotice,
-    /// Suspend starts, stops and takeovers cluster-wide
+    /// Suspend starts, stops and failovers cluster-wide
     #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]
     Pause {
         /// Resume automatically after this time
@@ -189,6 +189,9 @@ pub enum CtlCommand {
     /// Explain why a resource runs where it does, or nowhere
     #[command(after_help = help::EXPLAIN_HELP, override_usage = help::EXPLAIN_USAGE)]
     Explain {
+        /// Also show the general rules
+        #[arg(short, long)]
+        verbose: bool,
         /// As JSON
         #[arg(long)]
         json: bool,

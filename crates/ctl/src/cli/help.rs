@@ -18,7 +18,7 @@ ready), starts the resource there, and shows how long each step took. If no node
 is ready, nothing is stopped. If the start on NODE fails, the resource returns.
 The command waits for the result; interrupting it does not cancel the move.
 
-Or run it on a secondary, with that node's own name as NODE: the primary then
+Or run it on a standby, with that node's own name as NODE: the primary then
 hands the resource over to it, regardless of priorities.
 
 Exit code 1 if the resource has not moved, or if it has moved but its database
@@ -73,11 +73,12 @@ restart of the daemon.
 
 Exit code 64 without a terminal.";
 
-pub(super) const EXPLAIN_USAGE: &str = "hastmonctl explain [--json] [-d] [-c config] [-n node] [RESOURCE]";
+pub(super) const EXPLAIN_USAGE: &str = "hastmonctl explain [-v] [--json] [-d] [-c config] [-n node] [RESOURCE]";
 
 pub(super) const EXPLAIN_HELP: &str = "\
-Shows this node's view. If two nodes disagree, trust the one that runs the
-resource. Without a name, it explains all resources, the worst first.
+Begins with the causes of any problem, and with what to do. The rest is this
+node's view; if two nodes disagree, trust the one that runs the resource.
+Without a name, it explains all resources, the worst first.
 
 Exit code 1 if there is no resource of that name.";
 
@@ -107,7 +108,7 @@ pub(super) const IN_SYNC_HELP: &str = "\
 For a script with synchronous replication, on the primary. Only the primary and
 the named nodes may be promoted from now on. Writes must already wait for them.
 
-Exit code 0 once a majority has recorded the change. After any other exit code,
+Exit code 0 once a quorum has recorded the change. After any other exit code,
 either the old or the new set may be in force.";
 
 pub(super) const TEST_EXEC_USAGE: &str = "hastmonctl test-exec [-dy] [-c config] [-n node] RESOURCE";
@@ -154,7 +155,7 @@ the roles if it starts within 90 s of their last save; they are saved every
 pub(super) const MAN_USAGE: &str = "hastmonctl man [PAGE]";
 
 pub(super) const MAN_HELP: &str = "\
-The pages are hastmon (roles, takeover, signals), hastmonctl (commands and their
+The pages are hastmon (roles, failover, signals), hastmonctl (commands and their
 output) and hastmon.conf (all settings, and the script). They are built into
 this program, so they match its version and need no other software.";
 
@@ -285,9 +286,9 @@ Roles:
 
 To move a resource, run on any node: hastmonctl switchover NAME
 
---force: a primary starts its resource only after a majority of the nodes has
+--force: a primary starts its resource only after a quorum of the nodes has
 voted for it, so that no two nodes run it. --force skips this wait, for when a
-majority is permanently lost. Use it only if you know that the other nodes are
+quorum is permanently lost. Use it only if you know that the other nodes are
 off: a node that still runs the resource keeps running it, and data written by
 both may be lost. The command asks for confirmation unless you pass --yes.
 On a copy with acknowledged writes that the running primary lacks, --force stops

@@ -38,7 +38,7 @@ _hastmonctl() {
             takeover) choice+=' -y --yes' ;;
             alert) choice+=' --test' ;;
             cluster) choice+=' --json --probe' ;;
-            explain) choice+=' --json' ;;
+            explain) choice+=' --verbose --json' ;;
             drain) choice+=' --for-shutdown' ;;
             pause) choice+=' --for' ;;
             status) choice+=' --json --probe' ;;

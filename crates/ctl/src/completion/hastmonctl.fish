@@ -19,6 +19,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause r
 complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill drain undrain replica in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from pause' -l for -x -d 'Resume automatically after this time'
 complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status explain check history drill apply' -l json -d 'As JSON'
+complete -c hastmonctl -n '__fish_seen_subcommand_from explain' -s v -l verbose -d 'Also show the general rules'
 complete -c hastmonctl -n '__fish_seen_subcommand_from cluster status' -l probe -d 'One line and an exit code'
 complete -c hastmonctl -n '__fish_seen_subcommand_from watch history report' -s s -l statedir -r -F -d 'State directory'
 complete -c hastmonctl -n '__fish_seen_subcommand_from drain' -l for-shutdown -d 'Fail unless the host can be switched off'

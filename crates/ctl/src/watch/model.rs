@@ -327,7 +327,7 @@ impl WatchModel {
         let targets: Vec<_> = [None].into_iter().chain(standbys).collect();
         if targets.len() == 1 {
             return Err(format!(
-                "No secondary of {resource} is connected to this node, so there is no switchover target."
+                "No standby of {resource} is connected to this node, so there is no switchover target."
             ));
         }
         Ok(Mode::Choose { resource, targets, at: 0 })
@@ -470,7 +470,7 @@ pub(super) mod tests {
         (detail.runs_on, detail.lease_left, detail.votes, detail.reachable) = (None, None, None, Some(1));
         detail.nodes = vec![node("a", Role::Secondary, State::Stopped, 0, None)];
         detail.nodes.extend(["b", "w"].map(|name| NodeDetail { node: name.to_string(), ..NodeDetail::default() }));
-        let trouble = |text: &str| StatusProblem::new(true, text.to_string());
+        let trouble = |text: &str| StatusProblem::new(Default::default(), true, text.to_string());
         detail.problems = vec![trouble("no primary"), trouble("1 of 3 votes")];
         entry
     }

@@ -50,7 +50,7 @@ const KEYS: &str = "j/k select  s switch over  p pause  u resume  c cluster  ? h
 const HELP: [&str; 14] = [
     "j, k, arrows   select a resource",
     "s              switch it over; prompts for the target node",
-    "p              pause it: no start, stop or takeover",
+    "p              pause it: no start, stop or failover",
     "u              resume it: end the pause",
     "c              show the whole cluster; a tall window always does",
     "Esc            dismiss the output of a command",
@@ -515,7 +515,7 @@ j/k select  s switch over  p pause  u resume  c cluster  ? help  q quit";
         let by_root = PauseDetails { by: "root".to_string(), since_unix_s: 0, left: None };
         let detail = status.detail.as_mut().unwrap();
         detail.pause = Some(("a".to_string(), by_root));
-        detail.problems.insert(0, StatusProblem::new(false, "paused by root on a".to_string()));
+        detail.problems.insert(0, StatusProblem::new(Default::default(), false, "paused by root on a".to_string()));
         detail.waiting_for = Some("for votes".into());
         let found = screen(&answered(vec![paused]), at(0), (120, 40));
         for part in [

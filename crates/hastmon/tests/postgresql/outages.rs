@@ -27,7 +27,7 @@ fn await_one_problem(db: &Cluster, node: &str, headline: &str, probe: &str) -> S
         }
         first.starts_with(headline)
             && !first.contains("...")
-            && matches!(problems[..], [only] if only.contains(". Next: "))
+            && matches!(problems[..], [only] if only.contains("]. Next: ") || cluster.contains("\n  Next: "))
             && line.starts_with(probe)
             && !line.contains("more problem")
     });
@@ -49,7 +49,9 @@ fn await_dead_host(db: &Cluster, node: &str, dead: &str, [lack, probe_lack]: [&s
     wait_for("explain is short, and begins with the answer and the remedy", || {
         let text = db.ctl(node, &["explain", "db"]).stdout;
         let mut sections = text.split("\n\n");
-        text.lines().count() <= 20
+        text.lines().count() <= 26
+            && sections.next().is_some_and(|cause| cause.starts_with(&format!("Cause:\n  - {dead} is unreachable")))
+            && sections.next().is_some_and(|next| next.starts_with("Next:\n  - check the power"))
             && sections.next().is_some_and(|why| why.starts_with(&format!("Why:\n  - db runs on {node}")))
             && sections.next().is_some_and(|next| next.starts_with(&format!("Problems:\n  - {dead} is not in reach")))
     });
@@ -76,7 +78,13 @@ mod slow {
         db.switch_on("a");
         let headline = "CRITICAL: db is not known to run: b is unreachable";
         let text = await_one_problem(&db, "a", headline, "CRITICAL: 0 of 1 resource is known to run; b is unreachable");
-        assert!(text.split("\n\n").nth(1).unwrap().contains("No in-sync copy is available"), "{text}");
+        assert!(text.contains("No in-sync copy is available"), "{text}");
+        wait_for("the choice has the loss and the command", || {
+            let text = db.ctl("w", &["cluster"]).stdout;
+            text.contains("  Next: Bring b back")
+                && text.contains("Or switch b off, and take over. db then loses the writes since about ")
+                && text.contains("Run on a: hastmonctl takeover db\n")
+        });
         let (force, stop) = (db.ctl("a", &["role", "--force", "primary", "db"]), db.ctl("w", &["stop", "db"]));
         for output in [force, stop] {
             assert!(format!("{output:?}").contains("b is unreachable and MAY STILL BE SERVING"), "{output:?}");
@@ -90,7 +98,7 @@ mod slow {
             "CRITICAL: 0 of 1 resource runs; a, w are",
         );
         let text = await_one_problem(&db, "b", headline, probe) + &db.ctl("b", &["cluster"]).stdout;
-        assert!(text.starts_with("Why:\n  - Nobody runs db") && !text.contains("elsewhere"), "{text}");
+        assert!(text.contains("Why:\n  - Nobody runs db") && !text.contains("elsewhere"), "{text}");
 
         db.switch_on("w");
         wait_for("b learns of the stop", || db.ctl("b", &["status"]).stdout.contains("stopped: "));
@@ -175,7 +183,9 @@ mod slow {
         let headline = "WARNING: db runs on a, without failover: the copy on b has failed";
         let text =
             await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
-        assert!(text.split("\n\n").nth(1).unwrap().contains("postgresql.conf"), "{text}");
+        let mut sections = text.split("\n\n");
+        assert!(sections.next().is_some_and(|cause| cause.contains("postgresql.conf") && cause.ends_with("[copy-failed]")), "{text}");
+        assert!(sections.next().is_some_and(|next| next.starts_with("Next:\n  - Remove that cause on b")), "{text}");
         assert!(text.contains("b is not ready: its copy has failed"), "{text}");
     }
 

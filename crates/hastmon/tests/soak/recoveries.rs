@@ -308,6 +308,12 @@ fn take_a_stopped_resource_over(scene: &mut Scene, case: &mut Case) -> Result<()
     succeed(cluster, old.name, &format!("stop {resource}"))?;
     lose(cluster, case, &[old, new]);
     cluster.power_on(new);
+    require(cluster, "cluster offers the takeover", || {
+        let view = cluster.view(new.name);
+        let causes = view["causes"].as_array().into_iter().flatten();
+        let mut commands = causes.filter_map(|cause| cause["choice"].as_array()?.last()?["command"].as_str());
+        commands.any(|line| line.starts_with("hastmonctl takeover ") && line.split(' ').any(|word| word == resource))
+    })?;
     let command = format!("hastmonctl takeover {resource}");
     require(cluster, "explain names the command", || {
         unwrapped(cluster, new.name, &format!("explain {resource}")).contains(&command)

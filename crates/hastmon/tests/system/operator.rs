@@ -175,7 +175,7 @@ fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
 #[track_caller]
 fn wait_explain(lab: &Lab, node: &str, part: &str) {
     wait_for(&format!("{node} explains {part:?}"), || {
-        let output = lab.ctl(node, &["explain", "res"]);
+        let output = lab.ctl(node, &["explain", "--verbose", "res"]);
         assert_eq!(output.code, 0, "{output:?}");
         output.stdout.split_whitespace().collect::<Vec<_>>().join(" ").contains(part)
     });
@@ -189,10 +189,11 @@ fn explain_gives_reasons_on_every_node_and_the_effect_of_losing_one() {
         wait_explain(&lab, node, "res runs on a, which is primary, according to a.");
     }
     wait_explain(&lab, "b", "b takes over when the primary has been silent for");
-    wait_explain(&lab, "b", "as long as it is, b stays secondary");
+    wait_explain(&lab, "b", "as long as it is, b stays a standby");
+    assert!(!lab.ctl("b", &["explain", "res"]).stdout.contains("has been silent for"));
     lab.power_off("w");
     lab.power_off("a");
-    wait_explain(&lab, "b", "No takeover is possible: 1 of 3 nodes are in reach, and 2 are needed.");
+    wait_explain(&lab, "b", "No failover is possible: 1 of 3 nodes are reachable, and 2 are needed.");
     let output = lab.ctl("b", &["explain", "nosuch"]);
     assert!(output.code == REFUSED && output.stderr.contains("no resource nosuch"), "{output:?}");
 }
@@ -214,7 +215,8 @@ fn pause_is_shown_first_in_status_explain_and_check() {
         // The pause is timed, so the lease also has an end.
         assert_eq!((&resource["runs_on"], &resource["lease_kept"]), (&"a".into(), &Value::Bool(false)));
         let text = lab.ctl(node, &["explain", "res"]).stdout;
-        assert!(text.starts_with("Paused:\n  - res is paused by ") && text.contains("hastmonctl resume res"), "{text}");
+        assert!(text.starts_with("Cause:\n  - res: paused by "), "{text}");
+        assert!(text.contains("Next:\n  - hastmonctl resume res\n\nPaused:\n  - res is paused by "), "{text}");
         let text = on_terminal(&lab, node, "env NO_COLOR=1 TERM=xterm");
         assert!(
             text.starts_with("1 of 1 resource runs; res: paused by ") && text.contains("\n  ! paused by "),
@@ -228,7 +230,7 @@ fn pause_is_shown_first_in_status_explain_and_check() {
         let resource = &json(&lab.ctl("a", &["status", "--json"]))["resources"][0];
         resource["pause"].is_null() && resource["lease_kept"] == false
     });
-    assert!(lab.ctl("a", &["explain", "res"]).stdout.starts_with("Why:"));
+    wait_for("no node reports the pause", || lab.ctl("a", &["explain", "res"]).stdout.starts_with("Why:"));
 }
 
 #[test]

@@ -68,6 +68,8 @@ fn add_details(facts: &mut BTreeMap<Fact, Sighting>, view: &ClusterView) {
             // The steps of a start or a failover are causes of an outage too.
             None => MOVE,
         };
+        let commands = cause.choice.iter().filter_map(|way| way.command.as_ref());
+        facts.extend(commands.map(|command| (detail(command), after(delay))));
         if cause.is_absence {
             facts.extend(remedies(cause).map(|text| (detail(text), after(delay))));
         } else if let Some(brief) = &cause.brief {

@@ -48,7 +48,7 @@ impl Message {
         let mut message = Self::new(view.level, &format!("{verdict}: {}", view.summary), &view.node, view.unix_ms);
         let unfinished = view.resources.iter().filter(|it| is_moving(view, it)).map(|it| &it.name);
         let moving: Vec<&String> = unfinished.filter(|name| !record.covers(&Fact::Outage(name.to_string()))).collect();
-        // The steps of a takeover need no action, and must not push the lost host out of the message.
+        // The steps of a failover need no action, and must not push the lost host out of the message.
         let mut causes: Vec<&Cause> = view.causes.iter().collect();
         causes.retain(|cause| {
             let names = &cause.problem.resources;
@@ -68,7 +68,7 @@ impl Message {
         }
         if !moving.is_empty() {
             message.add(&format!(
-                "A takeover is under way. Another alert follows when it has ended, or after {}.",
+                "A failover is under way. Another alert follows when it has ended, or after {}.",
                 roughly(MOVE)
             ));
         }
@@ -85,11 +85,11 @@ impl Message {
 
     fn add_causes(&mut self, causes: &[&Cause]) {
         for (index, cause) in causes.iter().enumerate() {
-            let Cause { problem, advice, consequences, .. } = cause;
+            let Cause { problem, choice, consequences, .. } = cause;
             if self.details.len() > MAX_CAUSE_BYTES {
                 return self.add(&format!("{} more: hastmonctl cluster", causes.len() - index));
             }
-            self.add(&format!("Cause: {problem}"));
+            self.add(&format!("Cause: {}", cause.title()));
             // The commands come first, so that the limit of the length does not drop them.
             let mut lines: Vec<&String> = remedies(cause).collect();
             if problem.level == Severity::Critical {
@@ -100,8 +100,13 @@ impl Message {
                     self.add(&format!("    {consequence}"));
                 }
             }
-            let next = problem.command.as_deref().or(advice.as_deref()).unwrap_or("hastmonctl cluster");
-            self.add(&format!("Next: {next}"));
+            match choice.split_first() {
+                Some((first, others)) => {
+                    self.add(&format!("Next: {first}"));
+                    others.iter().for_each(|way| self.add(&way.to_string()));
+                }
+                None => self.add(&format!("Next: {}", cause.next_step().unwrap_or("hastmonctl cluster"))),
+            }
         }
     }
 
@@ -160,6 +165,7 @@ fn header_text(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::view::Way;
 
     #[test]
     fn warning_about_a_lost_peer_names_the_command_for_a_reboot_without_it() {
@@ -169,6 +175,17 @@ mod tests {
         let view = ClusterView { level: Severity::Warning, causes: vec![cause], ..ClusterView::default() };
         let text = Message::of(&view, &Record::default(), &[]).text();
         assert!(text.contains(remedy) && !text.contains("votes"), "{text}");
+    }
+
+    #[test]
+    fn choice_takes_the_place_of_the_next_step() {
+        let way = |text: &str, command: Option<&str>| Way { text: text.into(), command: command.map(Into::into) };
+        let choice = vec![way("Bring a back.", None), way("Or run on b:", Some("hastmonctl takeover db"))];
+        let mut cause = Cause { name: "node-unreachable".into(), choice, ..Cause::default() };
+        (cause.problem.text, cause.problem.command) = ("a is off".into(), Some("hastmonctl explain db".into()));
+        let view = ClusterView { level: Severity::Critical, causes: vec![cause], ..ClusterView::default() };
+        let expected = "Cause: a is off [node-unreachable]\nNext: Bring a back.\nOr run on b: hastmonctl takeover db\n";
+        assert_eq!(Message::of(&view, &Record::default(), &[]).details, expected);
     }
 
     #[test]

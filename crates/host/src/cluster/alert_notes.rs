@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hastmon_core::alert::{Note, Peer};
+use hastmon_core::cause::CauseName;
 
 use super::headline;
 use super::view::{Cause, ClusterView, Problem, Severity};
@@ -52,7 +53,8 @@ impl ClusterNotes {
         let problem = Problem { level: Severity::Warning, resources: Vec::new(), text, command };
         let consequences = failures.into_iter().filter(|_| !is_public).map(|(_, text)| text).collect();
         view.problems.push(problem.clone());
-        view.causes.push(Cause { problem, consequences, brief, ..Cause::default() });
+        let name = CauseName::AlertNotDelivered.to_string();
+        view.causes.push(Cause { name, problem, consequences, brief, ..Cause::default() });
         view.level = view.level.max(Severity::Warning);
         ClusterView { summary: headline::summary(&view), ..view }
     }

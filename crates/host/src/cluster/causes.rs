@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use hastmon_core::cause::CauseName;
 use hastmon_core::wire::detail::{StatusDetail, TroubleKind};
 
 use super::view::{Cause, Problem, Severity, some_of};
@@ -13,6 +14,7 @@ use crate::net::UNREACHABLE_ADVICE;
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "a comment would only repeat the name")]
 pub struct Finding {
+    pub name: CauseName,
     pub problem: Problem,
     pub kind: TroubleKind,
     /// The text for a headline. `None` if the problem only says that the resource does not run.
@@ -75,13 +77,15 @@ impl<'a> Absence<'a> {
     fn cause(&self, worst: &Problem) -> Cause {
         let nodes = some_of(&self.nodes);
         let time = self.silent_for.map_or(String::new(), |time| format!(" for {}", roughly(time)));
-        let (text, advice) = if let Some([one, other]) = self.cut_link {
-            (format!("{one} and {other} cannot reach each other"), "check the network and the firewalls between them")
+        let (name, text, advice) = if let Some([one, other]) = self.cut_link {
+            let text = format!("{one} and {other} cannot reach each other");
+            (CauseName::NetworkFault, text, "check the network and the firewalls between them")
         } else if self.are_hosts_up {
-            (format!("hastmon does not run on {nodes}"), "start hastmon there")
+            (CauseName::DaemonDown, format!("hastmon does not run on {nodes}"), "start hastmon there")
         } else {
             let verb = if self.nodes.len() == 1 { "is" } else { "are" };
             (
+                CauseName::NodeUnreachable,
                 format!("{nodes} {verb} unreachable{time}"),
                 "check the power, the network, the firewall and hastmon there",
             )
@@ -91,7 +95,7 @@ impl<'a> Absence<'a> {
         let command = worst.command.clone().filter(|_| worst.level == Severity::Critical);
         let advice = command.is_none().then(|| advice.to_owned());
         let problem = Problem { level: worst.level, resources: Vec::new(), text: text.clone(), command };
-        Cause { problem, advice, consequences: Vec::new(), brief: Some(text), is_absence: true }
+        Cause { name: name.to_string(), problem, advice, brief: Some(text), is_absence: true, ..Cause::default() }
     }
 }
 
@@ -139,7 +143,12 @@ pub fn group(findings: &[Finding], absence: &Absence<'_>) -> Vec<Cause> {
         let parent = if joins_absence { first_of_absence } else { parent };
         consequences.extend(parent.map(|parent| (parent, finding.problem.to_string())));
         causes.push(match parent {
-            None => Some(Cause { problem: finding.problem.clone(), brief: finding.brief.clone(), ..Cause::default() }),
+            None => Some(Cause {
+                name: finding.name.to_string(),
+                problem: finding.problem.clone(),
+                brief: finding.brief.clone(),
+                ..Cause::default()
+            }),
             Some(parent) => (parent == index).then(|| absence.cause(&finding.problem)),
         });
     }
@@ -187,7 +196,7 @@ pub(super) mod tests {
 
     pub(in crate::cluster) fn finding(level: Severity, kind: TroubleKind, resource: &str, text: &str) -> Finding {
         let problem = Problem { level, resources: vec![resource.into()], text: text.into(), command: None };
-        Finding { problem, kind, brief: Some(text.into()) }
+        Finding { name: CauseName::Unnamed, problem, kind, brief: Some(text.into()) }
     }
 
     fn shown<const N: usize>(findings: [Finding; N], absent: &[&str]) -> Vec<String> {

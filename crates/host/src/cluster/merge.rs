@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hastmon_core::cause::CauseName;
 use hastmon_core::health::ProbeState;
 use hastmon_core::replication::CopyState;
 use hastmon_core::restriction::{Maintenance, Restrictions};
@@ -13,6 +14,7 @@ use hastmon_core::wire::detail::{NodeDetail, StatusDetail, StatusProblem, Troubl
 
 use super::call::CallError;
 use super::causes::{self, Absence, Finding};
+use super::choice::Choices;
 use super::cut_link;
 use super::headline;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
@@ -63,7 +65,15 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
         Some(why) => vec![dismissal(why, &own.facts)],
         None => causes::sorted(of_nodes.chain(of_resources)),
     };
-    let causes = causes::group(&findings, &absence);
+    let mut choices = Choices::new(unix_ms);
+    for of in all.iter().filter(|_| own.facts.dismissal.is_none()) {
+        choices.add(of.name, of.best(), &Vec::from_iter(of.details()));
+    }
+    // The choice says the same as a standby's own advice for a takeover.
+    let mut shown = findings.clone();
+    shown.retain(|finding| finding.name != CauseName::TakeoverNeeded || !choices.covers(&finding.problem.resources));
+    let mut causes = causes::group(&shown, &absence);
+    choices.attach(&mut causes, &absence);
     let problems: Vec<Problem> = findings.into_iter().map(|finding| finding.problem).collect();
     let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
     let (node, summary) = (own.facts.name.clone(), String::new());
@@ -75,7 +85,7 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
 fn dismissal(why: &str, own: &NodeFacts) -> Finding {
     let command = own.resources.keys().next().map(|name| format!("hastmonctl explain {}", shell_quote(name)));
     let problem = Problem { level: Severity::Critical, resources: Vec::new(), text: why.to_string(), command };
-    Finding { problem, kind: TroubleKind::Other, brief: Some(why.to_string()) }
+    Finding { name: CauseName::HostRemoved, problem, kind: TroubleKind::Other, brief: Some(why.to_string()) }
 }
 
 fn absence<'a>(names: &[&'a String], reports: &[&NodeReport], unasked: &[Unasked], all: &[Reports<'_>]) -> Absence<'a> {
@@ -195,22 +205,22 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
         .collect()
 }
 
-fn node_warning(brief: String, text: String, command: Option<String>) -> Finding {
+fn node_warning(name: CauseName, brief: String, text: String, command: Option<String>) -> Finding {
     let problem = Problem { level: Severity::Warning, resources: Vec::new(), text, command };
-    Finding { problem, kind: TroubleKind::Other, brief: Some(brief) }
+    Finding { name, problem, kind: TroubleKind::Other, brief: Some(brief) }
 }
 
 fn missing_report(node: &NodeView, error: &CallError, me: &str, absence: &Absence<'_>) -> Finding {
     let name = &node.name;
-    let brief = match error {
-        CallError::Unreachable(_) => format!("{me} cannot connect to {name}"),
-        CallError::TooOld(_) => format!("{name} runs a release that sends no report"),
-        CallError::Lost(_) => format!("{name} does not answer {me}"),
-        CallError::Refused(_) => format!("{name} refuses requests from {me}"),
+    let (cause, brief) = match error {
+        CallError::Unreachable(_) => (CauseName::NetworkFault, format!("{me} cannot connect to {name}")),
+        CallError::TooOld(_) => (CauseName::Unnamed, format!("{name} runs a release that sends no report")),
+        CallError::Lost(_) => (CauseName::NetworkFault, format!("{name} does not answer {me}")),
+        CallError::Refused(_) => (CauseName::ConfigurationDiffers, format!("{name} refuses requests from {me}")),
     };
     let is_cut_off = absence.cut_link.is_some_and(|ends| ends.contains(&name.as_str()));
     let kind = if node.up && !is_cut_off { TroubleKind::Other } else { TroubleKind::Absence };
-    Finding { kind, ..node_warning(brief, error.to_string(), None) }
+    Finding { kind, ..node_warning(cause, brief, error.to_string(), None) }
 }
 
 fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Finding> {
@@ -218,20 +228,21 @@ fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Repo
     let is_current_here = lineages.outdated(me).is_none();
     let apply = is_current_here.then(|| "hastmonctl apply".to_string());
     if let Some(text) = lineages.outdated(name) {
-        problems.push(node_warning(format!("the configuration of {name} is outdated"), text, apply));
+        let brief = format!("the configuration of {name} is outdated");
+        problems.push(node_warning(CauseName::ConfigurationDiffers, brief, text, apply));
     } else if node.same_configuration == Some(false) && is_current_here {
         let brief = format!("the configurations of {name} and {me} differ");
         let text = format!("{brief}: apply the current one from the node that has it");
-        problems.push(node_warning(brief, text, apply));
+        problems.push(node_warning(CauseName::ConfigurationDiffers, brief, text, apply));
     }
     if let Some(Order { by, node: from, .. }) = drain_of(name, all) {
         let command = |verb: &str| Some(format!("hastmonctl {verb} {}", shell_quote(name)));
         problems.push(if node.drained.is_some() {
             let text = format!("{name} is drained by {by} on {from}");
-            node_warning(text.clone(), text, command("undrain"))
+            node_warning(CauseName::Drained, text.clone(), text, command("undrain"))
         } else {
             let text = format!("{name} still runs resources: the drain by {by} on {from} has not finished");
-            node_warning(format!("the drain of {name} has not finished"), text, command("drain"))
+            node_warning(CauseName::Drained, format!("the drain of {name} has not finished"), text, command("drain"))
         });
     }
     problems
@@ -391,43 +402,54 @@ impl<'a> Reports<'a> {
         Some(if reasons.is_empty() { "no standby is in reach".to_string() } else { reasons.join("; ") })
     }
 
-    /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
-    /// for what only one node can know: a failed `stop` or fence agent.
-    fn problems(&self, view: &ResourceView, absence: &Absence<'_>) -> Vec<Finding> {
-        let name = self.name;
+    /// The command of hastmonctl that helps with the problems of this resource.
+    fn next_verb(&self, view: &ResourceView) -> &'static str {
         let mut copies = self.details().flat_map(|detail| &detail.replication).flat_map(|data| &data.copies);
         let is_held = copies.any(|copy| copy.is_held);
-        let uninitialized = self.details().flat_map(|it| &it.problems).find(|it| it.kind == TroubleKind::Uninitialized);
-        let verb = match (&view.paused, view.health) {
-            _ if uninitialized.is_some() => "replica init",
+        match (&view.paused, view.health) {
             (Some(_), Health::Healthy | Health::Stopped | Health::Down) => "resume",
             // Only the operator knows whether a detached server is to be taken back.
             _ if view.maintenance == Some(Maintenance::Detach) && !is_held => "explain",
             _ if view.maintenance.is_some() || is_held => "postgresql continue",
             (None, Health::Stopped) => "start",
             _ => "explain",
-        };
+        }
+    }
+
+    /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
+    /// for what only one node can know: a failed `stop` or fence agent.
+    fn problems(&self, view: &ResourceView, absence: &Absence<'_>) -> Vec<Finding> {
+        let name = self.name;
+        let uninitialized = self.details().flat_map(|it| &it.problems).find(|it| it.kind == TroubleKind::Uninitialized);
+        let verb = if uninitialized.is_some() { "replica init" } else { self.next_verb(view) };
         let problem = |level, text: String| Problem {
             level,
             resources: vec![name.to_string()],
             text,
             command: Some(format!("hastmonctl {verb} {}", shell_quote(name))),
         };
-        let cause = |text: String| Finding {
+        let cause = |name, text: String| Finding {
+            name,
             problem: problem(Severity::Critical, text.clone()),
             kind: TroubleKind::Other,
             brief: Some(text),
         };
-        let outage = |text: &str| Finding { kind: TroubleKind::Effect, brief: None, ..cause(text.to_string()) };
+        let outage = |text: &str| Finding {
+            kind: TroubleKind::Effect,
+            brief: None,
+            ..cause(CauseName::NotRunning, text.to_string())
+        };
         if let Some(only) = uninitialized {
-            return vec![Finding { brief: Some(brief_of(only)), ..cause(only.text.to_string()) }];
+            return vec![Finding { brief: Some(brief_of(only)), ..cause(only.name, only.text.to_string()) }];
         }
         let lacks_a_node = absence.concerns(self.node_names());
         let has_copy = |node: &&str| self.on(node).is_some_and(|on| on.role != Some(Role::Witness));
         let are_copies_cut = absence.cut_link.is_some_and(|ends| ends.iter().all(has_copy));
         let running: Vec<&str> = self.running().collect();
         let mut problems = Vec::from_iter(match view.health {
-            _ if running.len() > 1 => Some(cause(format!("reported as running on {}", running.join(" and ")))),
+            _ if running.len() > 1 => {
+                Some(cause(CauseName::RunsTwice, format!("reported as running on {}", running.join(" and "))))
+            }
             Health::Down if running.is_empty() => Some(outage("not running")),
             _ => None,
         });
@@ -445,7 +467,7 @@ impl<'a> Reports<'a> {
                     kind => kind,
                 };
                 let problem = problem(level, format!("{} (reported by {})", found.text, detail.node));
-                problems.push(Finding { problem, kind, brief: Some(brief_of(found)) });
+                problems.push(Finding { name: found.name, problem, kind, brief: Some(brief_of(found)) });
             }
         }
         if problems.is_empty() && view.health != Health::Healthy {

@@ -6,6 +6,7 @@ pub mod apply;
 pub mod apply_key;
 pub mod call;
 pub mod causes;
+mod choice;
 mod cut_link;
 mod headline;
 pub mod history;

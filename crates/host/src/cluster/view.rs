@@ -58,10 +58,15 @@ pub struct Problem {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cause {
+    /// A [`CauseName`](hastmon_core::cause::CauseName). Empty if an earlier release has collected the view.
+    pub name: String,
     #[serde(flatten)]
     pub problem: Problem,
     /// The next step, if that is no command.
     pub advice: Option<String>,
+    /// The ways out, if an operator must choose. They take the place of the command and the advice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub choice: Vec<Way>,
     pub consequences: Vec<String>,
     /// The text for a headline. `None` if the problem only says that the resource does not run.
     #[serde(skip)]
@@ -69,6 +74,36 @@ pub struct Cause {
     /// The cause is a node that is not heard, or a cut link.
     #[serde(skip)]
     pub is_absence: bool,
+}
+
+impl Cause {
+    /// The problem, followed by the name under which the manual has it.
+    pub fn title(&self) -> String {
+        if self.name.is_empty() { self.problem.to_string() } else { format!("{} [{}]", self.problem, self.name) }
+    }
+
+    /// The command or the advice, unless there is a choice.
+    pub fn next_step(&self) -> Option<&str> {
+        self.problem.command.as_deref().or(self.advice.as_deref()).filter(|_| self.choice.is_empty())
+    }
+}
+
+/// One way out of a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Way {
+    /// What to do, and what that loses. It ends with a colon if a command follows.
+    pub text: String,
+    pub command: Option<String>,
+}
+
+impl fmt::Display for Way {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.command {
+            Some(command) => write!(f, "{} {command}", self.text),
+            None => f.write_str(&self.text),
+        }
+    }
 }
 
 /// Lists up to three names and counts more, because an alert shows one line.

@@ -4,6 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::cause::CauseName;
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
 use crate::io::caller::Credentials;
@@ -210,7 +211,9 @@ impl Daemon {
         let mut lines = Vec::new();
         if let Some(dismissal) = self.dismissal(&settings.name) {
             lines.push(("dismissed".to_string(), dismissal.to_string()));
-            detail.problems.insert(0, StatusProblem::new(true, Message::public(dismissal.to_string())));
+            detail
+                .problems
+                .insert(0, StatusProblem::new(CauseName::HostRemoved, true, Message::public(dismissal.to_string())));
             // The cluster no longer reports to this host.
             detail.is_location_uncertain = true;
             if let Some(data) = &mut detail.replication {

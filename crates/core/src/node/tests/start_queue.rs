@@ -220,6 +220,7 @@ fn queued_primary_is_a_secondary_until_it_gets_a_slot() {
         (bench.now, 0),
         supervisor_of(&bench, "r0"),
         bench.daemon.queue_reason(supervisor_of(&bench, "r0")),
+        true,
     );
     assert!(
         explained.why.iter().any(|sentence| *sentence == format!("a is waiting to become primary: {why}.")),

@@ -9,6 +9,7 @@ use crate::event::StaysSecondary;
 use crate::lease::timing;
 use crate::report::best_copy::heard_nodes;
 use crate::report::redundancy;
+use crate::report::standstill::stop_needs_takeover;
 use crate::resource::TakeoverStatus;
 use crate::types::Role;
 use crate::types::State;
@@ -28,15 +29,10 @@ impl Explainer<'_> {
         pause.into_iter().chain(self.data_remedy()).chain(of_role).collect()
     }
 
-    /// The way out of a stop or a task. `start` needs a quorum, and a task needs its own node.
+    /// The way out of a stop or a task.
     pub(super) fn change_stopped(&self) -> Vec<String> {
         let name = self.name();
-        let is_missing = |node: &String| self.detail.nodes.iter().any(|of| of.node == *node && of.role.is_none());
-        let needs_takeover = match self.detail.restrictions.maintenance() {
-            Some((_, of)) if of.node != self.me() => is_missing(&of.node),
-            _ => self.has_quorum() == Some(false),
-        };
-        if !needs_takeover {
+        if !stop_needs_takeover(self.supervisor, &self.detail) {
             let start = self.detail.restrictions.maintenance().is_none().then(|| format!("hastmonctl start {name}"));
             return start.into_iter().collect();
         }
@@ -103,9 +99,9 @@ impl Explainer<'_> {
             change.extend(self.supervisor.reboot_advice(self.now).map(|advice| advice + "."));
         } else if let Some(away) = self.assumed_voter().filter(|_| self.state() == Some(State::Run)) {
             change.push(format!(
-                "{away} is silent. Its vote stays pinned to {me} until {me} is fenced, so {me} keeps running the resource, even if the fence script cannot turn {away} off."
+                "{away} is silent. Its vote is kept for {me} until {me} is fenced, so {me} keeps running the resource, even if the fence script cannot turn {away} off."
             ));
-        } else if self.detail.protection != Protection::None && !(self.is_brief() && self.has_quorum() == Some(true)) {
+        } else if self.detail.protection != Protection::None && !(self.is_brief && self.has_quorum() == Some(true)) {
             change.push(match (self.has_quorum(), self.state()) {
                 (Some(false), Some(State::Run)) => {
                     format!(
@@ -114,7 +110,7 @@ impl Explainer<'_> {
                     )
                 }
                 (Some(false), _) => {
-                    format!("More nodes in reach: {}. {}", self.describe_reach(), self.no_quorum_advice())
+                    format!("More reachable nodes: {}. {}", self.describe_reach(), self.no_quorum_advice())
                 }
                 _ => format!(
                     "{me} stops the resource when fewer than {} of {} nodes have renewed the lease for {:?}.",
@@ -123,7 +119,7 @@ impl Explainer<'_> {
             });
         }
         let attempts = settings.attempts;
-        change.extend((!self.is_brief()).then(|| format!(
+        change.extend((!self.is_brief).then(|| format!(
             "After {attempts} failed starts, {me} leaves the resource to another node that can run it, and does not take it back for {:?} unless an operator requests that. On {me}: hastmonctl role primary {}.",
             settings.complaint_interval,
             self.name()
@@ -152,12 +148,12 @@ impl Explainer<'_> {
         let outbound_only = self.outbound_only_peers();
         if self.secondaries.is_empty() && !outbound_only.is_empty() {
             return Vec::from([format!(
-                "No secondary connects to {me}, but {} can be reached. Either the configuration there no longer lists {me}, or a firewall blocks connections to {me}. If {me} fails, one of them may take over: hastmonctl explain {name} there.",
+                "No standby connects to {me}, but {} can be reached. Either the configuration there no longer lists {me}, or a firewall blocks connections to {me}. If {me} fails, one of them may take over: hastmonctl explain {name} there.",
                 outbound_only.join(" and ")
             )]);
         }
         if self.secondaries.is_empty() {
-            return Vec::from([format!("No secondary is connected to {me}: if {me} fails, nobody takes over.")]);
+            return Vec::from([format!("No standby is connected to {me}: if {me} fails, nobody takes over.")]);
         }
         let quorum = self.supervisor.quorum();
         let is_ready = |node: &&str| quorum.and_then(|quorum| quorum.why_no_takeover(node)).is_none();
@@ -184,31 +180,42 @@ impl Explainer<'_> {
         let mut change = Vec::new();
         let limit = timing::silence_limit(settings);
         let absent = self.absent_holder();
-        change.push(match self.supervisor.takeover_status(self.now) {
-            TakeoverStatus::NeedsComplaints(_) | TakeoverStatus::Blocked(_) if self.supervisor.is_legacy() => self.describe_complaints(),
+        let status = self.supervisor.takeover_status(self.now);
+        let is_rule = absent.is_none()
+            && !self.supervisor.is_legacy()
+            && !matches!(status, TakeoverStatus::Manual | TakeoverStatus::WaitsForSlot);
+        let trigger = match status {
+            TakeoverStatus::NeedsComplaints(_) | TakeoverStatus::Blocked(_) if self.supervisor.is_legacy() => {
+                self.describe_complaints()
+            }
             _ if absent.is_some() && self.supervisor.pair_mode().is_some() => {
                 format!("{me} takes over only when {} is back, or on an operator's order.", absent.unwrap_or_default())
             }
             _ if absent.is_some() => format!(
-                "{me} takes over only when {} has released its pinned votes or is fenced.",
+                "{me} takes over only when {} has released the votes kept for it or is fenced.",
                 absent.unwrap_or_default()
             ),
             TakeoverStatus::Manual => format!(
                 "auto_takeover is off: when the primary fails, an operator has to take over. On {me}: hastmonctl role primary {name}."
             ),
             TakeoverStatus::WaitsForSlot => format!("{me} takes over when a start slot is free (max_hooks)."),
-            TakeoverStatus::Campaigning => format!("No primary is connected: {me} takes over as soon as a quorum can vote for it."),
-            _ => format!("{me} takes over when the primary has been silent for {limit:?} and a quorum can vote for {me}."),
-        });
+            TakeoverStatus::Campaigning => {
+                format!("No primary is connected: {me} takes over as soon as a quorum can vote for it.")
+            }
+            _ => format!(
+                "{me} takes over when the primary has been silent for {limit:?} and a quorum can vote for {me}."
+            ),
+        };
+        change.extend((!(is_rule && self.is_brief)).then_some(trigger));
         match self.supervisor.why_stay_secondary(self.now) {
             Some(StaysSecondary::Connected) => {
                 let primary = self.primary.unwrap_or("A node");
                 change.push(format!(
-                    "{primary} is primary and connected to {me}: as long as it is, {me} stays secondary."
+                    "{primary} is primary and connected to {me}: as long as it is, {me} stays a standby."
                 ));
             }
             Some(why) => {
-                change.push(format!("For now, {me} stays secondary in any case: {why}."));
+                change.push(format!("For now, {me} stays a standby in any case: {why}."));
                 if matches!(why, StaysSecondary::HoldsOff(_)) {
                     change
                         .push(format!("To start the resource there now, run on {me}: hastmonctl role primary {name}."));
@@ -224,13 +231,13 @@ impl Explainer<'_> {
         }
         match (self.has_quorum(), self.detail.takeover_time) {
             (Some(false), _) => {
-                change.push(format!("No takeover is possible: {}. {}", self.describe_reach(), self.no_quorum_advice()));
+                change.push(format!("No failover is possible: {}. {}", self.describe_reach(), self.no_quorum_advice()));
             }
-            (_, Some(after)) if after.is_zero() => {
+            (_, Some(after)) if after.is_zero() || self.is_brief => {
                 change.extend(self.detail.takeover_outlook.as_ref().map(|standby| format!("{me} {standby}.")));
             }
             (_, Some(after)) => change.push(format!(
-                "If the primary loses power, a takeover begins about {:.1} s after its last heartbeat, because votes stay bound to it for {:.1} s. After a clean stop the primary releases the lease, and {me} need not wait.",
+                "If the primary loses power, a failover begins about {:.1} s after its last heartbeat, because votes stay bound to it for {:.1} s. After a clean stop the primary releases the lease, and {me} need not wait.",
                 after.as_secs_f64(),
                 timing::votes_free_after(settings).as_secs_f64()
             )),
@@ -252,9 +259,9 @@ impl Explainer<'_> {
         let (me, settings) = (self.me(), self.supervisor.settings());
         let count = self.supervisor.complaints(self.now);
         let follows = match self.supervisor.is_legacy() {
-            true => format!("a secondary that receives {} takes over", timing::complaints_needed(settings)),
+            true => format!("a standby that receives {} takes over", timing::complaints_needed(settings)),
             false if !settings.auto_takeover => "auto_takeover is off, so an operator has to take over".to_string(),
-            false => "secondaries take over by themselves".to_string(),
+            false => "standbys take over by themselves".to_string(),
         };
         let first = format!(
             "{me} has made {} within {:?}. It makes one for each heartbeat ({:?}) in which no primary runs the resource and no reachable node has it queued to start; {follows}.",
@@ -263,10 +270,14 @@ impl Explainer<'_> {
             settings.heartbeat_interval,
         );
         let second = match self.secondaries.as_slice() {
-            [] => format!("No secondary is connected to {me}: nobody would take over."),
-            nodes => format!("Connected secondaries: {}.", nodes.join(", ")),
+            [] => format!("No standby is connected to {me}: nobody would take over."),
+            nodes => format!("Connected standbys: {}.", nodes.join(", ")),
         };
-        let mut change = if self.is_brief() { Vec::from([second]) } else { Vec::from([first, second]) };
+        let mut change = if self.is_brief && !self.supervisor.is_legacy() {
+            Vec::from([second])
+        } else {
+            Vec::from([first, second])
+        };
         if self.has_quorum() == Some(false) && self.detail.runs_on.is_none() && !self.supervisor.is_legacy() {
             change.push(self.no_quorum_advice());
         }

@@ -16,7 +16,7 @@ impl Explainer<'_> {
         let reach = capitalize(&self.describe_reach());
         Some(match (reserve.spare_votes, reserve.may_fail) {
             (None, _) if self.supervisor.is_pinned_as_only_copy() => {
-                format!("{reach} for a new lease. The votes for the present one are pinned.")
+                format!("{reach} for a new lease. The votes for the present one do not expire.")
             }
             (None, _) if self.detail.reachable >= Some(redundancy::votes_needed(self.supervisor)) => {
                 format!("{reach}, but too few of them can vote for a node on this side.")
@@ -45,7 +45,8 @@ impl Explainer<'_> {
     }
 
     pub(super) fn protection(&self) -> Vec<String> {
-        if self.is_brief() {
+        // A lack of protection is no general rule.
+        if self.is_brief && self.detail.protection != Protection::None {
             return self.describe_node_problems();
         }
         let detail = &self.detail;

@@ -31,12 +31,23 @@ fn bench_in(role: Role, state: State, in_reach: usize) -> DaemonBench {
 }
 
 fn explained(bench: &DaemonBench) -> Explanation {
-    explain((bench.now, bench.unix_now_s), &bench.daemon.resources()[0], None)
+    explain((bench.now, bench.unix_now_s), &bench.daemon.resources()[0], None, false)
 }
 
 #[track_caller]
 fn assert_contains(sentences: &[String], part: &str) {
     assert!(sentences.iter().any(|sentence| sentence.contains(part)), "{part:?} is not in {sentences:#?}");
+}
+
+#[test]
+fn brief_explanation_has_no_general_rules() {
+    for role in [Role::Primary, Role::Secondary, Role::Witness] {
+        let bench = bench_in(role, State::Run, 3);
+        let brief = explain((bench.now, bench.unix_now_s), &bench.daemon.resources()[0], None, true);
+        let full = explained(&bench);
+        assert!(brief.protection.is_empty() && !full.protection.is_empty(), "{brief:#?}");
+        assert!(brief.change.len() < full.change.len() && brief.why == full.why, "{brief:#?}");
+    }
 }
 
 #[test]
@@ -145,7 +156,7 @@ fn pause_is_explained_first_with_its_effect_and_how_to_end_it() {
     bench.wait(s(1));
     let Explanation { paused, why, change, .. } = explained(&bench);
     assert_contains(&paused, "2 of 3 nodes keep their votes for a: hastmon may be stopped there and leaves r running");
-    assert_contains(&why, "holds the lease: epoch 7, 2 of 3 votes are pinned to it and do not expire");
+    assert_contains(&why, "holds the lease: epoch 7, 2 of 3 votes are kept for it and do not expire");
     assert!(change[0].starts_with("The end of the pause"), "{change:?}");
     assert_contains(&change, "keeps running without lease renewals while 2 nodes hold their votes for a.");
 }
@@ -163,7 +174,7 @@ fn timed_pause_shows_its_remaining_time_and_pause_prevents_takeover() {
     }
     let mut bench = bench_in(Role::Secondary, State::Stopped, 3);
     pause(&mut bench, None);
-    assert_contains(&explained(&bench).change, "For now, a stays secondary in any case: the resource is paused.");
+    assert_contains(&explained(&bench).change, "For now, a stays a standby in any case: the resource is paused.");
 }
 
 #[test]
@@ -180,7 +191,10 @@ fn vote_pinned_after_the_pause_names_the_node_to_bring_back() {
     bench.wait(s(100));
     assert_contains(&explained(&bench).why, "a keeps its vote for b, until b is back, releases the vote or is fenced.");
     assert_contains(&explained(&bench).why, "run this on the node that should run r: hastmonctl takeover r.");
-    assert_contains(&explained(&bench).change, "a takes over only when b has released its pinned votes or is fenced.");
+    assert_contains(
+        &explained(&bench).change,
+        "a takes over only when b has released the votes kept for it or is fenced.",
+    );
     assert!(explained(&bench).change.iter().all(|sentence| !sentence.contains("as soon as a quorum can vote for it")));
     // Role changes are refused during a pause, so the advice must include `resume`.
     pause(&mut bench, None);
@@ -192,19 +206,19 @@ fn vote_pinned_after_the_pause_names_the_node_to_bring_back() {
 fn primary_without_votes_explains_what_it_waits_for() {
     let Explanation { why, change, .. } = explained(&bench_in(Role::Primary, State::Stopped, 1));
     assert_contains(&why, "does not start r now: waiting for votes: 1 of 3 nodes in reach, needs 2.");
-    assert_contains(&change, "More nodes in reach: 1 of 3 nodes are in reach, and 2 are needed.");
+    assert_contains(&change, "More reachable nodes: 1 of 3 nodes are reachable, and 2 are needed.");
 }
 
 #[test]
 fn node_without_a_quorum_explains_that_no_takeover_is_possible() {
     for role in [Role::Secondary, Role::Primary] {
         let change = explained(&bench_in(role, State::Stopped, 1)).change;
-        assert_contains(&change, "1 of 3 nodes are in reach, and 2 are needed. Check this host's network first");
+        assert_contains(&change, "1 of 3 nodes are reachable, and 2 are needed. Check this host's network first");
         assert_contains(&change, "Only if the other nodes are certainly off, run on a: hastmonctl takeover r.");
     }
     assert_contains(
         &explained(&bench_in(Role::Secondary, State::Stopped, 1)).change,
-        "No takeover is possible: 1 of 3",
+        "No failover is possible: 1 of 3",
     );
 }
 
@@ -341,7 +355,7 @@ fn primary_removed_from_peer_configurations_does_not_rule_out_takeover() {
     let change = explained(&bench).change;
     assert_contains(
         &change,
-        "No secondary connects to a, but b and c can be reached. Either the configuration there no longer lists a",
+        "No standby connects to a, but b and c can be reached. Either the configuration there no longer lists a",
     );
     assert_contains(&change, "If a fails, one of them may take over");
     assert!(change.iter().all(|sentence| !sentence.contains("nobody takes over")), "{change:?}");
@@ -438,7 +452,7 @@ fn secondary_campaigns_after_the_silence_that_it_predicts() {
 fn connected_primary_or_auto_takeover_off_explains_staying_secondary() {
     let mut bench = bench_in(Role::Secondary, State::Stopped, 3);
     bench.peer("b", Role::Primary, 100, State::Run);
-    assert_contains(&explained(&bench).change, "b is primary and connected to a: as long as it is, a stays secondary.");
+    assert_contains(&explained(&bench).change, "b is primary and connected to a: as long as it is, a stays a standby.");
     let mut bench = DaemonBench::with_lease("", "auto_takeover off");
     bench.set_role(Role::Secondary);
     assert_contains(&explained(&bench).change, "an operator has to take over. On a: hastmonctl role primary r.");
@@ -464,7 +478,7 @@ fn primary_that_only_connects_outbound_is_not_reported_as_unreachable() {
     bench.set_role(Role::Secondary);
     bench.peer("b", Role::Primary, 100, State::Run);
     let Explanation { problems, protection, change, .. } = explained(&bench);
-    assert_contains(&change, "b is primary and connected to a: as long as it is, a stays secondary.");
+    assert_contains(&change, "b is primary and connected to a: as long as it is, a stays a standby.");
     assert_contains(&protection, "b connects to this node, but does not answer: nothing listens.");
     assert_contains(&problems, "c is not in reach: nothing listens.");
     assert_eq!(bench.line("lacks").as_deref(), Some("b connects to this node, but does not answer: nothing listens"));

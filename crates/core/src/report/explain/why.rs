@@ -43,7 +43,7 @@ impl Explainer<'_> {
             }
             Location::Unseen(node) => {
                 return format!(
-                    "No reachable node runs {name}. {node} is silent, and the votes in reach do not rule out that it serves without a quorum."
+                    "No reachable node runs {name}. {node} is silent, and the reachable votes do not rule out that it serves without a quorum."
                 );
             }
             Location::MayRun(holder) => holder,
@@ -82,7 +82,7 @@ impl Explainer<'_> {
             // The moment at which the link failed is unknown. The silence is counted from the last message, which came
             // earlier.
             let since = match role {
-                Role::Primary => String::new(),
+                _ if role == Role::Primary || self.is_brief => String::new(),
                 _ => format!(" An idle node sends a heartbeat every {idle_interval:?}, so contact was lost up to {idle_interval:?} later."),
             };
             format!(
@@ -149,13 +149,13 @@ impl Explainer<'_> {
         }
         match (role, self.state()) {
             (Role::Witness, _) => why.push(format!("{me} is a witness (role watchdog): it monitors the resource and never runs it.")),
-            (_, Some(State::Stopped)) => why.push(format!("{me} is secondary, and {name} does not run there.")),
+            (_, Some(State::Stopped)) => why.push(format!("{me} is a standby, and {name} does not run there.")),
             (_, Some(State::Failed)) => why.push(format!(
-                "{me} is secondary, but stop has failed there: it may still run. Stop it by hand; {me} notices at its next \
+                "{me} is a standby, but stop has failed there: it may still run. Stop it by hand; {me} notices at its next \
                  heartbeat."
             )),
-            (_, Some(state)) => why.push(format!("{me} is secondary, and its state there is {state}.")),
-            (_, None) => why.push(format!("{me} is secondary.")),
+            (_, Some(state)) => why.push(format!("{me} is a standby, and its state there is {state}.")),
+            (_, None) => why.push(format!("{me} is a standby.")),
         }
         if let Some(waits) = self.detail.waiting_for.as_ref().filter(|_| role == Role::Secondary) {
             why.push(match self.supervisor.start_slot.is_pending_primary() {
@@ -174,7 +174,7 @@ impl Explainer<'_> {
             None if detail.is_lease_pinned => {
                 let pinned = detail.pinned_votes.as_ref().map_or(0, |(_, pinned)| *pinned);
                 format!(
-                    "and holds the lease: epoch {}, {pinned} of {} votes are pinned to it and do not expire",
+                    "and holds the lease: epoch {}, {pinned} of {} votes are kept for it and do not expire",
                     detail.epoch, detail.voters
                 )
             }

@@ -151,7 +151,7 @@ fn vote_of_a_cleanly_stopped_peer_is_not_needed_with_two_nodes() {
     assert_eq!(super::votes_needed(resource), 1);
     let troubles = crate::report::status::detail(bench.now, resource, None).problems;
     assert!(!troubles.is_empty() && troubles.iter().all(|trouble| !trouble.is_severe), "{troubles:?}");
-    let message = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None);
+    let message = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None, false);
     assert!(
         message.change.iter().any(|change| change.contains("runs the resource without the vote of b")),
         "{:?}",

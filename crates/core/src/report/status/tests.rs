@@ -144,7 +144,7 @@ fn explain_shows_when_a_silent_node_was_last_heard() {
     bench.peer("b", Role::Secondary, 100, State::Stopped);
     let why = |bench: &DaemonBench| {
         let resource = &bench.daemon.resources()[0];
-        crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None).into_sentences()
+        crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None, false).into_sentences()
     };
     bench.wait(ms(3900));
     assert!(why(&bench).iter().all(|(_, sentence)| !sentence.contains("last heard from b")));
@@ -278,7 +278,7 @@ fn failed_starts_on_each_node_are_listed_first() {
     ];
     assert_eq!(first, expected);
     assert_eq!([troubles[0].kind, troubles[1].kind], [TroubleKind::Other, TroubleKind::Effect], "one problem");
-    let explained = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None);
+    let explained = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None, false);
     let expected = expected.map(|text| format!("It cannot be started {text}."));
     assert!(explained.why.starts_with(&expected), "{:?}", explained.why);
 }

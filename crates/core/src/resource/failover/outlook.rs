@@ -235,7 +235,7 @@ fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, i
     }
     if let Some(node) = holder_with_failed_stop(now, supervisor) {
         return TakeoverOutlook::Cannot(
-            public!("stop has failed on {node}, which blocks a takeover until the resource is stopped there or {node} is off").into(),
+            public!("stop has failed on {node}, which blocks a failover until the resource is stopped there or {node} is off").into(),
         );
     }
     if !supervisor.takes_over_automatically() {

@@ -148,12 +148,12 @@ impl Supervisor {
             is_held || self.keeps_lease() || self.quorum().is_some_and(Quorum::has_alternative)
         };
         match eligibility.veto(has_alternative) {
-            Some(why) => Some(public!("this node is not eligible: ") + why.message()),
+            Some(why) => Some(public!("this node cannot take over: ") + why.message()),
             None => is_early.then(|| match &self.since {
                 Some((_, RoleReason::GaveUp(why @ GiveUpReason::Declined { .. }))) => {
                     public!("{why}; to move it: hastmonctl switchover {} {}", self.settings.name, self.inbound.me())
                 }
-                _ => "this node was not eligible a moment ago".into(),
+                _ => "this node could not take over a moment ago".into(),
             }),
         }
     }

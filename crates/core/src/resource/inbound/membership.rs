@@ -21,7 +21,7 @@ use crate::wire::peer::Hello;
 fn why_not_alone(resource: &str, current: &Voters, new: &Voters, other: &str) -> String {
     alloc::format!(
         "its nodes are {current} and would be {new}, but {other} was not seen to shut down, and could also \
-         continue alone. Next: stop hastmon on {other} while it is in reach, and try again. If {other} is off for \
+         continue alone. Next: stop hastmon on {other} while it is reachable, and try again. If {other} is off for \
          good, first run here: hastmonctl takeover {resource}"
     )
 }

@@ -234,7 +234,7 @@ impl Replicas {
     /// Decides against the newest files. They are replaced once another node is the primary.
     fn give_up_files(&mut self, facts: &Facts<'_>) -> Outcome {
         if !self.hears_other_files(facts) {
-            return Err("no other node with a complete copy of the files is in reach, so nothing was changed".into());
+            return Err("no other node with a complete copy of the files is reachable, so nothing was changed".into());
         }
         let copy = self.files_report().and_then(|own| own.copy);
         self.set_files_rebuild(facts, Some(copy.ok_or("the files cannot be examined; hastmonctl status shows why")?));

@@ -166,7 +166,7 @@ impl Cluster {
 
     #[track_caller]
     fn assert_shows(&self, at: usize, text: &str) {
-        let explained = explain((self.net.now, 1_000_000), self.net.resource(at, RESOURCE), None);
+        let explained = explain((self.net.now, 1_000_000), self.net.resource(at, RESOURCE), None, false);
         let replies: Vec<_> =
             self.net.nodes[at].log.iter().filter(|action| matches!(action, Action::Reply { .. })).collect();
         let shown = format!("{:?}\n{explained:?}\n{replies:?}", self.net.detail(at, RESOURCE));

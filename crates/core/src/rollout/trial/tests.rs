@@ -292,7 +292,7 @@ fn restart_of_the_last_volatile_copy_is_refused() {
     let mut world = World::default();
     world.nodes[1].dead_until = Some(world.now + LONG);
     let all = ["a", "w"].map(|node| (node.into(), world.standing(index(node)))).into();
-    assert!(world.trial(1).forecast(&all).unwrap_err().contains("a has the only copy in reach"));
+    assert!(world.trial(1).forecast(&all).unwrap_err().contains("a has the only reachable copy"));
 }
 
 #[test]

@@ -244,7 +244,7 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
     };
     for resource in view.resources.iter().filter(|resource| ready_since.is_none() && !is_well(resource)) {
         let standbys = resource.standbys.iter().filter(|standby| !standby.ready).map(|standby| standby.text.clone());
-        let sentences = forward::explain(&control, &resource.name).unwrap_or_default();
+        let sentences = forward::explain(&control, &resource.name, true).unwrap_or_default();
         let why = crate::view::sentences(&sentences, &jiff::tz::TimeZone::UTC);
         lines.push(format!("\n{}:", resource.name));
         lines.extend(resource.no_takeover.clone().into_iter().chain(standbys).chain([why]));

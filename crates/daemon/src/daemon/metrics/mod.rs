@@ -143,7 +143,7 @@ impl Metrics {
         text.family(
             "hastmon_failovers_total",
             MetricType::Counter,
-            "Number of takeovers of the resource by this node.",
+            "Number of failovers of the resource to this node.",
         );
         each(text, daemon, |supervisor| of(supervisor).map_or(0, |of| of.takeovers) as f64);
         text.family(

@@ -55,5 +55,12 @@ Promise.all([import("/periods.js"), import("/timeline.js")]).then(([{ periodsOf 
     const entry = list.querySelector("li").textContent;
     if (markers !== expected || !entry.includes(words)) failures.push(`${markers}: ${entry}`);
   }
+  // The primary is lost, and no other node may take over.
+  const outage = { ...resource, name: "r", runs_on: null, health: "unknown" };
+  const past = { since_ms: 0, missing: ["b"], events: [{ ...started(9, "b"), resource: "r" }] };
+  const silent = { ...view, nodes: [{ name: "b", silent_seconds: 70, witness: false }] };
+  const [bars, list] = timeline(silent, past, [outage], { ms: 100_000, tickMs: 60_000 }, new Set(), 900);
+  const shown = `${bars.querySelector(".gap.critical text")?.textContent}: ${list.textContent}`;
+  if (!/^not known to run: .*r last heard on bnot known to run, /.test(shown)) failures.push(shown);
   return failures;
 });

@@ -16,9 +16,13 @@ fn expect(lab: &Lab, node: &str, words: &str, code: i32, wanted: &[&str]) {
 }
 
 fn await_advice(lab: &Lab, node: &str) {
-    wait_for("explain names the command", || {
-        let text = lab.ctl(node, &["explain", "res"]).stdout;
-        text.split_whitespace().collect::<Vec<_>>().join(" ").contains("hastmonctl takeover res")
+    let unwrapped = |words| lab.ctl(node, words).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    let choice = format!(" off, and take over. Run on {node}: hastmonctl takeover res");
+    wait_for("cluster gives the choice", || unwrapped(&["cluster"]).contains(&choice));
+    wait_for("explain begins with the cause and the choice", || {
+        let text = unwrapped(&["explain", "res"]);
+        let opening = text.split(" Why:").next().unwrap_or_default();
+        opening.starts_with("Cause: ") && opening.contains("That loses nothing") && opening.ends_with(&choice)
     });
 }
 
@@ -33,6 +37,7 @@ fn takeover_asks_first_and_starts_nothing_beside_a_primary() {
     expect(&lab, "a", "pause res", 0, &[]);
     ["w", "a"].into_iter().for_each(|node| lab.power_off(node));
     wait_for("b misses both", || lab.ctl("b", &["takeover", "res"]).stderr.contains("If a and w are off, add --yes"));
+    await_advice(&lab, "b");
     assert_eq!(lab.count("b", "start res"), 0);
     expect(&lab, "b", "takeover --yes res", 0, &["This ends the pause", "res: runs on b", "There is no quorum"]);
     assert_eq!(lab.running("b"), 1);

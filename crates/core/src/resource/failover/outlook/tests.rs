@@ -281,6 +281,6 @@ fn vote_pinned_beyond_a_pause_is_reported_with_a_remedy() {
             && shown.contains("a: its vote is kept for b until the planned end of a pause"),
         "{shown}"
     );
-    let why = crate::report::explain::explain((bench.now, 0), &bench.daemon.resources()[0], None).why.join(" ");
+    let why = crate::report::explain::explain((bench.now, 0), &bench.daemon.resources()[0], None, false).why.join(" ");
     assert!(why.contains("a keeps its vote for b for another 3640 s") && why.contains("takeover"), "{why}");
 }

@@ -89,13 +89,16 @@ function headline() {
   return `All is well: ${names.length > 3 ? `${names.length} resources` : someOf(names)} ${names.length > 1 ? "are" : "is"} running`;
 }
 
-function problem({ level, resources, text, command: line, advice, consequences }, at, all) {
+function problem({ name, level, resources, text, command: line, advice, choice = [], consequences }, at, all) {
   const isNew = all.findIndex((other) => other.command === line) === at;
   const names = resources.length > 0 && html("strong", "", `${someOf(resources)}: `);
   const more = consequences.length - MAX_CONSEQUENCES;
   const shown = [...consequences.slice(0, MAX_CONSEQUENCES), ...(more > 0 ? [`and ${more} more`] : [])];
   const below = shown.map((consequence) => html("div", "muted consequence", consequence));
-  return html("li", "", fact(level, names, text, advice && `. Next: ${advice}`), line && isNew && command(line), below);
+  const heading = name && html("span", { class: "muted", title: "The heading in troubleshooting.md" }, ` [${name}]`);
+  const ways = choice.map((way) => html("div", "consequence way", `${way.text} `, way.command && command(way.command)));
+  if (ways.length) return html("li", "", fact(level, names, text, heading), ways, below);
+  return html("li", "", fact(level, names, text, heading, advice && `. Next: ${advice}`), line && isNew && command(line), below);
 }
 
 function render() {

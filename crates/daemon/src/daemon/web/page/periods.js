@@ -1,6 +1,6 @@
 // Reconstructs from the events of all nodes where a resource ran, and why it did not.
 //
-// A period is { kind, node, from, to, reasons, isPlanned }. Its kind is "run", "gap" or "unknown". A node that has failed recorded
+// A period is { kind, node, from, to, reasons, isPlanned, isUncertain }. Its kind is "run", "gap" or "unknown". A node that has failed recorded
 // no end, and its history may be out of reach, so the votes and takeovers of the other nodes fill in for it.
 
 // A reason belongs to a gap that begins at most this much later, or has ended at most this much earlier.
@@ -82,7 +82,9 @@ function reconcile(periods, view, resource) {
   if (resource.runs_on) periods.begin("run", resource.runs_on, ago(resource.running_seconds));
   else {
     const silent = view.nodes.find((node) => node.name === periods.last.node)?.silent_seconds;
-    periods.begin(resource.health === "unknown" ? "unknown" : "gap", null, ago(silent));
+    periods.begin("gap", null, ago(silent));
+    // The resource may still run on an unreachable node.
+    periods.last.isUncertain = resource.health === "unknown";
   }
   periods.last.to = Math.max(view.unix_ms, periods.last.from);
 }

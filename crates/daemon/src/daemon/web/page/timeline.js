@@ -37,9 +37,10 @@ function markersOf(incidents, scale, room) {
 
 function bar(view, { name, periods, incidents }, scale, width) {
   const room = (MARKER_REM * parseFloat(getComputedStyle(document.documentElement).fontSize)) / width;
-  const block = ({ kind, node, from, to, isPlanned }) => {
+  const block = ({ kind, node, from, to, isPlanned, isUncertain }) => {
     const [x, share] = [scale(from), scale(to) - scale(from)];
-    const label = { run: node, gap: isPlanned ? "stopped" : "not running", unknown: "no record" }[kind];
+    const outage = isUncertain ? "not known to run" : "not running";
+    const label = { run: node, gap: isPlanned ? "stopped" : outage, unknown: "no record" }[kind];
     return svg(
       "g",
       { run: `run ${colourOf(view, node)}`, gap: `gap ${classOf({ isPlanned })}`, unknown: "unknown" }[kind],
@@ -88,7 +89,7 @@ function groupIncidents(rows) {
   for (const { name, incident } of all.sort((one, other) => one.incident.from - other.incident.from)) {
     const isSame = (group) =>
       incident.from - group.from < SAME_INCIDENT_MS &&
-      ["before", "after", "isOpen", "isPlanned"].every((key) => group[key] === incident[key]) &&
+      ["before", "after", "isOpen", "isPlanned", "isUncertain"].every((key) => group[key] === incident[key]) &&
       group.reasons[0]?.kind === incident.reasons[0]?.kind &&
       !group.names.includes(name);
     if (!groups.some(isSame)) groups.push({ ...incident, number: groups.length + 1, names: [], longestMs: 0 });
@@ -108,8 +109,9 @@ function reasonOf({ reasons }) {
 }
 
 /** Says what has happened, to follow the names of the resources. */
-function outcome(view, { before, after, reasons, wasStopped }) {
+function outcome(view, { before, after, reasons, wasStopped, isUncertain }) {
   const tag = (node) => nodeTag(view, node);
+  if (isUncertain && !wasStopped) return before ? [" last heard on ", tag(before)] : " not heard of";
   if (!before) return after ? [" started on ", tag(after)] : " did not run";
   if (after && after !== before) return [" moved ", tag(before), " → ", tag(after)];
   if (reasons.some(({ kind }) => kind === "address_lost")) return [" lost an address on ", tag(before)];
@@ -118,7 +120,8 @@ function outcome(view, { before, after, reasons, wasStopped }) {
 }
 
 function entry(view, group) {
-  const { names, longestMs, isOpen, isPlanned } = group;
+  const { names, longestMs, isOpen, isPlanned, isUncertain } = group;
+  const state = isUncertain ? "not known to run" : "still down";
   const span = `${names.length > 1 ? "up to " : ""}${duration(longestMs / 1000)}`;
   return html(
     "li",
@@ -126,7 +129,7 @@ function entry(view, group) {
     html("span", `number ${classOf(group)}`, String(group.number)),
     html("span", "", clock(group.from, view.unix_ms)),
     html("span", "", html("strong", "", someOf(names)), outcome(view, group)),
-    html("strong", "", isOpen ? `still down${longestMs ? `, ${span}` : ""}` : longestMs > 0 && `down ${span}`),
+    html("strong", "", isOpen ? `${state}${longestMs ? `, ${span}` : ""}` : longestMs > 0 && `down ${span}`),
     note(isPlanned && "Planned · ", reasonOf(group)),
   );
 }
