@@ -250,7 +250,7 @@ mod tests {
         site.world.apply(Fault::Boot(W));
         site.world.run_for(LONG);
         let text = site.world.explain(A).unwrap();
-        assert!(text.contains("1 of 3 votes in reach") && !text.contains("a takeover begins"), "{text}");
+        assert!(text.contains("1 of 3 votes in reach") && !text.contains("would take over"), "{text}");
         site.follow_advice("a serves", |site| site.world.runs_on(A)).unwrap();
         assert_eq!(site.world.faults["advised commands"], 1);
     }
