@@ -132,6 +132,7 @@ pub use program::{Part, Program};
 pub use replication::Replication;
 pub use replication_mode::ReplicationMode;
 pub use route::{MAX_ROUTES, Provider, Route};
+pub use secret::MASK;
 pub use shared::{DIGEST, PARTS};
 pub use shared::{MAX_SHARED, SharedSettings};
 pub use short::{ShortConfig, ShortenError, short};

@@ -5,7 +5,7 @@ use super::key::Algorithm;
 use super::params;
 
 /// The text shown instead of a secret.
-pub(super) const MASK: &str = "********";
+pub const MASK: &str = "********";
 
 /// The kind of text that follows a secret on its line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

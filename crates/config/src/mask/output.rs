@@ -9,7 +9,7 @@ use super::{MASK, is_like_secret, remove_value, replace, short_options, url_pass
 
 /// The endings of names whose value follows a colon or a space. Fewer words count than before `=`, because a unit or a
 /// resource may be named keycloak.
-const ENDINGS: [&str; 6] = ["password", "passwd", "_pass", "secret", "token", "_key"];
+const ENDINGS: [&str; 8] = ["password", "passwd", "_pass", "secret", "token", "_key", "api-key", "apikey"];
 
 /// After "password:", these words continue a sentence, as in "cannot set the password: no such user".
 const PROSE: &str = "access authentication bad can cannot could empty error failed file invalid is missing must no not \
@@ -103,6 +103,7 @@ mod tests {
             ("dial x:hunter2@tcp(db)/web", "dial x:*@tcp(db)/web"),
             ("fetch https://hunter2@git/x failed", "fetch https://*@git/x failed"),
             ("app --db-password hunter2 failed", "app --db-password * failed"),
+            ("refused: -H X-Api-Key: hunter2 x", "refused: -H X-Api-Key: * x"),
             ("sent Authorization: Bearer hunter2", "sent Authorization:*"),
             ("line 3: password: hunter2 is too short", "line 3: password: * is too short"),
             ("db_password = 'a b', api_token = hunter2", "db_password = '*', api_token = *"),

@@ -16,11 +16,12 @@ const MARK: &str = "Xq7hush";
 const IN_PROSE: [&str; 7] = ["cluster", "hook", "argument", "variable", "probe", "stack", "unit"];
 
 /// A resource that the daemons never load, so that they record its secrets unmasked, as an earlier release would.
-const LINES: &str = "
+const LINES: &str = r#"
 # The old password was Xq7hush-comment.
 alert https://127.0.0.1:1/Xq7hush-hook
 resource shop {
-    process env.DSN=Xq7hush-variable /bin/shop --password Xq7hush-argument
+    process env.DSN=Xq7hush-variable env.PW=Xq7hush env.ROLE=secondar /bin/shop --password Xq7hush-argument --auth Xq7hush-auth
+    check command /bin/curl -b session=Xq7hush -d "{\"pin\":\"Xq7hush\"}" https://127.0.0.1:1/Xq7hush-path
     compose LAB
     optional unit shop
     on a { remote none }
@@ -30,7 +31,7 @@ resource shop {
     }
     on w { remote none }
 }
-";
+"#;
 
 /// Runs the command with a `systemctl` that knows the unit shop.
 fn report(lab: &Lab, node: &str) -> Output {
@@ -88,6 +89,7 @@ fn report_has_all_nodes_that_answer_and_no_secret() {
             assert!(section(&output, &format!("status of {other}")).starts_with("res:\n  role: "));
             assert!(section(&output, &format!("history of {other}")).contains(&format!("started on node {other}")));
         }
+        assert!(section(&output, "status of b").contains("role: secondary"), "a part of a word is not masked");
         assert!(!output.stdout.contains("Not available") && output.stdout.contains("=== explanation of res on b"));
     }
 
