@@ -24,13 +24,16 @@ pub(crate) fn take(contract: &Contract, sabotage: &Sabotage) {
         let victim = if sabotage.hits_standby { standby } else { primary };
         run(victim, sabotage.begin, "sh");
         let since = now();
+        let mut seen = Vec::new();
         let is_noticed = within(WAIT_TIMEOUT, || {
             pause(ASK_INTERVAL);
             let view = contract.cluster.view(primary.name);
+            seen.push(describe(&view));
             let is_reported = view["level"].as_str().is_some_and(|level| level != "ok");
             (is_reported && describe(&view).contains(sabotage.report)) || is_repaired(contract, since)
         });
-        assert!(is_noticed, "{name}, but `cluster` says: {}", contract.cluster.summary());
+        seen.dedup();
+        assert!(is_noticed, "{name}, but `cluster` has said: {seen:#?}");
         println!("{name}: noticed after {:.1?}: {}", now() - since, contract.cluster.summary());
         run(victim, sabotage.undo, "sh");
     });
