@@ -41,7 +41,7 @@ pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8
             Some(detail) => takeover::readiness(&detail, clock::now().since(began)),
             None => Verdict::Passed,
         };
-        verdict::wait(name, Duration::ZERO, look).map_err(Refused)?;
+        verdict::wait(&format!("examining {name}"), Duration::ZERO, look).map_err(Refused)?;
     }
     let mut subjects = examine(&control, names)?;
     for Subject { name, detail, plan } in &subjects {

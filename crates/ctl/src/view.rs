@@ -222,7 +222,17 @@ pub(crate) fn sentences(sentences: &[(String, String)], zone: &TimeZone) -> Stri
 
 /// Formats a sentence as a list item. It is sanitized, because it may quote script output or another node.
 fn item(sentence: &str) -> String {
-    format!("  - {}\n", wrap(&clean(sentence), WIDTH - "  - ".len()).join("\n    "))
+    let (sentence, width) = (clean(sentence), WIDTH - "  - ".len());
+    let mut lines = wrap(&sentence, width);
+    // A command at the end stays on one line, so that it can be copied.
+    if let Some((text, command)) = sentence.rsplit_once(": hastmonctl ").filter(|(_, rest)| !rest.contains(". ")) {
+        let command = format!("hastmonctl {command}");
+        if lines.last().is_some_and(|last| !last.ends_with(&command)) {
+            lines = wrap(&format!("{text}:"), width);
+            lines.push(command);
+        }
+    }
+    format!("  - {}\n", lines.join("\n    "))
 }
 
 #[cfg(test)]
@@ -398,5 +408,13 @@ pub(crate) mod tests {
         let text = sentences(&pairs, &TimeZone::UTC);
         assert!(text.lines().all(|line| line.len() <= WIDTH), "{text}");
         assert!(text.starts_with("Why:\n  - word") && text.ends_with("  - b.\n\nProtection:\n  - c.\n"), "{text}");
+    }
+
+    #[test]
+    fn command_at_the_end_of_a_sentence_is_never_wrapped() {
+        for words in 0..WIDTH {
+            let text = item(&format!("{}Run on b: hastmonctl takeover db web", "x ".repeat(words)));
+            assert!(text.ends_with(" hastmonctl takeover db web\n"), "{text}");
+        }
     }
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::brief;
 use crate::cause::CauseName;
+use crate::config::Part;
 use crate::config::part_output::quoted_part;
 use crate::health::{ProbeKind, ProbeState};
 use crate::hooks::Hook;
@@ -45,6 +46,14 @@ pub(super) fn start_brief(now: Instant, supervisor: &Supervisor, error: &str, st
     nodes.sort_unstable();
     nodes.dedup();
     part + public!(" does not start on {}", nodes.join(", "))
+}
+
+/// The cause of a start that has failed with this `error`.
+pub(super) fn name_of_start(supervisor: &Supervisor, error: &str) -> CauseName {
+    match quoted_part(supervisor.program(), error) {
+        Some(Part::Compose(_)) => CauseName::StackCannotStart,
+        _ => CauseName::ServiceFails,
+    }
 }
 
 /// The `status` in which this primary found that parts had exited, while that keeps the service down.

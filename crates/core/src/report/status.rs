@@ -36,7 +36,7 @@ const FORCED_SUFFIX: &str =
 /// The suffix of the protection line with `allow_address_on_both`.
 const ON_BOTH_SUFFIX: &str = ": allow_address_on_both is on, so a partition can put the address on both hosts";
 /// The risk of a forced primary, with what ends that state.
-const FORCED_PROBLEM: &str = "it stops when hastmon or the host restarts, until a quorum is back. \
+const FORCED_PROBLEM: &str = "it stops when hastmon or the host restarts, until a quorum votes for this node. \
     Repair or replace the missing nodes";
 
 impl ConfigDifference {
@@ -453,8 +453,8 @@ fn collect_problems(
     // A service that starts nowhere is one problem, although its error differs between the hosts.
     for (index, failed) in failed_starts.iter().enumerate() {
         let brief = failing::start_brief(now, supervisor, failed, &failing::starts(now, supervisor, detail));
-        problems
-            .push(StatusProblem::new(CauseName::ServiceFails, true, failed.clone()).briefly(brief).effect(index > 0));
+        let name = failing::name_of_start(supervisor, failed);
+        problems.push(StatusProblem::new(name, true, failed.clone()).briefly(brief).effect(index > 0));
     }
     problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
     problems.extend(findings::problems(detail));
@@ -518,9 +518,11 @@ fn location_problems(
     let start_failed = supervisor.failures(now).any(|failure| failure.hook == Hook::Start);
     if detail.runs_on.is_none() && is_primary && !start_failed {
         let state = supervisor.state().unwrap_or(State::Unknown);
-        let brief = failing::awaited_check(now, supervisor).unwrap_or_else(|| brief::state(&detail.node, state));
-        problems
-            .push(StatusProblem::new(CauseName::NotRunning, true, public!("primary, state {state}")).briefly(brief));
+        let (name, brief) = match failing::awaited_check(now, supervisor) {
+            Some(check) => (CauseName::CheckFails, check),
+            None => (CauseName::NotRunning, brief::state(&detail.node, state)),
+        };
+        problems.push(StatusProblem::new(name, true, public!("primary, state {state}")).briefly(brief));
     }
     let name = match location {
         Location::NotRunning(_, State::Failed) => CauseName::StopFailed,

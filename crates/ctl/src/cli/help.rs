@@ -362,7 +362,7 @@ To make this node a standby again after the role init:
     (
         &["rebuild", "reinit", "resync"],
         "\
-To replace a standby's data with the primary's, run on that standby:
+To replace a standby's data with the primary's, run this there, or add its name:
   hastmonctl replica rebuild NAME",
     ),
     (

@@ -184,7 +184,10 @@ mod slow {
         let text =
             await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
         let mut sections = text.split("\n\n");
-        assert!(sections.next().is_some_and(|cause| cause.contains("postgresql.conf") && cause.ends_with("[copy-failed]")), "{text}");
+        assert!(
+            sections.next().is_some_and(|cause| cause.contains("postgresql.conf") && cause.ends_with("[copy-failed]")),
+            "{text}"
+        );
         assert!(sections.next().is_some_and(|next| next.starts_with("Next:\n  - Remove that cause on b")), "{text}");
         assert!(text.contains("b is not ready: its copy has failed"), "{text}");
     }

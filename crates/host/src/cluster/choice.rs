@@ -23,6 +23,8 @@ struct Offer<'a> {
     detail: &'a StatusDetail,
     /// The nodes that must be off.
     missing: Vec<String>,
+    /// No reachable node has data that it could serve, so the takeover is not advised.
+    lacks_data: bool,
 }
 
 /// The choices for all resources of a view.
@@ -39,6 +41,13 @@ fn copies(detail: &StatusDetail) -> impl Iterator<Item = &CopyDetail> {
 
 fn own_copy(detail: &StatusDetail) -> Option<&CopyDetail> {
     copies(detail).find(|copy| copy.node == detail.node)
+}
+
+/// Whether this node has no data, or data that it cannot start as it is.
+fn lacks_data(detail: &StatusDetail) -> bool {
+    let mut files = detail.replication.iter().flat_map(|data| &data.files).filter(|files| files.node == detail.node);
+    let is_damaged = |copy: &CopyDetail| copy.state == Some(CopyState::Failed) && copy.needs_operator;
+    own_copy(detail).is_some_and(|own| own.state == Some(CopyState::Empty) || is_damaged(own)) || files.any(is_damaged)
 }
 
 /// The plan of a takeover on the node with this status, if it is needed there and no reachable copy is given up.
@@ -78,15 +87,24 @@ impl<'a> Choices<'a> {
             let is_stale = own_copy(offer.detail).is_some_and(|copy| !copy.is_in_sync);
             (offer.missing.len(), is_stale, own.and_then(|own| own.priority), &offer.detail.node)
         };
-        let offer =
-            |detail: &&'a StatusDetail| Some(Offer { resource, detail, missing: plan(resource, detail)?.missing });
+        let all_lack_data = reports.iter().all(|report| own_copy(report).is_none() || lacks_data(report));
+        let offer = |detail: &&'a StatusDetail| {
+            let missing = match lacks_data(detail) {
+                false => plan(resource, detail)?.missing,
+                true if all_lack_data && detail.needs_takeover && !detail.missing_nodes().is_empty() => {
+                    detail.missing_nodes()
+                }
+                true => return None,
+            };
+            Some(Offer { resource, detail, missing, lacks_data: lacks_data(detail) })
+        };
         // A node that is reachable from here must not be declared off.
         let is_heard = |node: &String| reports.iter().any(|report| report.node == *node);
         let offers = reports.iter().filter_map(offer).filter(|offer| !offer.missing.iter().any(is_heard));
         self.offers.extend(offers.min_by_key(rank));
     }
 
-    /// Whether a takeover is offered for all these resources.
+    /// Whether there is a choice for all these resources.
     pub(super) fn covers(&self, resources: &[String]) -> bool {
         resources.iter().all(|name| self.offers.iter().any(|offer| offer.resource == name))
     }
@@ -125,6 +143,11 @@ impl<'a> Choices<'a> {
         let in_sync: BTreeSet<&String> = all_copies.filter(|copy| copy.is_in_sync).map(|copy| &copy.node).collect();
         let repair = match (list(&missing), list(in_sync)) {
             (nodes, _) if !nodes.is_empty() && are_hosts_up => Some(format!("Start hastmon on {nodes}.")),
+            (nodes, _) if offers.iter().any(|offer| offer.missing.len() >= offer.detail.needed.max(2) as usize) => {
+                Some(format!(
+                    "{nodes} may be serving without this host, so look there first. Bring them back, or repair the network."
+                ))
+            }
             (nodes, _) if !nodes.is_empty() => Some(format!("Bring {nodes} back, or repair the network.")),
             (_, nodes) if !nodes.is_empty() => Some(format!("Repair the copy on {nodes}.")),
             _ => None,
@@ -136,7 +159,7 @@ impl<'a> Choices<'a> {
             (true, true) => "Take over. ".to_owned(),
         };
         let mut by_node: BTreeMap<&String, Vec<&Offer<'_>>> = BTreeMap::new();
-        for offer in offers {
+        for offer in offers.iter().filter(|offer| !offer.lacks_data) {
             by_node.entry(&offer.detail.node).or_default().push(offer);
         }
         for (node, offers) in by_node {
@@ -149,23 +172,32 @@ impl<'a> Choices<'a> {
             let command = Some(format!("hastmonctl takeover {}", names.join(" ")));
             ways.push(Way { text: format!("{}Run on {node}:", std::mem::take(&mut text)), command });
         }
+        let without_data = list(offers.iter().filter(|offer| offer.lacks_data).map(|offer| offer.resource));
+        if !without_data.is_empty() {
+            let text = format!(
+                "No reachable node has usable data for {without_data}. If the others are lost for good, see Recovery in \
+                 the manual."
+            );
+            ways.push(Way { text, command: None });
+        }
         ways
     }
 
     /// `None` for a resource without replicated data.
-    fn loss(&self, Offer { resource, detail, missing }: &Offer<'_>) -> Option<String> {
+    fn loss(&self, Offer { resource, detail, missing, .. }: &Offer<'_>) -> Option<String> {
         let (data, own) = (detail.replication.as_ref()?, own_copy(detail)?);
         let away: Vec<&String> = copies(detail).map(|copy| &copy.node).filter(|node| missing.contains(node)).collect();
         let alone = format!(
-            "any writes that {} has taken alone",
-            away.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" or ")
+            "every write that {} has accepted without {}, if any",
+            away.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" or "),
+            detail.node
         );
         let writes = match (own.is_in_sync, own.missing_for) {
             (false, Some(span)) => format!("the writes since about {}", self.time_before(span)),
             (false, None) => "an unknown number of writes".to_owned(),
             (true, _) if away.is_empty() && data.is_synchronous => "no acknowledged write".to_owned(),
             (true, _) if away.is_empty() => "its last writes".to_owned(),
-            (true, _) if data.is_synchronous => format!("only {alone}"),
+            (true, _) if data.is_synchronous => alone,
             (true, _) => format!("its last writes, and {alone}"),
         };
         let files = match data.files.iter().find(|files| files.node == detail.node) {
@@ -247,10 +279,46 @@ mod tests {
     #[test]
     fn takeover_is_offered_on_the_best_copy() {
         let (mut worse, better) = (standby("b", None), standby("c", Some(60)));
-        assert!(ways(&[("db", &[&better, &worse])])[1].ends_with("has taken alone. Run on b: hastmonctl takeover db"));
+        assert!(
+            ways(&[("db", &[&better, &worse])])[1].ends_with("without b, if any. Run on b: hastmonctl takeover db")
+        );
         worse.replication.as_mut().unwrap().better_copy = Some("c".into());
         assert!(ways(&[("db", &[&worse, &better])])[1].ends_with("Run on c: hastmonctl takeover db"));
         assert_eq!(ways(&[("db", &[&worse])]), [""; 0]);
+    }
+
+    #[test]
+    fn host_that_misses_a_quorum_points_to_the_others_first() {
+        let mut cut_off = StatusDetail { needed: 2, ..standby("b", None) };
+        cut_off.nodes.push(NodeDetail { node: "w".into(), ..NodeDetail::default() });
+        assert!(ways(&[("db", &[&cut_off])])[0].starts_with("a and w may be serving without this host"));
+    }
+
+    #[test]
+    fn no_takeover_is_offered_on_a_copy_that_cannot_start() {
+        for (state, needs_operator) in [(CopyState::Empty, false), (CopyState::Failed, true)] {
+            let mut detail = standby("b", None);
+            let own = &mut detail.replication.as_mut().unwrap().copies[1];
+            (own.state, own.needs_operator) = (Some(state), needs_operator);
+            let found = ways(&[("db", &[&detail])]);
+            assert!(
+                found[0].starts_with("Bring a back") && found[1].starts_with("No reachable node has usable data"),
+                "{found:?}"
+            );
+            assert!(ways(&[("db", &[&detail, &standby("c", Some(60))])])[1].ends_with("c: hastmonctl takeover db"));
+        }
+    }
+
+    #[test]
+    fn failed_copy_of_a_standby_can_be_rebuilt() {
+        let mut primary = StatusDetail { node: "a".into(), runs_on: Some("a".into()), ..standby("b", None) };
+        primary.replication.as_mut().unwrap().copies[1].state = Some(CopyState::Failed);
+        let mut choices = Choices::new(0);
+        choices.add("db", Some(&primary), &[&primary]);
+        let mut causes = [Cause { name: CauseName::CopyFailed.to_string(), ..Cause::default() }];
+        causes[0].problem.resources = vec!["db".into()];
+        choices.attach(&mut causes, &Absence::default());
+        assert!(causes[0].choice[1].to_string().ends_with("Run on b: hastmonctl replica rebuild db"));
     }
 
     #[test]

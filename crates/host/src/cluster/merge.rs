@@ -466,7 +466,12 @@ impl<'a> Reports<'a> {
                     TroubleKind::ClosedPort if are_copies_cut => TroubleKind::Absence,
                     kind => kind,
                 };
-                let problem = problem(level, format!("{} (reported by {})", found.text, detail.node));
+                let mut problem = problem(level, format!("{} (reported by {})", found.text, detail.node));
+                // The end of a pause repairs no other fault of a service that runs.
+                let is_paused_and_well = view.paused.is_some() && view.health == Health::Healthy;
+                if is_paused_and_well && !matches!(found.name, CauseName::Paused | CauseName::Unnamed) {
+                    problem.command = Some(format!("hastmonctl explain {}", shell_quote(name)));
+                }
                 problems.push(Finding { name: found.name, problem, kind, brief: Some(brief_of(found)) });
             }
         }

@@ -109,6 +109,7 @@ fn writes_into_a_replaced_tree_stay_and_are_reported_after_a_move() {
     pair.converge();
     sh("mv a old; mkdir a; echo late >a/upload");
     pair.says(A, "was replaced");
+    pair.says(A, "replica rebuild app, then hastmonctl switchover app");
     pair.hand_over(A);
     pair.follow(A, Rebuild::IfNeeded);
     pair.says(A, "replica rebuild app (use a standby's files)");

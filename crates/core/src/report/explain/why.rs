@@ -169,7 +169,7 @@ impl Explainer<'_> {
     fn describe_lease(&self) -> String {
         let detail = &self.detail;
         match detail.lease_left {
-            _ if detail.is_forced => "forced by an operator (--force), without waiting for votes".to_string(),
+            _ if detail.is_forced => "forced by an operator, without waiting for votes".to_string(),
             _ if detail.protection == Protection::None => "without a lease".to_string(),
             None if detail.is_lease_pinned => {
                 let pinned = detail.pinned_votes.as_ref().map_or(0, |(_, pinned)| *pinned);

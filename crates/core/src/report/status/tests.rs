@@ -388,3 +388,15 @@ fn failed_part_is_named_while_it_is_started_again_and_when_that_fails() {
     bench.wait(Duration::from_secs(10));
     assert_eq!(headline(&bench), None);
 }
+
+#[test]
+fn failed_start_of_a_stack_has_the_name_of_the_section_on_stacks() {
+    for (part, name) in [("compose /srv/shop", CauseName::StackCannotStart), ("unit web", CauseName::ServiceFails)] {
+        let mut bench = DaemonBench::made_of(part);
+        bench.on("b c", |other| other.reply.role = Role::Witness);
+        bench.answers(Hook::Start, Exit::Code(1), &[&format!("{part}: No such image")]);
+        bench.set_role(Role::Primary);
+        bench.wait(Duration::from_secs(10));
+        assert_eq!(bench.detail().problems[0].name, name, "{:?}", bench.detail().problems);
+    }
+}

@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
+use crate::cause::CauseName;
 use crate::event::Event;
 use crate::hooks::Hook;
 use crate::report::status::lines;
@@ -332,4 +333,14 @@ fn failback_takes_the_resource_back_once_the_requirement_is_met_again() {
     assert!(net.runs(B, RESOURCE));
     net.nodes[A].host.failing.clear();
     net.until(s(15), |net| net.runs(A, RESOURCE));
+}
+
+#[test]
+fn check_that_keeps_the_resource_down_is_named_as_the_cause() {
+    let mut net = starting(CHECK);
+    fail(&mut net, &[A, B], URL);
+    let is_named = |net: &Net| net.detail(A, RESOURCE).problems.iter().any(|it| it.name == CauseName::CheckFails);
+    net.until(s(18), |net| net.calls(A, Hook::Start) == 1);
+    net.wait(s(3));
+    assert!(is_named(&net), "{:?}", net.detail(A, RESOURCE).problems);
 }

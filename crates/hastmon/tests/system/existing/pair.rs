@@ -36,9 +36,7 @@ fn address_stays_in_a_partition_and_moves_by_one_command() {
     lab.hosts().cut("a", "b");
     assert_stays(Duration::from_secs(7), "only the primary has it", || holders(&lab) == [primary]);
     assert_eq!(lab.stop(primary), 0);
-    wait_for("cluster names the command", || {
-        lab.ctl(standby, &["cluster"]).stdout.contains("role --force primary dns")
-    });
+    wait_for("cluster names the command", || lab.ctl(standby, &["cluster"]).stdout.contains("hastmonctl takeover dns"));
     assert_eq!(lab.ctl(standby, &["role", "--force", "--yes", "primary", "dns"]).code, 0);
     wait_for("the lease is regular", || lab.res(standby).field("lease").starts_with("held here"));
     lab.start(primary);

@@ -37,7 +37,8 @@ fn takeover_asks_first_and_starts_nothing_beside_a_primary() {
     expect(&lab, "a", "pause res", 0, &[]);
     ["w", "a"].into_iter().for_each(|node| lab.power_off(node));
     wait_for("b misses both", || lab.ctl("b", &["takeover", "res"]).stderr.contains("If a and w are off, add --yes"));
-    await_advice(&lab, "b");
+    // The hosts refuse connections, so they are up, and a paused service may well run without its daemon.
+    assert!(!lab.ctl("b", &["cluster"]).stdout.contains("and take over"));
     assert_eq!(lab.count("b", "start res"), 0);
     expect(&lab, "b", "takeover --yes res", 0, &["This ends the pause", "res: runs on b", "There is no quorum"]);
     assert_eq!(lab.running("b"), 1);

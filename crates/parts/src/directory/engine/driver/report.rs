@@ -98,9 +98,11 @@ impl Driver {
             report.state = CopyState::Down;
         } else if let Some(fault) = fault {
             report.refused = Some(Refusal::OnlyCopy(Act::DropDamaged));
+            let then =
+                if order.is_serving { format!(", then hastmonctl switchover {resource}") } else { String::new() };
             report.detail = Some(format!(
                 "{fault}, so it is not copied. Put it back, or run on {node}: hastmonctl replica confirm {resource} (go on \
-                 with what is there now), or hastmonctl replica rebuild {resource} (use a standby's files)"
+                 with what is there now), or hastmonctl replica rebuild {resource}{then} (use a standby's files)"
             ));
             if !order.is_serving {
                 report.state = CopyState::Failed;
