@@ -36,7 +36,8 @@ fn upgrade(release: &str, kind: &'static Kind, members: &'static [&'static str],
     let old = program_of(release, "hastmon");
     let Some(contract) = Contract::start(kind, members, old.parent().unwrap()) else { return };
     let (cluster, (primary, standby)) = (&contract.cluster, contract.roles());
-    let servers = || primary.titled(|title| title.contains(server));
+    // The check of MariaDB's next start runs the same program with --help.
+    let servers = || primary.titled(|title| title.contains(server) && !title.contains(" --help"));
     let before = servers();
     assert!(!before.is_empty());
     let witness = cluster.site.members().filter(|member| member.name == WITNESS);

@@ -179,7 +179,9 @@ fn run(interruptions: u32) {
             writer.model.apply(&change);
             written.lock().unwrap().push(change.clone());
             carry_out(&change);
-            nap(if number % 40 == 0 { 15 } else { number % 3 });
+            // hastmon would pause a writer that never holds still, but this one is a thread of its own process.
+            let longest = if number % 1000 == 0 { 500 } else { 15 };
+            nap(if number % 40 == 0 { longest } else { number % 3 });
         }
         writer.model
     });

@@ -110,7 +110,8 @@ fn blackout_after_a_pull_starts_the_same_version() {
     WITH_WITNESS.iter().for_each(|name| cluster.power_on(cluster.site.machine(name)));
     eventually("it runs again", || runs(node));
     assert_eq!(node.read(STARTED_IMAGE), "1\n");
-    eventually("the start has ended", || cluster.site.holders("stack") == [primary]);
+    eventually("the start has ended", || cluster.ask(primary, "status stack").contains("\n  state: run\n"));
+    assert_eq!(cluster.site.holders("stack"), [primary]);
     assert_eq!(cluster.order(primary, "restart stack"), Some(0));
     assert_eq!(node.read(STARTED_IMAGE), "2\n");
 }
