@@ -22,6 +22,7 @@ use hastmon_host::os::{clock, log as log_sink, sysexits};
 
 use crate::cli::{self, CtlArgs, CtlCommand, NameKind, Shell};
 use crate::client::{self, ControlError, confirm, control_in_use, done, operator, print, query, query_within, status};
+use crate::explain::explain;
 use crate::man;
 use crate::probe;
 use crate::replication;
@@ -106,9 +107,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, watch: true, .. } => watch(args, names, None),
         CtlCommand::Status { names, probe: true, .. } => probe(args, names),
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
-        CtlCommand::Explain { resource, verbose, json } => {
-            crate::explain::explain(&control_in_use(args)?, resource, *verbose, *json)
-        }
+        CtlCommand::Explain { resource, verbose, json } => explain(&control_in_use(args)?, resource, *verbose, *json),
         CtlCommand::Report { statedir } => crate::report::report(args, statedir.as_deref()),
         CtlCommand::Check { run, json } => {
             let (config, mut checked) =

@@ -102,6 +102,13 @@ fn question(command: &ReplicaCommand, resource: &str, node: &str, detail: &Statu
             ),
             format!("replace the last primary's files with those of {node}"),
         ),
+        ReplicaCommand::Rebuild if is_about_directories(detail) && detail.runs_on.as_deref() == Some(node) => (
+            format!(
+                "{node} runs {resource}. After the next switchover, its directories go BACK to the files of that standby. \
+                 Files that differ on {node} are set aside.\n"
+            ),
+            format!("give up the files on {node}"),
+        ),
         ReplicaCommand::Rebuild if is_about_directories(detail) => (
             format!(
                 "The data of {resource} on {node} is replaced with that of the primary. If {node} has run it last, \
@@ -217,6 +224,15 @@ mod tests {
             let why = target(action, from, node).unwrap_err();
             assert!(why.ends_with(end), "{why}");
         }
+    }
+
+    #[test]
+    fn rebuild_on_the_primary_does_not_promise_the_files_of_the_primary() {
+        let mut detail = seen_from("a", Some("a"));
+        let own = &mut detail.replication.as_mut().unwrap().files[0];
+        (own.needs_operator, own.has_files) = (true, true);
+        let (text, _) = question(&ReplicaCommand::Rebuild, "db", "a", &detail).unwrap();
+        assert!(text.contains("go BACK") && !text.contains("of the primary"), "{text}");
     }
 
     #[test]

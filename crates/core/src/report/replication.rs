@@ -266,8 +266,11 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
     let task = supervisor.restrictions().maintenance().filter(|(_, of)| of.node != me);
     let task =
         task.map(|(task, of)| format!(" This ends the {task} on {}, whose server MAY BE TAKING WRITES.", of.node));
-    let reason =
-        if supervisor.settings().pins_only_copy() { ", because the only in-sync copy needs no quorum" } else { "" };
+    let reason = if supervisor.settings().pins_only_copy() {
+        ", because a primary that has lost its standbys needs no quorum"
+    } else {
+        ""
+    };
     let warn = |node| format!(" {node} is unreachable and MAY STILL BE SERVING{reason}. Switch it off first.");
     let serving: String = supervisor.unseen_primaries(now).into_iter().map(warn).collect();
     format!(

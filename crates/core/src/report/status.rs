@@ -417,18 +417,7 @@ fn collect_problems(
 ) -> Vec<StatusProblem> {
     let (role, me) = (supervisor.role(), &detail.node);
     let paused = paused_by(detail);
-    let mut problems = Vec::from_iter(stop_failure(supervisor));
-    if supervisor.keeps_lease() {
-        let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
-        problems.push(
-            StatusProblem::new(CauseName::StopFailed, true, text)
-                .briefly(public!("{me} keeps the lease until a stop succeeds")),
-        );
-    }
-    let proxies = supervisor.clients.unreleased_proxies();
-    problems.extend(proxies.map(|text| {
-        StatusProblem::new(CauseName::ClientsHeld, false, text).briefly("a proxy may still hold its clients")
-    }));
+    let mut problems = unfinished_work(supervisor, me);
     let maintenance = maintenance(supervisor, detail);
     let stopped =
         detail.restrictions.stop().map(|stop| StatusProblem::new(CauseName::Stopped, false, public!("stopped {stop}")));
@@ -491,6 +480,23 @@ fn collect_problems(
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.text.to_string()));
     paused.map(|pause| blame_pause(pause, &problems)).into_iter().chain(problems).collect()
+}
+
+/// A failed stop, and clients that were not released. Both matter in every role.
+fn unfinished_work(supervisor: &Supervisor, me: &str) -> Vec<StatusProblem> {
+    let mut problems = Vec::from_iter(stop_failure(supervisor));
+    if supervisor.keeps_lease() {
+        let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
+        problems.push(
+            StatusProblem::new(CauseName::StopFailed, true, text)
+                .briefly(public!("{me} keeps the lease until a stop succeeds")),
+        );
+    }
+    let proxies = supervisor.clients.unreleased_proxies();
+    problems.extend(proxies.map(|text| {
+        StatusProblem::new(CauseName::ClientsHeld, false, text).briefly("a proxy may still hold its clients")
+    }));
+    problems
 }
 
 fn lacks_quorum(supervisor: &Supervisor, detail: &StatusDetail) -> bool {

@@ -183,12 +183,9 @@ mod slow {
         let headline = "WARNING: db runs on a, without failover: the copy on b has failed";
         let text =
             await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
-        let mut sections = text.split("\n\n");
-        assert!(
-            sections.next().is_some_and(|cause| cause.contains("postgresql.conf") && cause.ends_with("[copy-failed]")),
-            "{text}"
-        );
-        assert!(sections.next().is_some_and(|next| next.starts_with("Next:\n  - Remove that cause on b")), "{text}");
+        let (cause, next) = text.split_once("\n\n").unwrap();
+        assert!(cause.contains("postgresql.conf") && cause.ends_with("[copy-failed]"), "{text}");
+        assert!(next.starts_with("Next:\n  - Remove that cause on b"), "{text}");
         assert!(text.contains("b is not ready: its copy has failed"), "{text}");
     }
 
@@ -221,7 +218,7 @@ mod slow {
         ] {
             await_one_problem(&db, node, "WARNING: db runs on a, without failover", probe);
         }
-        wait_for("b warns before it offers --force", || explain("b").contains("switch its host off, and run this"));
+        wait_for("b warns before it offers a takeover", || explain("b").contains("switch its host off, and accept"));
         let text = explain("b");
         assert!(!text.contains("explain db on b") && !text.contains("2 are needed: no node on this side"), "{text}");
 

@@ -172,12 +172,9 @@ impl Explainer<'_> {
         sentences
     }
 
-    pub(super) fn change_secondary(&self) -> Vec<String> {
+    /// Says what makes this standby take over. A brief explanation leaves out the usual rule.
+    fn failover_trigger(&self) -> Option<String> {
         let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
-        if self.supervisor.why_stay_secondary(self.now) == Some(StaysSecondary::Data) {
-            return self.detail.takeover_outlook.iter().map(|standby| format!("{me} {standby}.")).collect();
-        }
-        let mut change = Vec::new();
         let limit = timing::silence_limit(settings);
         let absent = self.absent_holder();
         let status = self.supervisor.takeover_status(self.now);
@@ -206,7 +203,15 @@ impl Explainer<'_> {
                 "{me} takes over when the primary has been silent for {limit:?} and a quorum can vote for {me}."
             ),
         };
-        change.extend((!(is_rule && self.is_brief)).then_some(trigger));
+        (!(is_rule && self.is_brief)).then_some(trigger)
+    }
+
+    pub(super) fn change_secondary(&self) -> Vec<String> {
+        let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
+        if self.supervisor.why_stay_secondary(self.now) == Some(StaysSecondary::Data) {
+            return self.detail.takeover_outlook.iter().map(|standby| format!("{me} {standby}.")).collect();
+        }
+        let mut change = Vec::from_iter(self.failover_trigger());
         match self.supervisor.why_stay_secondary(self.now) {
             Some(StaysSecondary::Connected) => {
                 let primary = self.primary.unwrap_or("A node");
