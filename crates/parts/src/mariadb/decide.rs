@@ -267,7 +267,8 @@ fn decide_for_standby(goal: &Goal, facts: &Facts<'_>, answer: &Answer<'_>, evide
         return facts.report(CopyState::Preparing, why).taking(Step::Terminate);
     }
     let found = seen.damage(record).map(|why| Damage { why, repair: None }).or_else(|| answer.damage.cloned());
-    if let (None, Some(damage)) = (&record.damage, found) {
+    let undone = (record.has_undone_change && matches!(goal, Goal::Follow { .. })).then(Damage::of_recovery);
+    if let (None, Some(damage)) = (&record.damage, found.or(undone)) {
         return facts.report(CopyState::Failed, &damage.why).taking(Step::RecordDamage(damage));
     }
     if let Some(fault) = record.fault() {

@@ -15,6 +15,7 @@ use super::instance::{
     Instance, Mark, TIMEOUT, data_entries, first_errors, has_closed_log, has_no_data, log_files, process_in,
     read_record, remove_files,
 };
+use super::proof::commit::time_of_day;
 use super::record::{Gap, Record, Stage, new_server_id, random};
 use super::relay::RELAY_LOG;
 use super::seal::{is_sealed, seal};
@@ -229,6 +230,9 @@ fn record_launch(
     let end = if has_crashed { line.act(log_end::read)? } else { log_end::LogEnd::default() };
     if record.stage == Stage::Logged && (end.is_finished || instance.has(Mark::LogClosed)) {
         record.gap.get_or_insert(if was_promoted { Gap::OwnWrites } else { Gap::Replicated });
+    }
+    if was_promoted {
+        (record.recovery_began, record.has_undone_change) = (has_crashed.then(time_of_day), false);
     }
     let truncates = was_promoted && truncation.is_some() && record.gap.is_none();
     if truncates {

@@ -80,12 +80,23 @@ pub(super) struct Record {
     pub(super) gap: Option<Gap>,
     /// Set from a launch that truncates the binary log until its result is checked: a transaction that it must not drop.
     pub(super) must_keep: Option<u64>,
+    /// Set from a launch after a crash as primary until its result is checked: the time, as in `compared_until`.
+    pub(super) recovery_began: Option<u64>,
+    /// That recovery has removed or replaced a table's files. The position may still count the statement, so the copy can
+    /// serve, but cannot follow another primary.
+    pub(super) has_undone_change: bool,
     /// The copy has acknowledged commits with `sync_relay_log=0` since the latest launch.
     pub(super) has_unsynced_commits: bool,
     /// The copy has crashed with such commits, and has not replicated since.
     pub(super) may_lack_commits: bool,
     /// The tables whose structure last changed before this time, in microseconds since 1970, need no comparison.
     pub(super) compared_until: Option<u64>,
+}
+
+impl Damage {
+    pub(super) fn of_recovery() -> Self {
+        Self { why: "its crash recovery has interrupted a change of a table".to_owned(), repair: Some(Repair::Clone) }
+    }
 }
 
 impl Record {

@@ -12,7 +12,7 @@ use super::gtid::{Gtid, History};
 use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
 use super::observe::{Observation, Receiver};
 use super::proof::commit::time_of_day;
-use super::record::{Damage, Gap, Record, Repair, Stage, new_server_id};
+use super::record::{Damage, Gap, Record, Stage, new_server_id};
 use super::relay::{Backlog, find_backlog};
 use super::seal::Stamp;
 use super::{accounts, log_end, risks};
@@ -43,7 +43,7 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
         instance.save(&record)?;
     }
     accounts::admit(session, &BTreeSet::new(), "")?;
-    if record.gap.is_some() || record.must_keep.is_some() {
+    if record.gap.is_some() || record.must_keep.is_some() || record.recovery_began.is_some() {
         record = check_recovery(instance, &Observation::read(session, false)?, record)?;
         instance.save(&record)?;
     }
@@ -103,11 +103,13 @@ fn check_recovery(instance: &Instance, seen: &Observation, mut record: Record) -
         }
         _ => {}
     }
+    if let Some(began) = record.recovery_began.take() {
+        record.has_undone_change = !instance.line.act(|data| changed::databases(data, began))?.is_empty();
+    }
     if let Some(must_keep) = record.must_keep.take() {
         let real = instance.line.act(log_end::read)?.history;
         if real != seen.applied || real.end() < must_keep {
-            let why = "its crash recovery has interrupted a change of a table".to_owned();
-            return Ok(record.damaged(Damage { why, repair: Some(Repair::Clone) }));
+            return Ok(record.damaged(Damage::of_recovery()));
         }
     }
     Ok(record)
