@@ -15,9 +15,12 @@ mod slow {
         assert_eq!((db.settle(), db.postmaster("a")), ("a", postmaster));
 
         db.switch_off("a");
-        let advises = |text: String| text.contains("b was in sync") && text.contains("hastmonctl takeover db");
-        wait_for("cluster names the command", || advises(db.ctl("b", &["cluster"]).stdout));
-        wait_for("the alert names the command", || advises(db.ctl("b", &["history"]).stdout));
+        let advises = |command, loss| {
+            let text = db.ctl("b", &[command]).stdout;
+            text.contains(loss) && text.contains("hastmonctl takeover db")
+        };
+        wait_for("cluster names the command", || advises("cluster", "every write that a has accepted without b"));
+        wait_for("the history names the command", || advises("history", "b was in sync"));
         assert_eq!(db.ctl("b", &["takeover", "--yes", "db"]).code, 0);
         db.switch_off("b");
         db.switch_on("b");

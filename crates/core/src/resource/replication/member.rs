@@ -197,7 +197,9 @@ impl MemberFacts<'_> {
     /// A forced promotion makes a copy in `replica_only` the only member, and it must then be able to start again.
     fn check_replica_only(&self) -> Result<(), Obstacle> {
         if self.settings.is_replica_only(self.me) && self.set.is_none_or(|set| set.has_member_besides(self.me)) {
-            return Err(Obstacle::Unfit("it is listed in replica_only, and is promoted only by a takeover".into()));
+            return Err(Obstacle::Unfit(
+                "it is listed in replica_only, and is promoted only with --force, or by a takeover".into(),
+            ));
         }
         Ok(())
     }
