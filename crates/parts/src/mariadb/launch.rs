@@ -237,6 +237,9 @@ fn record_launch(
     let truncates = was_promoted && truncation.is_some() && record.gap.is_none();
     if truncates {
         record.must_keep = Some(end.last_irreversible);
+    } else if record.must_keep.is_some() {
+        // The last launch has given up its truncation. An unlogged change of a table may then never be rolled back.
+        record.must_keep = Some(u64::MAX);
     }
     let may_have_lost_commits = std::mem::take(&mut record.has_unsynced_commits) && has_crashed;
     record.may_lack_commits |= may_have_lost_commits;

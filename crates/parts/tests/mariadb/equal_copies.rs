@@ -50,12 +50,12 @@ mod slow {
 
     /// Cuts the primary's power while an insert and then a change of a table wait for an acknowledgement. The replica has both, so
     /// its table `copy` has the row 2.
-    fn crash_during_a_change(cluster: &mut Cluster) {
+    fn crash_during(cluster: &mut Cluster, change: &str) {
         cluster.nodes.iter_mut().for_each(Node::end_helper);
         cluster.nodes[B].sql("STOP SLAVE IO_THREAD; SET GLOBAL rpl_semi_sync_slave_enabled = 0; START SLAVE IO_THREAD");
         let mut clients = vec![cluster.nodes[A].begin("app", ORDER)];
         cluster.until(A, Node::has_waiting_commit);
-        clients.push(cluster.nodes[A].begin("app", "USE shop; CREATE OR REPLACE TABLE copy SELECT 2 AS n"));
+        clients.push(cluster.nodes[A].begin("app", &format!("USE shop; {change}")));
         cluster.until(B, has_changed_copy);
         cluster.nodes[A].lose_power();
         clients.iter_mut().for_each(|client| assert!(!client.wait().unwrap().success()));
@@ -69,11 +69,22 @@ mod slow {
     fn recovery_that_drops_a_change_of_a_table_causes_a_clone() {
         let Some(mut cluster) = Cluster::running(2) else { return };
         cluster.nodes[A].sql("CREATE TABLE shop.copy (n INT); INSERT shop.copy SET n = 1");
-        crash_during_a_change(&mut cluster);
+        crash_during(&mut cluster, "CREATE OR REPLACE TABLE copy SELECT 2 AS n");
         cluster.promote(B);
         cluster.join(A);
         assert_eq!(cluster.nodes[A].acts, [Act::Rewind, Act::Clone]);
         assert!(orders(&cluster.nodes[A]).len() == 1 && has_changed_copy(&cluster.nodes[A]));
+    }
+
+    #[test]
+    fn recovery_that_refuses_to_truncate_causes_a_clone() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[A].sql("CREATE TABLE shop.old (n INT); INSERT shop.old SET n = 2");
+        crash_during(&mut cluster, "RENAME TABLE old TO copy");
+        cluster.promote(B);
+        cluster.join(A);
+        assert_eq!(cluster.nodes[A].acts, [Act::Rewind, Act::Clone]);
+        assert!(has_changed_copy(&cluster.nodes[A]));
     }
 
     /// Both copies then have the same position, but only one has the table.
@@ -81,7 +92,7 @@ mod slow {
     fn recovery_that_keeps_a_change_in_the_log_but_undoes_it_causes_a_clone() {
         let Some(mut cluster) = Cluster::running(2) else { return };
         cluster.prove();
-        crash_during_a_change(&mut cluster);
+        crash_during(&mut cluster, "CREATE OR REPLACE TABLE copy SELECT 2 AS n");
         (cluster.primary, cluster.nodes[A].is_on) = (None, true);
         cluster.until(A, |node| node.report.state == CopyState::Standby);
         assert!(!has_changed_copy(&cluster.nodes[A]));
