@@ -92,7 +92,7 @@ impl Cause {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Way {
-    /// What to do, and what that loses. It ends with a colon if a command follows.
+    /// The action and the data that it loses. The text ends with a colon if a command follows.
     pub text: String,
     pub command: Option<String>,
 }

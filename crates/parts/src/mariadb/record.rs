@@ -82,8 +82,8 @@ pub(super) struct Record {
     pub(super) must_keep: Option<u64>,
     /// Set from a launch after a crash as primary until its result is checked: the time, as in `compared_until`.
     pub(super) recovery_began: Option<u64>,
-    /// That recovery has removed or replaced a table's files. The position may still count the statement, so the copy can
-    /// serve, but cannot follow another primary.
+    /// The last crash recovery has removed or replaced a table's files. The binary log may still have the statement that
+    /// was undone. The copy may become primary, but needs a clone before it follows another primary.
     pub(super) has_undone_change: bool,
     /// The copy has acknowledged commits with `sync_relay_log=0` since the latest launch.
     pub(super) has_unsynced_commits: bool,
