@@ -30,9 +30,13 @@ fn quiet_world(seed: u64) -> World {
 }
 
 fn blackout(world: &mut World, span: Duration) {
+    during_blackout(world, |world| world.run_for(span));
+}
+
+fn during_blackout(world: &mut World, act: impl FnOnce(&mut World)) {
     let paths = || HOSTS.into_iter().flat_map(|from| HOSTS.map(|to| (from, to))).filter(|(from, to)| from != to);
     paths().for_each(|(from, to)| world.apply(Fault::Cut(from, to)));
-    world.run_for(span);
+    act(world);
     paths().for_each(|(from, to)| world.apply(Fault::Heal(from, to)));
 }
 
@@ -55,6 +59,25 @@ fn last_holder_returns_at_once_after_a_long_blackout() {
         blackout(&mut world, Duration::from_millis(ms));
         world.run_for(BEAT);
         assert!(world.runs_on(B), "seed {seed}, {ms} ms");
+    }
+}
+
+/// A late timer can end the standby's connections before any of its steps has seen them overdue.
+#[test]
+fn last_holder_returns_although_the_standby_has_missed_a_timer() {
+    for (seed, tenths) in (0..8).flat_map(|seed| (5..35).step_by(3).map(move |tenths| (seed, tenths))) {
+        let mut world = Cluster { timeout: BEAT * 2, ..cluster() }.build(seed, TraceLevel::Normal);
+        world.until(BEAT * 9, "it runs on b", |world| world.runs_on(B));
+        world.run_for(BEAT * 15);
+        during_blackout(&mut world, |world| {
+            world.run_for(BEAT * tenths / 10);
+            world.apply(Fault::Pause(HOSTS[0]));
+            world.run_for(BEAT * 2);
+            world.apply(Fault::Resume(HOSTS[0]));
+            world.run_for(BEAT * 3);
+        });
+        world.run_for(BEAT * 2);
+        assert!(world.runs_on(B), "seed {seed}, after {tenths} tenths of a heartbeat");
     }
 }
 

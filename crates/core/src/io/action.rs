@@ -250,4 +250,6 @@ pub enum LinkError {
     NotListening(String),
     /// The peer is unreachable, or the connection broke.
     Failed(String),
+    /// The peer has left a message unanswered for too long.
+    Silent(String),
 }

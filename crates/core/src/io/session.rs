@@ -40,8 +40,17 @@ pub enum SessionEvent {
     NotListening(String),
     /// The session could not be established, or was lost.
     Failed(String),
+    /// Protocol 1: the peer has left a message unanswered for too long, and the session's link is given up.
+    Silent(String),
     /// The peer accepts connections, but did not answer the handshake in time.
     HandshakeTimeout(String),
+}
+
+impl SessionEvent {
+    /// Whether a session of protocol 1 has ended, or could not begin, without an answer from the peer.
+    pub(crate) const fn is_loss(&self) -> bool {
+        matches!(self, Self::Failed(_) | Self::Silent(_) | Self::NotListening(_))
+    }
 }
 
 /// The result of the attempts to open a session with a peer.

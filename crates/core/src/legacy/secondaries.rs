@@ -196,7 +196,10 @@ impl Secondaries {
                 remote.busy_since = (!remote.replaced).then_some(busy_since);
             }
             // These events occur only in protocol 1.
-            SessionEvent::Welcome(_) | SessionEvent::Reply(_) | SessionEvent::LinkReplaced => {}
+            SessionEvent::Welcome(_)
+            | SessionEvent::Reply(_)
+            | SessionEvent::LinkReplaced
+            | SessionEvent::Silent(_) => {}
         }
         None
     }

@@ -94,7 +94,7 @@ impl Supervisor {
             if machine.absorb_failed_connect(session, &event) {
                 return;
             }
-            if matches!(event, SessionEvent::Failed(_) | SessionEvent::NotListening(_) | SessionEvent::LinkReplaced) {
+            if event.is_loss() || event == SessionEvent::LinkReplaced {
                 steady.lost += 1;
                 self.defer(cx, RESTART_GRACE);
                 // A link that works again is used at once.

@@ -430,13 +430,18 @@ impl Quorum {
 
     fn drop_silent(&mut self, now: Instant, base: &mut RoleShared) {
         let timeout = base.reply_timeout();
+        let mut has_dropped = false;
         for peer in &mut self.peers {
             if let PeerSession::Up { id, waits_since: Some(since), .. } = peer.session
                 && now.since(since) >= timeout
             {
                 peer.on_lost(base, format!("no answer for {timeout:?}"));
                 base.act(Action::Disconnect(id));
+                has_dropped = true;
             }
+        }
+        if has_dropped {
+            self.note_silent_loss(now, base);
         }
     }
 

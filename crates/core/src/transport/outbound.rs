@@ -220,7 +220,7 @@ impl OutboundLinks {
         let Bundle { round, repeated: changed, voted, items } = match Bundle::decode(message) {
             Ok(bundle) => bundle,
             Err(error) => {
-                self.drop_link(now, id, &error, out);
+                self.drop_link(now, id, LinkError::Failed(error.to_string()), out);
                 return Vec::new();
             }
         };
@@ -285,6 +285,7 @@ impl OutboundLinks {
             LinkError::Refused(message) => SessionEvent::Refused { message, priority: None },
             LinkError::NotListening(why) => SessionEvent::NotListening(why),
             LinkError::HandshakeFailed(why) | LinkError::Failed(why) => SessionEvent::Failed(why),
+            LinkError::Silent(why) => SessionEvent::Silent(why),
         };
         let (OutboundState::Opening(first), true) = (link.state, is_answer) else {
             for session in core::mem::take(&mut link.sessions).into_values() {
@@ -304,9 +305,9 @@ impl OutboundLinks {
         self.all.insert(id, OutboundLink { state: OutboundState::Wanted, has_rejections: true, ..link });
     }
 
-    fn drop_link(&mut self, now: Instant, id: LinkId, why: &impl core::fmt::Display, out: &mut Vec<Action>) {
+    fn drop_link(&mut self, now: Instant, id: LinkId, error: LinkError, out: &mut Vec<Action>) {
         out.push(Action::CloseLink(id));
-        self.on_lost(now, id, LinkError::Failed(why.to_string()));
+        self.on_lost(now, id, error);
     }
 
     pub(crate) const fn next_deadline(&self) -> Option<Instant> {
@@ -323,7 +324,7 @@ impl OutboundLinks {
             link.send(now, id, out);
             if link.sessions.is_empty() || link.lost_at().is_some_and(|at| now >= at) {
                 let why = alloc::format!("no answer for {:?}", link.times.reply_timeout);
-                self.drop_link(now, id, &why, out);
+                self.drop_link(now, id, LinkError::Silent(why), out);
                 continue;
             }
             if link.needs_attempt(now) {

@@ -65,6 +65,12 @@ impl Quorum {
         is_heard
     }
 
+    /// Records that a session has ended for lack of an answer. No earlier step need have seen its heartbeat overdue,
+    /// because the link may have waited for a repeated one.
+    pub(super) fn note_silent_loss(&mut self, now: Instant, base: &RoleShared) {
+        self.outage.is_silent |= !self.hears_quorum(now, base);
+    }
+
     /// Until when this candidate leaves the votes to the last holder, which may be reconnecting too.
     pub(super) fn head_start_end(&self, base: &RoleShared) -> Option<Instant> {
         let waits = self.role == Role::Secondary

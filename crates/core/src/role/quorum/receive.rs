@@ -41,6 +41,10 @@ impl Quorum {
             SessionEvent::Failed(why) | SessionEvent::HandshakeTimeout(why) => {
                 self.on_lost(now, base, session, why.into())
             }
+            SessionEvent::Silent(why) => {
+                self.on_lost(now, base, session, why.into());
+                self.note_silent_loss(now, base);
+            }
             SessionEvent::NotListening(why) => {
                 self.on_lost(now, base, session, Reason::new(NoContact::NotListening, why))
             }

@@ -570,6 +570,7 @@ fn some_input(number: usize, link: SessionId, cluster: &Cluster) -> Option<Input
         SessionEvent::Refused { message: String::new(), priority: Some(i32::MIN) },
         SessionEvent::LegacyReply { seq: u64::MAX, state: Ok(State::Run) },
         SessionEvent::Failed(String::new()),
+        SessionEvent::Silent(String::new()),
         SessionEvent::HandshakeTimeout(String::new()),
     ];
     let rest = [

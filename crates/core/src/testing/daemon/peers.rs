@@ -160,6 +160,7 @@ impl FakePeers {
                     Ok((_, FakePeer { is_mute: true, .. })) => return None,
                     Ok(_) => SessionEvent::Up,
                     Err(LinkError::Refused(message)) => SessionEvent::Refused { message, priority: Some(1) },
+                    Err(LinkError::Silent(why)) => SessionEvent::Silent(why),
                     Err(LinkError::Failed(why) | LinkError::NotListening(why) | LinkError::HandshakeFailed(why)) => {
                         SessionEvent::Failed(why)
                     }
