@@ -12,6 +12,7 @@ use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, TakeoverOutlook};
 use crate::time::Instant;
 use crate::types::Role;
+use crate::wire::detail::StatusDetail;
 
 /// Why a node that calls refuses connections.
 const LISTENS_ELSEWHERE: &str = "connection refused. Either that node is configured with a different address or port: copy the configuration from here and run hastmonctl reload there; or hastmon does not run there: start it";
@@ -113,6 +114,11 @@ pub(crate) fn votes_needed(supervisor: &Supervisor) -> u32 {
         settings.nodes.len() / 2 + 1
     };
     u32::try_from(majority).unwrap_or(u32::MAX)
+}
+
+/// Whether this node reaches fewer voters than the resource needs.
+pub(super) fn lacks_quorum(supervisor: &Supervisor, detail: &StatusDetail) -> bool {
+    detail.reachable.is_some_and(|votes| votes < votes_needed(supervisor).min(detail.voters))
 }
 
 /// Two-node cluster: returns the peer while it is off and this node needs no vote from it.

@@ -2,7 +2,7 @@
 
 use super::best_copy::{Heard, heard_nodes};
 use super::location::Location;
-use super::redundancy::votes_needed;
+use super::redundancy::{lacks_quorum, votes_needed};
 use super::replication::valid_set;
 use crate::lease::in_sync::voter::{InSyncVoter, needs_set};
 use crate::replication::{CopyDetail, CopyState, ReplicaStatus};
@@ -52,10 +52,6 @@ pub(super) fn needs_takeover(
     let Some(own) = supervisor.replica_status(now) else { return false };
     let obstacle = data_obstacle(now, supervisor, detail, &heard_nodes(now, supervisor, &own));
     matches!(obstacle, Some(DataObstacle::NoMember | DataObstacle::NotElectable))
-}
-
-fn lacks_quorum(supervisor: &Supervisor, detail: &StatusDetail) -> bool {
-    detail.reachable.is_some_and(|votes| votes < votes_needed(supervisor))
 }
 
 /// Whether only a takeover ends a stop or a task. `start` needs a quorum, and a task needs its own node.

@@ -17,7 +17,7 @@ use crate::readiness::NoTakeover;
 use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::parts::{PartProblem, part_problems};
-use crate::report::redundancy::{self, NodeProblem, ProblemKind, redundancy, votes_needed};
+use crate::report::redundancy::{self, NodeProblem, ProblemKind, lacks_quorum, redundancy, votes_needed};
 use crate::report::restriction;
 use crate::report::{brief, failing, findings, probes, replication, routes, standbys, standstill};
 use crate::resource::Supervisor;
@@ -497,10 +497,6 @@ fn unfinished_work(supervisor: &Supervisor, me: &str) -> Vec<StatusProblem> {
         StatusProblem::new(CauseName::ClientsHeld, false, text).briefly("a proxy may still hold its clients")
     }));
     problems
-}
-
-fn lacks_quorum(supervisor: &Supervisor, detail: &StatusDetail) -> bool {
-    detail.reachable.is_some_and(|votes| votes < votes_needed(supervisor).min(detail.voters))
 }
 
 /// Whether the lack of a quorum is the reason why this node cannot locate the resource.

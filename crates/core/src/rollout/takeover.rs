@@ -56,6 +56,13 @@ fn is_disputed(detail: &StatusDetail) -> bool {
     detail.replication.as_ref().is_some_and(|data| data.is_disputed)
 }
 
+/// A reachable copy whose state is not known yet.
+pub fn unexamined_copy(detail: &StatusDetail) -> Option<&CopyDetail> {
+    let missing = detail.missing_nodes();
+    let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
+    copies.find(|copy| !missing.contains(&copy.node) && matches!(copy.state, None | Some(CopyState::Preparing)))
+}
+
 /// Whether this status is fit for a [`plan`], `waited` after the command began. A daemon that has just started has
 /// neither heard the other nodes nor examined its copy, and must not take a host with better data for a missing one.
 pub fn readiness(detail: &StatusDetail, waited: Duration) -> Verdict {
@@ -63,9 +70,7 @@ pub fn readiness(detail: &StatusDetail, waited: Duration) -> Verdict {
         return Verdict::Passed;
     }
     let missing = detail.missing_nodes();
-    let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
-    let is_unexamined = |copy: &CopyDetail| matches!(copy.state, None | Some(CopyState::Preparing));
-    match copies.find(|copy| !missing.contains(&copy.node) && is_unexamined(copy)) {
+    match unexamined_copy(detail) {
         Some(copy) if waited < EXAMINATION_TIME => {
             Verdict::Pending(WORK_TIME, format!("the copy on {} is being examined", copy.node))
         }

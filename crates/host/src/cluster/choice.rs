@@ -53,10 +53,7 @@ fn lacks_data(detail: &StatusDetail) -> bool {
 /// The plan of a takeover on the node with this status, if it is needed there and no reachable copy is given up.
 fn plan(resource: &str, detail: &StatusDetail) -> Option<Plan> {
     let plan = takeover::plan(resource, detail).ok().filter(|_| detail.needs_takeover)?;
-    let is_unexamined = |copy: &CopyDetail| {
-        !plan.missing.contains(&copy.node) && matches!(copy.state, None | Some(CopyState::Preparing))
-    };
-    (plan.outvoted.is_empty() && !copies(detail).any(is_unexamined)).then_some(plan)
+    (plan.outvoted.is_empty() && takeover::unexamined_copy(detail).is_none()).then_some(plan)
 }
 
 fn list<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {

@@ -16,7 +16,7 @@ use super::instance::{
     read_record, remove_files,
 };
 use super::proof::commit::time_of_day;
-use super::record::{Gap, Record, Stage, new_server_id, random};
+use super::record::{Gap, Record, Stage, TRUNCATION_GIVEN_UP, new_server_id, random};
 use super::relay::RELAY_LOG;
 use super::seal::{is_sealed, seal};
 use super::settings::{Line, Settings};
@@ -238,8 +238,8 @@ fn record_launch(
     if truncates {
         record.must_keep = Some(end.last_irreversible);
     } else if record.must_keep.is_some() {
-        // The last launch has given up its truncation. An unlogged change of a table may then never be rolled back.
-        record.must_keep = Some(u64::MAX);
+        // Without the truncation of the last launch, an unlogged change of a table may never be rolled back.
+        record.must_keep = Some(TRUNCATION_GIVEN_UP);
     }
     let may_have_lost_commits = std::mem::take(&mut record.has_unsynced_commits) && has_crashed;
     record.may_lack_commits |= may_have_lost_commits;

@@ -7,6 +7,9 @@ use super::gtid::History;
 
 pub(super) const RECORD: &str = "hastmon.json";
 
+/// The `must_keep` of a copy whose launch has given up its truncation. No log reaches it, so the copy is cloned.
+pub(super) const TRUNCATION_GIVEN_UP: u64 = u64::MAX;
+
 /// How far the data has come on its way into the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
