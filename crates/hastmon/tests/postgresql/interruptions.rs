@@ -204,7 +204,8 @@ fn after_every_step(task: &'static str) {
 /// Cuts `a` off just before a detach, which its daemon still accepts, because the replies to its last heartbeat come
 /// late. Once `b` has taken writes, `end` must restore the link and end the command.
 fn detach_meets_a_failover(lines: &str, words: &[&str], end: impl FnOnce(&Cluster, Job)) {
-    let Some(db) = create("timeout 8s\nlease 12s", lines).map(prepare_for_upgrade) else { return };
+    // The failover must come before the command gives up, which it does after 10 s without a quorum.
+    let Some(db) = create("timeout 8s\nlease 7s", lines).map(prepare_for_upgrade) else { return };
     let witness = wait_some("the witness runs", || db.daemon("w"));
     process::signal(witness, Signal::STOP);
     pause(REPLY_DELAY);
