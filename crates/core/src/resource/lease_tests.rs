@@ -118,6 +118,17 @@ fn candidate_starts_from_the_highest_epoch_this_node_voted_for() {
     assert_eq!(bench.campaign_epoch(), Some(8));
 }
 
+/// A node that has lost its record may have voted in that epoch. Two in-sync sets with the same epoch would have no order.
+#[test]
+fn candidate_starts_from_the_highest_epoch_in_a_reply() {
+    let mut bench = daemon_in_role(Role::Secondary, "", "");
+    let b = bench.peer("b", Role::Primary, 100, State::Run);
+    bench.on("c", |peer| peer.reply.epoch = 7);
+    bench.take();
+    bench.peer_sends(b, &release("b", Some("a")));
+    assert_eq!(bench.campaign_epoch(), Some(8));
+}
+
 #[test]
 fn named_successor_does_not_hold_off_after_failed_starts() {
     for (successor, campaigns) in [("a", true), ("c", false)] {

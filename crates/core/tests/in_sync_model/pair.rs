@@ -88,6 +88,8 @@ struct Memory {
     is_server_ready: bool,
     /// The epoch of the lease that is held.
     lease: Option<u64>,
+    /// The highest epoch in the peer's replies (C2), if the record has a lower one. That happens after the record was lost.
+    heard_epoch: Option<u64>,
     lead: Option<InSyncHolder>,
 }
 
@@ -304,6 +306,7 @@ impl PairModel {
         }
         if delivery == Delivery::Answered {
             self.send_status(peer, me);
+            me.memory.heard_epoch = me.memory.heard_epoch.max(Some(peer.record.epoch));
             if me.memory.lease.is_some() {
                 self.on_peers_vote(me, peer.name);
             } else if peer.memory.lead.is_some() {
@@ -322,7 +325,7 @@ impl PairModel {
         let candidate = Candidate { node: me.name, copy: Some((me.copy, 1)), set, is_first_start };
         let accepts = |voter: &Host| voter.record.voter.judge(&candidate, needs_set(&self.settings)).is_ok();
         require(accepts(me))?;
-        let epoch = me.record.epoch.max(heard.map_or(0, |peer| peer.record.epoch)) + 1;
+        let epoch = me.record.epoch.max(me.memory.heard_epoch.unwrap_or_default()) + 1;
         let has_both = heard.is_some_and(|peer| peer.memory.lease.is_none() && accepts(peer));
         require(epoch <= self.budget.max_epoch && (has_both || me.peer_vote() != PeerVote::Asked))?;
         (me.record.epoch, me.memory.lease) = (epoch, Some(epoch));
@@ -409,6 +412,7 @@ impl PairModel {
 
     /// The decisions that a daemon makes after every input.
     fn react(&self, me: &mut Host, peer: &mut Host) {
+        me.memory.heard_epoch.take_if(|heard| *heard <= me.record.epoch);
         let known = &me.memory.peer;
         if self.pair == Pair::PrimaryContinues && !known.casting_vote.is_held() && known.left().is_none() {
             me.memory.assumption.clear();
