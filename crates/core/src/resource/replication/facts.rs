@@ -3,8 +3,10 @@
 use crate::config::{Part, Program, ReplicationMode, Resource};
 use crate::eligibility::{awaits_moment, is_eligible_peer};
 use crate::event::RoleReason;
+use crate::hooks::Hook;
 use crate::lease::Voters;
 use crate::lease::in_sync::voter::InSyncVoter;
+use crate::lease::in_sync::{InSyncSet, OwnFloor};
 use crate::lease::pair_peer::{PairPeer, PeerVote};
 use crate::role::RoleMachine;
 use crate::role::quorum::Quorum;
@@ -62,6 +64,19 @@ pub(in crate::resource) struct Facts<'a> {
 impl<'a> Facts<'a> {
     pub(super) fn state(&self) -> Option<State> {
         self.machine.map(RoleMachine::state)
+    }
+
+    pub(super) fn runs_hook(&self, hook: Hook) -> bool {
+        self.machine.is_some_and(|machine| machine.base.has_hook(hook))
+    }
+
+    /// The newest version of the set, unless it is retired.
+    pub(super) fn valid_set(&self) -> Option<&'a InSyncSet> {
+        self.in_sync.newest().filter(|set| !set.is_retired)
+    }
+
+    pub(super) fn own_floor(&self) -> Option<OwnFloor> {
+        self.in_sync.newest()?.own_floor
     }
 
     pub(super) fn quorum(&self) -> Option<&'a Quorum> {

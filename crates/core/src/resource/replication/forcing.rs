@@ -53,7 +53,7 @@ impl Replicas {
         self.recent_copies(facts).any(|(_, status)| status.is_forced)
     }
 
-    /// The circumstances in which this node's voter receives the set in `status`.
+    /// The circumstances in which this node's voter receives the set in `status` (R11).
     pub(super) fn forcing(&self, facts: &Facts<'_>, status: &ReplicaStatus) -> Forcing {
         let relays = |node: &String| self.recent_status(facts, node).is_some_and(|status| status.hears_forced);
         let excludes = |node| status.set.as_ref().is_some_and(|set| set.member_on(node).is_none());
@@ -82,16 +82,19 @@ impl Replicas {
         if !serves || !has_returned || facts.runs_by_force || !facts.peer.casting_vote.is_held() {
             return None;
         }
-        let own = facts.in_sync.newest().filter(|set| !set.is_retired && set.member_on(facts.me).is_some())?;
-        status.set.as_ref().filter(|theirs| theirs.outranks(own) && theirs.member_on(facts.me).is_none())
+        let (own, theirs) = (facts.valid_set()?, status.set.as_ref()?);
+        let excludes_this_member = own.member_on(facts.me).is_some() && theirs.member_on(facts.me).is_none();
+        if excludes_this_member && theirs.outranks(own) { Some(theirs) } else { None }
     }
 
     /// The version that must be proposed to outrank an [outvoted](Self::outvoted_set) one: the number of that one with
     /// this primary's content. The refusals of the other host raise the epoch until that is possible.
     pub(super) fn above_outvoted_set(&self, facts: &Facts<'_>) -> Option<InSyncSet> {
         let theirs = self.recent_copies(facts).find_map(|(_, status)| self.outvoted_set(facts, status))?;
-        let own = facts.in_sync.newest().filter(|_| Some(theirs.epoch) <= facts.epoch)?;
-        Some(InSyncSet { epoch: theirs.epoch, version: theirs.version, ..own.clone() })
+        if Some(theirs.epoch) > facts.epoch {
+            return None;
+        }
+        Some(InSyncSet { epoch: theirs.epoch, version: theirs.version, ..facts.in_sync.newest()?.clone() })
     }
 
     /// Whether this node must repeat its takeover, because it is the later of two, and neither host serves.
@@ -104,22 +107,25 @@ impl Replicas {
         if self.forced.has_repeated || facts.last_takeover_on != Some(facts.me) || !is_free || !is_idle {
             return false;
         }
-        let floor = facts.in_sync.newest().and_then(|set| set.own_floor);
-        let is_intact = self.report().zip(floor).is_some_and(|(own, floor)| {
-            let has_writes = own.position.is_some_and(|end| end.offset >= floor.until.offset);
-            own.state.is_promotable() && own.copy == Some(floor.copy) && has_writes
-        });
-        let is_rival_idle = |(node, status): (&str, &ReplicaStatus)| {
-            let has_votes = [facts.votes_for, status.votes_for.as_deref()].contains(&Some(node));
-            !status.is_holder && !status.is_forced && !has_votes
-        };
-        is_intact && self.member_facts(facts).rival_takeover().is_some_and(is_rival_idle)
+        let (Some(own), Some(floor)) = (self.report(), facts.own_floor()) else { return false };
+        // R10: the copy must still have the writes that it has acknowledged.
+        let has_writes = own.position.is_some_and(|end| end.offset >= floor.until.offset);
+        if !own.state.is_promotable() || own.copy != Some(floor.copy) || !has_writes {
+            return false;
+        }
+        let member_facts = self.member_facts(facts);
+        let Some((node, rival)) = member_facts.rival_takeover() else { return false };
+        let has_votes = facts.votes_for == Some(node) || rival.votes_for.as_deref() == Some(node);
+        !rival.is_holder && !rival.is_forced && !has_votes
     }
 
     /// Handles a takeover while another primary runs. Returns whether this copy is to replace that primary's.
     pub(in crate::resource) fn choose_own_copy(&mut self, facts: &Facts<'_>, reason: &RoleReason) -> bool {
         let is_readable = self.report().is_some_and(|own| own.position.is_some());
-        let Some((primary, _)) = self.leader(facts).filter(|_| self.is_disputed() && is_readable) else { return false };
+        if !self.is_disputed() || !is_readable {
+            return false;
+        }
+        let Some((primary, _)) = self.leader(facts) else { return false };
         let until = facts.now + facts.settings.stop_timeout + CHOICE_TIME;
         self.forced.choice = Some(Choice { awaited: Some((primary.into(), reason.clone())), until });
         self.rebuild = None;
@@ -148,10 +154,19 @@ impl Replicas {
             self.forced.has_repeated = true;
             return Some(RoleReason::Operator("the later of two takeovers".into()));
         }
+        self.check_choice(facts)
+    }
+
+    /// Ends a choice that is done or withdrawn. Returns the reason for this node's new role once the primary has stopped.
+    fn check_choice(&mut self, facts: &Facts<'_>) -> Option<RoleReason> {
         let is_done = self.lead.as_ref().is_some_and(|lead| lead.holder.committed().is_some());
         let is_withdrawn = facts.is_paused || facts.is_leaving || self.rebuild.is_some();
-        self.forced.choice.take_if(|choice| is_done || is_withdrawn || facts.now >= choice.until);
-        let (primary, _) = self.forced.choice.as_ref()?.awaited.as_ref()?;
+        let choice = self.forced.choice.as_ref()?;
+        if is_done || is_withdrawn || facts.now >= choice.until {
+            self.forced.choice = None;
+            return None;
+        }
+        let (primary, _) = choice.awaited.as_ref()?;
         // A primary keeps its own vote until all its parts have stopped.
         let has_released = self.recent_status(facts, primary)?.votes_for.as_ref() != Some(primary);
         let serves = |status: &ReplicaStatus| status.is_holder || status.state() == Some(CopyState::Writable);

@@ -1,4 +1,5 @@
 //! The primary's side of replication: begins and ends the lead, and takes changes of the in-sync set to the voters.
+//! `docs/in-sync.md` states the rules R1 to R14.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -18,6 +19,7 @@ use crate::lease::in_sync::{InSyncSet, Veto};
 use crate::lease::rules::{Rule, is_disabled};
 use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, Report};
 use crate::resource::Context;
+use crate::role::RoleMachine;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
@@ -78,17 +80,20 @@ pub(in crate::resource) enum LeadStep {
 }
 
 impl Replicas {
+    /// The goal of a copy that is being promoted or is writable.
     pub(super) fn lead_goal(&self, facts: &Facts<'_>) -> Option<Goal> {
         let holder = &self.lead.as_ref()?.holder;
+        // R3: there is no list before the first commit, so writes are blocked.
+        let mut wait_for = holder.wait_for();
         // The pins show that this lease has committed such a set, so a restarted server needs no quorum for another.
         let is_only_copy = self.members(facts) == Members::OnlyThisCopy
             && facts.in_sync.newest().is_some_and(|set| set.members.contains(holder.me()));
-        let mut wait_for = holder.wait_for().or_else(|| is_only_copy.then(Vec::new));
-        if let Some(copies) = wait_for.as_mut().filter(|copies| copies.is_empty())
-            && facts.is_strict()
-        {
+        if wait_for.is_none() && is_only_copy {
+            wait_for = Some(Vec::new());
+        }
+        if facts.is_strict() && wait_for == Some(Vec::new()) {
             // A copy that does not exist never acknowledges.
-            copies.push(Member { node: "nobody".into(), copy: CopyId(0) });
+            wait_for = Some([Member { node: "nobody".into(), copy: CopyId(0) }].into());
         }
         Some(Goal::Lead { epoch: facts.epoch?, wait_for })
     }
@@ -109,72 +114,98 @@ impl Replicas {
         }
     }
 
+    /// Begins, continues or ends the lead.
     pub(in crate::resource) fn check_lead(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<LeadStep> {
         self.is_restarting &= facts.role == Role::Primary;
-        let machine = facts.machine.filter(|machine| machine.is_active_primary() && facts.has_active_worker);
-        let is_promoting = machine.is_some_and(|machine| machine.base.has_hook(Hook::Start));
-        if machine.is_none_or(|machine| machine.base.has_hook(Hook::Stop)) || !facts.holds_lease {
+        let is_active = facts.has_active_worker && facts.machine.is_some_and(RoleMachine::is_active_primary);
+        if !is_active || facts.runs_hook(Hook::Stop) || !facts.holds_lease {
             self.lead = None;
             return None;
         }
         if let Some(step) = self.check_superseded(facts) {
             return Some(step);
         }
-        if self.lead.is_none() {
-            return self.begin_lead(cx, facts);
-        }
-        let is_running = facts.state() == Some(State::Run);
-        if core::mem::replace(&mut self.lead.as_mut()?.was_running, is_running) && !is_running {
+        let Some(lead) = &mut self.lead else { return self.begin_lead(cx, facts) };
+        let (is_running, was_writable) = (facts.state() == Some(State::Run), lead.was_writable);
+        let has_stopped = lead.was_running && !is_running;
+        lead.was_running = is_running;
+        if has_stopped {
+            // The last report may be from before the server died, so only a new one counts.
             let goal = self.lead_goal(facts)?;
             self.order_goal(cx, facts, goal);
         }
         self.commit_set(cx, facts);
-        if self.has_failed_disk() && self.lead.as_ref()?.was_writable {
+        if was_writable && self.has_failed_disk() {
+            let report = self.report()?.clone();
             let may_move = !facts.is_paused && !facts.runs_by_force && !self.has_unlogged_writes();
             if may_move && self.has_standby_with_sound_disk(facts) {
                 self.lead = None;
-                return self.report().map(|report| LeadStep::CopyFailed(report.clone().into()));
+                return Some(LeadStep::CopyFailed(report.into()));
             }
-            // A restart would not help, and the server continues when its disk does.
-            self.report().filter(|report| report.disk != Some(DiskFault::Hung))?;
+            if report.disk == Some(DiskFault::Hung) {
+                // A restart would not help, and the server continues when its disk does.
+                return None;
+            }
         }
+        self.continue_lead(cx, facts)
+    }
+
+    /// Checks the report that answers the present goal.
+    fn continue_lead(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<LeadStep> {
         let report = self.current_report()?.clone();
         self.check_loss(cx, facts, &report);
-        let (has_gone_back, outranking) = (self.has_gone_back(facts, &report), self.above_outvoted_set(facts));
+        let has_gone_back = self.has_gone_back(facts, &report);
         let lead = self.lead.as_mut()?;
+        // R1: the copy must still be the one that was checked.
         if !lead.is_intact(&report) || has_gone_back {
-            let was_writable = lead.was_writable;
-            if was_writable || !is_promoting {
+            if lead.was_writable {
+                self.lead = None;
+                return Some(LeadStep::CopyFailed(report.into()));
+            }
+            if !facts.runs_hook(Hook::Start) {
                 self.lead = None;
             }
-            return was_writable.then_some(LeadStep::CopyFailed(report.into()));
+            return None;
         }
         lead.was_writable |= report.state == CopyState::Writable;
         self.is_restarting &= !lead.was_writable;
-        let set = if lead.was_writable && lead.holder.is_new() {
-            self.propose_first_set(facts)
-        } else if let Some(set) = lead.holder.settled().filter(|set| set.is_provisional() && !facts.runs_by_force) {
-            // The forced primary has won the lease, so a quorum can commit its set.
-            let members = set.members.clone();
-            self.propose_set(facts, facts.in_sync.newest(), members)
-        } else if let Some(known) = outranking.filter(|_| lead.holder.settled().is_some()) {
-            self.propose_set(facts, Some(&known), known.members.clone())
-        } else if lead.was_writable && self.goal() == self.lead_goal(facts).as_ref() {
-            self.maintain_set(facts, &report)
-        } else {
-            None
-        };
+        let set = self.next_set(facts, &report);
         self.warn_of_only_copy(cx, facts);
         set.map(LeadStep::Learn)
     }
 
-    /// Reacts to an operator's choice of another copy, and to a version of the set that this holder has not written. Such
-    /// a version comes from a forced node, or from a node that was not restored from an image with the others.
+    /// The next version of the set if one is due, or the present one with a higher floor.
+    fn next_set(&mut self, facts: &Facts<'_>, report: &Report) -> Option<InSyncSet> {
+        let lead = self.lead.as_ref()?;
+        // R3: the first version follows the promotion.
+        if lead.was_writable && lead.holder.is_new() {
+            return self.propose_first_set(facts);
+        }
+        if let Some(set) = lead.holder.settled() {
+            // R11: the forced primary has won the lease, so a quorum can commit its set.
+            if set.is_provisional() && !facts.runs_by_force {
+                return self.propose_set(facts, facts.in_sync.newest(), set.members.clone());
+            }
+            // R12: the holder of the casting vote outranks the set of a returning host.
+            if let Some(known) = self.above_outvoted_set(facts) {
+                return self.propose_set(facts, Some(&known), known.members.clone());
+            }
+        }
+        // R4: the members change only once the server has the present goal.
+        if lead.was_writable && self.goal() == self.lead_goal(facts).as_ref() {
+            return self.maintain_set(facts, report);
+        }
+        None
+    }
+
+    /// Reacts to an operator's choice of another copy, and to a version of the set that this holder has not written (R12).
+    /// Such a version comes from a forced node, or from a node that was not restored from an image with the others.
     fn check_superseded(&mut self, facts: &Facts<'_>) -> Option<LeadStep> {
-        if let Some(node) = self.chosen_node(facts).filter(|_| !facts.is_paused && !self.forced.is_chosen()) {
+        let may_yield = !facts.is_paused && !self.forced.is_chosen();
+        if may_yield && let Some(node) = self.chosen_node(facts) {
             return Some(LeadStep::GiveUp(GiveUpReason::Forced { remote: node.into() }));
         }
-        let newest = facts.in_sync.newest().filter(|set| !set.is_retired)?;
+        let newest = facts.valid_set()?;
         if facts.runs_by_force && Some(newest.epoch) > facts.epoch {
             return Some(LeadStep::ForceAgain);
         }
@@ -185,6 +216,7 @@ impl Replicas {
         // The role machine stops for a forced primary that it hears, and reports that the resource ran twice.
         let hears_forced = facts.quorum()?.replies().any(|(_, reply)| reply.is_forced);
         if facts.runs_by_force || is_admitted(newest, facts.me, self.report()?) {
+            // The lead begins again, from the newer version.
             self.lead = None;
         } else if !facts.is_paused && !hears_forced {
             let why = "another copy has writes that this one lacks, according to a newer in-sync set";
@@ -199,7 +231,10 @@ impl Replicas {
             return Some(LeadStep::CopyFailed(report.clone().into()));
         }
         let is_resumed = report.state == CopyState::Writable;
-        self.check_copy(facts).ok().filter(|()| is_resumed || !facts.is_paused)?;
+        // R1: the winner checks its copy again. Nothing is promoted during a pause.
+        if self.check_copy(facts).is_err() || (facts.is_paused && !is_resumed) {
+            return None;
+        }
         let holder = InSyncHolder::new(Member { node: facts.me.into(), copy: report.copy? });
         let inherited = self.inherited_coverage(facts, report);
         self.lead = Some(Lead {
@@ -226,52 +261,58 @@ impl Replicas {
         if facts.runs_by_force {
             return Some(Coverage::default());
         }
-        let set = facts.in_sync.newest().filter(|set| !set.is_retired)?;
+        let set = facts.valid_set()?;
         let since = set.coverage.since.min(own.position?);
         if is_admitted(set, facts.me, own) {
             return Some(Coverage { since, ..set.coverage });
         }
         // A node that appears empty may have the newest data on a disk that is not mounted.
-        let has_seen_all = self.recent_copies(facts).all(|(_, status)| status.state() != Some(CopyState::Empty));
-        has_seen_all.then_some(Coverage { since, lossless_since: None })
+        if self.recent_copies(facts).any(|(_, status)| status.state() == Some(CopyState::Empty)) {
+            return None;
+        }
+        Some(Coverage { since, lossless_since: None })
     }
 
-    /// Whether a member's data is now behind the floor, for example because a backup was restored during a pause.
+    /// Whether a member's data is now behind the floor (R6), for example because a backup was restored during a pause.
     fn has_gone_back(&self, facts: &Facts<'_>, report: &Report) -> bool {
+        let (Some(set), Some(copy), Some(end)) = (facts.valid_set(), report.copy, report.position) else {
+            return false;
+        };
         let is_overruled = facts.runs_by_force && self.lead.as_ref().is_some_and(|lead| lead.holder.is_new());
-        let set = facts.in_sync.newest().filter(|set| set.is_synchronous && !set.is_retired && !is_overruled);
-        let offer = report.copy.zip(report.position);
-        set.zip(offer).is_some_and(|(set, (copy, at))| set.admits(facts.me, copy, at.offset) == Err(Veto::BehindFloor))
+        set.is_synchronous && !is_overruled && set.admits(facts.me, copy, end.offset) == Err(Veto::BehindFloor)
     }
 
-    /// Proposes this holder's first version. It keeps the members that can follow at once, so that writes need not wait
-    /// for the old primary.
+    /// Proposes this holder's first version (R3). It keeps the members that can follow at once, so that writes need not
+    /// wait for the old primary.
     fn propose_first_set(&mut self, facts: &Facts<'_>) -> Option<InSyncSet> {
+        // R7: a peer whose pinned vote is only assumed may not know this epoch.
         if !facts.peer_vote.allows_first_version() && !facts.runs_by_force {
             return None;
         }
         let lead = self.lead.as_ref()?;
         let me = lead.holder.me();
-        let known = facts.in_sync.newest().filter(|set| {
-            set.members.contains(me)
-                && !set.is_retired
-                && set.is_synchronous == facts.settings.is_synchronous()
-                && (lead.is_resumed || !facts.runs_by_force)
-        });
-        let all: Vec<Member> =
-            known.iter().flat_map(|set| &set.members).filter(|member| *member != me).cloned().collect();
+        let mut members = Vec::new();
+        if let Some(set) = facts.valid_set()
+            && set.members.contains(me)
+            && set.is_synchronous == facts.settings.is_synchronous()
+            && (lead.is_resumed || !facts.runs_by_force)
+        {
+            members.extend(set.members.iter().filter(|member| *member != me).cloned());
+        }
         let old_primary = self.last_leader.as_ref().map(|(_, node)| node);
-        let can_follow = |member: &&Member| {
+        let can_follow = |member: &Member| {
             let state = self.recent_status(facts, &member.node).and_then(|status| status.state());
             matches!(state, Some(CopyState::Standby | CopyState::Streaming)) && old_primary != Some(&member.node)
         };
-        let ready: Vec<Member> = all.iter().filter(can_follow).cloned().collect();
-        let needs_one = ready.is_empty() && facts.is_strict();
+        let needs_one = facts.is_strict() && !members.iter().any(can_follow);
         let keeps_all = lead.is_resumed || needs_one || facts.is_set_managed_by_script();
-        self.propose_set(facts, facts.in_sync.newest(), if keeps_all { all } else { ready })
+        if !keeps_all {
+            members.retain(can_follow);
+        }
+        self.propose_set(facts, facts.in_sync.newest(), members)
     }
 
-    /// Proposes the version after `known`, which consists of this copy and `replicas`.
+    /// Proposes the version after `known`, which consists of this copy and `replicas` (R4).
     pub(super) fn propose_set(
         &mut self,
         facts: &Facts<'_>,
@@ -284,6 +325,7 @@ impl Replicas {
         let mut known = known.cloned().unwrap_or_else(|| {
             // A running primary may have lost its record. The clock is ahead of any version that it has used.
             let is_first = !lead.is_resumed && !facts.runs_by_force;
+            // R5: only a first start writes number 0.
             let (epoch, version) = if is_first { (0, 0) } else { (epoch, facts.now.as_nanos()) };
             InSyncSet {
                 epoch,
@@ -308,8 +350,13 @@ impl Replicas {
                 known.forced_epoch = 0;
             }
         }
-        known.overrides = (facts.runs_by_force && !is_disabled(Rule::Provisional)).then_some(overridden);
-        known.coverage.lossless_since = known.coverage.lossless_since.or(Some(position)).filter(|_| is_synchronous);
+        // R11: a version that is written without a quorum is provisional.
+        known.overrides = if facts.runs_by_force && !is_disabled(Rule::Provisional) { Some(overridden) } else { None };
+        if is_synchronous {
+            known.coverage.lossless_since.get_or_insert(position);
+        } else {
+            known.coverage.lossless_since = None;
+        }
         known.is_synchronous = is_synchronous;
         known.files_floor = self.next_files_floor(facts, known.files_floor);
         let set = self.lead.as_mut()?.holder.propose(&known, epoch, replicas)?;
@@ -319,33 +366,39 @@ impl Replicas {
         Some(set)
     }
 
-    fn commit_set(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<()> {
-        self.lead.as_ref().filter(|lead| lead.holder.settled().is_none())?;
-        let (voters, off) = (facts.set_voters(), facts.peer_vote.excluded());
-        let lead = self.lead.as_mut()?;
-        lead.holder.on_recorded(facts.me, facts.in_sync.published()?);
+    /// Commits the proposed version once this node and a quorum have it on disk (R4, R7).
+    fn commit_set(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) {
+        let (Some(lead), Some(on_disk)) = (&mut self.lead, facts.in_sync.published()) else { return };
+        if lead.holder.settled().is_some() {
+            return;
+        }
+        lead.holder.on_recorded(facts.me, on_disk);
         let is_repeat = lead.is_resumed && lead.holder.committed().is_none();
-        let set = lead.holder.try_commit(&voters, off)?;
+        let Some(set) = lead.holder.try_commit(&facts.set_voters(), facts.peer_vote.excluded()) else { return };
         let nodes: Vec<String> = set.members.iter().map(|member| member.node.clone()).collect();
         let ends_warning = nodes.len() > 1 && lead.only_copy.take().is_some_and(|(_, has_warned)| has_warned);
-        (!is_repeat).then(|| cx.event(facts.settings, Event::InSyncChanged { nodes, ends_warning }))
+        if !is_repeat {
+            cx.event(facts.settings, Event::InSyncChanged { nodes, ends_warning });
+        }
     }
 
-    fn warn_of_only_copy(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> Option<()> {
-        facts.settings.data_nodes().nth(1)?;
+    fn warn_of_only_copy(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) {
+        let Some(lead) = &mut self.lead else { return };
+        let Some(set) = lead.holder.committed() else { return };
+        if facts.settings.data_nodes().count() < 2 {
+            return;
+        }
         let blocks_writes = facts.is_strict();
-        let lead = self.lead.as_mut()?;
-        let set = lead.holder.committed()?;
-        let delay = if set.version == 0 && !blocks_writes { FIRST_CLONE_DELAY } else { ONLY_COPY_DELAY };
         let is_alone = set.members.len() == 1 || (blocks_writes && lead.followers.has_missing());
         if !is_alone {
             lead.only_copy = None;
-            return None;
+            return;
         }
-        if cx.now >= lead.only_copy.get_or_insert((cx.now + delay, false)).0 {
+        let delay = if set.version == 0 && !blocks_writes { FIRST_CLONE_DELAY } else { ONLY_COPY_DELAY };
+        let (warn_at, _) = *lead.only_copy.get_or_insert((cx.now + delay, false));
+        if cx.now >= warn_at {
             lead.only_copy = Some((cx.now + ONLY_COPY_REPEAT, true));
             cx.event(facts.settings, Event::OnlyCopy { blocks_writes });
         }
-        Some(())
     }
 }

@@ -94,33 +94,45 @@ fn is_restored(copy: &Report, other: &Report) -> bool {
 /// Returns why the copy may not be promoted now.
 pub fn check_member(facts: &MemberFacts<'_>) -> Result<(), Obstacle> {
     let own = facts.examined_copy()?;
-    let Some((copy, position)) = own.copy.zip(own.position).filter(|_| own.state.is_promotable()) else {
+    let (Some(copy), Some(position), true) = (own.copy, own.position, own.state.is_promotable()) else {
         facts.check_early_campaign()?;
         return Err(Obstacle::Unready(format!("its copy of the data is not ready ({})", own.state)));
     };
+    // R11: an operator's order overrides the set.
     if facts.runs_by_force {
         return Ok(());
     }
     if facts.is_serving(own) {
-        let Some(set) = facts.set.filter(|set| !set.is_retired) else { return Ok(()) };
+        let Some(set) = facts.valid_set() else { return Ok(()) };
         return set.admits(facts.me, copy, position.offset).or_else(|veto| facts.check_outsider(set, own, veto));
     }
     facts.check_operators_choice()?;
     facts.check_returning_host()?;
     facts.check_replica_only()?;
+    // R9: only a first start replaces a retired set.
     if facts.has_retired_set() {
         return facts.check_return().map_err(Obstacle::Unfit);
     }
+    // R5: a node without a set can only make a first start.
     let Some(set) = facts.set else { return facts.check_first_start().map_err(Obstacle::Unfit) };
     facts.check_outside_writes(set, own)?;
-    match set.admits(facts.me, copy, position.offset) {
-        Ok(()) if set.is_synchronous => facts.check_verified(own).and(facts.check_absent_peer()),
-        Ok(()) => facts.check_absent_peer().and(facts.last_writes.clone()),
-        Err(veto) => facts.check_outsider(set, own, veto),
+    // R1 and R6: the copy must be a member, and must have reached the floor.
+    if let Err(veto) = set.admits(facts.me, copy, position.offset) {
+        return facts.check_outsider(set, own, veto);
     }
+    if set.is_synchronous {
+        facts.check_verified(own)?;
+        return facts.check_absent_peer();
+    }
+    facts.check_absent_peer()?;
+    facts.last_writes.clone()
 }
 
 impl MemberFacts<'_> {
+    fn valid_set(&self) -> Option<&InSyncSet> {
+        self.set.filter(|set| !set.is_retired)
+    }
+
     fn recent_status(&self, node: &str) -> Option<&ReplicaStatus> {
         self.heard.iter().find(|(name, _)| *name == node).map(|(_, status)| *status)
     }
@@ -130,21 +142,28 @@ impl MemberFacts<'_> {
         self.settings.data_nodes().filter_map(|node| Some((node, self.recent_status(node)?)))
     }
 
-    /// Whether the copy on a node waits for an operator's decision, or will do so under the next primary. Such a copy
+    /// The copies on those nodes that have been examined.
+    fn recent_reports(&self) -> impl Iterator<Item = (&str, &Report)> {
+        self.recent_copies().filter_map(|(node, status)| Some((node, status.report.as_ref()?)))
+    }
+
+    /// Whether the copy on a node waits for an operator's decision (R10), or will do so under the next primary. Such a copy
     /// takes no part in a comparison.
     pub(super) fn is_set_apart(&self, node: &str) -> bool {
-        let Some(set) = self.set.filter(|set| !set.is_retired) else { return false };
+        let Some(set) = self.valid_set() else { return false };
         let record = if node == self.me { Some(set) } else { self.recent_status(node).and_then(|it| it.set.as_ref()) };
         set.member_on(node).is_none() && record.is_some_and(InSyncSet::keeps_whole_copy)
     }
 
     /// This node's copy, if it has been examined and has data.
     fn examined_copy(&self) -> Result<&Report, Obstacle> {
-        match self.report.filter(|_| self.has_read_record) {
-            None => Err(Obstacle::Pending("its copy of the data has not been examined yet".into())),
-            Some(own) if own.state == CopyState::Empty => Err(Obstacle::Unfit("it has no copy of the data yet".into())),
-            Some(own) => Ok(own),
+        let (Some(own), true) = (self.report, self.has_read_record) else {
+            return Err(Obstacle::Pending("its copy of the data has not been examined yet".into()));
+        };
+        if own.state == CopyState::Empty {
+            return Err(Obstacle::Unfit("it has no copy of the data yet".into()));
         }
+        Ok(own)
     }
 
     /// A primary campaigns before its copy is ready. If it won, a peer without a record would accept its set.
@@ -167,7 +186,9 @@ impl MemberFacts<'_> {
 
     /// The other one of two hosts, if each has taken over while the other was off. Their epochs then show no order.
     pub(super) fn rival_takeover(&self) -> Option<(&str, &ReplicaStatus)> {
-        self.set.filter(|set| set.has_unshared_takeover())?;
+        if !self.set.is_some_and(InSyncSet::has_unshared_takeover) {
+            return None;
+        }
         self.recent_copies().find(|(_, status)| {
             status.set.as_ref().is_some_and(InSyncSet::has_unshared_takeover)
                 && status.state() != Some(CopyState::Empty)
@@ -234,18 +255,18 @@ impl MemberFacts<'_> {
     /// A store in memory is a new copy after a restart. If the primary has kept its data, it need not wait for the nodes
     /// that are off.
     fn has_survived_restart(&self, set: &InSyncSet, own: &Report) -> bool {
-        let before = self.before_restart.filter(|_| self.holds_lease);
-        let is_planned = before.is_some_and(|before| {
-            before.state == CopyState::Writable
-                && own.contains(before)
-                && is_admitted(set, self.me, &Report { copy: before.copy, ..own.clone() })
-        });
-        let rivals = self.recent_copies().filter(|(node, _)| !self.is_set_apart(node));
+        let is_planned = self.holds_lease
+            && self.before_restart.is_some_and(|before| {
+                before.state == CopyState::Writable
+                    && own.contains(before)
+                    && is_admitted(set, self.me, &Report { copy: before.copy, ..own.clone() })
+            });
+        if !is_planned && !self.continues_member(set, own) {
+            return false;
+        }
         let is_newer = |other: &Report| other.outranks(own) || (other.position > own.position && !own.outranks(other));
-        (is_planned || self.continues_member(set, own))
-            && own.ancestry.origin == Origin::Cluster
-            && self.has_no_asynchronous_member(set)
-            && !rivals.filter_map(|(_, status)| status.report.as_ref()).any(is_newer)
+        let has_newer_rival = self.recent_reports().any(|(node, other)| !self.is_set_apart(node) && is_newer(other));
+        own.ancestry.origin == Origin::Cluster && self.has_no_asynchronous_member(set) && !has_newer_rival
     }
 
     /// Whether this copy has loaded the files of the only member.
@@ -267,22 +288,25 @@ impl MemberFacts<'_> {
 
     /// The set does not account for writes that a member took while it ran without hastmon. That member goes first.
     fn check_outside_writes(&self, set: &InSyncSet, own: &Report) -> Result<(), Obstacle> {
-        let writer = self.recent_copies().find(|(node, status)| {
-            status.report.as_ref().is_some_and(|report| {
-                report.ancestry.origin == Origin::OutsidePrimary
-                    && is_admitted(set, node, report)
-                    && matches!(report.relation_to(own), Relation::Ahead(_))
-            })
-        });
-        let writer = writer.filter(|_| !self.hears_leader);
-        writer.map_or(Ok(()), |(node, _)| {
-            Err(Obstacle::Unfit(format!("{node} took writes while it ran without hastmon")))
-        })
+        if self.hears_leader {
+            return Ok(());
+        }
+        for (node, other) in self.recent_reports() {
+            let has_written =
+                other.ancestry.origin == Origin::OutsidePrimary && matches!(other.relation_to(own), Relation::Ahead(_));
+            if has_written && is_admitted(set, node, other) {
+                return Err(Obstacle::Unfit(format!("{node} took writes while it ran without hastmon")));
+            }
+        }
+        Ok(())
     }
 
     /// A member whose disk failed just before its node went down is still in the set, but lacks the last writes.
     fn check_verified(&self, own: &Report) -> Result<(), Obstacle> {
-        for node in self.settings.data_nodes().filter(|node| own.is_unverified && *node != self.me) {
+        if !own.is_unverified {
+            return Ok(());
+        }
+        for node in self.settings.data_nodes().filter(|node| *node != self.me) {
             let why = match self.recent_status(node).and_then(|status| status.report.as_ref()) {
                 Some(other) if is_restored(own, other) => {
                     "its data has gone back in time, like a restored backup".into()
@@ -298,7 +322,7 @@ impl MemberFacts<'_> {
         Ok(())
     }
 
-    /// With two voters, the peer may have changed the set alone while this node was off. Fencing it does not reveal that.
+    /// R7: with two voters, the peer may have changed the set alone while this node was off. Fencing it does not reveal that.
     /// The check lasts as long as the peer's vote is assumed, even after its return, because its refusal does not count.
     fn check_absent_peer(&self) -> Result<(), Obstacle> {
         let peer = match self.peer_vote {
@@ -323,8 +347,7 @@ impl MemberFacts<'_> {
     /// Asynchronous replication: whether no other member is heard. This is the case when all servers of a store in memory
     /// have restarted.
     fn has_no_asynchronous_member(&self, set: &InSyncSet) -> bool {
-        let mut others = self.recent_copies().filter_map(|(node, status)| Some((node, status.report.as_ref()?)));
-        !set.is_synchronous && !others.any(|(node, report)| is_admitted(set, node, report))
+        !set.is_synchronous && !self.recent_reports().any(|(node, report)| is_admitted(set, node, report))
     }
 
     /// The sets of this node and of the voters that it hears.
@@ -339,23 +362,23 @@ impl MemberFacts<'_> {
 
     /// Whether the next primary is chosen by comparing all copies.
     pub(super) fn is_chosen_by_comparison(&self) -> bool {
-        self.has_retired_set()
-            || self.set.is_none_or(|set| {
-                let is_member = self.report.is_some_and(|own| is_admitted(set, self.me, own));
-                !is_member && self.has_no_asynchronous_member(set)
-            })
+        let Some(set) = self.set else { return true };
+        self.has_retired_set() || (!self.is_member_of(set) && self.has_no_asynchronous_member(set))
     }
 
-    /// Checks the start of a resource that was out of some node's configuration. It is like a first start. But if a
+    fn is_member_of(&self, set: &InSyncSet) -> bool {
+        self.report.is_some_and(|own| is_admitted(set, self.me, own))
+    }
+
+    /// Checks the start of a resource that was out of some node's configuration (R9). It is like a first start. But if a
     /// voter has had the resource all along, no first start under another name has happened, and the set counts too.
     fn check_return(&self) -> Result<(), String> {
         self.check_all_heard()?;
-        let newest = self.known_sets().max_by_key(|set| set.id());
-        let valid = newest.filter(|_| !self.known_sets().all(|set| set.is_retired));
-        let is_member = |set| self.report.is_some_and(|own| is_admitted(set, self.me, own));
-        match valid {
-            Some(set) if set.is_synchronous && !is_member(set) => Err(self.describe_outsider(set)),
-            _ => self.check_all_copies(valid.is_some_and(|set| !set.is_synchronous)),
+        let is_in_use = self.known_sets().any(|set| !set.is_retired);
+        match self.known_sets().max_by_key(|set| set.id()) {
+            Some(set) if is_in_use && !set.is_synchronous => self.check_all_copies(true),
+            Some(set) if is_in_use && !self.is_member_of(set) => Err(self.describe_outsider(set)),
+            _ => self.check_all_copies(false),
         }
     }
 
@@ -363,9 +386,8 @@ impl MemberFacts<'_> {
     /// and an operator must decide.
     fn describe_outsider(&self, set: &InSyncSet) -> String {
         let (why, name) = (describe_veto(Veto::NotMember, set), &self.settings.name);
-        let copies = self.recent_copies().filter_map(|(node, status)| Some((node, status.report.as_ref()?)));
-        let newest_member =
-            copies.filter(|(node, of)| is_admitted(set, node, of)).filter_map(|(_, of)| of.position).max();
+        let members = self.recent_reports().filter(|(node, report)| is_admitted(set, node, report));
+        let newest_member = members.filter_map(|(_, report)| report.position).max();
         let is_newer = newest_member.is_some() && self.report.and_then(|own| own.position) > newest_member;
         if !is_newer || self.check_all_copies(false).is_err() {
             return why;
@@ -377,7 +399,7 @@ impl MemberFacts<'_> {
         )
     }
 
-    /// Whether voters without a valid set may vote for this node.
+    /// Whether voters without a valid set may vote for this node (R5).
     pub fn may_start_first(&self) -> bool {
         match self.set {
             _ if self.has_retired_set() => self.check_return().is_ok(),
@@ -388,7 +410,8 @@ impl MemberFacts<'_> {
     }
 
     fn check_first_start(&self) -> Result<(), String> {
-        self.check_no_earlier_primary().and_then(|()| self.check_all_copies(false))
+        self.check_no_earlier_primary()?;
+        self.check_all_copies(false)
     }
 
     fn check_no_earlier_primary(&self) -> Result<(), String> {
@@ -399,9 +422,9 @@ impl MemberFacts<'_> {
     }
 
     fn check_all_heard(&self) -> Result<(), String> {
-        let others = self.settings.nodes.iter().filter(|node| *node != self.me);
-        let heard = |node: &str| self.recent_status(node).filter(|status| status.has_read_record);
-        let missing: Vec<&str> = others.map(String::as_str).filter(|node| heard(node).is_none()).collect();
+        let is_heard = |node: &str| node == self.me || self.recent_status(node).is_some_and(|it| it.has_read_record);
+        let missing: Vec<&str> =
+            self.settings.nodes.iter().map(String::as_str).filter(|node| !is_heard(node)).collect();
         if missing.is_empty() {
             return Ok(());
         }

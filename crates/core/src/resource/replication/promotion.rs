@@ -10,7 +10,7 @@ use super::member::{MemberFacts, Obstacle, check_member};
 use super::{Facts, Replicas};
 use crate::eligibility::CopyFacts;
 use crate::event::RoleReason;
-use crate::replication::{CopyState, DiskFault, Report};
+use crate::replication::{CopyState, DiskFault, ReplicaStatus, Report};
 use crate::time::Duration;
 use crate::types::{Role, State};
 
@@ -20,7 +20,7 @@ pub(super) const FINAL_POSITION_WAIT: Duration = Duration::from_millis(500);
 const HEAD_START_BEATS: u32 = 3;
 
 impl Replicas {
-    /// Checks whether this node's copy may be promoted now.
+    /// Checks whether this node's copy may be promoted now (R1), and its files too (R14).
     pub(super) fn check_copy(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
         check_member(&self.member_facts(facts))?;
         self.check_files(facts)
@@ -34,7 +34,7 @@ impl Replicas {
             settings: facts.settings,
             me: facts.me,
             report: self.report(),
-            before_restart: self.before_restart.as_deref().filter(|_| self.is_restarting),
+            before_restart: if self.is_restarting { self.before_restart.as_deref() } else { None },
             wants_rebuild: self.rebuild.is_some(),
             has_only_files: facts.has_only_files(),
             has_read_record: facts.has_read_record,
@@ -59,21 +59,39 @@ impl Replicas {
     /// unable to win. The target of a switchover does not wait.
     pub(in crate::resource) fn has_better_copy_elsewhere(&self, facts: &Facts<'_>) -> bool {
         let (me, heartbeat) = (Some(facts.me), facts.settings.heartbeat_interval);
-        let is_chosen = facts.reserved_for == me || facts.votes_for == me;
+        if facts.reserved_for == me || facts.votes_for == me {
+            return false;
+        }
         let head_start = facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
-        if !is_chosen && facts.now < self.barred_at + head_start && self.was_primary_elsewhere(facts) {
+        if facts.now < self.barred_at + head_start && self.was_primary_elsewhere(facts) {
             return true;
         }
-        if !is_chosen && self.awaits_last_writer(facts, head_start) {
+        if self.awaits_last_writer(facts, head_start) {
             return true;
         }
-        if is_chosen || facts.now >= facts.silent_at + head_start {
+        if facts.now >= facts.silent_at + head_start {
             return false;
         }
         if self.has_failed_disk() && self.has_standby_with_sound_disk(facts) {
             return true;
         }
         let is_early = self.last_leader.as_ref().is_some_and(|(at, _)| facts.now.since(*at) < FINAL_POSITION_WAIT);
+        for node in facts.settings.data_nodes().filter(|node| facts.is_eligible_node(node)) {
+            let last_state = self.status_within(facts, node, Duration::MAX).and_then(ReplicaStatus::state);
+            let may_still_receive = is_early && last_state == Some(CopyState::Streaming);
+            if may_still_receive || self.is_better(facts, node) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether the copy on another node should be promoted before this one. Their files decide between equal copies.
+    fn is_better(&self, facts: &Facts<'_>, node: &str) -> bool {
+        let Some(status) = self.recent_status(facts, node) else { return false };
+        if status.position().is_none() {
+            return false;
+        }
         // Synchronous members all have every acknowledged write, so serving all clients comes first. Otherwise the data does.
         let rank = |report: Option<&Report>| {
             let serves = report.is_some_and(|report| !report.audit.fails_clients());
@@ -81,30 +99,20 @@ impl Replicas {
             let data = report.and_then(|report| report.position.map(|at| (at.generation, report.is_busy, at.offset)));
             (serves && facts.settings.is_synchronous(), data, serves)
         };
-        let is_better = |node| {
-            let status = self.recent_status(facts, node);
-            let theirs = status.and_then(|status| status.report.as_ref());
-            let their_files = status.and_then(|status| status.of_files()?.position());
-            let own_files = self.files_report().and_then(|own| own.position);
-            theirs.is_some_and(|report| report.position.is_some())
-                && (rank(theirs), their_files) > (rank(self.report()), own_files)
-        };
-        let mut rivals = facts.settings.data_nodes().filter(|node| facts.is_eligible_node(node));
-        rivals.any(|node| {
-            let is_streaming = self.status_within(facts, node, Duration::MAX).and_then(|status| status.state())
-                == Some(CopyState::Streaming);
-            (is_early && is_streaming) || is_better(node)
-        })
+        let their_files = status.of_files().and_then(ReplicaStatus::position);
+        let own_files = self.files_report().and_then(|own| own.position);
+        (rank(status.report.as_ref()), their_files) > (rank(self.report()), own_files)
     }
 
     /// Whether this is the first start of existing servers, and their primary is on another node. Its clients still
     /// connect there, so it goes first among equal copies.
     fn was_primary_elsewhere(&self, facts: &Facts<'_>) -> bool {
-        let was_primary = |report: &Report| report.ancestry.origin == Origin::OutsidePrimary;
-        let is_rival = |report: &Report| was_primary(report) && self.report().is_some_and(|own| report.contains(own));
-        facts.in_sync.newest().is_none()
-            && !self.report().is_some_and(was_primary)
-            && self.recent_copies(facts).any(|(_, status)| status.report.as_ref().is_some_and(is_rival))
+        let Some(own) = self.report() else { return false };
+        if facts.in_sync.newest().is_some() || own.ancestry.origin == Origin::OutsidePrimary {
+            return false;
+        }
+        let mut others = self.recent_copies(facts).filter_map(|(_, status)| status.report.as_ref());
+        others.any(|other| other.ancestry.origin == Origin::OutsidePrimary && other.contains(own))
     }
 
     pub(super) fn has_failed_disk(&self) -> bool {
@@ -128,11 +136,12 @@ impl Replicas {
             unproven: self.report().and_then(|report| report.unproven.clone()),
             files_delays: self.files_delays(facts),
             lacks_only_moment: self.lacks_only_moment(facts),
-            undecided_files: self.undecided_files(facts).filter(|_| facts.holds_lease).map(|(_, why)| why),
+            undecided_files: if facts.holds_lease { self.undecided_files(facts).map(|(_, why)| why) } else { None },
             ..self.fitness(facts)
         }
     }
 
+    /// Whether `start` must wait for the copy, and whether the copy bars this node from the lease.
     fn fitness(&self, facts: &Facts<'_>) -> CopyFacts {
         if facts.role == Role::Witness {
             return CopyFacts::default();
@@ -165,6 +174,6 @@ impl Replicas {
             }
             Err(Obstacle::Unfit(why)) => (why, true),
         };
-        CopyFacts { bar: is_barred.then(|| why.clone()), ..waiting(why) }
+        if is_barred { CopyFacts { bar: Some(why.clone()), ..waiting(why) } } else { waiting(why) }
     }
 }
