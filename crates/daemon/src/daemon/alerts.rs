@@ -260,4 +260,14 @@ mod tests {
         assert!(records[&17].covers(&Fact::Absent("b".into())) && records[&17].covers(&Fact::Outage("web".into())));
         hastmon_testing::golden::assert_kept(TEXT, &serde_json::json!(records));
     }
+
+    #[test]
+    fn file_of_63f291f3_keeps_its_fields() {
+        const TEXT: &str = concat!(
+            r#"{"17":{"serial":4,"unix_ms":900000,"facts":[{"absent":"b"}],"early":[],"passing":[{"outage":"web"}],"#,
+            r#""details":[{"detail":33}],"raised":[{"absent":"b"}],"relapses":2}}"#
+        );
+        let records: Records = serde_json::from_str(TEXT).unwrap();
+        hastmon_testing::golden::assert_kept(TEXT, &serde_json::json!(records));
+    }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use hastmon_core::hosts::HostRecords;
+use hastmon_core::images::LastStart;
 use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::pause::PauseRecord;
 use hastmon_core::resource::recovery::saved_roles::SavedRoles;
@@ -47,6 +48,7 @@ fn released_files_are_read_and_written() {
             "roles" => SavedRoles::from_text(old).and_then(|roles| roles.to_text()),
             "names" => DnsCache::from_text(old).map(|names| names.to_text()),
             "hosts" => HostRecords::from_text(old).map(|hosts| hosts.to_text()),
+            "images" => LastStart::from_text(old).map(|start| start.to_text()),
             "offline_events" => rewrite_offline_events(old),
             "config_previous" => rewrite_snapshot(old),
             _ => None,

@@ -83,6 +83,8 @@ fn released_json_is_read_and_written() {
         "route_attempts" => rewrite::<Vec<Attempt>>(old),
         "alert_test" => rewrite::<TestResults>(old),
         "left_behind" => rewrite::<left_behind::Survey>(old),
+        "inventory_order" => rewrite::<left_behind::Order>(old),
+        "inventory" => rewrite::<left_behind::Inventory>(old),
         "timer_runs" => rewrite::<BTreeMap<String, LastRuns>>(old),
         "stream_request" => rewrite::<streams::Request>(old),
         "stream_outcome" => rewrite::<streams::Outcome>(old),

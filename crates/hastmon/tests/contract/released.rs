@@ -11,22 +11,22 @@ use crate::checks::Contract;
 use crate::kinds::{self, Kind};
 use crate::{TWO_HOSTS, WITH_WITNESS, steps};
 
-test_releases!(mariadb: release_0014a6ba);
+test_releases!(mariadb: release_0014a6ba, release_63f291f3);
 fn mariadb(release: &str) {
     upgrade(release, &kinds::MARIADB, WITH_WITNESS, "mariadbd");
 }
 
-test_releases!(directory_with_sqlite: release_0014a6ba);
+test_releases!(directory_with_sqlite: release_0014a6ba, release_63f291f3);
 fn directory_with_sqlite(release: &str) {
     upgrade(release, &kinds::DIRECTORY, WITH_WITNESS, "/var/lib/wiki.py");
 }
 
-test_releases!(compose: release_0014a6ba);
+test_releases!(compose: release_0014a6ba, release_63f291f3);
 fn compose(release: &str) {
     upgrade(release, &kinds::COMPOSE, WITH_WITNESS, "/var/lib/stack.py");
 }
 
-test_releases!(postgresql_on_two_hosts: release_0014a6ba);
+test_releases!(postgresql_on_two_hosts: release_0014a6ba, release_63f291f3);
 fn postgresql_on_two_hosts(release: &str) {
     upgrade(release, &kinds::POSTGRESQL, TWO_HOSTS, "bin/postgres");
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use clap::{Command, CommandFactory as _};
+use hastmon_core::cause::CauseName;
 use hastmon_core::config::{AlertTarget, Algorithm, ClientProxy};
 use hastmon_core::event::{Event, Level};
 use hastmon_core::hooks::Hook;
@@ -54,6 +55,9 @@ fn proxy_names() -> Vec<String> {
 fn released_names_still_exist() {
     let mut found = BTreeSet::new();
     found.extend(Event::KINDS.iter().map(|kind| format!("event {kind}")));
+    let headings = include_str!("../../../../docs/troubleshooting.md").lines();
+    let causes = headings.filter_map(|line| line.strip_prefix("### ")?.parse::<CauseName>().ok());
+    found.extend(causes.map(|name| format!("cause {name}")));
     found.extend(Hook::NAMES.iter().map(|name| format!("hook {name}")));
     found.extend(Level::ALL.map(|level| format!("level {} {}", level.as_str(), serde_json::json!(level))));
     found.extend(Role::ALL.map(|role| format!("role {} {role}", role.to_wire())));

@@ -9,7 +9,7 @@ use hastmon_harness::released::{Orders, program_of, test_releases};
 use hastmon_harness::time::wait_for;
 use hastmon_harness::{process, programs};
 
-test_releases!(upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, release_009cb54a, latest);
+test_releases!(upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
 fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins(release: &str) {
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(mut db) = postgresql::create(&TWO_COPIES, "", "lease 8\nkill_timeout 2") else { return };

@@ -15,7 +15,7 @@ use crate::PAIR;
 
 mod directory;
 
-test_releases!(upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, release_009cb54a, latest);
+test_releases!(upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
 fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins(release: &str) {
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(cluster) = &redis::create(PAIR, "", "lease 8\nkill_timeout 2") else { return };

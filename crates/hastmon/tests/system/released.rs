@@ -8,7 +8,7 @@ use hastmon_harness::time::wait_for;
 
 use crate::one_resource;
 
-test_releases!(client_holds_are_shared_with_the_release_and_its_record_is_taken_over: release_03cf0667, release_009cb54a, latest);
+test_releases!(client_holds_are_shared_with_the_release_and_its_record_is_taken_over: release_03cf0667, release_009cb54a, release_0014a6ba, latest);
 fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over(release: &str) {
     let Some(lab) = &one_resource::create() else { return };
     let [script, calls, saved] = ["proxy", "proxy.calls", "proxy.saved"].map(|name| lab.dir().join(name));
@@ -48,7 +48,7 @@ fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over(release
     wait_for("the new daemon ends the hold", || has_call("release a".into()) && !is_recorded("a"));
 }
 
-test_releases!(host_of_the_release_does_not_count_as_compared: latest);
+test_releases!(host_of_the_release_does_not_count_as_compared: release_0014a6ba);
 fn host_of_the_release_does_not_count_as_compared(release: &str) {
     let Some(lab) = &one_resource::create() else { return };
     one_resource::configure(lab, "process /bin/sleep 1000");

@@ -1,10 +1,11 @@
-//! Pins the files of 0014a6ba. A new release stops the containers that an earlier one has started.
+//! Pins the files of the releases. A new release stops the containers that an earlier one has started.
 
 use std::path::Path;
 
 use hastmon_testing::golden::assert_kept;
 
 use super::model::Service;
+use super::phases::Phases;
 use super::record::{Fact, Record};
 
 #[test]
@@ -16,6 +17,9 @@ fn facts_keep_their_paths() {
         (Fact::Controlled, "controlled"),
         (Fact::MayStart, "may-start"),
         (Fact::Override, "override.json"),
+        (Fact::Resumes, "resumes"),
+        (Fact::WasStopped, "was-stopped"),
+        (Fact::Phases, "phases"),
     ] {
         assert_eq!(Record::new("web", "/srv/shop").path(fact), directory.join(name));
     }
@@ -25,4 +29,19 @@ fn facts_keep_their_paths() {
 fn services_keep_their_fields() {
     let old = r#"[{"name":"app","image":"shop:1","restart":"always","may_finish":true}]"#;
     assert_kept(old, &serde_json::json!(serde_json::from_str::<Vec<Service>>(old).unwrap()));
+}
+
+#[test]
+fn dependencies_keep_their_fields() {
+    for condition in ["Started", "Healthy", "Completed"] {
+        let awaits = format!(r#"[{{"service":"db","condition":"{condition}","is_required":true}}]"#);
+        let old = format!(r#"{{"name":"app","image":"shop:1","restart":"no","may_finish":true,"awaits":{awaits}}}"#);
+        assert_kept(&old, &serde_json::json!(serde_json::from_str::<Service>(&old).unwrap()));
+    }
+}
+
+#[test]
+fn phases_keep_their_names() {
+    let old = r#"{"1a 10:00":"Waiting","2b 10:01":{"Starting":{"secs":9,"nanos":5}},"3c 10:02":"Established"}"#;
+    assert_kept(old, &serde_json::json!(serde_json::from_str::<Phases>(old).unwrap()));
 }

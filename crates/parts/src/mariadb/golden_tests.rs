@@ -1,11 +1,12 @@
-//! Pins the files and the messages of 0014a6ba. Nodes are upgraded and downgraded while their servers keep running.
+//! Pins the files and the messages of the releases. Nodes are upgraded and downgraded while their servers keep running.
 
 use std::fs;
 use std::io::ErrorKind;
 
 use hastmon_testing::golden::assert_rewritten;
-use serde_json::{from_value, json};
+use serde_json::{from_str, from_value, json};
 
+use super::compare::digest::{Digest, Range};
 use super::instance::{Instance, Mark, read_record};
 use super::link::{Order, Status};
 use super::settings::Line;
@@ -22,6 +23,9 @@ fn released_records_and_messages_are_read_and_written() {
             }
             "status" => from_value::<Status>(old.clone()).ok().map(|status| json!(status)),
             "order" => from_value::<Order>(old.clone()).ok().map(|order| json!(order)),
+            "range" => from_value::<Range>(old.clone()).ok().map(|range| json!(range)),
+            // The keys of the sums are numbers, which only the parser of text reads.
+            "digest" => from_str::<Result<Option<Digest>, String>>(&old.to_string()).ok().map(|digest| json!(digest)),
             _ => None,
         };
         new.ok_or_else(|| "refused".to_owned())
@@ -44,6 +48,8 @@ fn marks_keep_their_paths() {
         (Mark::Promoted, "/promoted"),
         (Mark::Writable, "/writable"),
         (Mark::Ending, "/ending"),
+        (Mark::UnsyncedRelayLog, "/unsynced-relay-log"),
+        (Mark::LogClosed, "/log-closed"),
         (Mark::AwaitsClone, ".awaits-clone"),
     ] {
         assert_eq!(instance.path(mark), run_directory().join(format!("hastmon/resource-db/mariadb@a{name}")));

@@ -25,7 +25,7 @@ database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE notes AS SELECT 
 os._exit(0)'
 test -s notes.db-wal"#;
 
-test_releases!(directories_replicate_between_releases_and_need_no_new_copy: release_0014a6ba);
+test_releases!(directories_replicate_between_releases_and_need_no_new_copy: release_0014a6ba, release_63f291f3);
 fn directories_replicate_between_releases_and_need_no_new_copy(release: &str) {
     let Some(stores) = &Stores::create(&["wal"]) else { return };
     let (cluster, old) = (&stores.cluster, program_of(release, "hastmon"));

@@ -69,7 +69,7 @@ fn the_worker_of_a_script_is_adopted(release: &str) {
     upgrade(&lab, release, &[], |node| script_service(&lab, node), |node| leave(&lab, node));
 }
 
-test_releases!(the_worker_of_a_killed_daemon_is_adopted: release_53ab386, release_03cf0667, release_009cb54a, latest);
+test_releases!(the_worker_of_a_killed_daemon_is_adopted: release_53ab386, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
 fn the_worker_of_a_killed_daemon_is_adopted(release: &str) {
     let lab = plan(&["a", "b", "w"]).loopback();
     upgrade(
@@ -81,7 +81,7 @@ fn the_worker_of_a_killed_daemon_is_adopted(release: &str) {
     );
 }
 
-test_releases!(the_worker_of_parts_is_adopted: release_53ab386, release_03cf0667, release_009cb54a, latest);
+test_releases!(the_worker_of_parts_is_adopted: release_53ab386, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
 fn the_worker_of_parts_is_adopted(release: &str) {
     if hosts::are_skipped() {
         return;
@@ -139,7 +139,7 @@ fn fail_over_both_ways(release: &str, old: &[&str]) {
     }
 }
 
-test_releases!(a_mixed_cluster_with_an_old_witness_fails_over_both_ways: release_53ab386, release_03cf0667, release_009cb54a, latest);
+test_releases!(a_mixed_cluster_with_an_old_witness_fails_over_both_ways: release_53ab386, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
 fn a_mixed_cluster_with_an_old_witness_fails_over_both_ways(release: &str) {
     fail_over_both_ways(release, &["a", "w"]);
 }

@@ -1,20 +1,25 @@
-//! Pins the files and the messages of 0014a6ba. Nodes are upgraded one at a time, and keep their copies.
+//! Pins the files and the messages of the releases. Nodes are upgraded one at a time, and keep their copies.
 
 use std::fs;
+use std::io::Write as _;
 
 use hastmon_config::directory::DirectoryOptions;
 use hastmon_testing::golden::{assert_kept, assert_rewritten};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::blocks::{Chunk, Hashes};
+use super::decide::Record;
 use super::dir::Stat;
 use super::index::{Entry, Kind, State, Version};
 use super::key::Key;
 use super::log::{Line, Log};
+use super::redo::Redo;
 use super::roots::{Access, Root, Roots};
 use super::side::{Inventory, Side};
-use super::wire::{Answer, Changes, Hello, Request};
+use super::wire::{Answer, Changes, Frame, Hello, Request};
 use crate::directory::Tree;
 
 /// An index with every kind of line. Each character of a name stands for one byte.
@@ -65,6 +70,21 @@ fn hashes_of_a_file_never_change() {
     assert_eq!((stat.inode(), stat.shape(), stat.stamp()), (5_230_634_276_581_123_354, 2_231_824_690, 1_689_315_189));
 }
 
+/// The two ends of a moment compare these hashes. With others, no file would ever match.
+#[test]
+fn hashes_of_blocks_never_change() {
+    let (mut file, mut chunk) = (tempfile::tempfile().unwrap(), Chunk::default());
+    file.write_all(&b"some text ".repeat(500)).unwrap();
+    chunk.read(&file, 0..5000, false).unwrap();
+    let mut hashes = Hashes::new(17, Hashes::block_for(5000)).unwrap();
+    hashes.resize(5000).unwrap();
+    hashes.update(&chunk).unwrap();
+    let mut sent = Vec::new();
+    hashes.send(&mut sent).unwrap();
+    assert_eq!(hashes.digest(), 237_523_922_974_633_457_316_326_811_155_951_545_473);
+    assert_eq!(xxh3_64(&sent), 16_121_258_334_505_047_818);
+}
+
 #[test]
 fn kept_files_are_found() {
     let directory = tempfile::tempdir().unwrap();
@@ -90,6 +110,22 @@ fn rewrite<T: Serialize + DeserializeOwned>(old: &Value) -> Result<Value, String
     serde_json::from_str::<T>(&old.to_string()).map(|new| json!(new)).map_err(|error| error.to_string())
 }
 
+/// Reads a redo record from its file, and checks the form in which it is written again.
+fn rewrite_redo(old: &Value) -> Result<Value, String> {
+    let (directory, json) = (tempfile::tempdir().unwrap(), old.to_string());
+    let (path, checksum) = (directory.path().join("redo"), |json: &str| format!("{:016x}", xxh3_64(json.as_bytes())));
+    fs::write(&path, format!("{}\n{json}\nthe rest of a longer record", checksum(&json))).unwrap();
+    let record =
+        Record { copy: 97, installed: 6, ..serde_json::from_value(old["reached"]["primary"].clone()).unwrap() };
+    let redo = Redo::read(directory.path(), &record).map_err(|error| error.to_string())?.ok_or("not due")?;
+    fs::remove_file(&path).unwrap();
+    redo.write(directory.path()).unwrap();
+    let text = fs::read_to_string(&path).unwrap();
+    let (sum, json) = text.strip_suffix('\n').unwrap().split_once('\n').unwrap();
+    assert_eq!(sum, checksum(json));
+    Ok(serde_json::from_str(json).unwrap())
+}
+
 #[test]
 fn released_messages_are_read_and_written() {
     assert_eq!(super::wire::SERVICE, "directory");
@@ -98,6 +134,9 @@ fn released_messages_are_read_and_written() {
         "hello" => rewrite::<Hello>(old),
         "changes" => rewrite::<Changes>(old),
         "answer" => rewrite::<Answer>(old),
+        "frame" => rewrite::<Frame>(old),
+        "index_line" => rewrite::<Line>(old),
+        "redo" => rewrite_redo(old),
         _ => Err("unknown kind of sample".to_owned()),
     });
 }

@@ -28,7 +28,7 @@ type Key = Vec<String>;
 
 /// The rows whose key is above `after`, and at most `until`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Range {
+pub(in crate::mariadb) struct Range {
     pub(super) file: TableFile,
     pub(super) after: Option<Key>,
     pub(super) until: Option<Key>,
@@ -37,7 +37,7 @@ pub(super) struct Range {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Digest {
+pub(in crate::mariadb) struct Digest {
     /// The sum of the rows' checksums in each group that has rows.
     pub(super) sums: BTreeMap<u64, u64>,
     /// The row of the test commits before the reading, and the server's position after it.

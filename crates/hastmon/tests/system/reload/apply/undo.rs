@@ -106,7 +106,7 @@ mod released {
         assert!(!lab.state_dir("w").join("config.trial").exists());
     }
 
-    test_releases!(release_shares_the_apply_key_and_the_trial: release_03cf0667, release_009cb54a, latest);
+    test_releases!(release_shares_the_apply_key_and_the_trial: release_03cf0667, release_009cb54a, release_0014a6ba, latest);
     fn release_shares_the_apply_key_and_the_trial(release: &str) {
         let lab = prepare();
         let program = program_of(release, "hastmon");
