@@ -422,7 +422,7 @@ pub(crate) fn count_in_runs(runs: u64, mode: FaultMode, extras: &[Extra], what: 
 }
 
 #[test]
-fn recoveries_lose_only_what_an_order_has_named() {
+fn recoveries_lose_no_write_before_a_rebuild() {
     for extras in [&[Extra::Recoveries][..], &[Extra::Recoveries, Extra::Pair]] {
         let choices = count_in_runs(20, FaultMode::Replicated, extras, "advised commands");
         assert!(choices > 10, "{choices}");

@@ -233,7 +233,7 @@ mod tests {
             return;
         }
         assert!(passes("--mutation FinishKill,Retired,Ancestry,Spare,LeftSet,Contained,SameDatabase,Origin,Covered"));
-        assert!(passes("--mutation Lossless,Room,UnpinnedHold,LostPin,OwnFloor,Provisional,LaterWrites"));
+        assert!(passes("--mutation Lossless,Room,UnpinnedHold,LostPin,OwnFloor,Provisional,Takeover"));
         assert!(passes("--mutation Superseded,Dismissed,DepartingVote,LastWrites"));
         assert!(passes("--mutation MakeWay,KillAtEnd,NewTerms,KeepVotes,PendingVoters,VotersRecorded,EpochsOfSteps"));
         assert!(passes("--mutation OnlyMembers,CopyIds,Floor,LostSet,FirstCommit,CommitRemoval,CatchUp,HeardPeer"));

@@ -107,9 +107,20 @@ fn takeover_outlasts_a_reboot_and_the_old_primary_starts_nothing_in_a_partition(
         for faults in [&[Force(B)][..], &[Boot(A)], &[PowerLoss(B), Boot(B)], &HEALING] {
             expect(world, faults, &[B]);
         }
+        if service.is_some() {
+            rebuild_as_advised(world, A);
+        }
         expect(world, &[Fault::Switchover(B, Some(A))], &[A]);
         assert_safe(world);
     }
+}
+
+#[track_caller]
+fn rebuild_as_advised(world: &mut World, host: HostId) {
+    let advice = format!("run on {}: hastmonctl replica rebuild", world.kernel.host(host).name);
+    assert!(world.explain(host).unwrap().contains(&advice), "{:?}", world.explain(host));
+    world.apply(Fault::Replica(host, ReplicaCommand::Rebuild));
+    world.until(LONG, "both copies work", |world| world.is_in_sync(&[A, B]));
 }
 
 fn force_repeatedly(world: &mut World, host: HostId, times: usize) {
@@ -124,18 +135,19 @@ fn force_repeatedly(world: &mut World, host: HostId, times: usize) {
 }
 
 #[test]
-fn takeover_accepts_a_loss_again_once_the_hosts_have_met() {
+fn only_a_host_that_has_served_alone_waits_after_a_takeover() {
     for mode in [Sync, Async] {
         let world = &mut running(&cluster(PrimaryContinues, Some(mode)), 0);
         world.kernel.database.may_lose_writes = true;
         expect(world, &[PowerLoss(A)], &[]);
         expect(world, &[Force(B)], &[B]);
         expect(world, &[Boot(A)], &[B]);
+        assert!(world.is_in_sync(&[A, B]), "{mode:?}: {:?}", world.explain(A));
         expect(world, &[PowerLoss(A)], &[B]);
         expect(world, &[PowerLoss(B), Boot(A)], &[]);
         expect(world, &[Force(A)], &[A]);
         expect(world, &[Boot(B)], &[A]);
-        assert!(world.is_in_sync(&[A, B]), "{mode:?}: {:?}", world.explain(A));
+        rebuild_as_advised(world, B);
         assert_safe(world);
     }
 }

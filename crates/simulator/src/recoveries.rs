@@ -1,6 +1,6 @@
 //! Runs in which an operator recovers a replicated database, and makes the usual mistakes. [`steps`] and [`orders`] have the sequences.
 //! After each, the operator only follows the printed [`advice`], which must bring the service and all replicas back.
-//! `kernel/store/ledger.rs` checks that no acknowledged write vanishes without an order.
+//! `kernel/store/ledger.rs` checks that no acknowledged write vanishes before a `replica rebuild`.
 
 mod advice;
 mod orders;
@@ -19,6 +19,7 @@ use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::kernel::store::FLOOR_LAG;
 use crate::kernel::store::ledger::Ledger;
+use crate::kernel::store::log::Log;
 use crate::rng::Rng;
 use crate::trace::TraceLevel;
 use crate::world::World;
@@ -75,7 +76,7 @@ pub(crate) fn run_one(seed: u64, detail: TraceLevel) -> (World, Vec<String>) {
 }
 
 impl Site {
-    /// Starts a cluster, and runs until all its copies are in sync.
+    /// Starts a cluster, and runs until all its copies are in sync. With every third seed, positions have no generation.
     fn new(cluster: Cluster, seed: u64, detail: TraceLevel) -> Self {
         let mut cluster = Cluster { kill_timeout: Some(cluster.heartbeat), ..cluster.with_lease() };
         let voters: Vec<HostId> = (0..cluster.nodes.len()).map(HostId).collect();
@@ -84,11 +85,16 @@ impl Site {
         cluster.spare = (voters.len()..cluster.nodes.len()).collect();
         let mut world = cluster.build(seed, detail);
         world.kernel.uses_tags = true;
+        if seed % 3 == 2 {
+            world.kernel.store(HostId(0)).data.as_mut().unwrap().log = Log::without_generations();
+        }
         // A store writes at most twice in a period.
+        let writes_in = |span: Duration| (2.0 * span.div_duration_f64(cluster.store_period())) as usize;
         let delay = FLOOR_DELAY + cluster.heartbeat * FLOOR_BEATS;
-        let writes = (2.0 * delay.div_duration_f64(cluster.store_period())) as u64 + FLOOR_LAG;
-        let lag = if cluster.replication == Some(ReplicationMode::Async) { MAX_LAG } else { 0 };
-        world.kernel.database.ledger = Some(Ledger::new((writes + lag) as usize));
+        let last_moments = cluster.heartbeat * FLOOR_BEATS + world.kernel.host(HostId(0)).config.resources[0].lease;
+        let is_asynchronous = cluster.replication == Some(ReplicationMode::Async);
+        let failover_loss = if is_asynchronous { MAX_LAG as usize + writes_in(last_moments) } else { 0 };
+        world.kernel.database.ledger = Some(Ledger::new(failover_loss, writes_in(delay) + FLOOR_LAG as usize));
         world.until(LONG, "all copies are in sync", |world| world.is_in_sync(&voters));
         world.run_for(delay);
         Self { world, cluster, rng: Rng::new(seed ^ 0x0be2_a703), voters }
@@ -146,6 +152,7 @@ impl Site {
         let log = self.primary().and_then(|host| self.world.data(host)).ok_or("the primary is gone")?.log.clone();
         let database = &mut self.world.kernel.database;
         database.acknowledged.take_missing(&log);
+        database.ledger.iter_mut().for_each(|ledger| ledger.has_restored_image = false);
         database.may_lose_writes = self.cluster.replication == Some(ReplicationMode::Async);
         Ok(())
     }

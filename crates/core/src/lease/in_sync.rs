@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use hastmon_replica::{CopyId, Coverage, Member, Position};
 use serde::{Deserialize, Serialize};
 
+use super::claim::FORCED_EPOCH_JUMP;
 use super::rules::{Rule, is_disabled};
 
 /// One version of the in-sync set.
@@ -34,8 +35,8 @@ pub struct InSyncSet {
     /// The resource has been out of this node's configuration, so the data may have taken writes under another name or
     /// without hastmon. The mark is this node's own, and does not spread with the version.
     pub is_retired: bool,
-    /// The epoch of the last forced promotion in the members' history, or zero. Its operator has accepted the loss of
-    /// the writes of earlier epochs that the forced copy lacked.
+    /// The epoch of the last forced promotion in the members' history, or zero. Nodes of earlier releases give up
+    /// their writes of lower epochs.
     pub forced_epoch: u64,
     /// Set while the version is provisional, because a forced primary has written it without a quorum: the ID of the
     /// newest regular version that it has replaced.
@@ -49,20 +50,28 @@ pub struct InSyncSet {
 pub struct OwnFloor {
     /// The copy.
     pub copy: CopyId,
-    /// Only a forcing in a higher epoch accepts their loss.
+    /// The epoch of the set under which they were made, possibly with the mark [`Self::ALONE`].
     pub epoch: u64,
     /// Where they end; see [`hastmon_replica::Evidence::acknowledged`].
     pub until: Position,
 }
 
 impl OwnFloor {
-    /// The epoch of writes whose loss no forcing of another copy accepts.
+    /// Replaces the epoch of a disputed copy, and of one that has taken over without the knowledge of the other host.
     pub const ABOVE_ALL_FORCINGS: u64 = u64::MAX;
+    /// Marks the epoch of a primary that has written on while a member did not keep up. A mark needs no new line in the
+    /// record, and earlier releases read it as an epoch that no forcing exceeds.
+    pub const ALONE: u64 = 1 << 62;
 
-    /// The floor of a copy that is kept until an operator decides about it. No forcing of another copy ends that.
+    /// The floor of a copy that is kept until an operator decides about it, unless the primary has all its writes.
     #[must_use]
     pub const fn disputed(self) -> Self {
         Self { epoch: Self::ABOVE_ALL_FORCINGS, until: Position::END, ..self }
+    }
+
+    /// The epoch without the mark [`Self::ALONE`].
+    pub const fn plain_epoch(self) -> u64 {
+        if self.epoch == Self::ABOVE_ALL_FORCINGS { self.epoch } else { self.epoch & !Self::ALONE }
     }
 }
 
@@ -96,6 +105,22 @@ impl InSyncSet {
     /// Whether the node that has this record is one of two, has taken over, and has not passed its set on since.
     pub fn has_unshared_takeover(&self) -> bool {
         self.own_floor.is_some_and(|floor| floor.epoch == OwnFloor::ABOVE_ALL_FORCINGS && floor.until != Position::END)
+    }
+
+    /// The own floor once `next` replaces this version (R10). A takeover may have promoted a copy that lacks any number of
+    /// writes, and the floor on disk is seconds old. So the whole copy is kept, unless a member of this version has
+    /// carried the writes over. A copy keeps its ID only while it keeps its data.
+    fn own_floor_under(&self, next: &Self) -> Option<OwnFloor> {
+        let floor = self.own_floor?;
+        let has_takeover = next.is_provisional()
+            || next.forced_epoch != self.forced_epoch
+            || next.epoch.abs_diff(self.epoch) > FORCED_EPOCH_JUMP / 2;
+        let members_kept_up = floor.epoch & OwnFloor::ALONE == 0;
+        let has_writes =
+            |member: &Member| member.copy == floor.copy || (members_kept_up && self.members.contains(member));
+        // The mark of an unshared takeover protects the copy too, and is needed until one of the two hosts serves.
+        let is_safe = !has_takeover || next.members.iter().any(has_writes) || self.has_unshared_takeover();
+        Some(if is_safe || is_disabled(Rule::Takeover) { floor } else { floor.disputed() })
     }
 
     /// The member on this node, if it has one.

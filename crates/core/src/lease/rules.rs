@@ -93,8 +93,8 @@ pub enum Rule {
     LostPin,
     /// The set of a forcing that has ended without a quorum does not outrank the quorum's later versions.
     Provisional,
-    /// A forcing does not accept the loss of writes that another primary has acknowledged after the order.
-    LaterWrites,
+    /// After a takeover, a copy is kept whole unless a member of its last set has carried its writes over.
+    Takeover,
     /// A primary whose copy is not a member of a newer set gives up.
     Superseded,
     /// A host that gets the notice that it was replaced or removed no longer votes or serves.

@@ -30,7 +30,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::{Act, Evidence, Position, Rebuild, Refusal, Upstream};
+use hastmon_replica::{Act, Evidence, Rebuild, Refusal, Upstream};
 
 use super::Context;
 use crate::config::{Host, Resource};
@@ -71,7 +71,6 @@ pub(super) struct Replicas {
     /// Set from the decision to promote this copy.
     lead: Option<Lead>,
     forced: forcing::Forced,
-    writes: own_floor::OwnWrites,
     /// The primary is being restarted on purpose, and its copy has not been writable since.
     is_restarting: bool,
     /// The last report before the latest such restart.
@@ -275,14 +274,14 @@ impl Replicas {
         };
         // Two standbys that are being stopped must not rely on each other.
         let has_spare = leader.is_some() || (*goal != Goal::Stop && self.recent_copies(facts).any(is_spare));
-        let has_spare = has_spare && self.acknowledged(facts, set) != Some(Position::END);
+        let has_spare = has_spare && !facts.keeps_whole_copy();
         let confirmed = self.confirmed.filter(|(_, until)| facts.now < *until).map(|(act, _)| act);
         let earlier = self.order.as_ref().filter(|order| order.goal == *goal).map(|order| order.evidence.clone());
         let of_primary = match (goal, leader) {
             (Goal::Follow { rebuild, .. }, Some(ReplicaStatus { report: Some(report), set, .. })) => Evidence {
                 coverage: set.as_ref().filter(|_| *rebuild != Rebuild::Forbidden).map(|set| set.coverage),
                 primary: report.ancestry.clone(),
-                acknowledged: self.acknowledged(facts, set.as_ref()),
+                acknowledged: self.acknowledged(facts),
                 primary_size: report.size,
                 primary_has_no_slots: report.has_no_slots,
                 peer_offset: report.position.filter(|_| !report.ancestry.generations.is_empty()).map(|at| at.offset),
@@ -333,6 +332,10 @@ impl Replicas {
         }
         if self.is_departing() {
             return self.departure_goal(facts);
+        }
+        // R15: the database does not follow a primary that may lack changes of the files beside it.
+        if self.leader(facts).is_some() && self.are_files_disputed(facts) != Some(false) {
+            return Goal::Standby;
         }
         if let Some(goal) = self.follow_goal(facts) {
             return goal;

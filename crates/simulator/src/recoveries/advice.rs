@@ -18,6 +18,7 @@ const REBUILD: &str = "hastmonctl replica rebuild";
 impl Site {
     /// Follows the advice until clients can write and `is_done` holds.
     pub(super) fn follow_advice(&mut self, goal: &str, is_done: fn(&Self) -> bool) -> Result<(), String> {
+        let mut has_chosen = false;
         for _ in 0..MAX_COMMANDS {
             if self.await_service(is_done) {
                 return Ok(());
@@ -25,7 +26,11 @@ impl Site {
             let hosts: Vec<HostId> = self.voters.iter().copied().filter(|host| self.is_up(*host)).collect();
             let host = self.rng.pick(&hosts);
             let text = self.world.explain(host).unwrap_or_default();
-            let commands = self.commands_in(&text, &hosts);
+            let mut commands = self.commands_in(&text, &hosts);
+            // After a takeover, the other copy waits in turn. The operator does not change sides again.
+            if has_chosen && commands.iter().any(|command| matches!(command, Fault::Replica(..))) {
+                commands.retain(|command| !matches!(command, Fault::Force(_)));
+            }
             if commands.is_empty() {
                 return Err(format!("not reached: {goal}, and explain on {host:?} names no command:\n{text}"));
             }
@@ -33,6 +38,7 @@ impl Site {
             let command = self.rng.pick(&commands);
             if let Fault::Force(host) = command {
                 self.ask_about_takeover(host)?;
+                has_chosen |= self.primary().is_some();
             }
             self.obey(command);
         }
@@ -58,11 +64,10 @@ impl Site {
         self.world.count("advised commands");
         let primary = self.primary();
         self.world.apply(command.clone());
-        if let Fault::Force(host) = command {
+        if matches!(command, Fault::Force(_)) {
             self.world.kernel.database.may_lose_writes = true;
-            // The command says that a running primary is stopped first, and that its writes are lost.
+            // The command says that a running primary is stopped first.
             self.world.try_until(LONG, |world| primary.is_none_or(|primary| !world.runs_on(primary)));
-            self.world.kernel.accept_missing_writes(host);
         }
     }
 

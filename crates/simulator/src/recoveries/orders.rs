@@ -64,8 +64,6 @@ impl Site {
         self.world.apply(Fault::PowerLoss(second));
         if self.rng.percent(30) {
             self.world.apply(Fault::LoseRecords(second));
-            // The manual: without its record, a copy is protected only by the operator's choice.
-            self.world.kernel.accept_missing_writes(first);
         }
         self.apply_to(&self.voters.clone(), Fault::Boot);
         Ok(())

@@ -27,7 +27,7 @@ pub(crate) fn run_scenario(rule: Rule) -> Option<Vec<String>> {
     let (mode, scenario): (_, fn(&mut Site)) = match rule {
         Rule::OwnFloor => (Sync, restored_hosts_start_first),
         Rule::Provisional => (Sync, forcing_is_taken_back),
-        Rule::LaterWrites => (Sync, primary_serves_beside_a_forced_node),
+        Rule::Takeover => (Sync, primary_writes_alone_for_a_moment),
         Rule::Superseded => (Sync, only_the_witness_hears_the_forced_node),
         Rule::Dismissed => (Sync, |site| report(site.replace_hosts(&[A, W]), site)),
         Rule::DepartingVote => (Sync, standby_shuts_down_without_a_witness),
@@ -86,9 +86,21 @@ fn forcing_is_taken_back(site: &mut Site) {
     expect_primary(site, A);
 }
 
-fn primary_serves_beside_a_forced_node(site: &mut Site) {
-    force_beside_the_primary(site);
-    [A, W].into_iter().for_each(|host| site.connect(B, host));
+/// The writes are too recent for the floor on the primary's disk.
+fn primary_writes_alone_for_a_moment(site: &mut Site) {
+    site.world.apply(Fault::PowerLoss(B));
+    site.world.run_for(site.cluster.heartbeat);
+    site.world.await_write(LONG).unwrap();
+    site.world.apply(Fault::PowerLoss(A));
+    take_over_and_let_a_return(site);
+}
+
+fn take_over_and_let_a_return(site: &mut Site) {
+    site.world.apply(Fault::Boot(B));
+    site.world.run_for(LONG);
+    site.obey(Fault::Force(B));
+    site.world.run_for(LONG);
+    site.world.apply(Fault::Boot(A));
     expect_primary(site, B);
 }
 
@@ -116,8 +128,88 @@ fn primary_shuts_down_with_a_lagging_standby(site: &mut Site) {
 
 #[cfg(test)]
 mod tests {
+    use hastmon_core::config::PairMode;
+    use hastmon_core::replication::ReplicaCommand;
+
     use super::super::steps::Image;
     use super::*;
+    use crate::cluster::Node;
+
+    fn waits_for_rebuild(site: &mut Site, host: HostId) -> bool {
+        let text = site.world.explain(host).unwrap();
+        matches!(site.commands_in(&text, &[host])[..], [Fault::Force(_), Fault::Replica(_, ReplicaCommand::Rebuild)])
+    }
+
+    fn pair(mode: ReplicationMode, seed: u64) -> Site {
+        let nodes = [Node::new("a", Role::Secondary), Node::new("b", Role::Secondary)];
+        let (pair, replication) = (Some(PairMode::PrimaryContinues), Some(mode));
+        let cluster =
+            Cluster { pair, replication, pins_only_copy: true, uses_node_lines: true, ..Cluster::new(&nodes) };
+        Site::new(cluster, seed, TraceLevel::Normal)
+    }
+
+    #[test]
+    fn writes_that_a_takeover_lacks_wait_for_a_rebuild_whatever_reboots_or_fills_up() {
+        for seed in 0..SEEDS {
+            for mut site in [site(ReplicationMode::Sync, seed), pair(ReplicationMode::Sync, seed)] {
+                site.world.apply(Fault::Store(A, StoreFault::Full(seed > 0)));
+                primary_writes_alone_for_a_moment(&mut site);
+                let kept = site.world.data(A).unwrap().log.clone();
+                for host in [A, B, A] {
+                    site.world.apply(Fault::PowerLoss(host));
+                    site.world.apply(Fault::Boot(host));
+                    expect_primary(&mut site, B);
+                }
+                assert!(site.world.data(A).unwrap().log == kept && waits_for_rebuild(&mut site, A));
+                site.obey(Fault::Replica(A, ReplicaCommand::Rebuild));
+                site.world.until(LONG, "both copies work", |world| world.is_in_sync(&[A, B]));
+                assert_eq!(site.world.kernel.violations(), [""; 0]);
+            }
+        }
+    }
+
+    #[test]
+    fn lost_state_directory_does_not_lift_the_protection() {
+        let mut site = site(ReplicationMode::Sync, 0);
+        primary_writes_alone_for_a_moment(&mut site);
+        for fault in [Fault::PowerLoss(A), Fault::LoseRecords(A), Fault::Boot(A)] {
+            site.world.apply(fault);
+        }
+        expect_primary(&mut site, B);
+        assert!(waits_for_rebuild(&mut site, A));
+        assert_eq!(site.world.kernel.violations(), [""; 0]);
+    }
+
+    #[test]
+    fn asynchronous_primary_that_wrote_on_without_a_member_waits_after_a_takeover() {
+        let mut site = pair(ReplicationMode::Async, 0);
+        site.world.apply(Fault::Store(A, StoreFault::Idle(true)));
+        site.world.apply(Fault::PowerLoss(B));
+        site.world.run_for(LONG);
+        site.world.apply(Fault::Store(A, StoreFault::Idle(false)));
+        site.world.await_write(LONG).unwrap();
+        assert!(site.world.is_member(A, B), "one write is within max_lag");
+        site.world.apply(Fault::PowerLoss(A));
+        take_over_and_let_a_return(&mut site);
+        assert!(waits_for_rebuild(&mut site, A));
+    }
+
+    #[test]
+    fn old_primary_rejoins_by_itself_after_a_takeover_on_a_copy_in_sync() {
+        for mode in [ReplicationMode::Sync, ReplicationMode::Async] {
+            for seed in 0..SEEDS * 2 {
+                let mut site = pair(mode, seed);
+                // The last writes do not reach the standby.
+                site.world.apply(Fault::Store(B, StoreFault::Block(true)));
+                site.world.run_for(site.cluster.store_period() * 2);
+                site.world.apply(Fault::PowerLoss(A));
+                site.world.apply(Fault::Store(B, StoreFault::Block(false)));
+                take_over_and_let_a_return(&mut site);
+                assert!(site.world.is_in_sync(&[A, B]), "{mode:?}, seed {seed}");
+                assert_eq!(site.world.kernel.violations(), [""; 0]);
+            }
+        }
+    }
 
     #[test]
     fn every_node_names_both_choices_and_each_of_them_works() {
@@ -138,6 +230,11 @@ mod tests {
                     assert!(commands.iter().all(|named| named.len() == 2), "{commands:?}");
                     let wanted = site.world.data(winner).unwrap().log.tip();
                     site.obey(commands[0][choice].clone());
+                    if winner == B {
+                        site.world.run_for(LONG);
+                        assert!(site.world.runs_on(B) && waits_for_rebuild(&mut site, A));
+                        site.obey(Fault::Replica(A, ReplicaCommand::Rebuild));
+                    }
                     site.world.until(LONG, "both copies work", |world| world.is_in_sync(&[A, B]));
                     assert!([A, B].iter().all(|host| site.world.data(*host).unwrap().log.has(wanted)));
                     assert_eq!(site.world.kernel.violations(), [""; 0]);

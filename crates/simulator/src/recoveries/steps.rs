@@ -16,6 +16,7 @@ pub(super) const ALL: &[Sequence] = &[
     Site::force_cut_off_standby,
     Site::restore_images,
     Site::lose_hosts,
+    Site::take_over_on_stale_standby,
     Site::replace_some_hosts,
     Site::shut_some_host_down,
     Site::take_over_in_turn,
@@ -48,6 +49,7 @@ impl Site {
         kernel.host_mut(host).disk.hosts = image.hosts;
         kernel.exclusion.epochs_may_decrease = true;
         kernel.database.may_lose_writes |= !is_new;
+        kernel.database.ledger.iter_mut().for_each(|ledger| ledger.has_restored_image |= !is_new);
         if kernel.has_store(host) {
             kernel.store(host).data = image.data;
         }
@@ -147,6 +149,28 @@ impl Site {
             self.world
                 .try_until(limit, |world| world.kernel.exclusion.running().len() < 2)
                 .ok_or("two primaries stay")?;
+        }
+        Ok(())
+    }
+
+    /// The primary writes on without a standby, perhaps only for a moment, and then fails. That standby takes over.
+    fn take_over_on_stale_standby(&mut self) -> Result<(), String> {
+        let (Some(primary), standby) = (self.primary(), self.some_standby()) else { return Ok(()) };
+        if self.cluster.replication == Some(ReplicationMode::Strict) {
+            return Ok(());
+        }
+        self.world.apply(Fault::PowerLoss(standby));
+        self.world.run_for(self.cluster.heartbeat * 2);
+        self.wait();
+        self.apply_to(&self.data_hosts(), Fault::PowerLoss);
+        self.world.apply(Fault::Boot(standby));
+        self.follow_advice("the standby serves", |_| true)?;
+        self.wait();
+        // A reboot of either host must not lift the protection.
+        for host in self.shuffled(&[primary, primary, standby]) {
+            self.world.apply(Fault::PowerLoss(host));
+            self.world.apply(Fault::Boot(host));
+            self.wait();
         }
         Ok(())
     }

@@ -114,7 +114,6 @@ impl World {
             }
             Fault::Force(host) => {
                 self.kernel.give_up_outside_writes();
-                self.kernel.accept_missing_writes(host);
                 let resources = vec![self.kernel.host(host).first_resource().name()];
                 let request = Request::SetRole { role: Role::Primary, resources, force: true };
                 self.notify_daemon(host, ProcessEvent::Control(request));

@@ -102,12 +102,12 @@ impl InSyncVoter {
 
     /// Whether the next write may wait, because only a floor has moved.
     pub fn may_defer_write(&self) -> bool {
-        let keeps_all = |set: &InSyncSet| set.own_floor.filter(|floor| floor.until == Position::END);
-        let outlasts_forcings =
-            |set: &InSyncSet| set.own_floor.is_some_and(|floor| floor.epoch == OwnFloor::ABOVE_ALL_FORCINGS);
-        self.is_version_recorded()
-            && self.newest.as_ref().map(outlasts_forcings) == self.recorded.as_ref().map(outlasts_forcings)
-            && self.newest.as_ref().and_then(keeps_all) == self.recorded.as_ref().and_then(keeps_all)
+        let marks = |set: &Option<InSyncSet>| {
+            let Some(floor) = set.as_ref().and_then(|set| set.own_floor) else { return (false, None) };
+            let is_marked = floor.epoch >= OwnFloor::ALONE || floor.until == Position::END;
+            (floor.until == Position::END, is_marked.then_some((floor.copy, floor.epoch)))
+        };
+        self.is_version_recorded() && marks(&self.newest) == marks(&self.recorded)
     }
 
     /// Whether there is nothing to write.
@@ -163,7 +163,7 @@ impl InSyncVoter {
             }
         } else if replaces(set, known, is_from_holder, forcing) {
             let overrides = set.overrides.map(|id| id.max(known.regular_id()));
-            *known = InSyncSet { is_retired, overrides, own_floor: known.own_floor, ..set.clone() };
+            *known = InSyncSet { is_retired, overrides, own_floor: known.own_floor_under(set), ..set.clone() };
         }
     }
 

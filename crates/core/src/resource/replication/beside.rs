@@ -1,10 +1,11 @@
 //! Drives the directories that stand beside a database. The database chooses the primary, and the files follow. They
 //! have a helper process of their own and are no member of the in-sync set, so no commit ever waits for them.
+//! A dispute about either of them keeps both as they are (R15), so that they still belong together.
 
 use alloc::boxed::Box;
 use alloc::format;
 
-use hastmon_replica::{Coverage, Rebuild, Refusal};
+use hastmon_replica::{Coverage, Rebuild, Refusal, Relation};
 
 use super::{Facts, Replicas, end_copy, is_order_outdated, log_gate, new_order, upstream};
 use crate::event::Event;
@@ -94,6 +95,9 @@ impl Replicas {
             && let Some(report) = self.files_of_primary(facts)
             && let Some(primary) = upstream(facts, node, status, report)
         {
+            if self.may_keep_database(facts, node) {
+                return Goal::Standby;
+            }
             return Goal::Follow { primary, rebuild: beside.rebuild.map_or(Rebuild::IfNeeded, Rebuild::Replace) };
         }
         match beside.order.as_ref().map(|order| &order.goal) {
@@ -102,6 +106,30 @@ impl Replicas {
             }
             _ => Goal::Standby,
         }
+    }
+
+    /// Whether the database has, or may have, acknowledged writes that the primary on `node` lacks.
+    fn may_keep_database(&self, facts: &Facts<'_>, node: &str) -> bool {
+        if facts.keeps_whole_copy() || self.is_disputed(facts) {
+            return true;
+        }
+        let goal = self.files.beside.order.as_ref().map(|order| &order.goal);
+        let follows = matches!(goal, Some(Goal::Follow { primary, .. }) if primary.member.node == node);
+        let has_writes = self.acknowledged(facts).is_some_and(|end| end.offset > 0);
+        // The gate judges a database once its server has started. A delayed copy takes hours for that.
+        let is_judged =
+            |own: &Report| own.copy.is_none() || matches!(own.state, CopyState::Streaming | CopyState::Failed);
+        has_writes && !follows && !self.report().is_some_and(is_judged) && !facts.settings.is_replica_only(facts.me)
+    }
+
+    /// Whether the whole copy is kept, and its files have changes that those of the primary lack. `None` until both have
+    /// been examined.
+    pub(super) fn are_files_disputed(&self, facts: &Facts<'_>) -> Option<bool> {
+        if !facts.has_files_beside() || !facts.keeps_whole_copy() {
+            return Some(false);
+        }
+        let relation = self.files.beside.report()?.relation_to(self.files_of_primary(facts)?);
+        Some(matches!(relation, Relation::Ahead(_) | Relation::Diverged(_)))
     }
 
     fn files_of_primary<'a>(&'a self, facts: &'a Facts<'_>) -> Option<&'a Report> {

@@ -2,6 +2,8 @@
 
 use alloc::vec::Vec;
 
+use hastmon_replica::Refusal;
+
 use super::{Facts, Replicas};
 use crate::lease::in_sync::InSyncSet;
 use crate::lease::in_sync::voter::Forcing;
@@ -36,6 +38,7 @@ impl Replicas {
         let lead = self.lead.as_ref().filter(|_| is_holder);
         let is_writable = self.report().is_some_and(|report| report.state == CopyState::Writable);
         let is_settled = lead.is_some_and(|lead| lead.holder.settled().is_some());
+        let is_disputed = self.is_disputed(facts);
         let removed =
             self.removed.iter().map(|(node, (at, age))| (node.clone(), age.saturating_add(facts.now.since(*at))));
         ReplicaStatus {
@@ -60,12 +63,14 @@ impl Replicas {
             is_settled,
             is_forced: facts.is_forced(),
             hears_forced: self.hears_forced(facts),
+            // Only nodes of earlier releases read this.
             forced_for: self.forced.at.map(|at| facts.now.since(at)),
-            is_disputed: self.is_disputed(),
+            is_disputed,
             is_chosen: self.forced.is_chosen(),
             is_first_start: self.member_facts(facts).may_start_first(),
             is_alone: facts.peer.may_go_alone(facts.peer_vote, facts.has_fenced_peer),
-            needs_operator: self.report().and_then(|report| report.refused).is_some_and(|why| why.needs_operator()),
+            needs_operator: is_disputed
+                || self.report().and_then(|own| own.refused).is_some_and(Refusal::needs_operator),
             wants_rebuild: self.rebuild.is_some(),
             is_departing: self.announces_departure(facts.now),
             cleared: Some(self.cleared(facts)),

@@ -79,6 +79,11 @@ impl<'a> Facts<'a> {
         self.in_sync.newest()?.own_floor
     }
 
+    /// Whether any write of this node's copy may be one that only this copy has (R10).
+    pub(super) fn keeps_whole_copy(&self) -> bool {
+        self.in_sync.newest().is_some_and(InSyncSet::keeps_whole_copy)
+    }
+
     pub(super) fn quorum(&self) -> Option<&'a Quorum> {
         self.machine?.quorum()
     }

@@ -122,7 +122,7 @@ impl Replicas {
     /// Handles a takeover while another primary runs. Returns whether this copy is to replace that primary's.
     pub(in crate::resource) fn choose_own_copy(&mut self, facts: &Facts<'_>, reason: &RoleReason) -> bool {
         let is_readable = self.report().is_some_and(|own| own.position.is_some());
-        if !self.is_disputed() || !is_readable {
+        if !self.is_disputed(facts) || !is_readable {
             return false;
         }
         let Some((primary, _)) = self.leader(facts) else { return false };

@@ -1,5 +1,5 @@
 //! The primary's side of replication: begins and ends the lead, and takes changes of the in-sync set to the voters.
-//! `docs/in-sync.md` states the rules R1 to R14.
+//! `docs/in-sync.md` states the rules R1 to R15.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -48,6 +48,8 @@ pub(super) struct Lead {
     pub(super) loss: Option<Loss>,
     /// The resource was running at the last check.
     pub(super) was_running: bool,
+    /// Asynchronous replication: the end of a record, which becomes the own floor when every successor has it.
+    pub(super) awaited_floor: Option<u64>,
     /// When to warn that this is the only in-sync copy, and whether that has happened before.
     only_copy: Option<(Instant, bool)>,
 }
@@ -247,6 +249,7 @@ impl Replicas {
             was_writable: false,
             loss: None,
             was_running: false,
+            awaited_floor: None,
             only_copy: None,
         });
         self.rebuild = None;
@@ -346,7 +349,7 @@ impl Replicas {
             if lead.is_forced {
                 known.forced_epoch = epoch;
             } else if known.is_provisional() {
-                // The forcing has ended, and another primary may have acknowledged writes since.
+                // The forcing has ended, and a node of an earlier release may have acknowledged writes since.
                 known.forced_epoch = 0;
             }
         }

@@ -1,5 +1,5 @@
 //! Every acknowledged write of a run with recoveries. Such a run has several histories at once, so the check is not that
-//! the primary has each write, but that hastmon destroys its last copy only after an order that named the loss.
+//! the primary has each write, but that hastmon destroys its last copy only after `replica rebuild`.
 
 use super::log::{Log, Segment};
 use crate::kernel::Kernel;
@@ -7,17 +7,21 @@ use crate::kernel::ids::HostId;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The writes whose loss no operator has accepted, and whether a forced primary has acknowledged each.
+    /// The writes, and whether a forced primary has acknowledged each.
     writes: Vec<(Segment, bool)>,
     /// The host that is forced and cannot reach a quorum.
     pub(crate) forced: Option<HostId>,
-    /// The manual's limit: a history with no more writes than this may have ended before its floor was on disk.
+    /// The number of writes that an automatic failover may lose.
+    failover_loss: usize,
+    /// The manual's limit for restored images: so many writes may have been made before their floor was on disk.
     unrecorded: usize,
+    /// A host was restored from an image since there last was one history.
+    pub(crate) has_restored_image: bool,
 }
 
 impl Ledger {
-    pub(crate) fn new(unrecorded: usize) -> Self {
-        Self { unrecorded, ..Self::default() }
+    pub(crate) fn new(failover_loss: usize, unrecorded: usize) -> Self {
+        Self { failover_loss, unrecorded, ..Self::default() }
     }
 
     /// Records that the primary on `host` has acknowledged the write at `offset`.
@@ -29,14 +33,6 @@ impl Ledger {
 }
 
 impl Kernel {
-    /// An operator forces the copy on `host`, and so accepts the loss of what it lacks now.
-    pub(crate) fn accept_missing_writes(&mut self, host: HostId) {
-        let data = self.database.stores.get(&host).and_then(|store| store.data.as_ref());
-        if let (Some(ledger), Some(data)) = (&mut self.database.ledger, data) {
-            ledger.writes.retain(|(write, _)| data.log.has(*write));
-        }
-    }
-
     /// Whether the copy on `one` has acknowledged writes that the copy on `other` lacks.
     pub(crate) fn has_writes_missing_on(&self, one: HostId, other: HostId) -> bool {
         let has = |host, write| self.database.stores[&host].data.as_ref().is_some_and(|data| data.log.has(write));
@@ -52,7 +48,8 @@ impl Kernel {
         let copies = || self.database.stores.values().filter_map(|store| store.data.as_ref());
         let lost: Vec<_> = diverged.iter().filter(|(write, _)| !copies().any(|data| data.log.has(*write))).collect();
         let Some((last, _)) = lost.last() else { return };
-        if diverged.len() <= ledger.unrecorded && !lost.iter().any(|(_, was_forced)| *was_forced) {
+        let allowed = ledger.failover_loss + if ledger.has_restored_image { ledger.unrecorded } else { 0 };
+        if diverged.len() <= allowed && !lost.iter().any(|(_, was_forced)| *was_forced) {
             self.count("losses within the delay of the floor or within max_lag", 1);
         } else {
             let (count, end) = (lost.len(), last.end);

@@ -22,6 +22,11 @@ impl Log {
         Self(vec![Segment { promotion: database, end: Position { generation: 1, offset: 1 } }])
     }
 
+    /// The log of a new database whose positions have no generation, like those of MariaDB.
+    pub(crate) fn without_generations() -> Self {
+        Self(vec![Segment { promotion: 0, end: Position { generation: 0, offset: 1 } }])
+    }
+
     pub(crate) fn database(&self) -> u64 {
         self.0[0].promotion
     }
@@ -43,7 +48,8 @@ impl Log {
     /// Begins the next generation with a record that no client has written.
     pub(crate) fn promote(&mut self, promotion: u64) {
         let Position { generation, offset } = self.tip().end;
-        self.0.push(Segment { promotion, end: Position { generation: generation + 1, offset: offset + 1 } });
+        let generation = if generation == 0 { 0 } else { generation + 1 };
+        self.0.push(Segment { promotion, end: Position { generation, offset: offset + 1 } });
     }
 
     pub(crate) fn append(&mut self) {
