@@ -18,6 +18,7 @@ mod from_patroni;
 mod haproxy;
 mod hazards;
 mod interruptions;
+mod kept_copies;
 mod lost_rows;
 mod mistakes;
 mod outages;

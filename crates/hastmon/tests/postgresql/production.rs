@@ -5,7 +5,7 @@ use std::fs;
 use crate::tasks::task;
 use hastmon_harness::cluster::DATA;
 use hastmon_harness::cluster::postgresql::{self, THREE_COPIES, TWO_COPIES};
-use hastmon_harness::time::wait_some;
+use hastmon_harness::time::{wait_for, wait_some};
 
 mod slow {
     use super::*;
@@ -36,6 +36,16 @@ mod slow {
         db.await_write(|server| server == "c");
         let since = db.clients.rows.count();
         ["a", "b"].into_iter().for_each(|node| db.switch_on(node));
+        // The copy on c was behind, unless no client wrote in the last moment.
+        wait_for("a and b follow, after a rebuild if that is advised", || {
+            let text = db.ctl("c", &["cluster"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            for node in
+                ["a", "b"].into_iter().filter(|node| text.contains(&format!("on {node}: hastmonctl replica rebuild")))
+            {
+                assert_eq!(db.ctl(node, &["replica", "rebuild", "--yes", "db"]).code, 0);
+            }
+            text.starts_with("OK")
+        });
         db.settle();
         wait_some("the way back", || (db.ctl("c", &["switchover", "db", "a"]).code == 0).then_some(()));
         db.assert_safe(since);
