@@ -92,6 +92,11 @@ impl Relation {
     pub const fn is_contained(self) -> bool {
         matches!(self, Self::Same | Self::Behind)
     }
+
+    /// The position after which this copy has data that the other lacks.
+    pub const fn fork(self) -> Option<Position> {
+        if let Self::Ahead(fork) | Self::Diverged(fork) = self { Some(fork) } else { None }
+    }
 }
 
 impl Ancestry {

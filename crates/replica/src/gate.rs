@@ -13,6 +13,7 @@ use crate::ancestry::{Ancestry, Origin, Relation};
 use crate::files::FilesEvidence;
 use crate::mutations::{GateRule, holds};
 use crate::position::Position;
+use crate::writes::ClientWrites;
 
 /// An action that can destroy data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,6 +114,12 @@ pub struct Evidence {
     /// The requests to a copy that consists of directories.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub files: FilesEvidence,
+    /// The offset of the fork in a dispute. A copy that follows no primary reports what clients have written since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disputed_after: Option<u64>,
+    /// What clients have written to this copy since it left the primary's history. The part adds this, not the daemon.
+    #[serde(skip)]
+    pub own_writes: Option<ClientWrites>,
 }
 
 /// The facts about the copy that an act would change. The default of each is the one that refuses.
@@ -295,7 +302,11 @@ fn account_for_writes(facts: &Facts, evidence: &Evidence) -> Result<Ground, Refu
     }
     // The coverage is the primary's claim. A primary that was restored from an image makes it too.
     if !holds(GateRule::OwnFloor, !primary_lacks_acknowledged(facts, fork, evidence)) {
-        return Err(Refusal::Acknowledged);
+        // The logs may differ only by the server's own records and by those of hastmon.
+        return match (evidence.own_writes, fork, facts.position) {
+            (Some(writes), Some(fork), Some(end)) if writes.proves_none(fork, end) => Ok(Ground::Unacknowledged),
+            _ => Err(Refusal::Acknowledged),
+        };
     }
     let lossless_since = coverage.and_then(|coverage| coverage.lossless_since);
     let is_lossless = fork.zip(lossless_since).is_some_and(|(fork, since)| fork >= since);
@@ -366,6 +377,30 @@ mod tests {
                 assert!(authorize(Act::Clone, &Facts { relation: Relation::Behind, ..facts }, &evidence).is_ok());
             }
         }
+    }
+
+    #[test]
+    fn kept_copy_rejoins_only_on_proof_that_no_client_wrote_after_the_fork() {
+        let end = Position { generation: 5, offset: 900 };
+        let facts = Facts { position: Some(end), ..former_primary(5) };
+        let none = ClientWrites { after: 100, until: end, is_complete: true, ..ClientWrites::default() };
+        let decide = |facts, writes| {
+            let coverage = Some(Coverage { since: at(3), lossless_since: None });
+            let (acknowledged, own_writes) = (Some(Position::END), Some(writes));
+            let evidence = Evidence { coverage, acknowledged, own_writes, ..Evidence::default() };
+            authorize(Act::Rewind, &facts, &evidence).map(|approval| approval.ground)
+        };
+        assert_eq!(decide(facts, none), Ok(Ground::Unacknowledged));
+        for writes in [
+            ClientWrites { count: 1, ..none },
+            ClientWrites { is_complete: false, ..none },
+            ClientWrites { after: 101, ..none },
+            ClientWrites { until: Position { offset: 899, ..end }, ..none },
+        ] {
+            assert_eq!(decide(facts, writes), Err(Refusal::Acknowledged), "{writes:?}");
+        }
+        assert!(decide(Facts { relation: Relation::Unknown, ..facts }, none).is_err());
+        assert!(decide(Facts { origin: Origin::OutsidePrimary, ..facts }, none).is_err());
     }
 
     #[test]

@@ -26,6 +26,7 @@ mod gate;
 pub mod mutations;
 mod position;
 mod warning;
+mod writes;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -41,6 +42,7 @@ pub use files::{FilesEvidence, FilesReport};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
 pub use warning::{Warning, WarningKind, summary};
+pub use writes::ClientWrites;
 
 /// A data store that replicates.
 pub trait Replica {
@@ -280,6 +282,9 @@ pub struct Report {
     /// Set if the copy consists of directories.
     #[serde(default, skip_serializing_if = "is_default")]
     pub files: Option<FilesReport>,
+    /// What clients have written since the fork: on a copy that the gate keeps, and for [`Evidence::disputed_after`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub client_writes: Option<ClientWrites>,
 }
 
 impl Report {
@@ -311,6 +316,14 @@ impl Report {
             }
             Some((own, theirs)) => self.ancestry.compare(own.offset, &other.ancestry, theirs.offset),
             None => Relation::Unknown,
+        }
+    }
+
+    /// The offset at which this copy leaves the history of the `primary`. A count of its writes knows that best.
+    pub fn fork_from(&self, primary: &Self) -> Option<u64> {
+        match self.client_writes {
+            Some(writes) => Some(writes.after),
+            None => self.relation_to(primary).fork().map(|fork| fork.offset),
         }
     }
 
