@@ -6,13 +6,14 @@
 //! - `launch`, `standby`, `relay`, `clone`: the actions that `decide` chooses
 //! - `leader`, `link`, `accounts`, `waiting`: which replica acknowledges commits, and commits that have none
 //! - `proof`, `compare`: whether commits succeed and arrive, and whether changed tables are equal
-//! - `gtid`, `record`, `seal`, `log_file`, `log_end`: the history of a copy
+//! - `gtid`, `record`, `seal`, `log_file`, `log_end`, `client_writes`: the history of a copy
 //! - `settings`, `instance`, `client`, `unit`: the server's configuration, process, sessions and systemd unit
 //! - `audit`, `risks`, `tables`, `events`, `logs`: server checks, threats to the data, scheduled events and the logs' space
 
 mod accounts;
 mod audit;
 mod client;
+mod client_writes;
 mod clone;
 mod compare;
 mod decide;

@@ -10,6 +10,7 @@
 //! - `hooks`: promotes and demotes
 //! - `replica`: observes the server, and takes the steps that `decide` chooses
 //! - `history`: finds out where the server's data comes from; `lineage` is the result, and `mark` ties it to files
+//! - `changes`: which parts of the replication stream have changes of clients
 //! - `storage`: the server's data files; `snapshot` reads the header of one
 //! - `keep`: saves the data, and sets it aside
 //! - `repair`: repairs append-only files that the server rejects; `logs` reads their format
@@ -17,6 +18,7 @@
 
 mod activity;
 mod audit;
+mod changes;
 mod client;
 mod decide;
 mod history;

@@ -304,7 +304,19 @@ impl Replicas {
         let peer_offset = if matches!(goal, Goal::Lead { .. }) { follower_offset } else { of_primary.peer_offset };
         let streaming = followers.iter().map(|member| member.copy).collect();
         let initialization = self.command.as_ref().and_then(PendingCommand::initialization);
-        Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, peer_offset, initialization, ..of_primary }
+        let known = Evidence { disputed_after: self.disputed_fork(facts), ..of_primary };
+        Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, peer_offset, initialization, ..known }
+    }
+
+    /// The offset at which a disputed copy leaves the primary's history, if this copy is one of the two.
+    fn disputed_fork(&self, facts: &Facts<'_>) -> Option<u64> {
+        let own = self.report()?;
+        if own.state == CopyState::Writable {
+            let mut disputed = self.recent_copies(facts).filter(|(_, status)| status.is_disputed);
+            return disputed.find_map(|(_, status)| status.report.as_ref()?.fork_from(own));
+        }
+        let fork = own.relation_to(self.leader(facts)?.1.report.as_ref()?).fork()?;
+        self.is_disputed(facts).then_some(fork.offset)
     }
 
     /// Sends a goal under a new ID, so that earlier reports no longer count as current.

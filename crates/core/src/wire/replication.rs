@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use hastmon_replica::{Ancestry, Branch, Coverage, DiskFault, FilesReport, Kept, MAX_BRANCHES, Origin};
+use hastmon_replica::{Ancestry, Branch, ClientWrites, Coverage, DiskFault, FilesReport, Kept, MAX_BRANCHES, Origin};
 
 use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
@@ -107,6 +107,7 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.disk, |list, fault| list.with_str("copy_disk", fault.as_str()))
         .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
+        .with_some(report.client_writes, |list, writes| list.with_u64s("copy_writes", &writes.to_numbers()))
         .with_flag("copy_unverified", report.is_unverified)
         .with_flag("copy_files", report.files.is_some())
         .with_flag("copy_partial", report.is_partial())
@@ -139,6 +140,7 @@ fn report(list: &List) -> Option<Report> {
         disk: list.str("copy_disk").and_then(DiskFault::from_name),
         backlog: list.u64("copy_backlog"),
         size: list.u64("copy_size"),
+        client_writes: list.u64s("copy_writes").and_then(ClientWrites::from_numbers),
         is_unverified: list.flag("copy_unverified"),
         files: list.flag("copy_files").then(|| FilesReport {
             is_partial: list.flag("copy_partial"),

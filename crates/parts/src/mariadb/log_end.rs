@@ -24,7 +24,7 @@ pub(super) struct LogEnd {
 }
 
 /// The files of the log, newest first. A failed rotation can leave a further file behind, which the index does not list.
-fn listed_files(data: &Path) -> io::Result<Vec<String>> {
+pub(super) fn listed_files(data: &Path) -> io::Result<Vec<String>> {
     let index = match files::read_text(&data.join(INDEX)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         index => index?,

@@ -19,10 +19,15 @@ const QUERY: u8 = 2;
 const ROTATE: u8 = 4;
 const FORMAT: u8 = 15;
 const XID: u8 = 16;
+const TABLE_MAP: u8 = 19;
 const XA_PREPARE: u8 = 38;
 const GTID: u8 = 162;
 const GTID_LIST: u8 = 163;
 const COMPRESSED_QUERY: u8 = 165;
+/// The events with rows of a mapped table: plain and compressed, in two versions. The last is the statement's text.
+const ROWS: [u8; 13] = [23, 24, 25, 30, 31, 32, 166, 167, 168, 169, 170, 171, 160];
+/// The database and the name of hastmon's own tables, as in a table map.
+const OWN_TABLES: [&[u8]; 2] = [b"\x07hastmon\0\x05proof\0", b"\x07hastmon\0\x05notes\0"];
 /// The flags of a transaction: it is one statement without a commit; it can be rolled back; it changes a definition.
 const STANDALONE: u8 = 1;
 const TRANSACTIONAL: u8 = 4;
@@ -40,6 +45,10 @@ pub(super) struct Transaction {
     pub(super) end: Place,
     /// A rollback undoes all its effects.
     pub(super) is_reversible: bool,
+    /// It changes rows of hastmon's own tables, and nothing else.
+    pub(super) is_own: bool,
+    /// When its last statement began, in seconds since 1970.
+    pub(super) time: u32,
 }
 
 /// The facts about one file, apart from its transactions.
@@ -56,6 +65,8 @@ pub(super) struct Outline {
 pub(super) struct Reader {
     /// The transaction that has begun, with its flags.
     open: Option<(Gtid, u8, Place)>,
+    /// Whether all its events concern hastmon's own tables. `None` before the first.
+    is_own: Option<bool>,
 }
 
 impl Reader {
@@ -68,7 +79,7 @@ impl Reader {
         while at + u64::from(HEADER_BYTES) <= size {
             let mut header = [0; HEADER_BYTES as usize];
             input.read_exact(&mut header)?;
-            let [_, _, _, _, kind, s0, s1, s2, s3, l0, l1, l2, l3, .., file_flags, _] = header;
+            let [t0, t1, t2, t3, kind, s0, s1, s2, s3, l0, l1, l2, l3, .., file_flags, _] = header;
             let (server, length) = (u32::from_le_bytes([s0, s1, s2, s3]), u32::from_le_bytes([l0, l1, l2, l3]));
             let next = at + u64::from(length);
             let Some(rest) = length.checked_sub(HEADER_BYTES).filter(|_| next <= size) else { break };
@@ -83,11 +94,18 @@ impl Reader {
                 FORMAT => outline.is_finished = file_flags & IN_USE == 0,
                 ROTATE => outline.is_finished = true,
                 GTID_LIST => outline.earlier = parse_gtid_list(&body).unwrap_or_default(),
-                GTID => self.open = parse_gtid(server, &body).map(|(gtid, flags)| (gtid, flags, (name.to_owned(), at))),
+                GTID => {
+                    self.open = parse_gtid(server, &body).map(|(gtid, flags)| (gtid, flags, (name.to_owned(), at)));
+                    self.is_own = None;
+                }
                 _ => {
+                    if kind != XID && !ROWS.contains(&kind) {
+                        self.is_own = Some(self.is_own != Some(false) && kind == TABLE_MAP && is_own_table(&body));
+                    }
                     if let Some((gtid, flags, begin)) = self.open.take_if(|(_, flags, _)| is_end(kind, &body, *flags)) {
                         let is_reversible = flags & (TRANSACTIONAL | DDL) == TRANSACTIONAL;
-                        visit(Transaction { gtid, begin, end: (name.to_owned(), next), is_reversible });
+                        let (is_own, time) = (self.is_own == Some(true), u32::from_le_bytes([t0, t1, t2, t3]));
+                        visit(Transaction { gtid, begin, end: (name.to_owned(), next), is_reversible, is_own, time });
                     }
                 }
             }
@@ -129,6 +147,11 @@ fn parse_gtid_list(body: &[u8]) -> Option<History> {
     Some(history)
 }
 
+/// The names follow the table's number and its flags.
+fn is_own_table(map: &[u8]) -> bool {
+    map.get(8..).is_some_and(|names| OWN_TABLES.iter().any(|own| names.starts_with(own)))
+}
+
 fn is_end(kind: u8, body: &[u8], flags: u8) -> bool {
     let is_commit = |text: &[u8]| text.ends_with(b"\0COMMIT") || text.ends_with(b"\0ROLLBACK");
     match kind {
@@ -160,6 +183,18 @@ pub(super) mod build {
         let flags = TRANSACTIONAL | if is_ddl { DDL } else { 0 };
         let gtid = [&number.to_le_bytes()[..], &[0, 0, 0, 0, flags], &vec![0; padding]].concat();
         [event(GTID, server, 0, &gtid), event(XID, server, 0, &[0; 8])].concat()
+    }
+
+    /// A transaction of server 1 that changes rows of these tables.
+    pub(in crate::mariadb) fn change(number: u64, tables: &[&str]) -> Vec<u8> {
+        let mut events = event(GTID, 1, 0, &[&number.to_le_bytes()[..], &[0, 0, 0, 0, TRANSACTIONAL]].concat());
+        for table in tables {
+            let names =
+                table.split('.').map(|name| [&[u8::try_from(name.len()).unwrap()], name.as_bytes(), &[0]].concat());
+            let map: Vec<u8> = [0; 8].into_iter().chain(names.flatten()).collect();
+            events.extend([event(TABLE_MAP, 1, 0, &map), event(24, 1, 0, &[])].concat());
+        }
+        [events, event(XID, 1, 0, &[0; 8])].concat()
     }
 
     pub(in crate::mariadb) fn rotation() -> Vec<u8> {

@@ -8,7 +8,7 @@ mod verify;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report, WarningKind};
+use hastmon_replica::{ClientWrites, CopyState, Evidence, Goal, Replica, Report, WarningKind};
 use hastmon_sys::program::now;
 
 use self::action::Actions;
@@ -27,7 +27,7 @@ use super::observe::Observation;
 use super::record::Record;
 use super::settings::{Line, SYNC_RELAY_LOG};
 use super::tables::TableWatch;
-use super::{accounts, log_end, standby, waiting};
+use super::{accounts, client_writes, log_end, standby, waiting};
 use crate::shared::audit::Auditor;
 use crate::shared::disk::{DiskWatch, Layout};
 use crate::shared::job::Job;
@@ -35,6 +35,7 @@ use crate::shared::kept::{KeptData, size_of};
 use crate::shared::replica::ReplicaSetup;
 use crate::shared::role_signal::RoleSignal;
 use crate::shared::unchanged::Unchanged;
+use crate::shared::write_counter::{WriteCounter, fork_from_primary};
 
 const LAYOUT: Layout = Layout { places: |data| vec![data.to_owned()], test_file: ".hastmon-disk-test" };
 /// How long a step waits for the server's answer.
@@ -78,6 +79,7 @@ struct Running {
     last: Option<Report>,
     primary: Option<Primary>,
     tables: TableWatch,
+    writes: WriteCounter,
     /// The exchange with the primary, and the checks against it.
     uplink: Option<(Uplink, Verifier)>,
     order: Option<Order>,
@@ -228,6 +230,7 @@ impl MariadbReplica {
             Ok((read_record(data)?, kept.maintain()))
         })?;
         let record = record.as_ref();
+        self.evidence = self.running.writes.add_count(goal, record.map(Record::copy), &self.evidence);
         let report = match reading {
             Some(reading) => self.step_answering(goal, record, reading)?,
             None if process.is_none() => {
@@ -313,7 +316,7 @@ impl MariadbReplica {
 
     fn step_answering(&mut self, goal: &Goal, record: Option<&Record>, reading: Reading) -> Result<Report, String> {
         self.instance.server().maintain_log();
-        let report = if reading.is_primary {
+        let mut report = if reading.is_primary {
             self.running.uplink = None;
             let primary = match &mut self.running.primary {
                 Some(primary) => primary,
@@ -329,6 +332,16 @@ impl MariadbReplica {
         } else {
             self.step_standby(goal, record, &reading)
         };
+        // A copy with a fault or a closed log can have rows that its log lacks.
+        let is_logged = record.is_some_and(|record| record.fault().is_none()) && !reading.seen.is_log_closed;
+        let fork = fork_from_primary(&report, &self.evidence);
+        self.running.writes.complete(&mut report, fork, &self.evidence, || {
+            let line = self.instance.line.clone();
+            move |range| {
+                let found = line.act(|data| client_writes::count(data, range))?;
+                Ok(ClientWrites { is_complete: found.is_complete && is_logged, ..found })
+            }
+        });
         (self.running.session, self.running.last) = (Some(reading.session), Some(report.clone()));
         Ok(report)
     }

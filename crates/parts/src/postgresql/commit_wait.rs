@@ -9,6 +9,7 @@ use std::time::Duration;
 use hastmon_replica::Member;
 use hastmon_sys::program::{now, sleep};
 
+use super::client_writes::OWN_TRANSACTION;
 use super::cluster::standby_name;
 use super::connection::{Connection, QueryError};
 use super::instance::Instance;
@@ -17,8 +18,6 @@ use super::settings::{BLOCKED, Replication};
 use super::stand_in::{self, StandIn};
 use super::wal::parse_lsn;
 
-/// A commit that writes WAL and changes no data.
-const EMPTY_COMMIT: &str = "SELECT pg_logical_emit_message(true, 'hastmon', '')";
 /// How long one step works on a change. Clients may be blocked meanwhile, so it does not wait for the next step.
 const STEP_BUDGET: Duration = Duration::from_millis(400);
 /// The first polling interval during a change. It doubles.
@@ -119,12 +118,12 @@ impl CommitWait {
             Stage::Loading { members, .. } if live != names(members) => set(&names(members), false).map(|()| None)?,
             Stage::Loading { members, since } if members.is_empty() => {
                 let mut probe = open_probe(instance, postmaster)?;
-                probe.send(EMPTY_COMMIT)?;
+                probe.send(OWN_TRANSACTION)?;
                 Some(Stage::Releasing { probe, since: *since, until: now() + RELEASE_TIME })
             }
             Stage::Loading { members, since } => {
                 // Waiting commits are released only by a standby's next reply, so cause one.
-                connection.send(EMPTY_COMMIT)?;
+                connection.send(OWN_TRANSACTION)?;
                 Some(Stage::Settled { members: members.clone(), since: *since })
             }
             Stage::Releasing { probe, since, until } => {
@@ -171,7 +170,7 @@ fn open_probe(instance: &Instance, postmaster: &Postmaster) -> Result<Connection
 /// Whether the probe's commit waits, and no WAL sender can release it.
 fn is_blocked(connection: &mut Connection, probe: &mut Connection) -> Result<bool, QueryError> {
     if probe.is_idle()? {
-        probe.send(EMPTY_COMMIT)?;
+        probe.send(OWN_TRANSACTION)?;
     }
     let [is_blocked] = connection.row(&format!(
         "SELECT EXISTS (SELECT FROM pg_stat_get_activity({}) WHERE wait_event = 'SyncRep')

@@ -28,6 +28,8 @@ pub(super) struct Comparison {
     /// The rebuild that the copy needs, and why. `None` if it can stream.
     pub(super) need: Option<Need>,
     pub(super) relation: Relation,
+    /// The copy's end is exact, and both servers still had the WAL before the fork. Otherwise either may be farther away.
+    pub(super) is_exact: bool,
     /// The primary has finished a checkpoint on its timeline. Before that, `pg_rewind` succeeds and does nothing.
     /// `pg_rewind` also needs an ordinary connection.
     pub(super) can_rewind: bool,
@@ -78,10 +80,11 @@ pub(super) fn compare(
     };
     let history = History::parse(history, Position { generation: timeline, offset });
     let log = RemoteLog { instance, primary, local: LocalWal::new(instance, segment_size), history, segment_size };
-    let (relation, need) = local.map_or(Ok((Relation::Unknown, None)), |local| log.judge(local))?;
+    let (relation, need, is_exact) = local.map_or(Ok((Relation::Unknown, None, false)), |local| log.judge(local))?;
     Ok(Comparison {
         need,
         relation,
+        is_exact,
         can_rewind: checkpointed == timeline.to_string(),
         torn_record: local.and_then(|local| log.torn_record(local.position)),
         database: database.to_owned(),
@@ -91,9 +94,12 @@ pub(super) fn compare(
 }
 
 impl RemoteLog<'_> {
-    fn judge(&self, end: End) -> Result<(Relation, Option<Need>), String> {
+    /// The relation, the rebuild that is needed, and [`Comparison::is_exact`].
+    fn judge(&self, end: End) -> Result<(Relation, Option<Need>, bool), String> {
         let history = self.local.history(end.position)?;
-        let Some(shared) = history.last_shared(&self.history) else { return Ok((Relation::Unknown, Some(CONFLICT))) };
+        let Some(shared) = history.last_shared(&self.history) else {
+            return Ok((Relation::Unknown, Some(CONFLICT), false));
+        };
         let window = shared.window(self.segment_size);
         let ours = self.local.bytes(&history, window)?.map(|bytes| format!("{:x}", bytes::Bytes::from(bytes)));
         let wal = match (ours, self.remote_bytes(window)?) {
@@ -110,7 +116,7 @@ impl RemoteLog<'_> {
         {
             return Err("looking in the archive for WAL that the primary no longer has".to_owned());
         }
-        Ok((relation, need))
+        Ok((relation, need, end.is_exact && matches!(wal, SharedWal::Equal | SharedWal::Different)))
     }
 
     /// A history file of the primary; empty if it has none of this name.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hastmon_replica::{
-    Ancestry, Approval, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild, Refusal, Report,
-    WarningKind,
+    Ancestry, Approval, ClientWrites, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild,
+    Refusal, Report, WarningKind,
 };
 
 use super::archive::backlog::{self, Archiver};
@@ -30,11 +30,12 @@ use super::settings::{self, Replication, Source};
 use super::side::Marks;
 use super::slots::{self, Slots};
 use super::takeover::{self, Takeover};
-use super::{check, control, debian, files, mounts, promotion, unlogged};
+use super::{check, client_writes, control, debian, files, mounts, promotion, unlogged};
 use crate::shared::disk::DiskWatch;
 use crate::shared::idle::Idle;
 use crate::shared::kept::KeptData;
 use crate::shared::unchanged::Unchanged;
+use crate::shared::write_counter::{WriteCounter, fork_from_primary};
 
 /// Recovery that stays in one WAL segment for this long, and does not read it, is waiting for WAL that it does not have.
 const RECOVERY_STALL: Duration = Duration::from_secs(30);
@@ -59,6 +60,7 @@ pub(super) struct Driver {
     disk: DiskWatch,
     checkpoint: EarlyCheckpoint,
     idle: Idle,
+    writes: WriteCounter,
     /// The end of the data whose unlogged tables may be emptied. It spares a repeated start a second confirmation.
     approved_start: Option<Position>,
     /// The data that this step has found.
@@ -86,6 +88,7 @@ impl Driver {
             disk,
             checkpoint: EarlyCheckpoint::default(),
             idle: Idle::default(),
+            writes: WriteCounter::default(),
             approved_start: None,
             data: None,
             last: Report::default(),
@@ -136,7 +139,8 @@ impl Driver {
             if may_act(goal) && matches!(found.state, CopyState::Failed | CopyState::Empty) {
                 self.repair.step(&self.instance, Postmaster::find(&self.instance).is_none());
             }
-            Ok(self.describe_data(found))
+            let found = self.describe_data(found);
+            Ok(self.count_writes(found, evidence))
         });
         self.last = found.unwrap_or_else(failed);
         Ok(Report { is_held: hold.is_some(), detail: progress.or(self.last.detail.clone()), ..self.last.clone() })
@@ -194,6 +198,7 @@ impl Driver {
         self.observe_clearance(goal, postmaster.as_ref(), &mut seen);
         self.observe_primary(goal, (&directory, &marks), &mut seen)?;
         self.slots.primary_has_none = evidence.primary_has_no_slots;
+        let evidence = &self.writes.add_count(goal, self.data.and_then(|data| data.copy), evidence);
         let (step, refused) = decide(goal, &seen, evidence);
         let mut report = self.act(step, goal, (&seen, &marks, &directory), postmaster.as_ref()).unwrap_or_else(failed);
         if self.data.is_some() && may_change {
@@ -389,6 +394,22 @@ impl Driver {
             LocalWal::find(&self.instance).ancestry(position, is_still).unwrap_or_default()
         };
         Report { ancestry: Ancestry { origin: data.role.origin(), ..ancestry }, ..report }
+    }
+
+    /// Adds what clients have written since the fork, during a dispute.
+    fn count_writes(&mut self, mut report: Report, evidence: &Evidence) -> Report {
+        let plan = self.follower.as_ref().and_then(|follower| follower.plan.as_ref());
+        let is_exact = plan.is_none_or(|plan| plan.comparison.is_exact && report.position == Some(plan.end));
+        // The comparison tells only the last shared timeline from another with its number. The ancestries tell all.
+        let fork = plan.map(|plan| plan.fork.offset.min(fork_from_primary(&report, evidence).unwrap_or(u64::MAX)));
+        self.writes.complete(&mut report, fork, evidence, || {
+            let instance = self.instance.clone();
+            move |range| {
+                let found = client_writes::count(&instance, range)?;
+                Ok(ClientWrites { is_complete: found.is_complete && is_exact, ..found })
+            }
+        });
+        report
     }
 
     fn rebuild_reason(&self) -> String {

@@ -5,6 +5,7 @@
 //! - `hooks`, `promotion`, `check`, `permissions`, `takeover`: the part, and when it leaves a server alone
 //! - `driver`, `decide`, `running`: one step of the replica
 //! - `directory`, `origin`, `mounts`, `local_wal`: what the data directory holds, and where it comes from
+//! - `client_writes`: the transactions of clients after a fork
 //! - `damage`, `repair`: a copy that cannot start
 //! - `launch`, `standby`, `follow`, `compare`, `need`, `torn_record`, `rebuild`: making a standby follow the primary
 //! - `leader`, `commit_wait`, `stand_in`: synchronous replication on the primary
@@ -42,6 +43,7 @@ mod archive;
 mod audit;
 mod check;
 mod checkpoint;
+mod client_writes;
 mod closed;
 mod cluster;
 mod commit_wait;

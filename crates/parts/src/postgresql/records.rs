@@ -16,6 +16,8 @@ const CHECKSUM_AT: usize = 20;
 const SWITCH: u8 = 0x40;
 /// Records begin at multiples of this.
 const ALIGNMENT: u64 = 8;
+/// How much of a record is kept. It covers the first block's header, and the fixed fields of the main data.
+const HEAD_BYTES: usize = 96;
 
 /// Reads records one after the other.
 pub(super) struct Records {
@@ -23,11 +25,13 @@ pub(super) struct Records {
     pub(super) end: u64,
     /// Its start.
     pub(super) last: Option<u64>,
+    /// Its first bytes.
+    pub(super) head: Vec<u8>,
     segment_size: u64,
     crc_table: Vec<u32>,
 }
 
-fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+pub(super) fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
@@ -37,7 +41,7 @@ impl Records {
         /// The polynomial of CRC-32C.
         const POLYNOMIAL: u32 = 0x82F6_3B78;
         let entry = |byte: u32| (0..8).fold(byte, |sum, _| (sum >> 1) ^ ((sum & 1) * POLYNOMIAL));
-        Self { end: start, last: None, segment_size, crc_table: (0..256).map(entry).collect() }
+        Self { end: start, last: None, head: Vec::new(), segment_size, crc_table: (0..256).map(entry).collect() }
     }
 
     /// Passes the next record; `None` if there is no valid one. `read` returns the page at an offset.
@@ -58,15 +62,16 @@ impl Records {
                 (start, header, sum) = (Some(at), Vec::new(), u32::MAX);
             }
             let bytes = bytes.get(..left).unwrap_or(bytes);
-            let (of_header, data) = bytes.split_at(bytes.len().min(RECORD_HEADER - header.len()));
+            let (of_header, data) = bytes.split_at(bytes.len().min(RECORD_HEADER.saturating_sub(header.len())));
             header.extend(of_header);
+            header.extend(data.iter().take(HEAD_BYTES.saturating_sub(header.len())));
             (sum, left, at) = (self.checksum(sum, data), left - bytes.len(), at + bytes.len() as u64);
         }
         let is_intact = (!self.checksum(sum, header.get(..CHECKSUM_AT)?)).to_ne_bytes() == field(&header, CHECKSUM_AT)?;
         (is_intact && self.last.is_none_or(|last| field(&header, 8) == Some(last.to_ne_bytes()))).then_some(())?;
         let [kind, manager] = field(&header, 16)?;
         let unit = if manager == 0 && kind & 0xF0 == SWITCH { self.segment_size } else { ALIGNMENT };
-        (self.last, self.end) = (start, at.checked_next_multiple_of(unit)?);
+        (self.last, self.end, self.head) = (start, at.checked_next_multiple_of(unit)?, header);
         Some(())
     }
 

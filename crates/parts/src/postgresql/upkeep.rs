@@ -14,6 +14,7 @@ use rustix::fs::OFlags;
 
 use super::access::{self, Failure};
 use super::archive::restore;
+use super::client_writes::OWN_TRANSACTION;
 use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
 use super::connection::{Connection, Home, USUAL_DATABASE};
 use super::instance::Instance;
@@ -261,14 +262,16 @@ fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<
     let verifier = escape_literal(&scram_sha_256(password.as_bytes()));
     let settings = connection.role_settings(ROLE);
     // In one transaction, the checksum cannot be that of another change.
-    let [new] = connection.row(&format!(
+    let rows = connection.query(&format!(
         "SET log_min_error_statement = panic;
+         {OWN_TRANSACTION};
          {verb} ROLE {ROLE} LOGIN REPLICATION CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD {verifier};
          GRANT CONNECT ON DATABASE postgres TO {ROLE};
          GRANT EXECUTE ON FUNCTION {functions} TO {ROLE};
          {settings};
          {checksum}"
     ))?;
+    let new = rows.concat().pop().unwrap_or_default();
     if expected.replace(new).is_some() {
         let _ = writeln!(io::stderr(), "restored the role {ROLE}, which had been changed or dropped");
     }

@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal};
 use self::startup::Startup;
 use super::activity::{Activity, Usage, traffic};
 use super::audit;
+use super::changes::Changes;
 use super::client::{Client, Error, Info};
 use super::decide::{
     Answer, Decision, Facts, Server, Silence, Step, decide, has_spare, host_index, is_ordered, wants_server,
@@ -28,6 +29,7 @@ use crate::shared::audit::Auditor;
 use crate::shared::idle::Idle;
 use crate::shared::replica::ReplicaSetup;
 use crate::shared::role_signal::RoleSignal;
+use crate::shared::write_counter::fork_from_primary;
 
 /// The time limit for the commands of one step.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,6 +53,7 @@ pub struct RedisReplica {
     instance: Instance,
     setup: ReplicaSetup,
     history: History,
+    changes: Changes,
     auditor: Auditor,
     has_audit_error: bool,
     evidence: Evidence,
@@ -166,6 +169,7 @@ impl RedisReplica {
             auditor: Auditor::new(&setup),
             has_audit_error: false,
             history: History::open(&setup.state_dir),
+            changes: Changes::open(&setup.state_dir),
             setup,
             child: None,
             session: Session::default(),
@@ -227,7 +231,7 @@ impl RedisReplica {
             terminated_for: self.terminated.map(|at| now() - at),
             launch_error: self.startup.error.as_deref(),
         };
-        decide(goal, &facts, &self.evidence)
+        decide(goal, &facts, &Evidence { own_writes: self.last.client_writes, ..self.evidence.clone() })
     }
 
     fn step_suspended(&mut self, goal: &Goal) -> Result<Report, String> {
@@ -373,7 +377,14 @@ impl RedisReplica {
             self.history.lineage().origin != Origin::Cluster && state == CopyState::Standby && info.keys() > 0;
         let outside = is_outside.then(|| format!("{} keys from outside the cluster", info.keys()));
         let detail = info.cannot_save().then(|| advice.to_owned()).or(outside);
-        Ok(Report { state, detail, port: report.port, ..self.history.report(info) })
+        let report = Report { state, detail, port: report.port, ..self.history.report(info) };
+        self.changes.observe(info);
+        let fork = match goal {
+            Goal::Follow { .. } if state == CopyState::Streaming => None,
+            Goal::Follow { .. } => fork_from_primary(&report, &self.evidence),
+            _ => self.evidence.disputed_after,
+        };
+        Ok(Report { client_writes: fork.and_then(|after| self.changes.since(after, &report)), ..report })
     }
 
     fn upkeep(&mut self, goal: &Goal, info: &Info, storage: &Storage) {

@@ -29,3 +29,4 @@ pub mod sequence;
 pub(crate) mod unchanged;
 pub mod volume;
 pub mod watch;
+pub(crate) mod write_counter;

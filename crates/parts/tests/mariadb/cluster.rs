@@ -173,6 +173,8 @@ pub(crate) struct Cluster {
     pub(crate) primary: Option<usize>,
     pub(crate) wait_for: Option<Vec<Member>>,
     pub(crate) has_spare: bool,
+    pub(crate) acknowledged: Option<Position>,
+    pub(crate) disputed_after: Option<u64>,
     is_moving: bool,
 }
 
@@ -186,7 +188,15 @@ impl Cluster {
         let resource = format!("db{}", getrandom::u32().unwrap());
         let channels = Channel::in_process(NAMES).into_iter().take(count).enumerate();
         let nodes = channels.map(|(index, channel)| Node::new(index, count, &resource, channel)).collect();
-        Some(Self { nodes, primary: None, wait_for: None, has_spare: false, is_moving: false })
+        Some(Self {
+            nodes,
+            primary: None,
+            wait_for: None,
+            has_spare: false,
+            acknowledged: None,
+            disputed_after: None,
+            is_moving: false,
+        })
     }
 
     /// The first node is the primary, with the table `shop.orders` of the account `app`. The second is in sync.
@@ -225,6 +235,7 @@ impl Cluster {
             let has_spare = self.has_spare && self.primary == Some(index);
             let mut evidence =
                 Evidence { coverage, has_spare, wants_checkpoint: self.is_moving, ..Evidence::default() };
+            (evidence.acknowledged, evidence.disputed_after) = (self.acknowledged, self.disputed_after);
             let goal = match self.primary.map(|primary| &self.nodes[primary]) {
                 _ if !self.nodes[index].is_on => continue,
                 _ if self.primary == Some(index) => Goal::Lead { epoch: 1, wait_for: self.wait_for.clone() },

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod commits;
+mod disputes;
 mod equal_copies;
 
 use std::collections::BTreeSet;

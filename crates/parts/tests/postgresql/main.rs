@@ -4,6 +4,7 @@
 #![cfg(target_os = "linux")]
 
 mod archive;
+mod disputes;
 mod hazards;
 mod idle;
 mod node;

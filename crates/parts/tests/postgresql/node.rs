@@ -31,6 +31,8 @@ pub(crate) struct Node {
     /// The replica was idle right after its last step.
     pub(crate) was_idle: bool,
     pub(crate) confirmed: Option<Act>,
+    pub(crate) acknowledged: Option<Position>,
+    pub(crate) disputed_after: Option<u64>,
 }
 
 fn bin() -> PathBuf {
@@ -81,6 +83,8 @@ impl Node {
             report: Report::default(),
             was_idle: false,
             confirmed: None,
+            acknowledged: None,
+            disputed_after: None,
         }
     }
 
@@ -174,7 +178,8 @@ impl Node {
             PostgresqlReplica::new(self.part.clone(), setup)
         });
         let coverage = Some(Coverage { since: Position::default(), lossless_since: Some(Position::default()) });
-        replica.set_evidence(&Evidence { coverage, confirmed: self.confirmed, ..Evidence::default() });
+        let (confirmed, acknowledged, disputed_after) = (self.confirmed, self.acknowledged, self.disputed_after);
+        replica.set_evidence(&Evidence { coverage, confirmed, acknowledged, disputed_after, ..Evidence::default() });
         let report = replica.step(&self.goal);
         if (report.state, &report.detail) != (self.report.state, &self.report.detail) {
             println!("{}: {:?} {:?}", self.name, report.state, report.detail);

@@ -23,7 +23,7 @@ fn clear_counters(status: &mut ReplicaStatus) {
     if let Some(report) = &mut status.report {
         report.needs_checkpoint = false;
         (report.detail, report.backlog, report.kept, report.ancestry.checksum) = Default::default();
-        (report.ancestry.serial, report.warnings, report.unproven) = Default::default();
+        (report.ancestry.serial, report.warnings, report.unproven, report.client_writes) = Default::default();
         report.position.take_if(|_| !matches!(report.state, CopyState::Standby | CopyState::Down));
     }
     if let Some(files) = &mut status.files {

@@ -109,7 +109,10 @@ impl Mark {
             Some(Ground::Empty) => facts,
             Some(Ground::Ordered) => Facts { is_ordered: true, ..facts },
             Some(Ground::AcceptedLoss) => known,
-            Some(Ground::Redundant) if source == self.source => Facts { relation: Relation::Behind, ..known },
+            // The WAL that proved this may be gone.
+            Some(Ground::Redundant | Ground::Unacknowledged) if source == self.source => {
+                Facts { relation: Relation::Behind, ..known }
+            }
             Some(Ground::Redundant | Ground::Unacknowledged) => {
                 Facts { relation: Relation::Diverged(self.fork), ..known }
             }

@@ -1,0 +1,213 @@
+//! Records in which parts of the replication stream clients have changed data. The stream also has pings, and nothing
+//! can read it back, so two answers of the server are compared: its offset, and its count of changes.
+//!
+//! The record describes one replication ID, whose stream never changes. So it stays true for any later server.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use hastmon_replica::{ClientWrites, Report};
+use hastmon_sys::files::{self, Replace, replace_file};
+use serde::{Deserialize, Serialize};
+
+use super::client::Info;
+
+/// The file with the [`Stream`] of the last demotion.
+const FILE: &str = "redis-changes";
+/// The length of a ping in the stream. Every command that changes data is longer.
+const PING_BYTES: u64 = 14;
+/// The most periods that are kept. The older half is then merged in pairs.
+const MAX_PERIODS: usize = 128;
+
+/// A part of the stream that has changes, or may have some.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Period {
+    begin: u64,
+    end: u64,
+    /// The changes that were counted, and whether those are all.
+    count: u64,
+    is_complete: bool,
+    /// When its first and its last part were seen, in seconds since 1970.
+    times: (u64, u64),
+}
+
+impl Period {
+    const fn until(self, later: Self) -> Self {
+        Self {
+            begin: self.begin,
+            end: later.end,
+            count: self.count.saturating_add(later.count),
+            is_complete: self.is_complete && later.is_complete,
+            times: (self.times.0, later.times.1),
+        }
+    }
+}
+
+/// The stream from `begin` to `end` has no changes outside the periods.
+#[derive(Default, Serialize, Deserialize)]
+struct Stream {
+    id: u64,
+    begin: u64,
+    end: u64,
+    periods: Vec<Period>,
+}
+
+/// The count of changes of a server that receives none from a primary.
+#[derive(Clone, Copy)]
+struct Counter {
+    /// The server and its saves. Each save lowers the count.
+    epoch: [u64; 3],
+    changes: u64,
+    offset: u64,
+}
+
+impl Counter {
+    /// Redis 6 does not count its saves.
+    fn read(info: &Info) -> Option<Self> {
+        let epoch = [info.id("run_id"), info.text("rdb_saves").parse().ok()?, info.number("rdb_last_save_time")];
+        let changes = info.text("rdb_changes_since_last_save").parse().ok()?;
+        let is_steady = !info.is_attached() && info.number("rdb_bgsave_in_progress") == 0;
+        is_steady.then(|| Self { epoch, changes, offset: info.offset() })
+    }
+}
+
+pub(super) struct Changes {
+    path: PathBuf,
+    stream: Stream,
+    /// The count at the last answer, if the server was writable then.
+    counter: Option<Counter>,
+    was_writable: bool,
+}
+
+impl Changes {
+    pub(super) fn open(directory: &Path) -> Self {
+        let path = directory.join(FILE);
+        let stream = serde_json::from_slice(&files::read(&path).unwrap_or_default()).unwrap_or_default();
+        Self { path, stream, counter: None, was_writable: false }
+    }
+
+    /// Takes in an answer of a server that has loaded its data.
+    pub(super) fn observe(&mut self, info: &Info) {
+        let (earlier, counter) = (self.counter.take(), Counter::read(info));
+        // Without a backlog, writes do not advance the offset.
+        if !info.has_backlog() {
+            return;
+        }
+        let (id, offset, stream) = (info.id("master_replid"), info.offset(), &mut self.stream);
+        if id != stream.id {
+            *stream = Stream { id, begin: offset, end: offset, periods: Vec::new() };
+        }
+        if offset > stream.end {
+            let count = match earlier.zip(counter) {
+                _ if offset - stream.end <= PING_BYTES => Some(0),
+                Some((old, new)) if old.epoch == new.epoch && old.offset == stream.end => {
+                    new.changes.checked_sub(old.changes)
+                }
+                _ => None,
+            };
+            stream.extend(offset, count, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        }
+        if info.is_writable() {
+            self.counter = counter;
+        } else if self.was_writable
+            && let Ok(text) = serde_json::to_vec(stream)
+        {
+            // Without the file, the changes are unknown after a restart.
+            let _ = replace_file(&self.path, text, Replace::UNSYNCED);
+        }
+        self.was_writable = info.is_writable();
+    }
+
+    /// The changes that the copy of this report has after the offset `after`.
+    pub(super) fn since(&self, after: u64, copy: &Report) -> Option<ClientWrites> {
+        let (until, stream) = (copy.position?, &self.stream);
+        let branch = copy.ancestry.branches.iter().rfind(|branch| branch.begin < until.offset)?;
+        let mut writes = ClientWrites { after, until, are_changes: true, ..ClientWrites::default() };
+        if branch.id != Some(stream.id) {
+            writes.is_complete = until.offset <= after;
+            return Some(writes);
+        }
+        writes.is_complete = branch.begin.max(stream.begin) <= after && until.offset <= stream.end;
+        for period in stream.periods.iter().filter(|period| period.end > after && period.begin < until.offset) {
+            let is_inside = period.begin >= after && period.end <= until.offset;
+            writes.is_complete &= is_inside && period.is_complete;
+            if is_inside && period.count > 0 {
+                writes.add(period.count, period.times.0);
+                writes.add(0, period.times.1);
+            }
+        }
+        Some(writes)
+    }
+}
+
+impl Stream {
+    /// `count` is the number of changes up to `end`, if that is known.
+    fn extend(&mut self, end: u64, count: Option<u64>, time: u64) {
+        let begin = std::mem::replace(&mut self.end, end);
+        if count == Some(0) {
+            return;
+        }
+        if self.periods.len() >= MAX_PERIODS {
+            let newer = self.periods.split_off(MAX_PERIODS / 2);
+            let older = self.periods.as_chunks().0.iter().map(|[first, second]| first.until(*second));
+            self.periods = older.chain(newer).collect();
+        }
+        let (count, is_complete) = (count.unwrap_or(0), count.is_some());
+        self.periods.push(Period { begin, end, count, is_complete, times: (time, time) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hastmon_replica::{Ancestry, Branch, Position};
+
+    use super::*;
+
+    fn answer(role: &str, offset: u64, changes: u64, saves: u64) -> Info {
+        Info(format!(
+            "role:{role}\nrepl_backlog_active:1\nmaster_replid:0000000000000007\nmaster_repl_offset:{offset}\n\
+             rdb_changes_since_last_save:{changes}\nrdb_saves:{saves}\n"
+        ))
+    }
+
+    fn since(changes: &Changes, after: u64, offset: u64) -> (u64, bool) {
+        let ancestry =
+            Ancestry { branches: vec![Branch { generation: 1, begin: 0, id: Some(7) }], ..Ancestry::default() };
+        let copy = Report { position: Some(Position { generation: 1, offset }), ancestry, ..Report::default() };
+        changes.since(after, &copy).map(|writes| (writes.count, writes.is_complete)).unwrap()
+    }
+
+    #[test]
+    fn pings_are_no_changes_and_the_record_survives_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut changes = Changes::open(directory.path());
+        for (offset, count) in [(100, 5), (200, 8), (214, 8), (290, 8)] {
+            changes.observe(&answer("master", offset, count, 0));
+        }
+        changes.observe(&answer("slave", 340, 8, 0));
+        for changes in [changes, Changes::open(directory.path())] {
+            let found = [(100, 340), (200, 340), (150, 340), (99, 340), (200, 341)].map(|(a, b)| since(&changes, a, b));
+            assert_eq!(found, [(3, true), (0, true), (0, false), (3, false), (0, false)]);
+        }
+    }
+
+    #[test]
+    fn save_or_primary_between_two_answers_can_hide_changes() {
+        for (role, saves) in [("master", 1), ("slave", 0)] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut changes = Changes::open(directory.path());
+            changes.observe(&answer(role, 100, 0, 0));
+            changes.observe(&answer(role, 117, 0, saves));
+            assert_eq!(since(&changes, 100, 117), (0, false));
+        }
+    }
+
+    #[test]
+    fn long_record_is_bounded_and_loses_no_change() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut changes = Changes::open(directory.path());
+        (0..=1000).for_each(|count| changes.observe(&answer("master", 100 * count, count, 0)));
+        assert!(changes.stream.periods.len() <= MAX_PERIODS);
+        assert_eq!([0, 99_000].map(|after| since(&changes, after, 100_000)), [(1000, true), (10, true)]);
+    }
+}
