@@ -9,7 +9,24 @@ use super::{MASK, is_like_secret, remove_value, replace, short_options, url_pass
 
 /// The endings of names whose value follows a colon or a space. Fewer words count than before `=`, because a unit or a
 /// resource may be named keycloak.
-const ENDINGS: [&str; 8] = ["password", "passwd", "_pass", "secret", "token", "_key", "api-key", "apikey"];
+const ENDINGS: [&str; 11] = [
+    "password",
+    "passwd",
+    "_pass",
+    "passphrase",
+    "secret",
+    "token",
+    "_key",
+    "api-key",
+    "apikey",
+    "secretkey",
+    "privatekey",
+];
+/// These count anywhere in a name, as in `secret_key_base` and `password_hash`.
+const STEMS: [&str; 8] =
+    ["password_", "passwd_", "secret_", "secret-key", "secretkey", "token_", "api_key_", "private_key_"];
+/// The endings of settings that only describe a secret.
+const DESCRIPTIONS: [&str; 3] = ["file", "_path", "_encryption"];
 
 /// After "password:", these words continue a sentence, as in "cannot set the password: no such user".
 const PROSE: &str = "access authentication bad can cannot could empty error failed file invalid is missing must no not \
@@ -45,23 +62,30 @@ fn begins_with_prose(text: &str) -> bool {
     PROSE.split(' ').any(|prose| prose.eq_ignore_ascii_case(word))
 }
 
+fn names_secret(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let ends_with = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
+    ends_with(&ENDINGS) || (STEMS.iter().any(|stem| name.contains(stem)) && !ends_with(&DESCRIPTIONS))
+}
+
 /// The value after the `sign` at this offset, if the name before it is that of a secret.
 fn value_after(text: &str, at: usize, sign: &str) -> Option<Range<usize>> {
     let (before, after) = (text.get(..at)?, text.get(at + 1..)?);
     let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-');
     let is_spaced = sign == "=" && before.ends_with(' ');
     let before = if is_spaced { before.trim_end_matches(' ') } else { before };
-    let name = before.trim_end_matches('"').rsplit(|letter| !is_in_name(letter)).next()?;
-    let has_ending = || ENDINGS.iter().any(|ending| name.to_ascii_lowercase().ends_with(ending));
+    let name = before.trim_end_matches(['"', '\'']).rsplit(|letter| !is_in_name(letter)).next()?;
     let is_secret = match sign {
-        "=" if is_spaced => has_ending(),
+        "=" if is_spaced => names_secret(name),
         "=" => is_like_secret(name) || name.to_ascii_lowercase().ends_with("pwd"),
         ":" if name.eq_ignore_ascii_case("authorization") => {
             return Some(at + 1..at + 1 + after.find('\n').unwrap_or(after.len()));
         }
-        ":" if before.ends_with('"') || !name.contains(|letter: char| letter.is_ascii_lowercase()) => has_ending(),
-        ":" => has_ending() && !begins_with_prose(after),
-        _ => name.starts_with("--") && !after.starts_with('-') && has_ending(),
+        ":" if before.ends_with('"') || !name.contains(|letter: char| letter.is_ascii_lowercase()) => {
+            names_secret(name)
+        }
+        ":" => names_secret(name) && !begins_with_prose(after),
+        _ => name.starts_with("--") && !after.starts_with('-') && names_secret(name),
     };
     let rest = if sign == ":" || is_spaced { after.trim_start_matches(' ') } else { after };
     // The path of a key file is no secret, and an error about that file needs it. A password may begin with a slash too.
@@ -108,6 +132,9 @@ mod tests {
             ("line 3: password: hunter2 is too short", "line 3: password: * is too short"),
             ("db_password = 'a b', api_token = hunter2", "db_password = '*', api_token = *"),
             ("+ mysql -uroot -phunter2 shop\nls -p", "+ mysql -uroot -p* shop\nls -p"),
+            ("secret_key_base: hunter2 is too short", "secret_key_base: * is too short"),
+            ("{'password_hash': 'a b', secretKeyBase: hunter2 }", "{'password_hash': '*', secretKeyBase: * }"),
+            ("API_KEY_2: hunter2, token_value = hunter2", "API_KEY_2: * token_value = *"),
             ("invalid value known-too, known", "invalid value *, *"),
         ] {
             let masked = masked_output(text, &["known".into(), "known-too".into()]);
@@ -121,6 +148,7 @@ mod tests {
         for text in [
             "unit keycloak: cannot set the password: no such user",
             "Access denied for user 'x'@'db' (using password: YES)",
+            "token-service: runs on a, password_encryption = md5, secret_file: x.txt",
             "mysqld: unknown option -p given\nx -pidfile y",
             "sslkey=/etc/x.key cannot be read; run apply --make-key on a",
             "image shop:2@sha256:ab, https://host:8080/@me, postgres://app@db",
