@@ -7,6 +7,7 @@ use alloc::string::String;
 use super::{Context, Supervisor};
 use crate::event::{Event, RoleReason};
 use crate::restriction::{Maintenance, Restriction, Restrictions, Scope, TAKEOVER_AUTHOR};
+use crate::time::Instant;
 use crate::types::Role;
 
 impl Supervisor {
@@ -74,6 +75,7 @@ impl Supervisor {
         let mut merged = self.restrictions().clone();
         merged.merge(heard);
         merged.keep_detach(self.restrictions(), self.inbound.me());
+        self.keep_takeover(cx.now, &mut merged);
         merged.retain_nodes(&self.settings.nodes);
         if merged == *self.restrictions() {
             return;
@@ -94,6 +96,25 @@ impl Supervisor {
             machine.poll_peers();
         });
         self.check_restrictions(cx);
+    }
+
+    /// Ends the stop or drain of a returning node again, if it outranks this primary's takeover only because the clocks
+    /// differ: it is dated further after the takeover than this node has been primary.
+    fn keep_takeover(&self, now: Instant, merged: &mut Restrictions) {
+        let (me, Some((since, _))) = (self.inbound.me(), &self.since) else { return };
+        let is_returning = |node: &str| {
+            let peer = self.inbound.peer_statuses(now, &self.settings).remove(node);
+            peer.is_none_or(|it| it.silent_for.is_some() || it.connected_for < self.settings.heartbeat_interval * 2)
+        };
+        for scope in [Scope::Everywhere, Scope::Node(me.into())] {
+            let Some((own, new)) = self.restrictions().get(&scope).zip(merged.get(&scope)) else { continue };
+            let serves = own.is_lifted && own.by == TAKEOVER_AUTHOR && own.node == me && self.holds_lease(now);
+            let is_plain = !new.is_lifted && new.maintenance.is_none() && !new.is_for_detach();
+            let is_ahead = new.since_unix_s.saturating_sub(own.since_unix_s) > now.since(*since).as_secs() + 1;
+            if serves && is_plain && is_ahead && new.node != me && is_returning(&new.node) {
+                merged.insert(scope.clone(), merged.for_takeover(&scope, me, new.since_unix_s));
+            }
+        }
     }
 
     pub(super) fn change_restriction(&mut self, cx: &mut Context<'_>, scope: Scope, value: Restriction) {
@@ -177,5 +198,70 @@ fn event_of(scope: &Scope, value: &Restriction) -> Event {
         (Scope::Everywhere, true) => Event::StartOrdered { who },
         (Scope::Node(node), false) => Event::Drained { node, who },
         (Scope::Node(node), true) => Event::Undrained { node, who },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::hooks::Hook;
+    use crate::node::{Client, ConnId, Input};
+    use crate::restriction::Scope;
+    use crate::testing::net::{A, B, Net};
+    use crate::testing::{RESOURCE, s};
+    use crate::wire::operation::Operation;
+    use crate::wire::request::{Request, Via};
+
+    const FILE: &str = "secret \"a text that is long enough\"
+        primary_needs_peer off
+        node a 10.0.0.1
+        node b 10.0.0.2
+        resource r { exec /r }";
+    const YEAR_2019: u64 = 1_550_000_000;
+    const YEAR_2027: u64 = 1_800_000_000;
+
+    fn order(net: &mut Net, at: usize, unix_now_s: u64, request: &Request) {
+        let (conn, client) = (ConnId(1 << 32), Client::ControlSocket(None));
+        let message = request.encode(Via::ControlSocket);
+        net.give(at, Input::Message { conn, client, message, unix_now_s, random: [0; 16] });
+        net.wait(s(15));
+    }
+
+    fn restrict(scope: Scope) -> Request {
+        Request::Operate {
+            resources: [RESOURCE.into()].into(),
+            operation: Operation::Restrict(scope),
+            by: "root".into(),
+        }
+    }
+
+    /// Node b takes over with a clock of 2019, and a returns. `unseen` is restricted while b is off.
+    fn after_takeover(unseen: Option<&Scope>) -> Net {
+        let mut net = Net::of([FILE; 2]);
+        net.wait(s(15));
+        net.give(B, Input::Stop);
+        net.wait(s(15));
+        if let Some(scope) = unseen {
+            order(&mut net, A, YEAR_2027, &restrict(scope.clone()));
+            assert!(net.resource(A, RESOURCE).restrictions().bars("b"));
+        }
+        net.kill(A);
+        net.start(B, FILE);
+        net.wait(s(15));
+        order(&mut net, B, YEAR_2019, &Request::force_primary(RESOURCE));
+        net.clear_logs();
+        net.start(A, FILE);
+        net.wait(s(30));
+        net
+    }
+
+    #[test]
+    fn takeover_with_a_wrong_clock_ends_an_unseen_stop_or_drain_and_no_later_one() {
+        for unseen in [Some(Scope::Everywhere), Some(Scope::Node("b".into())), None] {
+            let mut net = after_takeover(unseen.as_ref());
+            assert!(net.runs(B, RESOURCE) && net.calls(B, Hook::Stop) == 0, "{:?}", net.events(B));
+            assert!(!net.resource(A, RESOURCE).restrictions().bars("b"));
+            order(&mut net, A, YEAR_2027 + 3600, &restrict(Scope::Everywhere));
+            assert!(!net.runs(A, RESOURCE) && !net.runs(B, RESOURCE), "{unseen:?}");
+        }
     }
 }
