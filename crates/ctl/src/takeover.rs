@@ -1,5 +1,7 @@
 //! `hastmonctl takeover`: asks the operator, and performs the steps. `hastmon_core::rollout::takeover` decides them.
 
+mod holder;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use hastmon_core::rollout::verdict::Verdict;
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{PauseReply, RoleReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
+use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::log::clean;
 use hastmon_host::os::{clock, sysexits};
 
@@ -30,6 +33,8 @@ struct Subject<'a> {
     name: &'a str,
     detail: StatusDetail,
     plan: Plan,
+    /// The result of the probe for its addresses, if the operator must know it.
+    remark: Option<String>,
 }
 
 pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8, ControlError> {
@@ -43,9 +48,10 @@ pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8
         };
         verdict::wait(&format!("examining {name}"), Duration::ZERO, look).map_err(Refused)?;
     }
-    let mut subjects = examine(&control, names)?;
-    for Subject { name, detail, plan } in &subjects {
-        let lines: String = plan.describe(detail).iter().map(|line| format!("  {}\n", clean(line))).collect();
+    let mut subjects = examine(args, &control, names)?;
+    for Subject { name, detail, plan, remark } in &subjects {
+        let lines: String =
+            plan.describe(detail).iter().chain(remark).map(|line| format!("  {}\n", clean(line))).collect();
         print(&format!("{name}:\n{lines}"))?;
     }
     subjects.retain(|subject| subject.plan.effect != Effect::Nothing);
@@ -56,7 +62,7 @@ pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8
         if !ask(&subjects)? {
             return Ok(sysexits::USAGE);
         }
-        let now = examine(&control, names)?;
+        let now = examine(args, &control, names)?;
         let is_unchanged = |old: &Subject<'_>| now.iter().any(|new| new.name == old.name && new.plan == old.plan);
         if !subjects.iter().all(is_unchanged) {
             return Err(Refused(
@@ -81,16 +87,19 @@ pub(crate) fn takeover(args: &CtlArgs, names: &[String], yes: bool) -> Result<u8
 }
 
 /// Plans the takeover of all these resources, or of none.
-fn examine<'a>(control: &Path, names: &'a [String]) -> Result<Vec<Subject<'a>>, ControlError> {
+fn examine<'a>(args: &CtlArgs, control: &Path, names: &'a [String]) -> Result<Vec<Subject<'a>>, ControlError> {
     let all = status(control, &[ALL_RESOURCES.to_string()]).map_err(Refused)?;
+    let config = ConfigSource::new(&args.common).ok().and_then(|source| source.load().ok());
     let mut subjects = Vec::new();
     for name in names {
         let entry = all.iter().find(|entry| entry.resource == *name);
         let Some(detail) = entry.and_then(|entry| entry.outcome.as_ref().ok()?.detail.clone()) else {
             return Err(Refused(no_resource(name, all.iter().map(|entry| entry.resource.as_str()))));
         };
-        let plan = takeover::plan(name, &detail).map_err(|why| Refused(format!("Nothing was done. {name}: {why}")))?;
-        subjects.push(Subject { name, detail, plan });
+        let refuse = |why: String| Refused(format!("Nothing was done. {name}: {}", clean(&why)));
+        let plan = takeover::plan(name, &detail).map_err(refuse)?;
+        let remark = holder::check(config.as_ref(), name, &detail, &plan).map_err(refuse)?;
+        subjects.push(Subject { name, detail, plan, remark });
     }
     Ok(subjects)
 }

@@ -105,8 +105,18 @@ impl Address {
         if let Some((link, _)) = self.all_entries(&links).next() {
             return Some(format!("{ip} is already on {}", link.name));
         }
-        let other = system::other_holder(&links, self.choose(&links).ok()?, ip).ok()??;
-        Some(format!("the host {other} already answers for {ip}"))
+        Some(format!("the host {} already answers for {ip}", self.other_holder().ok()??))
+    }
+
+    /// Sends one probe, and returns the hardware address of another host that answers for the address.
+    ///
+    /// # Errors
+    /// If the probe cannot be sent.
+    pub fn other_holder(&self) -> Result<Option<String>, String> {
+        let links = self.links()?;
+        let link = self.choose(&links)?;
+        link.problem().map_or(Ok(()), Err)?;
+        system::other_holder(&links, link, self.subnet.ip).map_err(|error| system::explain(&error))
     }
 
     /// The interface of an IPv6 link-local address.
