@@ -42,7 +42,7 @@ pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, E
         CtlCommand::Pause { names, .. }
         | CtlCommand::Resume { names }
         | CtlCommand::Stop { names }
-        | CtlCommand::Start { names }
+        | CtlCommand::Start { names, .. }
         | CtlCommand::Status { names, .. }
         | CtlCommand::Watch { names, .. } => check_names(names)?,
         CtlCommand::Restart { resource, .. } if resource == ALL_RESOURCES => {

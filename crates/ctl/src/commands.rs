@@ -144,7 +144,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Drain { target, for_shutdown } => operate::drain(&control_in_use(args)?, target, *for_shutdown),
         CtlCommand::Undrain { target } => operate::undrain(&control_in_use(args)?, target),
         CtlCommand::Stop { names } => operate::stop(&control_in_use(args)?, names),
-        CtlCommand::Start { names } => operate::start(&control_in_use(args)?, names),
+        CtlCommand::Start { names, yes } => operate::start(&control_in_use(args)?, names, *yes),
         CtlCommand::Restart { resource, part } => operate::restart(&control_in_use(args)?, resource, part.clone()),
         CtlCommand::Drill(drill) => crate::drill::drill(args, drill),
         CtlCommand::Watch { names, statedir } => watch(args, names, statedir.as_ref()),

@@ -2,19 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use hastmon_core::restriction::Scope;
 use hastmon_core::rollout::Failure;
 use hastmon_core::rollout::detach::guards_data;
 use hastmon_core::rollout::drain::{Answer, Ask, Drain};
+use hastmon_core::rollout::takeover::CONTACT_TIME;
+use hastmon_core::rollout::verdict::Verdict;
+use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::operation::Operation;
 use hastmon_core::wire::reply::PauseReply;
-use hastmon_core::wire::request::Request;
+use hastmon_core::wire::request::{Request, Via};
+use hastmon_host::cluster::call::CallError;
 use hastmon_host::cluster::view::ClusterView;
-use hastmon_host::os::sysexits;
+use hastmon_host::os::{clock, sysexits};
 use hastmon_parts::detached::DetachMark;
 
-use crate::client::{ControlError, done, operator, print};
+use crate::client::{ControlError, call, confirm, done, operator, print, status};
 use crate::forward::{self, ask, detail_of, holder, remote_holder};
 use crate::replies::{show_pause_reply, steps_text};
 use crate::{cluster, procedure, unlogged, verdict};
@@ -56,7 +61,53 @@ pub(super) fn stop(control: &Path, names: &[String]) -> Result<u8, ControlError>
     show_pause_reply(&request(control, None, names, Operation::Restrict(Scope::Everywhere))?)
 }
 
-pub(super) fn start(control: &Path, names: &[String]) -> Result<u8, ControlError> {
+fn is_answering(control: &Path, node: &str) -> bool {
+    let reply = call(control, Some(node), &Request::About.encode(Via::ControlSocket), CONTACT_TIME);
+    !matches!(reply, Err(CallError::Unreachable(_) | CallError::Lost(_)))
+}
+
+/// The resources that would start with earlier files than the last primary may have. The daemon needs a few heartbeats
+/// to notice that a node has come or gone, so a doubt counts only if it lasts.
+fn with_earlier_files(control: &Path, names: &[String]) -> Result<Vec<String>, ControlError> {
+    let (began, mut answers) = (clock::now(), BTreeMap::new());
+    let mut is_affected = |detail: &StatusDetail| {
+        // The request itself reports a missing quorum and an unfinished task.
+        if detail.restrictions.stop().is_none() || detail.restrictions.maintenance().is_some() || detail.needs_takeover
+        {
+            return false;
+        }
+        let copies = detail.replication.iter().flat_map(|data| data.copies.iter().chain(&data.files));
+        let mut heard = copies.filter(|copy| copy.has_files && copy.state.is_some() && copy.node != detail.node);
+        detail.starts_earlier_files
+            || !heard.all(|copy| *answers.entry(copy.node.clone()).or_insert_with(|| is_answering(control, &copy.node)))
+    };
+    let mut entries = Vec::new();
+    let look = || {
+        let is_last = clock::now().since(began) >= CONTACT_TIME;
+        entries = status(control, names).unwrap_or_default();
+        entries.retain(|entry| entry.outcome.as_ref().is_ok_and(|it| it.detail.as_ref().is_some_and(&mut is_affected)));
+        if entries.is_empty() || is_last {
+            return Verdict::Passed;
+        }
+        Verdict::Pending(verdict::DAEMON_TIME, "trying to reach the last primary".into())
+    };
+    verdict::wait("examining the files", Duration::ZERO, look).map_err(ControlError::Refused)?;
+    Ok(entries.into_iter().map(|entry| entry.resource).collect())
+}
+
+pub(super) fn start(control: &Path, names: &[String], yes: bool) -> Result<u8, ControlError> {
+    let affected = if yes { Vec::new() } else { with_earlier_files(control, names)? };
+    if !affected.is_empty() {
+        let warning = format!(
+            "{}: the last primary is unreachable or drained. Another node would start with the files\n\
+             from the time of the stop, and files that were changed since would be set aside.\n\
+             To start with the changed files, first bring the last primary back, or undrain it.\n",
+            affected.join(", ")
+        );
+        if !confirm(&warning, "you accept the earlier files", "start with the earlier files")? {
+            return Ok(sysexits::USAGE);
+        }
+    }
     show_pause_reply(&request(control, None, names, Operation::Lift(Scope::Everywhere))?)
 }
 

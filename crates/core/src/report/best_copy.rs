@@ -43,7 +43,7 @@ impl<'a> Comparison<'a> {
         let sets = heard.iter().filter_map(|(_, status)| status.set.as_ref());
         let set = sets.reduce(|best, set| if set.outranks(best) { set } else { best });
         let mut copies = heard.to_vec();
-        copies.retain(|(_, status)| status.state().is_some_and(CopyState::is_promotable));
+        copies.retain(|(_, status)| status.state().is_some_and(CopyState::is_promotable) && !status.lacks_data());
         Self { copies, set }
     }
 

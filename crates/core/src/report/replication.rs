@@ -19,8 +19,12 @@ use crate::replication::{
     Check, CopyDetail, CopyState, Finding, Position, ReplicaStatus, ReplicationDetail, Report, describe_finding,
 };
 use crate::resource::Supervisor;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
+
+/// The fate of the writes that a takeover gives up. The resource's name follows.
+const FATE: &str = "will be LOST to the service. If they are more than a failover may lose, their copy is kept until \
+                    you run on its node: hastmonctl replica rebuild";
 
 impl CopyDetail {
     /// The detail, or else the first warning.
@@ -149,11 +153,10 @@ fn add_takeover(
     (own, primary): (&ReplicaStatus, Option<&str>),
     detail: &mut ReplicationDetail,
 ) {
-    let me = supervisor.inbound().me();
+    let (me, name) = (supervisor.inbound().me(), &supervisor.settings().name);
     detail.force_warning = match primary {
         Some(primary) if own.is_disputed => format!(
-            "{primary} is stopped first. The writes that it has taken since the two copies diverged will be LOST: the other \
-             nodes replace their data with that of {me}."
+            "{primary} is stopped first. The writes that it has taken since the two copies diverged {FATE} {name}."
         ),
         _ if supervisor.serves_alone(now) => {
             format!("{me} already serves alone, and nothing is interrupted. It will also start alone after a reboot.")
@@ -163,7 +166,7 @@ fn add_takeover(
     match detail.files.iter().find(|copy| copy.node == me) {
         Some(files) if !files.is_in_sync => {
             detail.force_warning +=
-                &format!(" The files on {me} are NOT up to date. The other nodes set their newer files aside.");
+                &format!(" The files on {me} are NOT up to date. Other nodes set newer files aside when they rejoin.");
         }
         Some(_) if primary.is_none() => detail.force_warning += " The last changes of files may be missing too.",
         _ => {}
@@ -181,6 +184,23 @@ fn add_takeover(
             detail.outvoted.push(node.into());
         }
     }
+}
+
+/// Adds the facts that `takeover` and `start` check first.
+pub(crate) fn add_start_risks(now: Instant, supervisor: &Supervisor, detail: &mut StatusDetail) {
+    let Some(own) = supervisor.replica_status(now) else { return };
+    let generation = valid_set(supervisor).map_or(0, |set| set.files_floor.generation);
+    let is_newest = |files: &Report| files.is_writer() && files.position.is_some_and(|at| at.generation >= generation);
+    // The last primary starts first, unless it is drained or an operator has given its files up.
+    let is_last_primary = |(node, status): (&str, &ReplicaStatus)| {
+        let Some(files) = status.of_files() else { return false };
+        files.report.as_ref().is_some_and(is_newest)
+            && (files.wants_rebuild || supervisor.restrictions().drain_of(node).is_none())
+    };
+    let has_stopped_files = supervisor.is_stopped() && supervisor.program().has_files() && generation > 0;
+    detail.starts_earlier_files =
+        has_stopped_files && !heard_nodes(now, supervisor, &own).into_iter().any(is_last_primary);
+    detail.lacks_data = own.lacks_data();
 }
 
 /// A number of transactions, for people.
@@ -236,6 +256,12 @@ fn in_sync_nodes(copies: &[CopyDetail]) -> Vec<&str> {
 fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -> String {
     let (me, set) = (supervisor.inbound().me(), valid_set(supervisor));
     let own = copies.iter().find(|copy| copy.node == me);
+    let others = copies.iter().filter(|copy| copy.node != me);
+    let silences: Option<Vec<Duration>> = others.map(|copy| supervisor.copy_silence(now, &copy.node)).collect();
+    let when = match silences.and_then(|all| all.into_iter().max()) {
+        Some(span) => format!("{} ago", rough_time(span)),
+        None => "at some time before its hastmon started".into(),
+    };
     let loss = match (own, set) {
         (None, _) => return format!("{me} has no copy of the data, so it cannot become primary."),
         (_, None) => format!("{me} has no record of which copies are in sync, so it may lack any number of writes."),
@@ -243,11 +269,13 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
             format!("The data on {me} has been replaced, so it may lack any number of writes.")
         }
         (Some(own), Some(set)) if own.is_in_sync && !set.is_synchronous && set.has_member_besides(me) => format!(
-            "{me} was within max_lag when it last heard the other nodes. It lacks the writes that had not reached it, and \
-             any made since."
+            "{me} was within max_lag when it last heard the other nodes, {when}. It lacks the writes that had not reached \
+             it, and any made since."
         ),
         (Some(own), _) if own.is_in_sync => {
-            format!("{me} was in sync when it last heard the other nodes. It lacks any writes made without it since.")
+            format!(
+                "{me} was in sync when it last heard the other nodes, {when}. It lacks any writes made without it since."
+            )
         }
         (Some(own), Some(set)) => {
             let position = supervisor
@@ -256,10 +284,7 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
                 .and_then(|own| own.position);
             let behind = position.map(|position| set.floor.saturating_sub(position.offset)).filter(|bytes| *bytes > 0);
             let amount = behind.map_or(String::new(), |bytes| format!(", at least {}", log_length(supervisor, bytes)));
-            let when = own.missing_for.map_or(String::new(), |span| match span.as_secs() {
-                seconds @ ..120 => format!(" of the last {seconds} seconds"),
-                seconds => format!(" of the last {} minutes", seconds.div_ceil(60)),
-            });
+            let when = own.missing_for.map_or(String::new(), |span| format!(" of the last {}", rough_time(span)));
             format!("{me} is NOT in sync: it is missing writes{when}{amount}.")
         }
     };
@@ -273,10 +298,14 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
     };
     let warn = |node| format!(" {node} is unreachable and MAY STILL BE SERVING{reason}. Switch it off first.");
     let serving: String = supervisor.unseen_primaries(now).into_iter().map(warn).collect();
-    format!(
-        "{loss} Those writes will be LOST: the other nodes replace their data with that of {me}.{}{serving}",
-        task.unwrap_or_default()
-    )
+    format!("{loss} Those writes {FATE} {}.{}{serving}", supervisor.settings().name, task.unwrap_or_default())
+}
+
+fn rough_time(span: Duration) -> String {
+    match span.as_secs() {
+        seconds @ ..120 => format!("{seconds} seconds"),
+        seconds => format!("{} minutes", seconds.div_ceil(60)),
+    }
 }
 
 fn is_strict(supervisor: &Supervisor) -> bool {

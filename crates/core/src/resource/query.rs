@@ -39,6 +39,11 @@ impl Supervisor {
         self.role == Role::Primary && self.role_machine().is_some_and(RoleMachine::has_parts_up)
     }
 
+    /// How long ago this daemon last heard of the copy on a node.
+    pub(crate) fn copy_silence(&self, now: Instant, node: &str) -> Option<Duration> {
+        Some(now.since(self.replicas.as_ref()?.heard_at(node)?))
+    }
+
     /// The connected nodes that may run the resource next.
     pub fn standbys(&self) -> impl Iterator<Item = &str> {
         self.quorum().into_iter().flat_map(Quorum::standbys)

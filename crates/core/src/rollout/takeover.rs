@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::terms::WORK_TIME;
 use super::verdict::Verdict;
-use crate::replication::{CopyDetail, CopyState, ReplicationDetail};
+use crate::replication::{CopyDetail, CopyState};
 use crate::restriction::Maintenance;
 use crate::time::Duration;
 use crate::types::{Role, State};
@@ -17,7 +17,7 @@ use crate::wire::detail::StatusDetail;
 const RETRY_TIME: Duration = Duration::from_secs(30);
 
 /// How long a takeover listens for the missing nodes. A connection and a first heartbeat take less.
-const CONTACT_TIME: Duration = Duration::from_secs(3);
+pub const CONTACT_TIME: Duration = Duration::from_secs(3);
 /// How long it waits for the state of a reachable copy. A copy that takes longer is shown as it is.
 const EXAMINATION_TIME: Duration = Duration::from_secs(15);
 
@@ -106,8 +106,8 @@ pub fn plan(name: &str, detail: &StatusDetail) -> Result<Plan, String> {
             "it is stopped, and all nodes are reachable. To start it without a loss: hastmonctl start {name}"
         ));
     }
-    if let Some(data) = detail.replication.as_ref().filter(|_| plan.own_task.is_none()) {
-        check_copy(name, me, data)?;
+    if plan.own_task.is_none() {
+        check_copy(name, detail)?;
     }
     Ok(plan)
 }
@@ -147,14 +147,27 @@ fn check_other_nodes(name: &str, detail: &StatusDetail) -> Result<(), String> {
     Ok(())
 }
 
-fn check_copy(name: &str, me: &str, data: &ReplicationDetail) -> Result<(), String> {
-    let own = data.copies.iter().find(|copy| copy.node == me);
-    if own.is_some_and(|own| own.state == Some(CopyState::Empty)) {
-        return Err(format!("{me} has no copy of the data. To find a node that has one: hastmonctl explain {name}"));
+/// Why this node has no data that it could serve.
+pub fn why_no_data(detail: &StatusDetail) -> Option<String> {
+    let (me, data) = (&detail.node, detail.replication.as_ref()?);
+    let own = || data.copies.iter().chain(&data.files).filter(|copy| copy.node == *me);
+    match own().find(|copy| copy.state == Some(CopyState::Failed) && copy.needs_operator) {
+        Some(copy) => {
+            Some(format!("{me} cannot serve its data: {}", copy.summary().map_or("it is damaged", |why| why)))
+        }
+        None if detail.lacks_data || own().any(|copy| copy.state == Some(CopyState::Empty)) => {
+            Some(format!("{me} has no copy of the data"))
+        }
+        None => None,
     }
-    match &data.better_copy {
-        Some(node) => Err(format!("{node} has better data than {me}. Run on {node}: hastmonctl takeover {name}")),
-        None => Ok(()),
+}
+
+fn check_copy(name: &str, detail: &StatusDetail) -> Result<(), String> {
+    let me = &detail.node;
+    match (why_no_data(detail), detail.replication.as_ref().and_then(|data| data.better_copy.as_ref())) {
+        (Some(why), _) => Err(format!("{why}. To find a node that has the data: hastmonctl explain {name}")),
+        (_, Some(node)) => Err(format!("{node} has better data than {me}. Run on {node}: hastmonctl takeover {name}")),
+        _ => Ok(()),
     }
 }
 

@@ -252,6 +252,10 @@ pub struct StatusDetail {
     pub is_location_uncertain: bool,
     /// Whether this node cannot start the resource until a missing node or copy returns, or an operator takes over.
     pub needs_takeover: bool,
+    /// Whether this node's database or one of its directories has vanished, or has never arrived.
+    pub lacks_data: bool,
+    /// Whether `start` would use a standby's files, which lack any changes made on the last primary during the stop.
+    pub starts_earlier_files: bool,
     /// The nodes that do not answer, and [may still be serving](crate::lease::unseen) the replicated data.
     pub unseen_primaries: Vec<String>,
     /// The loss of data on this node that waits for `replica confirm`.
@@ -330,10 +334,11 @@ impl StatusDetail {
     fn append_risks(&self, list: List, i: usize) -> List {
         let loss = LOSSES.iter().find(|(act, _)| self.pending_loss == Some(*act));
         let list = list.with_some(loss, |list, (_, word)| list.with_str(&format!("pending_loss{i}"), word));
-        self.unseen_primaries
-            .iter()
-            .enumerate()
+        let unseen = self.unseen_primaries.iter().enumerate();
+        unseen
             .fold(list, |list, (j, node)| list.with_str(&format!("unseen{i}.{j}"), node))
+            .with_flag(&format!("lacks_data{i}"), self.lacks_data)
+            .with_flag(&format!("earlier_files{i}"), self.starts_earlier_files)
     }
 
     /// Appends the fields of resource number `i`.
@@ -489,6 +494,10 @@ impl StatusDetail {
         let span = |field: &str| fields.u64(&name(field)).map(Duration::from_micros);
         let protection_name = text("protection")?;
         let item = |field: &str, j: usize| fields.str(&format!("{field}{i}.{j}")).map(ToOwned::to_owned);
+        let difference = |j: usize| {
+            let (node, setting) = (item("differs_on", j)?, item("differs", j)?);
+            Some(ConfigDifference { node, setting, here: item("differs_here", j)?, there: item("differs_there", j)? })
+        };
         let (node_problems, not_listening) = decode_lacking(fields, i);
         Some(Self {
             node: text("node")?,
@@ -524,6 +533,8 @@ impl StatusDetail {
             is_last_resort: fields.flag(&name("last_resort")),
             is_retrying: fields.flag(&name("retrying")),
             needs_takeover: fields.flag(&name("needs_takeover")),
+            lacks_data: fields.flag(&name("lacks_data")),
+            starts_earlier_files: fields.flag(&name("earlier_files")),
             is_location_uncertain: fields.flag(&name("is_unsure")),
             unseen_primaries: (0..MAX_ITEMS).map_while(|j| item("unseen", j)).collect(),
             pending_loss: LOSSES.iter().find(|row| fields.str(&name("pending_loss")) == Some(row.1)).map(|row| row.0),
@@ -540,16 +551,7 @@ impl StatusDetail {
             probes: (0..MAX_ITEMS).map_while(|j| item("probe_on", j).zip(probe(fields, &format!("{i}.{j}")))).collect(),
             routes: (0..MAX_ITEMS).map_while(|j| item("route_on", j).zip(route(fields, &format!("{i}.{j}")))).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
-            differences: (0..MAX_ITEMS)
-                .map_while(|j| {
-                    Some(ConfigDifference {
-                        node: item("differs_on", j)?,
-                        setting: item("differs", j)?,
-                        here: item("differs_here", j)?,
-                        there: item("differs_there", j)?,
-                    })
-                })
-                .collect(),
+            differences: (0..MAX_ITEMS).map_while(difference).collect(),
             lost_paths: (0..MAX_ITEMS).map_while(|j| decode_lost_path(fields, i, j)).collect(),
         })
     }
@@ -713,6 +715,8 @@ mod tests {
                 is_last_resort: pause.3,
                 is_retrying: !pause.3,
                 needs_takeover: pause.2,
+                lacks_data: pause.3,
+                starts_earlier_files: !pause.2,
                 unseen_primaries: texts.2.iter().flatten().cloned().collect(),
                 pending_loss: pause.2.then_some(Act::DropUnreplicated),
                 epoch: lease.0,

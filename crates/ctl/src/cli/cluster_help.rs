@@ -28,7 +28,8 @@ The way out when a resource is down and no node starts it by itself. Run it on
 the node that should serve. It shows the copies and the loss, and asks whether
 the missing hosts are off: one that is only cut off may still be serving.
 It then ends a pause, stop, drain or detach, and waits for the start.
-It refuses if a reachable node runs the resource, or has better data.
+It refuses if a reachable node runs the resource or has better data, if another
+host answers for its address, or if the data on this node has vanished.
 On the last of two hosts, it interrupts nothing. That host then starts alone
 after a reboot, and the other can be removed.
 Exit code 1 if a resource does not run here, 64 if it is not confirmed.";
@@ -92,13 +93,15 @@ may have to send a real alert. Such lines are:
 
 Exit code 1 if a test was not sent; the output says why.";
 
-pub(super) const START_USAGE: &str = "hastmonctl start [-d] [-c config] [-n node] all|name...";
+pub(super) const START_USAGE: &str = "hastmonctl start [-dy] [-c config] [-n node] all|name...";
 
 pub(super) const START_HELP: &str = "\
 Ends a stop, and waits until the resources run. Run it on any node. It changes
 no role: for a node in the role init, use hastmonctl role secondary NAME there.
+It asks first if a resource has directories, and its last primary is unreachable
+or drained: files that were changed there during the stop would be set aside.
 
-Exit code 1 if a resource is not running.";
+Exit code 1 if a resource is not running, 64 if it is not confirmed.";
 
 pub(super) const RESTART_USAGE: &str = "hastmonctl restart [-d] [-c config] [-n node] RESOURCE [PART]";
 

@@ -121,6 +121,9 @@ pub enum CtlCommand {
     /// End a stop
     #[command(after_help = cluster_help::START_HELP, override_usage = cluster_help::START_USAGE)]
     Start {
+        /// Do not ask about earlier files
+        #[arg(short, long)]
+        yes: bool,
         /// Resources, or "all"
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,

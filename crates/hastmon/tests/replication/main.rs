@@ -10,6 +10,7 @@ mod mariadb;
 mod redis;
 mod released;
 mod stores;
+mod takeover;
 
 const PAIR: &[&str] = &["a", "b", "w"];
 /// Time limits that a busy machine keeps.

@@ -250,7 +250,7 @@ fn drain(order: &mut Order, scene: &mut Scene) {
 
 fn stop(order: &mut Order, scene: &mut Scene) {
     order.stops_service = true;
-    lasting(order, "stop", "start", scene.random.pick(&[order.resource, order.resource, "all"]));
+    lasting(order, "stop", "start --yes", scene.random.pick(&[order.resource, order.resource, "all"]));
 }
 
 fn pause_resource(order: &mut Order, scene: &mut Scene) {

@@ -23,6 +23,8 @@ struct Offer<'a> {
     detail: &'a StatusDetail,
     /// The nodes that must be off.
     missing: Vec<String>,
+    /// The nodes that may have taken writes without this one.
+    unproven: Vec<&'a str>,
     /// No reachable node has data that it could serve, so the takeover is not advised.
     lacks_data: bool,
 }
@@ -43,11 +45,19 @@ fn own_copy(detail: &StatusDetail) -> Option<&CopyDetail> {
     copies(detail).find(|copy| copy.node == detail.node)
 }
 
-/// Whether this node has no data, or data that it cannot start as it is.
 fn lacks_data(detail: &StatusDetail) -> bool {
-    let mut files = detail.replication.iter().flat_map(|data| &data.files).filter(|files| files.node == detail.node);
-    let is_damaged = |copy: &CopyDetail| copy.state == Some(CopyState::Failed) && copy.needs_operator;
-    own_copy(detail).is_some_and(|own| own.state == Some(CopyState::Empty) || is_damaged(own)) || files.any(is_damaged)
+    takeover::why_no_data(detail).is_some()
+}
+
+/// The other data nodes that may have served without the node of `detail`. Only a node that still has its data and its
+/// record can show that it has not: a host that was reinstalled is reachable, and proves nothing.
+fn unproven<'a>(detail: &'a StatusDetail, reports: &[&StatusDetail]) -> Vec<&'a str> {
+    let confirms = |node: &String| {
+        let Some(report) = reports.iter().find(|report| report.node == *node) else { return false };
+        !lacks_data(report) && copies(report).any(|copy| copy.node == detail.node && copy.is_in_sync)
+    };
+    let others = copies(detail).filter(|copy| copy.node != detail.node);
+    others.filter(|copy| !copy.is_in_sync || !confirms(&copy.node)).map(|copy| copy.node.as_str()).collect()
 }
 
 /// The plan of a takeover on the node with this status, if it is needed there and no reachable copy is given up.
@@ -93,7 +103,13 @@ impl<'a> Choices<'a> {
                 }
                 true => return None,
             };
-            Some(Offer { resource, detail, missing, lacks_data: lacks_data(detail) })
+            Some(Offer {
+                resource,
+                detail,
+                missing,
+                unproven: unproven(detail, reports),
+                lacks_data: lacks_data(detail),
+            })
         };
         // A node that is reachable from here must not be declared off.
         let is_heard = |node: &String| reports.iter().any(|report| report.node == *node);
@@ -136,7 +152,8 @@ impl<'a> Choices<'a> {
 
     fn ways_out_of_outage(&self, offers: &[&Offer<'_>], are_hosts_up: bool) -> Vec<Way> {
         let missing: BTreeSet<&String> = offers.iter().flat_map(|offer| &offer.missing).collect();
-        let all_copies = offers.iter().flat_map(|offer| copies(offer.detail));
+        let all_copies =
+            offers.iter().flat_map(|offer| copies(offer.detail).filter(|copy| copy.node != offer.detail.node));
         let in_sync: BTreeSet<&String> = all_copies.filter(|copy| copy.is_in_sync).map(|copy| &copy.node).collect();
         let repair = match (list(&missing), list(in_sync)) {
             (nodes, _) if !nodes.is_empty() && are_hosts_up => Some(format!("Start hastmon on {nodes}.")),
@@ -181,14 +198,9 @@ impl<'a> Choices<'a> {
     }
 
     /// `None` for a resource without replicated data.
-    fn loss(&self, Offer { resource, detail, missing, .. }: &Offer<'_>) -> Option<String> {
+    fn loss(&self, Offer { resource, detail, unproven: away, .. }: &Offer<'_>) -> Option<String> {
         let (data, own) = (detail.replication.as_ref()?, own_copy(detail)?);
-        let away: Vec<&String> = copies(detail).map(|copy| &copy.node).filter(|node| missing.contains(node)).collect();
-        let alone = format!(
-            "every write that {} has accepted without {}, if any",
-            away.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" or "),
-            detail.node
-        );
+        let alone = format!("every write that {} has accepted without {}, if any", away.join(" or "), detail.node);
         let writes = match (own.is_in_sync, own.missing_for) {
             (false, Some(span)) => format!("the writes since about {}", self.time_before(span)),
             (false, None) => "an unknown number of writes".to_owned(),
@@ -303,6 +315,26 @@ mod tests {
                 "{found:?}"
             );
             assert!(ways(&[("db", &[&detail, &standby("c", Some(60))])])[1].ends_with("c: hastmonctl takeover db"));
+        }
+    }
+
+    #[test]
+    fn no_loss_is_promised_only_if_every_other_data_node_confirms_it() {
+        let mut b = standby("b", None);
+        b.nodes[0].role = Some(Role::Secondary);
+        b.replication.as_mut().unwrap().copies[0].state = Some(CopyState::Standby);
+        let intact = StatusDetail { node: "a".into(), needs_takeover: false, ..b.clone() };
+        let mut without_record = intact.clone();
+        without_record.replication.as_mut().unwrap().copies.iter_mut().for_each(|copy| copy.is_in_sync = false);
+        let without_data = StatusDetail { lacks_data: true, ..intact.clone() };
+        let loss = |reports: &[&StatusDetail]| {
+            let mut choices = Choices::new(0);
+            choices.add("db", Some(&b), reports);
+            choices.loss(&choices.offers[0]).unwrap()
+        };
+        assert_eq!(loss(&[&b, &intact]), "db then loses no acknowledged write");
+        for reports in [&[&b, &without_record][..], &[&b, &without_data], &[&b]] {
+            assert_eq!(loss(reports), "db then loses every write that a has accepted without b, if any");
         }
     }
 

@@ -206,6 +206,7 @@ impl Daemon {
             crate::report::status::add_lost_paths(&mut detail, self.lost_paths(now, settings));
             crate::report::status::add_hardware_watchdog(&mut detail, self.hardware_watchdog.as_ref());
         }
+        crate::report::replication::add_start_risks(now, supervisor, &mut detail);
         detail.command_waits_for =
             supervisor.why_switchover_waits(now).or_else(|| self.why_operation_waits(&settings.name, &detail));
         let mut lines = Vec::new();

@@ -55,7 +55,8 @@ impl Explainer<'_> {
             // The remedy for the data already names the node to force.
             return format!("{first}Bring a node back: start hastmon there, or repair the network.");
         }
-        let me = if self.supervisor.role() == Role::Witness { "a node that can run it" } else { me };
+        let lacks_data = self.supervisor.replica_status(self.now).is_some_and(|own| own.lacks_data());
+        let me = if lacks_data || self.supervisor.role() == Role::Witness { "a node that can run it" } else { me };
         format!(
             "{first}Bring a node back: start hastmon there, or repair the network. Only if the other nodes are certainly off, run on {me}: \
              hastmonctl takeover {name}. If one of them is still running the resource, it will run twice and may lose data."

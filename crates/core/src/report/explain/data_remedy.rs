@@ -38,7 +38,11 @@ impl Explainer<'_> {
         if let [node] = best.as_slice() {
             return Some(format!("To start the best reachable copy, run on {node}: hastmonctl takeover {name}"));
         }
-        best.first()?;
+        if best.is_empty() {
+            let all_lack_data = heard.iter().all(|(_, status)| status.report.is_none() || status.lacks_data());
+            let is_lost = all_lack_data && heard.iter().any(|(_, status)| status.lacks_data());
+            return is_lost.then(|| "No reachable node has usable data: see Recovery in the manual.".into());
+        }
         let mut text = format!(
             "The records cannot tell which copy is better: each of {} may have writes that another lacks",
             best.join(" and ")

@@ -89,6 +89,9 @@ impl Explainer<'_> {
             let (name, me) = (self.name(), self.me());
             return format!("{me} first fences {holder}, and starts {name} as soon as that is done");
         }
+        if self.supervisor.replica_status(self.now).is_some_and(|own| own.lacks_data()) {
+            return format!("{} keeps its vote for {holder}, and has no usable data", self.me());
+        }
         let left = self.supervisor.inbound().outlasts_pause(self.now).map(|bound| bound.left);
         self.supervisor.current_pause(self.now).pinned_vote_advice(self.name(), self.me(), holder, left)
     }

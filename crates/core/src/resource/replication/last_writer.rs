@@ -10,8 +10,8 @@ use alloc::string::String;
 use hastmon_replica::Refusal;
 
 use super::{Facts, Replicas};
-use crate::replication::{CopyState, DiskFault, Report};
-use crate::time::Duration;
+use crate::replication::{CopyState, DiskFault, Position, ReplicaStatus, Report};
+use crate::time::{Duration, Instant};
 
 /// After `start`, the last primary gets this many heartbeats to learn of it and to say that it is eligible.
 const START_BEATS: u32 = 3;
@@ -31,7 +31,31 @@ impl NodeFiles<'_> {
     }
 }
 
+impl ReplicaStatus {
+    /// Whether the database or a directory of this node has vanished, or has never arrived.
+    pub(crate) fn lacks_data(&self) -> bool {
+        let is_damaged = |copy: &Self| copy.state() == Some(CopyState::Failed) && copy.needs_operator;
+        // The directories beside a new database may be empty.
+        let needs_files = self.files.is_none() || self.set.as_ref().is_some_and(|set| set.files_floor.generation > 0);
+        let is_blank = |files: &Self| {
+            files.state() == Some(CopyState::Standby)
+                && files
+                    .report
+                    .as_ref()
+                    .is_some_and(|it| it.database.is_none() && it.position == Some(Position::default()))
+        };
+        self.state() == Some(CopyState::Empty)
+            || is_damaged(self)
+            || self.of_files().is_some_and(|files| is_damaged(files) || (needs_files && is_blank(files)))
+    }
+}
+
 impl Replicas {
+    /// When this daemon last received the status of a node.
+    pub(in crate::resource) fn heard_at(&self, node: &str) -> Option<Instant> {
+        self.peers.get(node).map(|(at, _)| *at)
+    }
+
     /// The directories of this node and of the nodes that it hears.
     fn known_files<'a>(&'a self, facts: &'a Facts<'_>) -> impl Iterator<Item = NodeFiles<'a>> {
         let own = self.files_report().map(|report| NodeFiles {
