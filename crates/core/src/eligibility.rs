@@ -35,6 +35,8 @@ pub(crate) struct HostFacts {
     pub(crate) restriction: Option<String>,
     /// Why a part of the resource cannot work here.
     pub(crate) parts: Option<Message>,
+    /// Set while `parts` is, and the promotion of this node's database would give up writes of an unreachable node.
+    pub(crate) lossy_attempt: Option<Message>,
     /// Set while this node has another version of a container image than the last primary ran.
     pub(crate) other_image: Option<Message>,
     /// Set while this node alone reaches no other node on the network of the resource's address.
@@ -152,6 +154,11 @@ fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility 
     }
     if let Some(why) = host.other_image.as_ref().filter(|_| !host.by_operator) {
         return Eligibility::Barred(Reason::new(NoTakeover::OtherImage, why.clone()));
+    }
+    if let Some(why) = &host.lossy_attempt
+        && !host.by_operator
+    {
+        return Eligibility::Barred(why.clone().into());
     }
     if host.is_worker_silent {
         return Eligibility::LastResort(Reason::new(NoTakeover::WorkerSilent, ""));

@@ -7,6 +7,7 @@ use crate::eligibility::{self, Eligibility, HostFacts};
 use crate::event::{Event, StaysSecondary};
 use crate::lease::timing::complaints_needed;
 use crate::readiness::NoTakeover;
+use crate::reason::message::{Message, public};
 use crate::resource::context::Context;
 use crate::resource::inbound::PeerStatus;
 use crate::resource::{Supervisor, WorkerProcess};
@@ -109,6 +110,7 @@ impl Supervisor {
         HostFacts {
             restriction: self.why_barred(),
             parts: self.parts_fault().or_else(|| self.routes.denial(&self.facts())),
+            lossy_attempt: self.lossy_attempt(now),
             other_image: self.other_image(now),
             network: self.carryover.network.fault.clone(),
             requirement: self.health.unmet_requirement(),
@@ -123,6 +125,18 @@ impl Supervisor {
             by_operator: self.is_primary_by_operator(),
             copy: self.copy_facts(now),
         }
+    }
+
+    /// A database is promoted before a later part fails. With asynchronous replication, that would give up the last writes
+    /// of a lost primary without serving anyone.
+    fn lossy_attempt(&self, now: Instant) -> Option<Message> {
+        let (why, set) = (self.parts_fault()?, self.inbound.in_sync().newest()?);
+        let is_away = |node: &str| node != self.inbound.me() && self.shown_status(now, node).is_none();
+        let is_lossy = !set.is_synchronous && !set.is_retired && set.members.iter().any(|member| is_away(&member.node));
+        let name = &self.settings.name;
+        (is_lossy && self.program().database().is_some()).then(|| {
+            why + public!(". An attempt could lose the last writes. To try anyway: hastmonctl role primary {name}")
+        })
     }
 
     /// Whether this node may become primary. Legacy peers have no such test.

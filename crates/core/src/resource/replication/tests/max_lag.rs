@@ -77,3 +77,30 @@ fn standby_does_not_replace_a_primary_that_was_lost_during_a_pause() {
         }
     }
 }
+
+#[test]
+fn node_with_a_faulty_part_gives_up_no_writes_by_trying() {
+    for (lines, tries) in [(ASYNC, false), ("redis /redis.conf", false), (DATABASE, true)] {
+        let mut cluster = Cluster::running("witness", &format!("{lines}\nunit shop"));
+        cluster.net.give(B, Input::PartsChecked { resource: RESOURCE.into(), result: Err("no such unit".into()) });
+        cluster.run(3000);
+        cluster.power_off(A);
+        cluster.run(40_000);
+        assert_eq!(cluster.net.calls(B, Hook::Start) > 0, tries, "{lines}");
+        if !tries {
+            cluster.assert_shows(B, "To try anyway: hastmonctl role primary");
+            cluster.net.set_role(B, Role::Primary);
+            cluster.run(15_000);
+        }
+        assert_eq!(cluster.primary(), Some(B), "{lines}");
+    }
+}
+
+#[test]
+fn question_of_a_takeover_says_when_the_copy_was_last_in_sync() {
+    let mut cluster = Cluster::running("witness", ASYNC);
+    [A, C].into_iter().for_each(|at| cluster.power_off(at));
+    cluster.run(150_000);
+    let warning = cluster.net.detail(B, RESOURCE).replication.unwrap().force_warning;
+    assert!(warning.contains("when it last heard the other nodes, 3 minutes ago."), "{warning}");
+}
