@@ -45,7 +45,7 @@ fn assert_no_takeover(cluster: &Cluster, why: &str) {
     wait_for("cluster notices", || said(cluster, "b", &["cluster"]).contains("No reachable node has usable data"));
     let refused = cluster.ctl("b", &["takeover", "--yes", NAME]);
     assert!(refused.code == 1 && refused.stderr.contains(why), "{refused:?}");
-    for words in [&["cluster"][..], &["explain", NAME]] {
+    for words in [&["cluster"][..], &["explain", NAME], &["status"]] {
         let text = said(cluster, "b", words);
         assert!(!text.contains("hastmonctl takeover"), "{text}");
     }

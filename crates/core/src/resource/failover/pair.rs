@@ -252,6 +252,11 @@ impl Supervisor {
             .silent_peer(now)
             .filter(|_| !self.inbound.has_casting_vote() && !self.holds_lease(now) && !self.is_paused())?;
         let (me, name) = (self.inbound.me(), &self.settings.name);
+        if self.replica_status(now).is_some_and(|own| own.lacks_data()) {
+            return Some(format!(
+                "{peer} is silent and may be serving, and {me} has no usable data. Bring {peer} back"
+            ));
+        }
         let loss = match self.inbound.in_sync().newest().filter(|set| set.member_on(me).is_some()) {
             _ if self.settings.replication.is_none() => String::new(),
             None => format!(" {me} is NOT in sync, so writes may be missing."),
