@@ -114,7 +114,7 @@ mod slow {
         let primary = assert_complete(cluster);
         order(cluster, primary, &["stop"]);
         power_off(cluster, primary);
-        order(cluster, other(cluster, primary), &["start"]);
+        order(cluster, other(cluster, primary), &["start", "--yes"]);
         assert_complete(cluster);
     }
 
