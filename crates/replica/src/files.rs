@@ -22,6 +22,9 @@ pub struct FilesEvidence {
     pub recovery_replaces: bool,
     /// Before the first start: the nodes with other files. The report's detail names the differences.
     pub rivals: Vec<String>,
+    /// A standby's copy must not become the writer yet, because the start of the service may still fail.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub awaits_service: bool,
 }
 
 /// The state of a copy of files, besides that of any copy.

@@ -101,6 +101,8 @@ pub(crate) struct Remains {
     pub(crate) lacks_only_addresses: bool,
     /// A part runs that may serve clients.
     pub(crate) has_service: bool,
+    /// All addresses are up, and a part runs that may change files for clients.
+    pub(crate) may_write_files: bool,
 }
 
 impl Remains {
@@ -112,6 +114,8 @@ impl Remains {
         Self {
             lacks_only_addresses: parts.iter().any(Part::is_address) && needed().all(runs),
             has_service: needed().any(|part| part.properties().is_killable && !part.has_files() && runs(part)),
+            may_write_files: parts.iter().filter(|part| part.is_address()).all(runs)
+                && needed().any(|part| part.properties().is_killable && !part.is_replicated() && runs(part)),
         }
     }
 }

@@ -72,6 +72,11 @@ impl RoleMachine {
         is_up && !self.is_restarting_parts() && self.is_active_primary() && !self.base.has_hook(Hook::Stop)
     }
 
+    /// Whether enough of the resource is up to change files for clients.
+    pub(crate) fn may_write_files(&self) -> bool {
+        self.has_parts_up() || self.base.failures.remains.may_write_files
+    }
+
     /// When the last `start` began, until the resource runs and its checks have passed.
     pub(crate) const fn unconfirmed_start(&self) -> Option<Instant> {
         if let RoleState::Primary(primary) = &self.role_state { primary.unconfirmed_start() } else { None }

@@ -6,6 +6,7 @@
 #![cfg(target_os = "linux")]
 
 mod directory;
+mod failing_start;
 mod mariadb;
 mod redis;
 mod released;

@@ -236,6 +236,7 @@ impl Replicas {
             recover: self.command.as_ref().and_then(PendingCommand::recovery),
             recovery_replaces: self.command.as_ref().is_some_and(PendingCommand::replaces_files),
             rivals: self.file_rivals(facts),
+            awaits_service: self.awaits_service(facts),
         }
     }
 

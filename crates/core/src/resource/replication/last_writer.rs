@@ -11,6 +11,7 @@ use hastmon_replica::Refusal;
 
 use super::{Facts, Replicas};
 use crate::replication::{CopyState, DiskFault, Position, ReplicaStatus, Report};
+use crate::role::RoleMachine;
 use crate::time::{Duration, Instant};
 
 /// After `start`, the last primary gets this many heartbeats to learn of it and to say that it is eligible.
@@ -79,6 +80,17 @@ impl Replicas {
         self.known_files(facts).find(|files| {
             files.report.is_writer() && files.report.state != CopyState::Diverged && files.generation() == newest
         })
+    }
+
+    /// Whether this node's files must not become the newest yet: the last primary may have changes that they lack, and the
+    /// service has not come up here. If it never does, that primary continues with all its files.
+    pub(super) fn awaits_service(&self, facts: &Facts<'_>) -> bool {
+        let own = self.files_report().and_then(|own| own.position);
+        let has_sent_all =
+            |writer: NodeFiles<'_>| writer.report.state == CopyState::Standby && writer.report.position <= own;
+        facts.files_floor().is_some()
+            && !facts.any_machine.is_some_and(RoleMachine::may_write_files)
+            && !self.last_writer(facts).is_some_and(has_sent_all)
     }
 
     /// Whether this node has the newest files, and one of their directories was replaced, unmounted or emptied.

@@ -218,7 +218,7 @@ impl Driver {
             self.leads_intact = self.was_leading && self.has_passed && identity::emptied(&store).is_none();
         }
         self.check_trees(&mut store, order);
-        if order.is_serving {
+        if order.is_serving && (store.record.is_writer || !order.evidence.files.awaits_service) {
             self.promote(&mut store, &order.goal);
         }
         self.finish_installation(&mut store);
