@@ -321,14 +321,15 @@ fn cut_off_primary_in_the_role_init_leaves_the_resource_to_its_peer() {
 }
 
 #[test]
-fn takeover_advice_names_the_files_beside_a_database() {
+fn no_takeover_is_advised_on_a_host_without_a_copy() {
     let probes = " directory /files\n".to_string();
     let cluster = Cluster { probes, key: true, ..cluster(PrimaryContinues, Some(Sync)) };
     let world = &mut cluster.build(0, TraceLevel::Normal);
     world.run_for(LONG);
     expect(world, &[PowerLoss(A)], &[]);
     let problems = world.status(B).unwrap().problems;
-    assert!(problems.iter().any(|it| it.text.to_string().contains("files may be missing")), "{problems:?}");
+    let says = |words: &str| problems.iter().any(|it| it.text.to_string().contains(words));
+    assert!(says("b has no usable data") && !says("hastmonctl takeover"), "{problems:?}");
 }
 
 #[test]
