@@ -4,6 +4,7 @@
 
 mod best_copy;
 mod brief;
+mod dispute;
 pub(crate) mod explain;
 mod failing;
 pub(crate) mod files;

@@ -4,19 +4,19 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use hastmon_replica::WarningKind;
 pub use hastmon_replica::human_bytes;
-use hastmon_replica::{Relation, WarningKind};
 
 use super::best_copy::{Comparison, heard_nodes};
 use super::shell::shell_quote;
-use super::{brief, files};
+use super::{brief, dispute, files};
 use crate::cause::CauseName;
 use crate::config::ReplicationMode;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::reason::message::public;
 use crate::replication::{
-    Check, CopyDetail, CopyState, Finding, Position, ReplicaStatus, ReplicationDetail, Report, describe_finding,
+    Check, CopyDetail, CopyState, Finding, ReplicaStatus, ReplicationDetail, Report, describe_finding,
 };
 use crate::resource::Supervisor;
 use crate::time::{Duration, Instant};
@@ -108,7 +108,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             state: report.map(|report| report.state),
             detail: match (status, primary) {
                 (Some(status), Some(primary)) if status.is_disputed => {
-                    describe_dispute(supervisor, (node, status), primary)
+                    dispute::describe(&supervisor.settings().name, (node, status), primary)
                 }
                 _ => report.and_then(|report| report.detail.clone()),
             },
@@ -210,33 +210,6 @@ pub fn transactions(count: u64) -> String {
 
 fn log_length(supervisor: &Supervisor, length: u64) -> String {
     if supervisor.program().counts_transactions() { transactions(length) } else { human_bytes(length) }
-}
-
-/// Says what a copy and the primary each have that the other lacks, and names the command for each choice.
-fn describe_dispute(
-    supervisor: &Supervisor,
-    (node, status): (&str, &ReplicaStatus),
-    (primary, of_primary): (&str, &ReplicaStatus),
-) -> Option<String> {
-    let resource = &supervisor.settings().name;
-    if status.is_chosen {
-        return Some(format!("an operator has chosen it, and it waits until {primary} has stopped"));
-    }
-    let (own, theirs) = (status.report.as_ref()?, of_primary.report.as_ref()?);
-    let sides = match (own.relation_to(theirs), own.position.zip(theirs.position)) {
-        (Relation::Diverged(fork) | Relation::Ahead(fork), Some(ends))
-            if fork != Position::default() && own.files.is_none() =>
-        {
-            let [own, theirs] =
-                [ends.0, ends.1].map(|end| log_length(supervisor, end.offset.saturating_sub(fork.offset)));
-            format!("Since they diverged, the log has grown by {own} on {node}, and by {theirs} on {primary}")
-        }
-        _ => format!("Only {primary} has the writes that it has taken since they diverged"),
-    };
-    Some(format!(
-        "it has acknowledged writes that the primary {primary} lacks. {sides}. To keep the data of {node}, run on {node}: \
-         hastmonctl takeover {resource}. To keep that of {primary}, run on {node}: hastmonctl replica rebuild {resource}"
-    ))
 }
 
 /// A server that cannot be examined has not passed its checks.

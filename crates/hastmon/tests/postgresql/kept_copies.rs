@@ -78,13 +78,37 @@ mod slow {
     use super::*;
 
     #[test]
+    fn database_and_files_rejoin_by_themselves_if_no_client_wrote() {
+        let Some(db) = start_pair() else { return };
+        db.switch_off("b");
+        db.await_status("a", "NOT in sync");
+        query(&db, "a", "CHECKPOINT");
+        db.host("a").sync();
+        db.switch_off("a");
+        db.switch_on("b");
+        take_over(&db, "b");
+        query(&db, "b", "CREATE TABLE IF NOT EXISTS refusal ()");
+        db.switch_on("a");
+        db.await_status("b", "a is ready");
+        assert!(has_table(&db, "a", "refusal"));
+    }
+
+    #[test]
     fn database_waits_with_files_that_only_its_host_has() {
         let Some(db) = start_pair() else { return };
-        return_after_takeover(&db, || drop(db.shell("a", &format!("echo signed >{CONTRACT}"))));
+        return_after_takeover(&db, || {
+            query(&db, "a", "CHECKPOINT");
+            db.shell("a", &format!("echo signed >{CONTRACT}"));
+        });
         query(&db, "b", "CREATE TABLE IF NOT EXISTS refusal ()");
         db.switch_off("a");
         db.switch_on("a");
         await_advice(&db, "a");
+        wait_for("the dispute says what has changed", || {
+            let text = db.ctl("b", &["cluster"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            text.contains("clients wrote nothing on a, and 1 transaction (at ")
+                && text.contains("on b. Files have changed on both a and b.")
+        });
         assert!(!has_table(&db, "a", "refusal") && db.host("a").read(CONTRACT) == "signed\n");
 
         assert_eq!(db.ctl("a", &["replica", "rebuild", "--yes", "db"]).code, 0);

@@ -30,7 +30,9 @@ fn has_mark(db: &Cluster, node: &str, table: &str) -> bool {
 /// Waits until `cluster` names both choices for the copy on b.
 fn await_dispute(db: &Cluster) {
     for text in [
-        "it has acknowledged writes that the primary a lacks. Since they diverged, the log has grown by",
+        "it has acknowledged writes that the primary a lacks. Since they diverged, clients wrote",
+        "UTC) on b, and",
+        "UTC) on a.",
         "run on b: hastmonctl takeover db",
         "run on b: hastmonctl replica rebuild db",
     ] {
@@ -50,6 +52,10 @@ fn forcing_that_is_taken_back_erases_neither_side() {
     assert_eq!(db.ctl("b", &["role", "secondary", "db"]).code, 0);
     await_text(&db, "b", &["status", "db"], "b: standby");
     mark(&db, "a", "later");
+    // Until the old connections have ended, they could still deliver a heartbeat from the time of the forcing.
+    wait_for("b has given its connections up", || {
+        ["a", "w"].iter().all(|node| db.host("b").console().contains(&format!("no connection to {node} (")))
+    });
     db.site.hosts.heal();
     await_dispute(&db);
     assert!(has_mark(&db, "a", "later") && has_mark(&db, "b", "forced"));
@@ -92,6 +98,9 @@ fn restored_hosts_do_not_rewind_the_survivor() {
     let before = db.clients.rows.count();
     let forced = db.ctl("b", &FORCE);
     assert!(forced.code == 0 && forced.stderr.contains("a is stopped first"), "{forced:?}");
+    await_text(&db, "w", &["cluster"], "run on a: hastmonctl replica rebuild db");
+    assert!(has_mark(&db, "a", "restored"));
+    assert_eq!(db.ctl("a", &["replica", "--yes", "rebuild", "db"]).code, 0);
     assert_eq!(db.settle(), "b");
     assert!(has_mark(&db, "a", "today") && !has_mark(&db, "a", "restored"));
     // Both sides have used the same timelines, so only the times show whether a stopped before b started.

@@ -1,6 +1,7 @@
 //! Tests of the `redis` part and the replica helper, with real servers on separate hosts and a writing client.
 
 mod busy;
+mod disputes;
 mod operator;
 mod starved;
 mod tls;

@@ -224,7 +224,7 @@ mod tests {
                     site.world.run_for(LONG);
                     let commands = [A, B, W].map(|host| {
                         let text = site.world.explain(host).unwrap();
-                        assert!(text.contains("Since they diverged, the log has grown by"), "{text}");
+                        assert!(text.contains("acknowledged writes that the primary a lacks"), "{text}");
                         site.commands_in(&text, &[A, B])
                     });
                     assert!(commands.iter().all(|named| named.len() == 2), "{commands:?}");
