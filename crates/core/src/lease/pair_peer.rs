@@ -2,7 +2,7 @@
 //!
 //! [`PairPeer`] holds this knowledge for as long as the daemon runs. The [`Claim`](super::claim::Claim) of each role
 //! machine has a working copy, the [`Assumption`], which follows that machine's own sessions. `docs/lease.md` states the
-//! rules T1 and K1 to K5, and `docs/in-sync.md` the rule R7.
+//! rules T1, T8 and K1 to K5, and `docs/in-sync.md` the rule R7.
 
 use alloc::string::String;
 
@@ -46,6 +46,8 @@ impl<'a> PeerVote<'a> {
 pub struct PairPeer {
     /// The only part that can outlast the daemon.
     pub casting_vote: CastingVote,
+    /// This node is one of two, and cannot write its vote record.
+    pub cannot_write: bool,
     /// The peer, if it has announced its shutdown and has not returned. It then runs nothing.
     left: Option<String>,
     /// The peer has fallen silent after its announcement, so its next vote comes from a new daemon.
@@ -85,6 +87,12 @@ impl PairPeer {
     /// Records whose vote is assumed now, for the next role machine.
     pub fn set_last_assumed(&mut self, node: Option<&str>) {
         self.last_assumed = node.map(String::from);
+    }
+
+    /// Whether this node supports its peer without a record (T8). A restart then has the effect of an announced
+    /// shutdown, and needs the same condition: the disk must not have the casting vote.
+    pub fn votes_from_memory(&self) -> bool {
+        self.cannot_write && self.casting_vote.may_announce_shutdown()
     }
 
     /// The peer, if it has announced its shutdown and has not returned.

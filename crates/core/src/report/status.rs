@@ -11,6 +11,7 @@ use crate::config::{DIGEST, PARTS};
 use crate::eligibility::is_eligible_peer;
 use crate::hooks::Hook;
 use crate::io::path_health;
+use crate::lease::two_node::is_pair;
 use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoTakeover;
@@ -381,6 +382,26 @@ fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
     problems
 }
 
+/// Reports that this primary acknowledges no writes, because it cannot do without a lost replica.
+fn hanging_commits(now: Instant, supervisor: &Supervisor) -> Option<StatusProblem> {
+    if !supervisor.do_commits_hang(now) {
+        return None;
+    }
+    let me = supervisor.inbound().me();
+    let mut voters = supervisor.quorum()?.readiness();
+    let refusal = voters.find_map(|(node, readiness)| Some((node, readiness.vote?)));
+    let (name, why) = match refusal {
+        _ if supervisor.inbound().storage_error().is_some() => {
+            (CauseName::DiskProblem, public!("{me} cannot record which copies are in sync. Repair its state directory"))
+        }
+        Some((node, _)) if is_pair(supervisor.settings().nodes.len()) => {
+            (CauseName::NoVote, public!("{node} does not record which copies are in sync. Stop hastmon on {node}"))
+        }
+        _ => (CauseName::StandbyNotInSync, "a lost replica has not been removed from the in-sync copies".into()),
+    };
+    Some(StatusProblem::detailed(name, true, public!("commits hang on {me}"), why))
+}
+
 /// The problems of this node's worker, vote and configuration.
 fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
     let (me, mut problems) = (&detail.node, Vec::new());
@@ -391,7 +412,11 @@ fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) ->
         let text = public!("worker silent for {} s", silent_for.as_secs());
         add(CauseName::WorkerHangs, true, text, public!("the worker on {me} does not respond"));
     }
-    if detail.why_no_votes.is_some() {
+    if supervisor.inbound().votes_from_memory(now) {
+        let brief = public!("{me} cannot write its state directory");
+        let text = brief.clone() + ", so it cannot start the resource until that is repaired";
+        add(CauseName::DiskProblem, detail.runs_on.is_none(), text, brief);
+    } else if detail.why_no_votes.is_some() {
         add(CauseName::NoVote, false, "this node does not vote".into(), public!("{me} gives no vote"));
     }
     if let Some(advice) = move_advice(supervisor) {
@@ -449,6 +474,9 @@ fn collect_problems(
     problems.extend(findings::problems(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
+    if !problems.iter().any(|problem| problem.is_severe) {
+        problems.extend(hanging_commits(now, supervisor));
+    }
     let has_cause = problems.iter().any(|problem| problem.is_severe);
     let exits =
         failing::exits(supervisor, detail).filter(|_| failed_starts.is_empty() || detail.recent_exits.is_some());

@@ -114,6 +114,8 @@ pub(crate) struct Inbound {
     pub(super) own_replies: Vec<(WorkerId, VoteReply)>,
     /// The vote records that are being written, with their write IDs.
     writing: Vec<(u64, VoteRecord)>,
+    /// When the first of these writes began.
+    writing_since: Instant,
     /// A resource that this one may be under a new name. The vote record is not read until that resource has ended
     /// here.
     predecessor: Option<String>,
@@ -620,6 +622,7 @@ impl Inbound {
             .map(|peer| peer.last_heard + silence_limit(settings))
             .chain(self.retry_read_at)
             .chain(self.rewrite_at())
+            .chain(self.write_hangs_at(settings))
             .chain(voter)
             .min()
     }

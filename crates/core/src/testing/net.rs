@@ -69,6 +69,8 @@ pub(crate) struct Node {
     /// How long the disk takes for one vote record or pause record.
     pub(crate) write_time: Duration,
     disk_free_at: Instant,
+    /// If set, the disk stores no vote record. The write fails, or never ends if `write_time` is long.
+    pub(crate) is_disk_broken: bool,
     /// If set, the node does not support bundles or notices.
     pub(crate) is_old: bool,
     /// If set, connection attempts from and to the node time out.
@@ -76,6 +78,13 @@ pub(crate) struct Node {
     pub(crate) host: Host,
     /// The actions of the node's daemon, and the events that its workers have logged.
     pub(crate) log: Vec<Action>,
+}
+
+impl Node {
+    /// Ends the faults of the disk, and forgets its queue.
+    pub(crate) fn mend_disk(&mut self) {
+        (self.is_disk_broken, self.write_time, self.disk_free_at) = Default::default();
+    }
 }
 
 type Later = Box<dyn FnOnce(&mut Net)>;
@@ -224,7 +233,7 @@ impl Net {
     }
 
     fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {
-        let Node { daemon, records, hosts, images, found_record, .. } = &mut self.nodes[at];
+        let Node { daemon, records, hosts, images, found_record, is_disk_broken, .. } = &mut self.nodes[at];
         Some(match action {
             Action::LoadVoteRecord(resource) => {
                 let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
@@ -241,6 +250,9 @@ impl Net {
                 };
                 let found = found_record.take().unwrap_or(Ok(Some(records.get(resource).cloned().unwrap_or(new))));
                 Input::VoteRecordLoaded { resource: resource.clone(), found }
+            }
+            Action::RecordVote { id, resource, .. } if *is_disk_broken => {
+                Input::VoteRecorded { resource: resource.clone(), id: *id, result: Err("input/output error".into()) }
             }
             Action::RecordVote { id, resource, record } => {
                 records.insert(resource.clone(), record.clone());

@@ -1,6 +1,7 @@
 //! An exhaustive search of two hosts with data. It runs the daemon's own [`PairPeer`], [`check_member`], voter and holder.
 //!
-//! Hosts lose power, shut down, fence each other and lose their state directories, and any message may be lost. There is
+//! Hosts lose power, shut down, fence each other and lose their state directories, and any message may be lost. A
+//! state directory may also take no more writes, so that its host later boots with an outdated record. There is
 //! no clock, so a vote for the peer stays pinned, and no bounded wait protects anything. Operators force nothing. A host
 //! boots again at once, because its peer cannot tell a host that is off from one whose messages are lost.
 //!
@@ -12,6 +13,7 @@ use hastmon_core::lease::in_sync::InSyncSet;
 use hastmon_core::lease::in_sync::holder::InSyncHolder;
 use hastmon_core::lease::in_sync::voter::{Candidate, Forcing, InSyncVoter, needs_set};
 use hastmon_core::lease::pair_peer::{Assumption, PairPeer, PeerVote};
+use hastmon_core::lease::record::VoteRecord;
 use hastmon_core::lease::{AssumedVote, Voters};
 use hastmon_core::replication::ReplicaStatus;
 use hastmon_core::resource::member::{MemberFacts, Obstacle, check_member};
@@ -22,6 +24,8 @@ const ONE_HOLDER: &str = "never two holders";
 const SAFE_ALONE: &str = "a copy that is promoted with an assumed vote has every promised write";
 const SAFE_TOGETHER: &str = "a copy that is promoted with the peer's vote has every promised write";
 const FAILS_OVER: &str = "the standby is promoted with an assumed vote";
+const OUTLASTS_DISK: &str = "the primary commits without a peer that answers but cannot write";
+const LEAVES_DISK: &str = "the standby is promoted with the vote of a primary that cannot write";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Data {
@@ -44,6 +48,7 @@ struct Budget {
     outages: u8,
     lost_records: u8,
     joins: u8,
+    sick_disks: u8,
     /// After a boot, a host can win the lease before its server is ready.
     has_slow_servers: bool,
 }
@@ -74,6 +79,9 @@ enum Step {
     ShutDown,
     LosePower,
     LoseRecord,
+    /// The disk is full, fails or hangs, until it recovers or the host boots.
+    DiskFails,
+    DiskRecovers,
     /// A holder then promotes its copy.
     ServerStarts(Delivery),
 }
@@ -93,7 +101,7 @@ struct Memory {
     lead: Option<InSyncHolder>,
 }
 
-/// The state directory. Every write to it is immediate.
+/// The state directory. Every write to it is immediate, unless its disk is sick.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Record {
     voter: InSyncVoter,
@@ -106,6 +114,8 @@ struct Host {
     name: &'static str,
     memory: Memory,
     record: Record,
+    /// While the disk is sick: its record, and whether that has the casting vote. `record` is then only in memory.
+    sick_disk: Option<(Record, bool)>,
     copy: CopyId,
     is_complete: bool,
 }
@@ -126,7 +136,37 @@ fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 
+fn record_with_casting_vote(has_casting_vote: bool) -> VoteRecord {
+    VoteRecord {
+        holder: String::new(),
+        epoch: 0,
+        hold: std::time::Duration::ZERO,
+        voters: Voters::new([]),
+        pinned: false,
+        pinned_for: None,
+        is_only_copy: false,
+        has_casting_vote,
+        in_sync: None,
+    }
+}
+
 impl Host {
+    /// Whether the peer gets this host's vote, and learns its newest set.
+    fn can_promise(&self) -> bool {
+        self.sick_disk.is_none() || (self.memory.peer.votes_from_memory() && self.memory.lease.is_none())
+    }
+
+    fn record_set(&mut self) {
+        if !self.can_promise() {
+            return;
+        }
+        let set = self.record.voter.newest().cloned();
+        if let (Some(lead), Some(set)) = (&mut self.memory.lead, &set) {
+            lead.on_recorded(self.name, set);
+        }
+        self.record.voter.on_recorded(set);
+    }
+
     fn member(&self) -> Member {
         Member { node: self.name.into(), copy: self.copy }
     }
@@ -138,8 +178,8 @@ impl Host {
     fn learn(&mut self, set: &InSyncSet, is_from_holder: bool) {
         let Record { voter, epoch, .. } = &mut self.record;
         voter.learn(set, is_from_holder, Forcing::None);
-        voter.on_recorded(voter.newest().cloned());
         *epoch = set.epoch.max(*epoch);
+        self.record_set();
     }
 
     fn assume(&mut self, peer: &str, ground: AssumedVote) {
@@ -173,7 +213,6 @@ impl Host {
         let known = self.record.voter.newest().cloned().unwrap_or_else(first);
         let lead = self.memory.lead.as_mut()?;
         let set = lead.propose(&known, self.memory.lease?, replicas)?;
-        lead.on_recorded(self.name, &set);
         self.learn(&set, true);
         Some(())
     }
@@ -197,6 +236,8 @@ struct PairModel {
     settings: Resource,
     /// Every daemon takes its own set for the newest, which has the effect of disabling `Rule::HeardPeer`.
     trusts_own_set: bool,
+    /// A host votes from memory although its disk has the casting vote.
+    ignores_casting_vote_on_disk: bool,
 }
 
 impl PairModel {
@@ -206,7 +247,7 @@ impl PairModel {
         let nodes = "secret \"a text that is long enough\"\nnode a 10.0.0.1\nnode b 10.0.0.2";
         let text = format!("{nodes}\nresource db {{\npostgresql /data\nreplication {mode}\n{rule}\n}}");
         let settings = config::load(&text, &NodeName::new("a").unwrap()).config.unwrap().resources.remove(0);
-        Self { data, pair, budget, settings, trusts_own_set: false }
+        Self { data, pair, budget, settings, trusts_own_set: false, ignores_casting_vote_on_disk: false }
     }
 
     fn report(host: &Host) -> Report {
@@ -307,9 +348,9 @@ impl PairModel {
         if delivery == Delivery::Answered {
             self.send_status(peer, me);
             me.memory.heard_epoch = me.memory.heard_epoch.max(Some(peer.record.epoch));
-            if me.memory.lease.is_some() {
+            if me.memory.lease.is_some() && peer.can_promise() {
                 self.on_peers_vote(me, peer.name);
-            } else if peer.memory.lead.is_some() {
+            } else if me.memory.lease.is_none() && peer.memory.lead.is_some() {
                 me.memory.assumption.on_taken_over();
             }
         }
@@ -326,7 +367,7 @@ impl PairModel {
         let accepts = |voter: &Host| voter.record.voter.judge(&candidate, needs_set(&self.settings)).is_ok();
         require(accepts(me))?;
         let epoch = me.record.epoch.max(me.memory.heard_epoch.unwrap_or_default()) + 1;
-        let has_both = heard.is_some_and(|peer| peer.memory.lease.is_none() && accepts(peer));
+        let has_both = heard.is_some_and(|peer| peer.memory.lease.is_none() && peer.can_promise() && accepts(peer));
         require(epoch <= self.budget.max_epoch && (has_both || me.peer_vote() != PeerVote::Asked))?;
         (me.record.epoch, me.memory.lease) = (epoch, Some(epoch));
         if has_both {
@@ -347,7 +388,11 @@ impl PairModel {
     fn reboot(&self, host: &mut Host, budget: &mut u8) -> Option<()> {
         spend(budget)?;
         let before = std::mem::take(&mut host.memory);
-        if before.peer.casting_vote.is_durable() {
+        let mut has_casting_vote = before.peer.casting_vote.is_durable();
+        if let Some(on_disk) = host.sick_disk.take() {
+            (host.record, has_casting_vote) = on_disk;
+        }
+        if has_casting_vote {
             host.memory.peer.casting_vote.take_durably();
         }
         host.memory.is_server_ready = !self.budget.has_slow_servers;
@@ -391,8 +436,21 @@ impl PairModel {
             }
             Step::LosePower => self.reboot(me, &mut left.outages)?,
             Step::LoseRecord => {
-                (me.record, me.memory) = Default::default();
+                (me.record, me.memory, me.sick_disk) = Default::default();
                 self.reboot(me, &mut left.lost_records)?;
+            }
+            Step::DiskFails => {
+                spend(&mut left.sick_disks)?;
+                let known = &mut me.memory.peer;
+                let is_durable = known.casting_vote.is_durable();
+                known
+                    .casting_vote
+                    .on_written(&record_with_casting_vote(is_durable && !self.ignores_casting_vote_on_disk));
+                (known.cannot_write, me.sick_disk) = (true, Some((me.record.clone(), is_durable)));
+            }
+            Step::DiskRecovers => {
+                me.memory.peer.casting_vote.on_written(&record_with_casting_vote(false));
+                (me.memory.peer.cannot_write, me.sick_disk) = (false, None);
             }
             Step::ServerStarts(delivery) => {
                 self.heartbeat(me, peer, delivery);
@@ -413,6 +471,7 @@ impl PairModel {
     /// The decisions that a daemon makes after every input.
     fn react(&self, me: &mut Host, peer: &mut Host) {
         me.memory.heard_epoch.take_if(|heard| *heard <= me.record.epoch);
+        me.record_set();
         let known = &me.memory.peer;
         if self.pair == Pair::PrimaryContinues && !known.casting_vote.is_held() && known.left().is_none() {
             me.memory.assumption.clear();
@@ -426,7 +485,7 @@ impl PairModel {
     fn possible_steps(&self, me: &Host, peer: &Host) -> Vec<Step> {
         use Delivery::{Answered, Lost, Unanswered};
         let Memory { peer: known, assumption, lease, lead, .. } = &me.memory;
-        let may_campaign = lease.is_none() && !me.record.votes_for_peer;
+        let may_campaign = lease.is_none() && !me.record.votes_for_peer && me.sick_disk.is_none();
         let has_peer = lead.as_ref().and_then(InSyncHolder::settled).map(|set| set.has_member_besides(me.name));
         let has_ground = known.casting_vote.is_held() || assumption.departed().or(assumption.pinned_by()).is_some();
         let outlasts_peer = self.pair == Pair::PrimaryContinues && lead.is_some() && known.left().is_some();
@@ -446,6 +505,8 @@ impl PairModel {
             (Step::ShutDown, lease.is_none() && known.casting_vote.may_announce_shutdown()),
             (Step::LosePower, true),
             (Step::LoseRecord, true),
+            (Step::DiskFails, me.sick_disk.is_none()),
+            (Step::DiskRecovers, me.sick_disk.is_some()),
             (Step::ServerStarts(Lost), !me.memory.is_server_ready),
             (Step::ServerStarts(Answered), !me.memory.is_server_ready && lease.is_some()),
         ];
@@ -462,7 +523,7 @@ impl Model for PairModel {
     fn init_states(&self) -> Vec<World> {
         let host = |name| {
             let memory = Memory { is_server_ready: true, ..Memory::default() };
-            Host { name, memory, record: Record::default(), copy: CopyId(0), is_complete: true }
+            Host { name, memory, record: Record::default(), sick_disk: None, copy: CopyId(0), is_complete: true }
         };
         let left = Budget { joins: self.budget.joins + 1, ..self.budget };
         let mut world = World { hosts: ["a", "b"].map(host), left, violated: None };
@@ -475,7 +536,8 @@ impl Model for PairModel {
 
     fn actions(&self, world: &World, actions: &mut Vec<Self::Action>) {
         let may_promote = |host: &Host| {
-            host.record.epoch < self.budget.max_epoch || (host.memory.lease.is_some() && host.memory.lead.is_none())
+            let epoch = host.sick_disk.as_ref().map_or(host.record.epoch, |(on_disk, _)| on_disk.epoch);
+            epoch < self.budget.max_epoch || (host.memory.lease.is_some() && host.memory.lead.is_none())
         };
         // Without a further promotion, no step can make a difference.
         if world.violated.is_some() || (world.left.lost_records == 0 && !world.hosts.iter().any(may_promote)) {
@@ -493,20 +555,37 @@ impl Model for PairModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always(ONE_HOLDER, |_, world: &World| world.hosts.iter().any(|it| it.memory.lease.is_none())),
             Property::always(SAFE_ALONE, |_, world: &World| world.violated != Some(SAFE_ALONE)),
             Property::always(SAFE_TOGETHER, |_, world: &World| world.violated != Some(SAFE_TOGETHER)),
             Property::sometimes(FAILS_OVER, |_, World { hosts: [_, b], .. }| {
                 b.memory.lead.is_some() && b.peer_vote() != PeerVote::Asked
             }),
-        ]
+        ];
+        if self.budget.sick_disks > 0 {
+            properties.push(Property::sometimes(OUTLASTS_DISK, |_, World { hosts: [a, b], .. }| {
+                let has_outdated_record = |(on_disk, _): &(Record, bool)| {
+                    on_disk.voter.newest().is_some_and(|set| set.member_on(b.name).is_some())
+                };
+                b.sick_disk.as_ref().is_some_and(has_outdated_record)
+                    && !b.is_complete
+                    && a.peer_vote() == PeerVote::Asked
+            }));
+            properties.push(Property::sometimes(LEAVES_DISK, |_, World { hosts: [a, b], .. }| {
+                let has_older_epoch = |(on_disk, _): &(Record, bool)| on_disk.epoch < b.record.epoch;
+                a.sick_disk.as_ref().is_some_and(has_older_epoch) && !a.is_complete && b.peer_vote() == PeerVote::Asked
+            }));
+        }
+        properties
     }
 }
 
 /// Two takeovers in turn, or a takeover and a restart.
-const TWO_ELECTIONS: Budget = Budget { max_epoch: 3, outages: 2, lost_records: 1, joins: 0, has_slow_servers: false };
+const TWO_ELECTIONS: Budget =
+    Budget { max_epoch: 3, outages: 2, lost_records: 1, joins: 0, sick_disks: 0, has_slow_servers: false };
 const SLOW_SERVERS: Budget = Budget { max_epoch: 2, has_slow_servers: true, ..TWO_ELECTIONS };
+const SICK_DISK: Budget = Budget { max_epoch: 2, lost_records: 0, sick_disks: 1, ..TWO_ELECTIONS };
 const PAIRS: [Pair; 2] = [Pair::Fenced, Pair::PrimaryContinues];
 
 fn search(data: Data, budget: Budget) {
@@ -544,6 +623,19 @@ fn pair_with_a_store_in_memory_loses_no_write_beyond_max_lag() {
 }
 
 #[test]
+fn pair_with_a_sick_disk_goes_on_and_loses_no_promised_write() {
+    search(Data::Synchronous, SICK_DISK);
+    search(Data::Asynchronous, SICK_DISK);
+}
+
+#[test]
+fn vote_from_memory_despite_a_casting_vote_on_disk_allows_two_holders() {
+    let model = PairModel::new(Data::Synchronous, Pair::PrimaryContinues, SICK_DISK);
+    let checker = PairModel { ignores_casting_vote_on_disk: true, ..model }.checker();
+    checker.finish_when(HasDiscoveries::AnyOf([ONE_HOLDER].into())).spawn_bfs().join().assert_any_discovery(ONE_HOLDER);
+}
+
+#[test]
 fn host_that_trusts_its_own_set_loses_writes() {
     assert_loses_writes(true);
 }
@@ -557,6 +649,7 @@ mod extended {
         for data in [Data::Synchronous, Data::Asynchronous, Data::InMemory] {
             search(data, Budget { outages: 3, lost_records: 2, joins: 1, ..TWO_ELECTIONS });
             search(data, Budget { has_slow_servers: true, ..TWO_ELECTIONS });
+            search(data, Budget { sick_disks: 2, ..TWO_ELECTIONS });
         }
     }
 

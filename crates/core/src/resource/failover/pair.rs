@@ -5,15 +5,19 @@ use alloc::format;
 use alloc::string::String;
 
 use crate::config::{PairMode, Resource};
+use crate::event::{GiveUpReason, RoleReason};
 use crate::lease::pair_peer::MayBeAlone;
 use crate::lease::timing::silence_limit;
 use crate::lease::two_node::{PEER_RETRY_TIME, is_pair};
 use crate::lease::{VoteKind, VoteRequest, Voters};
 use crate::reason::NoContact;
 use crate::resource::{Context, Supervisor};
-use crate::role::RoleMachine;
+use crate::role::{Quorum, RoleMachine};
 use crate::time::Instant;
 use crate::types::Role;
+
+/// Why one of two nodes cannot win the lease, which needs its own vote.
+pub(super) const CANNOT_WRITE: &str = "it cannot write its state directory";
 
 /// The peer's silence, as this node sees it.
 #[derive(Debug, Default)]
@@ -77,6 +81,7 @@ impl Supervisor {
         if self.inbound.voter().is_none() {
             return;
         }
+        self.check_own_disk(cx);
         let mode = self.pair_mode();
         let peer = mode.and_then(|_| self.pair_peer()).map(String::from);
         match &peer {
@@ -92,6 +97,30 @@ impl Supervisor {
         if quorum.may_be_alone() != right || is_unfounded {
             self.update_role(cx, |machine| machine.allow_alone(right, is_peer_off));
         }
+    }
+
+    /// If this node cannot write its record, it supports the peer from memory, and leaves the next lease to it (T8).
+    fn check_own_disk(&mut self, cx: &mut Context<'_>) {
+        let local = self.local_status();
+        self.inbound.reply_from_memory(cx, &self.settings, local);
+        if self.role != Role::Primary && !self.holds_lease(cx.now) {
+            self.inbound.publish_set_from_memory(cx.now);
+        }
+        if self.inbound.pair.cannot_write && self.quorum().is_some_and(|quorum| quorum.lease.claim.is_campaigning()) {
+            // A hung write would keep the round open, and both votes from the peer.
+            for reply in self.inbound.refuse_own_votes() {
+                self.update_role(cx, |machine| machine.on_own_vote_reply(&reply));
+            }
+        }
+        let needs_lease = self.role == Role::Primary && !self.holds_lease(cx.now) && !self.is_paused() && !self.leaving;
+        if self.inbound.pair.cannot_write && needs_lease && self.quorum().is_some_and(Quorum::has_standby) {
+            self.set_role(cx, Role::Secondary, RoleReason::GaveUp(GiveUpReason::Ineligible(CANNOT_WRITE.into())));
+        }
+    }
+
+    /// Whether synchronous writes on this primary have been waiting for a change of the in-sync set for too long.
+    pub(crate) fn do_commits_hang(&self, now: Instant) -> bool {
+        self.settings.is_synchronous() && self.replicas.as_ref().is_some_and(|replicas| replicas.do_commits_hang(now))
     }
 
     fn update_casting_vote(&mut self, cx: &mut Context<'_>, peer: &str) {
@@ -257,9 +286,12 @@ impl Supervisor {
                 "{peer} is silent and may be serving, and {me} has no usable data. Bring {peer} back"
             ));
         }
+        // A peer that has outlasted this node may have a durable casting vote (A8), and this node an outdated record (T8).
+        let is_unheard = self.inbound.never_heard().is_some();
         let loss = match self.inbound.in_sync().newest().filter(|set| set.member_on(me).is_some()) {
             _ if self.settings.replication.is_none() => String::new(),
             None => format!(" {me} is NOT in sync, so writes may be missing."),
+            Some(_) if is_unheard => format!(" {me} lacks all writes that {peer} has taken alone, if any."),
             Some(set) if set.is_synchronous || !set.has_member_besides(me) => {
                 format!(
                     " {me} was in sync at their last contact: writes are missing only if {peer} has served alone since."
@@ -268,8 +300,6 @@ impl Supervisor {
             Some(_) => format!(" The last writes may be missing, and so are all that {peer} has taken alone."),
         };
         let files = if self.program().has_files() { " The last changes of files may be missing." } else { "" };
-        // A peer that has outlasted this node may have a durable casting vote (A8).
-        let is_unheard = self.inbound.never_heard().is_some();
         let ensure = if is_unheard {
             format!("Start {peer} if you can. Otherwise make sure that it is off and stays off until it can reach {me}")
         } else {

@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 
+use super::pair::CANNOT_WRITE;
 use crate::config::part_output::PartReport;
 use crate::event::Event;
 use crate::hooks::failures::part_message;
@@ -9,8 +10,12 @@ use crate::reason::message::Message;
 use crate::resource::{Context, Supervisor};
 
 impl Supervisor {
-    /// Why the parts cannot work on this node, according to the latest check.
+    /// Why the parts cannot work on this node, according to the latest check. On one of two hosts, nothing can start
+    /// without a vote record either.
     pub(crate) fn parts_fault(&self) -> Option<Message> {
+        if self.inbound.pair.cannot_write {
+            return Some(CANNOT_WRITE.into());
+        }
         // The check examines the configured parts. During a pause, the program in use may get them only later.
         let text = self.parts_fault.as_ref()?;
         Some(match PartReport::read(self.program(), text) {

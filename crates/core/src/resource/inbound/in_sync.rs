@@ -34,6 +34,13 @@ impl Inbound {
         self.in_sync.set_own_floor(floor);
     }
 
+    /// Reports the newest version to the peer although its write has failed (T8). Only for a node without the lease.
+    pub(crate) fn publish_set_from_memory(&mut self, now: Instant) {
+        if self.votes_from_memory(now) && self.record_error.is_some() {
+            self.in_sync.on_recorded(self.in_sync.newest().cloned());
+        }
+    }
+
     /// Retires the set of a removed resource. The write is queued at once, because the resource may be gone after this step.
     pub(crate) fn retire_set(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         if self.in_sync.retire()

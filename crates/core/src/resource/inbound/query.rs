@@ -35,7 +35,7 @@ impl Inbound {
     /// Why no node could get this node's vote if the primary failed now. `without_time` omits durations, so that the
     /// text stays the same.
     pub(crate) fn why_no_vote(&self, now: Instant, without_time: bool) -> Option<Reason<NoVote>> {
-        if self.storage_error().is_some() {
+        if self.storage_error().is_some() && !self.votes_from_memory(now) {
             return Some(Refusal::NotRecorded.into());
         }
         if self.is_leaving {

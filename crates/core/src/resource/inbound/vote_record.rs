@@ -1,9 +1,10 @@
 //! This node's vote record: read at startup, and written before a vote is given.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Inbound, LocalStatus, PendingVoteReply};
+use super::{Inbound, LocalStatus, PendingVoteReply, Requester};
 use crate::config::Resource;
 use crate::event::Event;
 use crate::io::action::Action;
@@ -19,6 +20,8 @@ use crate::time::{Duration, Instant};
 
 /// The delay before a failed read or write of the record is retried. Each attempt may block a thread on the disk.
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// On one of two hosts, a write that takes this long counts as failed. No other vote could replace this one.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Inbound {
     /// The resource that must end on this node before it votes.
@@ -110,6 +113,9 @@ impl Inbound {
         let record = VoteRecord { in_sync: self.in_sync.newest().cloned(), ..record };
         let record = self.pair.casting_vote.begin_write(&self.me, record);
         let id = cx.new_id();
+        if self.writing.is_empty() {
+            self.writing_since = cx.now;
+        }
         self.writing.push((id, record.clone()));
         cx.out.push(Action::RecordVote { id, resource: settings.name.clone(), record });
         id
@@ -135,7 +141,11 @@ impl Inbound {
         let result = if is_disabled(Rule::NotRecorded) { Ok(()) } else { result };
         let written = self.writing.extract_if(.., |(written, _)| *written <= id).filter(|(written, _)| *written == id);
         let written = written.last();
+        self.writing_since = cx.now;
         if let (Some((_, record)), Some(voter), Ok(())) = (written, &mut self.voter, &result) {
+            if self.record_error.take().is_some() {
+                cx.event(settings, Event::VotesAgain);
+            }
             voter.recorded(&record);
             if self.writing.is_empty() {
                 self.pair.casting_vote.on_written(&record);
@@ -148,6 +158,10 @@ impl Inbound {
                 self.logged_vote = Some(vote);
             }
         }
+        if let Err(why) = &result {
+            self.on_write_failed(cx, settings, why.clone());
+            self.reply_from_memory(cx, settings, local);
+        }
         let due: Vec<PendingVoteReply> = self.pending_replies.extract_if(.., |pending| pending.id == id).collect();
         // Free the memory: the next vote may be months away, and a node may have a thousand resources.
         self.pending_replies.shrink_to_fit();
@@ -156,22 +170,56 @@ impl Inbound {
             let refused = result.is_err().then_some(Refusal::NotRecorded).or(pending.reply.refused);
             self.send_vote_reply(cx, settings, pending.to, VoteReply { refused, ..pending.reply }, local);
         }
-        match result {
-            Ok(()) if self.record_error.take().is_some() => cx.event(settings, Event::VotesAgain),
-            Ok(()) => {}
-            Err(why) => {
-                self.retry_write_at = cx.now + RECORD_RETRY_DELAY;
-                if self.record_error.replace(why.clone()).is_none() {
-                    cx.event(settings, Event::NotRecorded { why });
-                }
-            }
+    }
+
+    fn on_write_failed(&mut self, cx: &mut Context<'_>, settings: &Resource, why: String) {
+        self.retry_write_at = cx.now + RECORD_RETRY_DELAY;
+        if self.record_error.replace(why.clone()).is_none() {
+            cx.event(settings, Event::NotRecorded { why });
         }
+    }
+
+    /// Whether this one of two nodes supports the other without a record (T8). The disk must list the same two voters,
+    /// or this node could win with a third one after a restart.
+    pub(crate) fn votes_from_memory(&self, now: Instant) -> bool {
+        let is_settled_pair = |voter: &Voter| {
+            is_pair(voter.voters().len()) && voter.pending().is_none() && voter.unrecorded(now).is_none()
+        };
+        self.pair.votes_from_memory() && self.voter.as_ref().is_some_and(is_settled_pair)
+    }
+
+    /// Sends the peer the replies that wait for a record, if T8 allows that. This node's own vote always needs one.
+    pub(crate) fn reply_from_memory(&mut self, cx: &mut Context<'_>, settings: &Resource, local: LocalStatus) {
+        self.pair.cannot_write = is_pair(settings.nodes.len()) && self.storage_error().is_some();
+        if !self.votes_from_memory(cx.now) {
+            return;
+        }
+        let is_for_peer = |pending: &mut PendingVoteReply| matches!(pending.to, Requester::Peer { .. });
+        for pending in self.pending_replies.extract_if(.., is_for_peer).collect::<Vec<_>>() {
+            self.send_vote_reply(cx, settings, pending.to, pending.reply, local);
+        }
+    }
+
+    /// Takes the replies to this node's own requests that wait for a record, as refusals.
+    pub(crate) fn refuse_own_votes(&mut self) -> Vec<VoteReply> {
+        let own = self.pending_replies.extract_if(.., |pending| matches!(pending.to, Requester::Worker(_)));
+        own.map(|pending| VoteReply { refused: Some(Refusal::NotRecorded), ..pending.reply }).collect()
+    }
+
+    /// When the write in progress counts as failed.
+    pub(super) fn write_hangs_at(&self, settings: &Resource) -> Option<Instant> {
+        let is_watched = is_pair(settings.nodes.len()) && !self.writing.is_empty() && self.record_error.is_none();
+        is_watched.then(|| self.writing_since + WRITE_TIMEOUT)
     }
 
     /// Retries a failed read or write of the record, and writes a newly activated voter set.
     pub(crate) fn check_record(&mut self, cx: &mut Context<'_>, settings: &Resource) {
         if self.retry_read_at.take_if(|at| cx.now >= *at).is_some() {
             cx.out.push(Action::LoadVoteRecord(settings.name.clone()));
+        }
+        if self.write_hangs_at(settings).is_some_and(|at| cx.now >= at) {
+            let why = format!("the disk of the state directory has not answered for {} s", WRITE_TIMEOUT.as_secs());
+            self.on_write_failed(cx, settings, why);
         }
         self.check_lost_vote(cx.now, settings);
         self.voter.iter_mut().for_each(|voter| voter.on_timer(cx.now));

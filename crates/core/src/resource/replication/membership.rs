@@ -7,7 +7,7 @@ use hastmon_replica::LeaderReport;
 
 use super::{Facts, Replicas};
 use crate::lease::in_sync::InSyncSet;
-use crate::replication::{CopyId, CopyState, DiskFault, Member, Report};
+use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, Report};
 use crate::time::{Duration, Instant};
 
 /// A member has this long to connect to a new primary.
@@ -22,6 +22,9 @@ const RESUME_TIME: Duration = Duration::from_secs(1);
 /// clients' network at the default times.
 const HANDOVER_TIME: Duration = Duration::from_secs(20);
 
+/// A removal takes less than this, so commits that wait longer for a missing member are reported.
+const HANG_TIME: Duration = Duration::from_secs(5);
+
 /// The primary's observations of its replicas over time.
 #[derive(Debug, Default)]
 pub(super) struct Followers {
@@ -29,7 +32,7 @@ pub(super) struct Followers {
     progress: BTreeMap<CopyId, (u64, Instant)>,
     /// The members that do not keep up, and when each is to be removed.
     missing: BTreeMap<CopyId, Instant>,
-    /// Since when any member has been missing.
+    /// Since when any member has been missing, or the first version has been waiting for its commit.
     missing_since: Option<Instant>,
     /// The primary's offset one to two heartbeats ago. A replica that has reached it keeps up.
     earlier_offset: u64,
@@ -78,6 +81,13 @@ impl Followers {
 }
 
 impl Replicas {
+    /// Whether this primary has acknowledged no write for a while, because it cannot commit a version of the set.
+    pub(in crate::resource) fn do_commits_hang(&self, now: Instant) -> bool {
+        let Some(Goal::Lead { wait_for, .. }) = self.goal() else { return false };
+        let since = self.lead.as_ref().and_then(|lead| lead.followers.missing_since);
+        wait_for.as_ref().is_none_or(|copies| !copies.is_empty()) && since.is_some_and(|at| now.since(at) >= HANG_TIME)
+    }
+
     /// Returns the next version of the set if one is due, or else the present one with its new floor.
     /// `report` answers the present goal.
     pub(super) fn maintain_set(&mut self, facts: &Facts<'_>, report: &Report) -> Option<InSyncSet> {
@@ -87,9 +97,18 @@ impl Replicas {
         let (id, me) = (lead.holder.latest()?.id(), lead.holder.me().clone());
         let set = facts.in_sync.newest().filter(|set| set.id() == id)?.clone();
         if lead.holder.settled().is_none() {
+            match (lead.holder.wait_for(), &report.leader) {
+                _ if !set.is_synchronous || facts.is_set_managed_by_script() => {}
+                (None, _) => _ = lead.followers.missing_since.get_or_insert(facts.now),
+                (Some(awaited), Some(leader)) => lead.followers.observe(facts.now, own, leader, &awaited),
+                (Some(_), None) => {}
+            }
             // Asynchronous writes do not wait for a commit, which a full state directory delays for good.
             let is_asynchronous = !set.is_synchronous && !facts.settings.is_synchronous();
             return is_asynchronous.then(|| self.with_raised_floors(facts, set, &[], report));
+        }
+        if !lead.followers.has_missing() {
+            lead.followers.missing_since = None;
         }
         if set.is_synchronous != facts.settings.is_synchronous() {
             self.lead.as_mut()?.holder.set_joining(BTreeSet::new());
@@ -112,7 +131,9 @@ impl Replicas {
             let Some(leader) = &report.leader else { return Some(set) };
             self.choose_synchronous(facts, &set, (own, leader), &mut wanted);
         }
-        if wanted == members || !self.hears_quorum(facts) {
+        // A removal that cannot be recorded would free no write, but would keep the peer from taking over.
+        let cannot_record = facts.peer.cannot_write && !report.has_unlogged_writes;
+        if wanted == members || cannot_record || !self.hears_quorum(facts) {
             return Some(set);
         }
         self.propose_set(facts, Some(&set), wanted).or(Some(set))

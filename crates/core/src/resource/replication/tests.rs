@@ -2,6 +2,7 @@
 
 mod departure;
 mod max_lag;
+mod unwritable;
 mod waits;
 
 use alloc::format;

@@ -172,6 +172,9 @@ fn peer_is_fenced_only_after_it_confirms_the_same_two_voters() {
                 replica: None,
             },
         );
+        if let Some((id, _)) = bench.records().pop() {
+            bench.recorded(id, Ok(()));
+        }
         let outlook = takeover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();
         assert_eq!(outlook.starts_with("would take over"), is_fenced, "{outlook}");
         bench.give(Input::PeerClosed { conn: b, why: None });
