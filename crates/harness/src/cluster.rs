@@ -13,6 +13,7 @@ pub mod redis;
 pub mod report;
 pub mod settings;
 pub mod shop;
+pub mod sickness;
 pub mod site;
 pub mod sqlite;
 pub mod stack;

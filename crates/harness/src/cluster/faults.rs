@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
 use rustix::process::Signal;
 
 use crate::cluster::job::faults::{self as script, DIE, FAIL, HANG};
 use crate::cluster::machine::{Job, Machine, Shortage};
 use crate::cluster::settings::Settings;
+use crate::cluster::sickness::{SickDisk, Sickness};
 use crate::cluster::{Cluster, DATA, job, shop, stack, wiki};
 use crate::process;
 use crate::time::pause;
@@ -29,8 +28,6 @@ const HANGS_MS: &[u64] = &[2000, 7000, 13000];
 const FULL_DISK_MS: &[u64] = &[1000, 4000, 7000];
 /// A closed binary log shows at the next proof row. An earlier OK would not mean that the fault is over.
 const CLOSED_LOG_MS: &[u64] = &[5000];
-/// More than a host's disk has.
-const FILLER_BYTES: u64 = 2 << 30;
 /// The service of wiki has logged the error of its last failed write after this time.
 const ERROR_DELAY: Duration = Duration::from_secs(1);
 
@@ -225,20 +222,15 @@ impl Target<'_> {
         Some(format!("{} '{:.50}' {end}", self.host.name, title.trim_end()))
     }
 
-    /// Keeps the disk with the data and the state directory full for a while. Blocks that are only reserved take no
-    /// memory.
+    /// Keeps the disk with the data and the state directory full for a while.
     fn fill_disk(&self) -> Option<String> {
         if !self.host.is_running() {
             return None;
         }
         let (span, earlier_errors) = (self.span(FULL_DISK_MS), self.host.read(wiki::ERRORS));
-        let filler = tempfile::tempfile_in(self.host.path("/var/lib")).unwrap();
-        // The repetition takes the blocks that are freed meanwhile.
-        within(span, || {
-            assert_eq!(fallocate(&filler, FallocateFlags::empty(), 0, FILLER_BYTES), Err(Errno::NOSPC));
-            false
-        });
-        drop(filler);
+        let full = SickDisk::begin(&self.host.path("/var/lib"), Sickness::Full);
+        pause(span);
+        drop(full);
         if self.cluster.settings.has("wiki") {
             // hastmon has not caused the errors that SQLite has returned on the full disk.
             rustix::fs::syncfs(std::fs::File::open(self.host.path("/var/lib")).unwrap()).unwrap();

@@ -7,15 +7,18 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
+use serde_json::Value;
 
 use crate::commands::Scene;
 use crate::judge::Case;
 use hastmon_harness::cluster::faults::program;
-use hastmon_harness::cluster::machine::Machine;
-use hastmon_harness::cluster::report::{Check, Finding};
+use hastmon_harness::cluster::machine::{DATABASE_HOME, Machine};
+use hastmon_harness::cluster::protocols::Postgresql;
+use hastmon_harness::cluster::report::{Check, Finding, seconds};
 use hastmon_harness::cluster::settings::Settings;
+use hastmon_harness::cluster::sickness::{SickDisk, Sickness};
 use hastmon_harness::cluster::site::{WITNESS, has_address};
-use hastmon_harness::cluster::{ASK_INTERVAL, Cluster, stack, wiki};
+use hastmon_harness::cluster::{ASK_INTERVAL, Cluster, shop, stack, wiki};
 use hastmon_harness::process;
 use hastmon_harness::time::{pause, wait_some};
 use hastmon_harness::waiting::{now, within};
@@ -55,6 +58,37 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "lost-spare", suits: Settings::is_pair, play: lose_the_idle_host },
     Recovery { name: "stopped-pair", suits: Settings::is_pair, play: take_a_stopped_resource_over },
     Recovery { name: "two-takeovers", suits: |run| run.is_pair() && run.has("db"), play: take_over_in_turn },
+    Recovery { name: "stale-takeover", suits: has_two_copies_of_database, play: take_over_on_a_stale_copy },
+    Recovery {
+        name: "standby-disk-full",
+        suits: is_pair_with_database,
+        play: |scene, case| sicken(scene, case, Victim::Standby, Sickness::Full),
+    },
+    Recovery {
+        name: "standby-disk-fails",
+        suits: is_pair_with_database,
+        play: |scene, case| sicken(scene, case, Victim::Standby, Sickness::Failing),
+    },
+    Recovery {
+        name: "standby-disk-hangs",
+        suits: is_pair_with_database,
+        play: |scene, case| sicken(scene, case, Victim::Standby, Sickness::Hung),
+    },
+    Recovery {
+        name: "primary-disk-full",
+        suits: is_pair_with_database,
+        play: |scene, case| sicken(scene, case, Victim::Primary, Sickness::Full),
+    },
+    Recovery {
+        name: "primary-disk-fails",
+        suits: is_pair_with_database,
+        play: |scene, case| sicken(scene, case, Victim::Primary, Sickness::Failing),
+    },
+    Recovery {
+        name: "primary-disk-hangs",
+        suits: is_pair_with_database,
+        play: |scene, case| sicken(scene, case, Victim::Primary, Sickness::Hung),
+    },
 ];
 
 fn has_usual_servers(settings: &Settings) -> bool {
@@ -63,6 +97,23 @@ fn has_usual_servers(settings: &Settings) -> bool {
 
 fn has_witness_too(settings: &Settings) -> bool {
     has_usual_servers(settings) && settings.members.contains(&WITNESS)
+}
+
+/// The clients of wiki and stack count every error of a disk as hastmon's.
+fn has_two_copies_of_database(settings: &Settings) -> bool {
+    let is_plain = |resource: &&str| ["db", "shop", "cache", "web"].contains(resource);
+    let nodes = settings.members.iter().filter(|member| **member != WITNESS);
+    nodes.count() == 2 && (settings.has("db") || settings.has("shop")) && settings.resources.iter().all(is_plain)
+}
+
+fn is_pair_with_database(settings: &Settings) -> bool {
+    settings.is_pair() && has_two_copies_of_database(settings)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Victim {
+    Primary,
+    Standby,
 }
 
 /// An order that accepts a loss.
@@ -148,6 +199,9 @@ fn restore_hosts(scene: &mut Scene, case: &mut Case, remedy: Remedy) -> Result<(
             Remedy::Force => {
                 let has_moved = || cluster.site.holder(resource).is_some_and(|node| node.name == survivor);
                 require(cluster, "the survivor serves", has_moved)?;
+                for node in cluster.site.nodes().filter(|node| node.name != survivor) {
+                    bring_in_sync(cluster, node.name, resource)?;
+                }
                 failed..now()
             }
         };
@@ -284,17 +338,23 @@ fn boot_with_a_new_image(scene: &mut Scene, case: &mut Case) -> Result<(), Findi
     Ok(())
 }
 
-/// One host of a pair runs everything, and the other loses its power.
-fn lose_the_idle_host(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
-    let (cluster, resource) = (scene.cluster, scene.resource(&[]));
-    let (busy, idle) = (scene.primary(resource), scene.standby(resource));
+/// Moves all resources to the primary of one. Returns that host and the standby.
+fn gather<'a>(scene: &mut Scene<'a>, resource: &str) -> Result<[&'a Machine; 2], Finding> {
+    let (cluster, busy, idle) = (scene.cluster, scene.primary(resource), scene.standby(resource));
     for other in cluster.settings.resources.iter().filter(|other| scene.primary(other) != busy) {
         succeed(cluster, idle, &format!("switchover {other} {busy}"))?;
     }
     await_ok(cluster, busy)?;
+    Ok([busy, idle].map(|name| cluster.site.machine(name)))
+}
+
+/// One host of a pair runs everything, and the other loses its power.
+fn lose_the_idle_host(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
+    let (cluster, resource) = (scene.cluster, scene.resource(&[]));
+    let [_, idle] = gather(scene, resource)?;
     stays_up(cluster, resource, || {
-        cluster.site.log(&format!("{idle} loses its power"));
-        cluster.site.machine(idle).power_off();
+        cluster.site.log(&format!("{} loses its power", idle.name));
+        idle.power_off();
         pause(BEYOND_LEASE * 2);
     })?;
     let since = now();
@@ -349,6 +409,112 @@ fn take_over_in_turn(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> 
         pause(BEYOND_LEASE * 3);
     })?;
     rebuild_if_advised(cluster, first.name)
+}
+
+/// The primary acknowledges writes alone and fails. The operator takes over on the standby that lacks them. The old
+/// primary must keep those writes, also after a reboot, until the operator orders its rebuild.
+fn take_over_on_a_stale_copy(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, resource) = (scene.cluster, scene.resource(&["db", "shop"]));
+    let [old, new] = gather(scene, resource)?;
+    let began = now();
+    lose(cluster, case, &[new]);
+    let number = await_write_on(cluster, resource, old)?.to_string();
+    lose(cluster, case, &[old]);
+    let alone = began..now();
+    cluster.power_on(new);
+    take_over_from(cluster, old.name)?;
+    await_write_on(cluster, resource, new)?;
+    for is_last_boot in [false, true] {
+        cluster.power_on(old);
+        require(cluster, "cluster advises the rebuild", || {
+            Remedy::Rebuild.is_advised(&unwrapped(cluster, new.name, "cluster"), old.name, resource)
+        })?;
+        if !is_last_boot {
+            lose(cluster, case, &[old]);
+        }
+    }
+    let has_write = within(cluster.settings.limits.recovery, || {
+        pause(ASK_INTERVAL);
+        let stored = match resource {
+            "db" => Postgresql::on(old, BEYOND_LEASE).and_then(|mut server| server.query("SELECT id FROM written")),
+            _ => shop::stored(old, BEYOND_LEASE),
+        };
+        stored.is_ok_and(|numbers| numbers.contains(&number))
+    });
+    if !has_write {
+        return Err((Check::RowLost, format!("the write {number} cannot be read on {} before its rebuild", old.name)));
+    }
+    for acks in [&cluster.clients.rows, &cluster.clients.orders] {
+        acks.give_up(|ack| alone.contains(&ack.acked));
+    }
+    case.risks.push(alone);
+    rebuild_if_advised(cluster, old.name)
+}
+
+/// A disk of one of two hosts takes no more writes. The other host must serve without a command. When both have lost
+/// their power, the sick one boots first, with a record that may be outdated.
+fn sicken(scene: &mut Scene, case: &mut Case, victim: Victim, sickness: Sickness) -> Result<(), Finding> {
+    let (cluster, resource) = (scene.cluster, scene.resource(&["db", "shop"]));
+    let [primary, standby] = gather(scene, resource)?;
+    let (sick, sound) = if victim == Victim::Primary { (primary, standby) } else { (standby, primary) };
+    let (began, at) = (now(), if cluster.settings.database_disk.is_some() { DATABASE_HOME } else { "/var/lib" });
+    cluster.site.log(&format!("FAULT {sickness:?} disk {at} on {}", sick.name));
+    let disk = SickDisk::begin(&sick.path(at), sickness);
+    let has_left = || copy_on(cluster, sound.name, (sick.name, resource))["in_sync"] == false;
+    let is_unstopped = || victim == Victim::Primary && cluster.ask(sound.name, "cluster").contains("[stop-failed]");
+    let has_programs = sickness != Sickness::Failing || sick.run(&["hastmonctl", "--help"], BEYOND_LEASE).0 == Some(0);
+    let mut served = require(cluster, "the sick copy is not in sync", || has_left() || !has_programs && is_unstopped());
+    if served.is_ok() && !has_left() {
+        // Without its programs, hastmon cannot stop the server. The operator must switch that host off.
+        lose(cluster, case, &[sick]);
+        served = take_over_from(cluster, sick.name);
+    }
+    let served = served.and_then(|()| await_write_on(cluster, resource, sound));
+    cluster.site.log(&format!("after {}: {}", seconds(now() - began), cluster.ask(sound.name, "cluster")));
+    case.risks.push(began..now());
+    lose(cluster, case, &[sound]);
+    drop(disk);
+    if sick.is_on() {
+        lose(cluster, case, &[sick]);
+    }
+    served?;
+
+    cluster.power_on(sick);
+    let has_started = within(BEYOND_LEASE * 2, || cluster.site.holder(resource).is_some());
+    let advice =
+        unwrapped(cluster, sick.name, "cluster") + &unwrapped(cluster, sick.name, &format!("explain {resource}"));
+    cluster.site.log(&advice);
+    if has_started || ["no acknowledged write", "in sync at their last contact"].iter().any(|it| advice.contains(it)) {
+        return Err((Check::RowLost, format!("{} trusts its outdated record: {advice}", sick.name)));
+    }
+    Ok(())
+}
+
+/// Waits until a node acknowledges a new write, and returns its number.
+fn await_write_on(cluster: &Cluster, resource: &str, node: &Machine) -> Result<u64, Finding> {
+    require(cluster, &format!("{resource} runs on {}", node.name), || cluster.site.holders(resource) == [node.name])?;
+    let since = now();
+    let find = || cluster.clients.of(resource).last().filter(|ack| ack.sent > since);
+    require(cluster, &format!("{} acknowledges a write", node.name), || find().is_some())?;
+    Ok(find().unwrap().number)
+}
+
+/// Waits until the copy on a node follows the primary, and orders its rebuild if `cluster` advises that.
+fn bring_in_sync(cluster: &Cluster, node: &str, resource: &str) -> Result<(), Finding> {
+    let mut is_advised = false;
+    require(cluster, "the copy follows, or cluster advises its rebuild", || {
+        is_advised = Remedy::Rebuild.is_advised(&unwrapped(cluster, node, "cluster"), node, resource);
+        is_advised || copy_on(cluster, node, (node, resource))["state"] == "streaming"
+    })?;
+    if is_advised { Remedy::Rebuild.order(cluster, node, resource) } else { Ok(()) }
+}
+
+/// The replica of a resource on a node, as `cluster --json` shows it on `host`. Null if there is none.
+fn copy_on(cluster: &Cluster, host: &str, (node, resource): (&str, &str)) -> Value {
+    let view = cluster.view(host);
+    let own = view["resources"].as_array().into_iter().flatten().filter(|it| it["name"] == resource);
+    let mut copies = own.flat_map(|it| it["replicas"].as_array().into_iter().flatten());
+    copies.find(|copy| copy["node"] == node).cloned().unwrap_or_default()
 }
 
 fn take_over_from(cluster: &Cluster, lost: &str) -> Result<(), Finding> {

@@ -63,6 +63,71 @@ fn a_few_rounds() {
     }
 }
 
+mod slow {
+    use hastmon_harness::cluster::machine::{DatabaseDisk, PROGRAMS};
+    use hastmon_harness::programs;
+
+    use super::*;
+
+    const PAIR: &[&str] = &["a", "b"];
+    const CONTINUES: &str = "primary_needs_peer off";
+
+    /// Plays each of the recovery sequences once. `rule` is the line that decides how two hosts fail over.
+    fn recover(settings: Settings, rule: &str, names: &str) {
+        let Some(mut cluster) = Cluster::create(&settings) else { return };
+        cluster.edit_config(|text| text.replace(CONTINUES, rule));
+        // hastmon must keep answering when the disk with its copy of the programs fails.
+        let mount = format!("mount --bind -o ro '{}' {PROGRAMS}", programs::directory().display());
+        cluster.site.nodes().for_each(|node| _ = node.shell(&mount));
+        cluster.launch();
+        for name in names.split(',') {
+            let only = Settings { recoveries: name.into(), ..settings.clone() };
+            assert!(!play(&cluster, &Round::draw(&only, 1)).is_bad());
+        }
+    }
+
+    #[test]
+    fn postgresql_primary_commits_without_a_standby_whose_disk_is_sick() {
+        recover(Settings::new(PAIR, &["db"]), CONTINUES, "standby-disk-fails,standby-disk-hangs,standby-disk-full");
+    }
+
+    #[test]
+    fn postgresql_standby_replaces_a_primary_whose_disk_is_sick() {
+        recover(Settings::new(PAIR, &["db"]), CONTINUES, "primary-disk-fails,primary-disk-hangs,primary-disk-full");
+    }
+
+    #[test]
+    fn fenced_pair_outlasts_a_sick_disk_without_fencing() {
+        recover(Settings::new(PAIR, &["db"]), "fence /bin/false", "standby-disk-fails,primary-disk-hangs");
+    }
+
+    #[test]
+    fn mariadb_primary_commits_without_a_standby_whose_disk_is_sick() {
+        recover(Settings::new(PAIR, &["shop"]), CONTINUES, "standby-disk-fails,standby-disk-hangs,standby-disk-full");
+    }
+
+    #[test]
+    fn mariadb_standby_replaces_a_primary_whose_disk_is_sick() {
+        recover(Settings::new(PAIR, &["shop"]), CONTINUES, "primary-disk-fails,primary-disk-hangs,primary-disk-full");
+    }
+
+    #[test]
+    fn pair_outlasts_a_sick_disk_that_has_only_the_data() {
+        let settings = Settings { database_disk: Some(DatabaseDisk::Small), ..Settings::new(PAIR, &["db"]) };
+        recover(settings, CONTINUES, "standby-disk-fails,primary-disk-hangs");
+    }
+
+    #[test]
+    fn old_primary_of_a_pair_keeps_the_rows_that_a_takeover_lacks() {
+        recover(Settings::new(PAIR, &["db"]), CONTINUES, "stale-takeover");
+    }
+
+    #[test]
+    fn old_primary_with_a_witness_keeps_the_orders_that_a_takeover_lacks() {
+        recover(Settings::new(&["a", "b", "w"], &["shop"]), CONTINUES, "stale-takeover");
+    }
+}
+
 mod extended {
     use super::*;
 
