@@ -9,12 +9,9 @@ use alloc::string::String;
 use super::pair_peer::Assumption;
 use super::rules::{Rule, is_disabled};
 use super::{FOREVER, Grant, LeaseTerms, Refusal, Release, VoteKind, VoteReply, VoteRequest, Voters};
+use crate::lease::FORCED_EPOCH_JUMP;
 use crate::lease::two_node::is_pair;
 use crate::time::{Duration, Instant};
-
-/// How far the epoch of a forced lease jumps ahead. No voter has agreed to that epoch, so it must be too high for
-/// another node to win in the meantime: scripts that lock out lower epochs must keep the right node.
-pub(crate) const FORCED_EPOCH_JUMP: u64 = 1 << 20;
 
 /// The number of recent rounds whose replies still count. A lease lasts only a few heartbeats, so a reply to an older
 /// round would not extend it.

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use hastmon_replica::{CopyId, Coverage, Member, Position};
 use serde::{Deserialize, Serialize};
 
-use super::claim::FORCED_EPOCH_JUMP;
+use super::FORCED_EPOCH_JUMP;
 use super::rules::{Rule, is_disabled};
 
 /// One version of the in-sync set.

@@ -42,6 +42,10 @@ pub fn with_drift(span: Duration) -> Duration {
     span.saturating_add(span.saturating_mul(DRIFT_PER_CENT) / 100)
 }
 
+/// How far the epoch of a forced lease jumps ahead. No voter has agreed to that epoch, so it must be too high for
+/// another node to win in the meantime: scripts that lock out lower epochs must keep the right node.
+pub(crate) const FORCED_EPOCH_JUMP: u64 = 1 << 20;
+
 /// The end time of something that never ends.
 pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
 

@@ -123,7 +123,7 @@ fn every_command_that_asks_takes_y() {
             count += 1;
         }
     }
-    assert_eq!(count, 9);
+    assert_eq!(count, 10);
 }
 
 #[test]

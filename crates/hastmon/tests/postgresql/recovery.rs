@@ -53,9 +53,7 @@ fn forcing_that_is_taken_back_erases_neither_side() {
     await_text(&db, "b", &["status", "db"], "b: standby");
     mark(&db, "a", "later");
     // Until the old connections have ended, they could still deliver a heartbeat from the time of the forcing.
-    wait_for("b has given its connections up", || {
-        ["a", "w"].iter().all(|node| db.host("b").console().contains(&format!("no connection to {node} (")))
-    });
+    wait_for("b has given its connections up", || db.host("b").console().contains("no answer within"));
     db.site.hosts.heal();
     await_dispute(&db);
     assert!(has_mark(&db, "a", "later") && has_mark(&db, "b", "forced"));

@@ -5,7 +5,7 @@
 use hastmon_replica::{CopyId, Position, Refusal, Relation};
 
 use super::{Facts, Replicas};
-use crate::lease::claim::FORCED_EPOCH_JUMP;
+use crate::lease::FORCED_EPOCH_JUMP;
 use crate::lease::in_sync::{InSyncSet, OwnFloor};
 use crate::replication::{CopyState, Goal, ReplicaStatus, Report};
 
