@@ -16,7 +16,7 @@ use super::key::Key;
 use super::meta::Meta;
 use super::random;
 use super::roots::Access;
-use super::side::{STAGING, Shelf, Side};
+use super::side::{KeptCategory, STAGING, Side};
 use super::staged::Staged;
 use super::store::{Cause, Store};
 use super::trouble::{Failure, at};
@@ -68,7 +68,7 @@ impl<'a> Keeper<'a> {
             if may_be_unique(&old, None) && !matches!(successor, Successor::Directory) && !key.is_root() {
                 // A Maildir needs its empty directories.
                 let folder = self.store.incident();
-                self.place(self.shelf(), &folder, key)?;
+                self.place(self.category(), &folder, key)?;
             }
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl<'a> Keeper<'a> {
             let time = |stat: Option<Stat>| stat.map(|Stat(it)| (it.stx_mtime.tv_sec, it.stx_mtime.tv_nsec));
             is_reported |= time(dir.stat(name)?) > time(staged.dir.stat(&staged.name)?);
         }
-        self.keep_family(if is_reported { self.shelf() } else { Shelf::Deleted }, &family, leaves_tree)
+        self.keep_family(if is_reported { self.category() } else { KeptCategory::Deleted }, &family, leaves_tree)
     }
 
     /// The file and its relatives, as far as they exist.
@@ -109,43 +109,43 @@ impl<'a> Keeper<'a> {
         Ok(family)
     }
 
-    const fn shelf(&self) -> Shelf {
-        if self.store.record.is_replacing { Shelf::Replaced } else { Shelf::SetAside }
+    const fn category(&self) -> KeptCategory {
+        if self.store.record.is_replacing { KeptCategory::Replaced } else { KeptCategory::SetAside }
     }
 
     /// The directory for the kept files from the directory `key`.
-    fn place(&mut self, shelf: Shelf, folder: &str, key: &Key) -> io::Result<Dir> {
+    fn place(&mut self, category: KeptCategory, folder: &str, key: &Key) -> io::Result<Dir> {
         let side = Side::open(&mut self.access, key, self.state_dir, true)?;
-        if shelf == Shelf::Deleted {
+        if category == KeptCategory::Deleted {
             side.deleted(&mut self.access, key)
         } else {
-            side.place(&mut self.access, shelf, folder, key)
+            side.place(&mut self.access, category, folder, key)
         }
     }
 
     /// The incident's directory for these files, unless one of their names is taken there.
-    fn free_place(&mut self, shelf: Shelf, first: &Key) -> io::Result<Dir> {
+    fn free_place(&mut self, category: KeptCategory, first: &Key) -> io::Result<Dir> {
         let (folder, parent) = (self.store.incident(), first.parent());
-        let place = self.place(shelf, &folder, &parent);
+        let place = self.place(category, &folder, &parent);
         let names = first.family();
-        if shelf == Shelf::Deleted {
+        if category == KeptCategory::Deleted {
             let place = place?;
-            names.iter().for_each(|key| _ = Shelf::vacate(&place, key.split().1));
+            names.iter().for_each(|key| _ = KeptCategory::vacate(&place, key.split().1));
             return Ok(place);
         }
         match place {
             Ok(place) if names.iter().all(|key| !matches!(place.stat(key.split().1), Ok(Some(_)))) => Ok(place),
             Err(error) if error.kind() != ErrorKind::NotADirectory => Err(error),
             _ => {
-                let folder = self.repeated.get_or_insert_with(Shelf::repeated_folder).clone();
-                self.place(shelf, &folder, &parent)
+                let folder = self.repeated.get_or_insert_with(KeptCategory::repeated_folder).clone();
+                self.place(category, &folder, &parent)
             }
         }
     }
 
     fn keep_family(
         &mut self,
-        shelf: Shelf,
+        category: KeptCategory,
         family: &[(Key, Entry)],
         leaves_tree: &dyn Fn(&Key) -> bool,
     ) -> io::Result<()> {
@@ -155,7 +155,7 @@ impl<'a> Keeper<'a> {
         for (key, _) in family.iter().filter(|(key, entry)| !leaves_tree(key) && entry.kind != Kind::Special) {
             copies.insert(key, self.copy(key)?);
         }
-        let place = self.free_place(shelf, first)?;
+        let place = self.free_place(category, first)?;
         for (key, entry) in family {
             let (dir, name) = self.access.locate(key)?;
             match copies.get(key) {
@@ -170,7 +170,7 @@ impl<'a> Keeper<'a> {
             }
             self.kept.insert(key.clone());
         }
-        self.store.has_set_aside |= shelf == Shelf::SetAside;
+        self.store.has_set_aside |= category == KeptCategory::SetAside;
         self.is_bulk |= self.unsynced.len() >= FEW_FILES;
         let tree = self.access.roots.of(first)?.key.clone();
         self.unsynced.insert(if self.is_bulk { tree } else { first.clone() }, place);

@@ -47,9 +47,9 @@ pub(super) struct Reuse {
 pub(super) type Batch = BTreeMap<Key, Change>;
 
 /// One name of each version that has hard links.
-pub(super) struct Twins(BTreeMap<Version, Key>);
+pub(super) struct HardLinks(BTreeMap<Version, Key>);
 
-impl Twins {
+impl HardLinks {
     pub(super) fn of(index: &Index) -> Self {
         Self(index.after(None, &|entry| entry.is_linked).map(|(key, entry)| (entry.version, key)).collect())
     }
@@ -65,7 +65,7 @@ pub(super) fn install(
     store: &mut Store,
     state_dir: &Path,
     mut batch: Batch,
-    twins: &mut Twins,
+    hard_links: &mut HardLinks,
     reached: Option<Reached>,
     _: &Approval,
 ) -> Result<(), Failure> {
@@ -76,7 +76,7 @@ pub(super) fn install(
     };
     add_contents_of_removed_directories(&store.index, &mut batch);
     let kept = keep_unique_files(store, state_dir, &batch)?;
-    let sources = find_twins(store, &batch, twins);
+    let sources = find_link_sources(store, &batch, hard_links);
     let mut plan =
         Plan { access: store.access(), state_dir, stagings: Stagings::default(), staged: Vec::new(), sources };
     let mut steps = Vec::new();
@@ -89,7 +89,7 @@ pub(super) fn install(
     plan.staged.iter_mut().for_each(|staged| staged.stays = true);
     store.begin_redo(redo);
     finish(store, state_dir)?;
-    twins.trim(&store.index);
+    hard_links.trim(&store.index);
     Ok(())
 }
 
@@ -156,17 +156,17 @@ fn keep_unique_files(store: &mut Store, state_dir: &Path, batch: &Batch) -> Resu
 }
 
 /// The names that stay as they are and have a version which the batch brings under a further name.
-fn find_twins(store: &mut Store, batch: &Batch, twins: &mut Twins) -> BTreeMap<Version, Source> {
+fn find_link_sources(store: &mut Store, batch: &Batch, hard_links: &mut HardLinks) -> BTreeMap<Version, Source> {
     let (mut access, mut sources) = (store.access(), BTreeMap::new());
     for (key, change) in batch {
         if let Change::Replace(label @ Label { is_linked: true, .. }, _) = change
-            && let Some(twin) = twins.0.insert(label.version, key.clone())
-            && !batch.contains_key(&twin)
-            && twin.in_tree().0 == key.in_tree().0
-            && let Ok(Some(entry)) = store.examine(&mut access, &twin, Cause::default())
+            && let Some(other_name) = hard_links.0.insert(label.version, key.clone())
+            && !batch.contains_key(&other_name)
+            && other_name.in_tree().0 == key.in_tree().0
+            && let Ok(Some(entry)) = store.examine(&mut access, &other_name, Cause::default())
             && (entry.version, entry.state) == (label.version, State::Clean)
         {
-            sources.insert(label.version, Source::Tree(twin));
+            sources.insert(label.version, Source::Tree(other_name));
         }
     }
     sources
@@ -195,7 +195,7 @@ impl Plan<'_> {
         let (label, staged, update) = match change {
             Change::Remove => return Ok(Action::Remove { is_kept }),
             Change::Directory(label, meta) => return Ok(Action::Directory(label, meta)),
-            Change::Replace(label, staged) => (label, Some(self.link_to_twin(label, staged)), None),
+            Change::Replace(label, staged) => (label, Some(self.link_to_source(label, staged)), None),
             Change::Reuse(label, Reuse { base, inode, meta, size, patch, .. }) => {
                 base_inode = Some(inode);
                 let (dir, name) = self.access.locate(&base)?;
@@ -228,10 +228,10 @@ impl Plan<'_> {
     }
 
     /// If no link can be made, the names get a file each.
-    fn link_to_twin(&mut self, label: Label, mut staged: Staged) -> Staged {
+    fn link_to_source(&mut self, label: Label, mut staged: Staged) -> Staged {
         let linked = match self.sources.get(&label.version).filter(|_| label.is_linked) {
-            Some(Source::Tree(twin)) => {
-                self.access.locate(twin).and_then(|(dir, name)| Staged::link(&dir, name, &staged.dir)).ok()
+            Some(Source::Tree(other_name)) => {
+                self.access.locate(other_name).and_then(|(dir, name)| Staged::link(&dir, name, &staged.dir)).ok()
             }
             Some(Source::Staged(at)) => {
                 self.staged.get(*at).and_then(|it| Staged::link(&it.dir, &it.name, &staged.dir).ok())

@@ -161,10 +161,10 @@ impl Driver {
 
     fn wait(&self, mailbox: &Mailbox, until: Duration) {
         sleep(until.saturating_sub(now()).clamp(BREATH, LONG_BREATH));
-        let bell = self.pull.as_ref().and_then(|pull| pull.follower.as_ref()?.bell());
+        let signal = self.pull.as_ref().and_then(|pull| pull.follower.as_ref()?.wake_descriptor());
         let events = self.shared.scanner().notifier.descriptor();
         let all =
-            [Some(mailbox.wake.as_fd()), events.as_ref().map(|events| events.as_fd()), bell].into_iter().flatten();
+            [Some(mailbox.wake.as_fd()), events.as_ref().map(|events| events.as_fd()), signal].into_iter().flatten();
         let mut all: Vec<_> = all.map(|one| PollFd::from_borrowed_fd(one, PollFlags::IN)).collect();
         let _ = poll(&mut all, Timespec::try_from(until.saturating_sub(now())).ok().as_ref());
         let _ = rustix::io::read(&mailbox.wake, &mut [0_u8; 8]);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use hastmon_replica::Approval;
 use hastmon_sys::program::now;
 
-use super::change::{Reached, Twins};
+use super::change::{HardLinks, Reached};
 use super::decide::Record;
 use super::index::{Entry, Kind, State, Version};
 use super::install::Installer;
@@ -20,8 +20,10 @@ use super::shared::Shared;
 use super::stage::Stage;
 use super::store::{MAX_CHANGED, Store};
 use super::trouble::{Failure, PATIENCE, Trouble};
-use super::upstream::{Bell, Common, Connection, Follow, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone};
-use super::wire::{End, Hello, Link, Listed, Peer, Rename, Request, Wish};
+use super::upstream::{
+    ChangeSignal, Common, Connection, Follow, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone,
+};
+use super::wire::{End, Hello, Link, Listed, MomentRequest, Peer, Rename, Request};
 use super::{lock, random};
 use crate::shared::job::Job;
 
@@ -42,6 +44,17 @@ enum Outcome {
     NoMoment(Key, Trouble),
 }
 
+/// The progress of comparing all names with those of the primary.
+#[derive(Clone, PartialEq, Eq)]
+enum Listing {
+    /// The comparison must begin with the first name.
+    Due,
+    /// The names up to this one have been compared.
+    After(Key),
+    /// All names were compared. Since then, the primary has named each change by itself.
+    Done,
+}
+
 /// The part of a follower that works in the background, because a request lasts as long as its files take.
 struct Receiver {
     shared: Arc<Shared>,
@@ -53,14 +66,13 @@ struct Receiver {
     has_all_trees: bool,
     common: Common,
     seed: u64,
-    /// While all names are being compared: the last one so far.
-    listing: Option<Option<Key>>,
-    /// See [`Wish::wants`].
+    listing: Listing,
+    /// See [`MomentRequest::wants`].
     wants: BTreeMap<Key, Option<Version>>,
     /// The number of wanted names that the primary has not sent yet.
     queued: usize,
     stage: Stage,
-    twins: Twins,
+    hard_links: HardLinks,
     packaged: Packaged,
     /// The local changes that wait for the end of an installation of packages.
     postponed: BTreeSet<Key>,
@@ -72,19 +84,24 @@ impl Receiver {
         let _alone = lock(&shared.staging);
         self.want_local_changes(&mut shared.store());
         if self.stage.owners.forget_if_any_has_appeared() {
-            self.listing = Some(None);
+            self.listing = Listing::Due;
         }
-        let is_listed = self.listing.is_some();
+        let is_listed = self.listing != Listing::Done;
         if self.queued == 0 {
             self.list()?;
         }
-        let has_more = self.listing.is_some() || self.wants.len() > MAX_CHANGED;
+        let has_more = self.listing != Listing::Done || self.wants.len() > MAX_CHANGED;
         if has_more {
             self.give_up_moment()?;
         }
         let is_first_copy = self.queued > 0 || (is_listed && !self.wants.is_empty() && self.is_partial());
         let (is_piece, wants) = (has_more || is_first_copy, std::mem::take(&mut self.wants).into_iter().collect());
-        self.link.send(&Request::Moment(Wish { source: self.primary.source, seed: self.seed, wants, is_piece }))?;
+        self.link.send(&Request::Moment(MomentRequest {
+            source: self.primary.source,
+            seed: self.seed,
+            wants,
+            is_piece,
+        }))?;
         let end = match self.stage.receive(&shared, &self.peer, &mut self.link, &self.common, is_piece) {
             Ok(end) => end,
             Err(failure) => return Err(self.make_room(failure)),
@@ -133,7 +150,7 @@ impl Receiver {
     }
 
     fn install(&mut self, reached: Option<Reached>) -> Result<bool, Failure> {
-        self.stage.install(&self.shared, &self.peer, &mut self.twins, reached, &self.approval)
+        self.stage.install(&self.shared, &self.peer, &mut self.hard_links, reached, &self.approval)
     }
 
     fn install_moment(&mut self, offset: u64, is_whole: bool, has_paused: bool) -> Result<Outcome, Failure> {
@@ -149,7 +166,7 @@ impl Receiver {
 
     /// A renamed directory with more files than a moment can take is renamed here too, instead of being copied again.
     fn list_again(&mut self, renames: &[Rename]) -> io::Result<Outcome> {
-        (self.stage, self.listing) = (Stage::new(self.seed), Some(None));
+        (self.stage, self.listing) = (Stage::new(self.seed), Listing::Due);
         self.wants.clear();
         let mut store = store_to_install(&self.shared, &self.peer)?;
         if renames.iter().any(|rename| store.index.below(&rename.from).nth(MAX_CHANGED / 4).is_some()) {
@@ -170,7 +187,7 @@ impl Receiver {
     fn want_local_changes(&mut self, store: &mut Store) {
         let local = std::mem::take(&mut store.local);
         if local.has_overflowed {
-            self.listing = Some(None);
+            self.listing = Listing::Due;
         }
         self.packaged = Packaged::default();
         for key in local.keys.into_keys().chain(std::mem::take(&mut self.postponed)) {
@@ -194,12 +211,17 @@ impl Receiver {
     /// Compares names until enough are wanted.
     fn list(&mut self) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
-        if self.listing == Some(None) {
+        if self.listing == Listing::Due {
             self.stage.find_leftovers(&shared);
         }
-        while let Some(cursor) = self.listing.clone().filter(|_| self.wants.len() <= MAX_CHANGED) {
+        while self.wants.len() <= MAX_CHANGED {
+            let cursor = match &self.listing {
+                Listing::Due => None,
+                Listing::After(key) => Some(key.clone()),
+                Listing::Done => break,
+            };
             let page: Vec<Listed> = self.link.call(&Request::Names(cursor.clone()))?;
-            self.listing = page.last().map(|last| Some(last.0.clone()));
+            self.listing = page.last().map_or(Listing::Done, |last| Listing::After(last.0.clone()));
             let mut store = shared.store();
             for name in with_gone(&store.index, cursor.as_ref(), page) {
                 self.compare(&mut store, name);
@@ -256,10 +278,10 @@ enum Work {
 
 pub(super) struct Follower {
     peer: Arc<Peer>,
-    bell: Bell,
+    signal: ChangeSignal,
     hello: Hello,
     work: Work,
-    /// The next request is due at this time. Before `not_before`, not even the bell causes one.
+    /// The next request is due at this time. Before `not_before`, not even the signal causes one.
     due: Duration,
     not_before: Duration,
     /// Why the primary has found no moment, and when to report that.
@@ -271,7 +293,7 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(shared: &Arc<Shared>, peer: Arc<Peer>, connection: Connection, approval: Approval) -> Self {
-        let (Connection { link, bell, hello }, seed) = (connection, random());
+        let (Connection { link, signal, hello }, seed) = (connection, random());
         let mut primary = hello.record.clone();
         primary.identities.retain(|tree, _| !hello.lost.contains(tree));
         let receiver = Receiver {
@@ -283,16 +305,16 @@ impl Follower {
             has_all_trees: hello.lost.is_empty(),
             common: Common::new(&shared.roots, &hello),
             seed,
-            listing: Some(None),
+            listing: Listing::Due,
             wants: BTreeMap::new(),
             queued: 0,
             stage: Stage::new(seed),
-            twins: Twins::of(&shared.store().index),
+            hard_links: HardLinks::of(&shared.store().index),
             packaged: Packaged::default(),
             postponed: BTreeSet::new(),
         };
         let (work, due, max_lag) = (Work::Idle(Box::new(receiver)), Duration::ZERO, shared.roots.max_lag());
-        Self { peer, bell, hello, work, due, not_before: due, lack: None, has_paused: false, max_lag }
+        Self { peer, signal, hello, work, due, not_before: due, lack: None, has_paused: false, max_lag }
     }
 
     fn start(&mut self) -> io::Result<()> {
@@ -334,10 +356,10 @@ impl Follow for Follower {
         &self.hello
     }
 
-    fn bell(&self) -> Option<BorrowedFd<'_>> {
+    fn wake_descriptor(&self) -> Option<BorrowedFd<'_>> {
         match &self.work {
             Work::Running { alive, .. } => Some(alive.as_fd()),
-            Work::Idle(_) if self.due > self.not_before => Some(self.bell.descriptor()),
+            Work::Idle(_) if self.due > self.not_before => Some(self.signal.descriptor()),
             _ => None,
         }
     }
@@ -368,7 +390,7 @@ impl Follow for Follower {
             return Err(io::Error::other("a file could not be stored"));
         }
         let is_ready = matches!(self.work, Work::Idle(_)) && now() >= self.not_before;
-        if is_ready && (self.bell.has_rung()? || now() >= self.due || !shared.store().local.is_empty()) {
+        if is_ready && (self.signal.take()? || now() >= self.due || !shared.store().local.is_empty()) {
             self.start()?;
         }
         Ok(())

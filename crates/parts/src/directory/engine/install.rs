@@ -15,7 +15,7 @@ use super::key::{Key, SHARED_MEMORY};
 use super::meta::Meta;
 use super::redo::{Action, Placement, Update};
 use super::roots::Access;
-use super::side::{Shelf, Side, Stagings};
+use super::side::{KeptCategory, Side, Stagings};
 use super::store::{Cause, Store, observe};
 use super::trouble::{Failure, at};
 use super::wire::{Label, Rename};
@@ -215,7 +215,7 @@ impl<'a> Installer<'a> {
             _ => Side::open(&mut self.access, key, self.state_dir, true)?.deleted(&mut self.access, &parent)?,
         };
         let (dir, name) = self.access.locate(key)?;
-        Shelf::vacate(&place, name)?;
+        KeptCategory::vacate(&place, name)?;
         dir.rename(name, &place, name)?;
         self.last_place = Some((parent, place));
         Ok(())

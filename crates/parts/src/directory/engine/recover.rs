@@ -16,7 +16,7 @@ use super::key::{Key, SHARED_MEMORY};
 use super::meta::{Meta, Owners};
 use super::roots::Access;
 use super::shared::Shared;
-use super::side::{INCOMING, OLDER, Shelf, Side, batches, has_files};
+use super::side::{INCOMING, KeptCategory, OLDER, Side, batches, has_files};
 use super::staged::Staged;
 use super::store::{Cause, Store};
 use super::wire::{Body, Link, Request, describe};
@@ -101,11 +101,11 @@ fn keep_replaced(store: &mut Store, side: &Side, names: &[Key]) -> io::Result<()
     let mut access = store.access();
     let present: Vec<_> = names.iter().filter(|key| matches!(access.stat(key), Ok(Some(_)))).collect();
     let Some(parent) = present.first().map(|key| key.parent()) else { return Ok(()) };
-    let place = side.place(&mut access, Shelf::Replaced, &store.incident(), &parent);
+    let place = side.place(&mut access, KeptCategory::Replaced, &store.incident(), &parent);
     let is_free = |place: &Dir| names.iter().all(|key| !matches!(place.stat(key.split().1), Ok(Some(_))));
     let place = match place.ok().filter(is_free) {
         Some(place) => place,
-        None => side.place(&mut access, Shelf::Replaced, &Shelf::repeated_folder(), &parent)?,
+        None => side.place(&mut access, KeptCategory::Replaced, &KeptCategory::repeated_folder(), &parent)?,
     };
     let dir = access.directory(&parent)?;
     present.iter().try_for_each(|key| dir.rename(key.split().1, &place, key.split().1))?;
@@ -218,23 +218,23 @@ struct Folder {
     name: String,
     age: Duration,
     tree: Key,
-    shelf: Dir,
+    category: Dir,
     path: PathBuf,
 }
 
 /// The folders of all trees, newest first.
-fn folders(shared: &Shared, kind: Shelf) -> io::Result<Vec<Folder>> {
+fn folders(shared: &Shared, kind: KeptCategory) -> io::Result<Vec<Folder>> {
     let (mut access, mut all) = (shared.store().access(), Vec::new());
     for root in shared.roots.0.iter() {
         let Some(side) = if_present(Side::open(&mut access, &root.key, &shared.setup.state_dir, false))? else {
             continue;
         };
         // The operator may move a folder there.
-        side.enter(Shelf::SetAside.name(), true)?;
-        let Some(shelf) = if_present(side.enter(kind.name(), false))? else { continue };
-        for (name, age) in batches(&shelf)?.into_iter().rev().filter(|(name, _)| has_files(&shelf, name)) {
+        side.enter(KeptCategory::SetAside.name(), true)?;
+        let Some(category) = if_present(side.enter(kind.name(), false))? else { continue };
+        for (name, age) in batches(&category)?.into_iter().rev().filter(|(name, _)| has_files(&category, name)) {
             let path = side.path.join(kind.name()).join(&name);
-            all.push(Folder { name, age, tree: root.key.clone(), shelf: shelf.clone(), path });
+            all.push(Folder { name, age, tree: root.key.clone(), category: category.clone(), path });
         }
     }
     all.sort_by_key(|folder| folder.age);
@@ -243,8 +243,8 @@ fn folders(shared: &Shared, kind: Shelf) -> io::Result<Vec<Folder>> {
 
 /// The folders of the one incident that can be meant. Later changes on the standby, as by a look into its database, are none.
 fn only_incident(mut all: Vec<Folder>) -> io::Result<Vec<Folder>> {
-    if !all.iter().all(|folder| Shelf::is_repeated(&folder.name)) {
-        all.retain(|folder| !Shelf::is_repeated(&folder.name));
+    if !all.iter().all(|folder| KeptCategory::is_repeated(&folder.name)) {
+        all.retain(|folder| !KeptCategory::is_repeated(&folder.name));
     }
     if all.iter().all(|folder| all.first().is_some_and(|first| first.name == folder.name)) {
         return Ok(all);
@@ -259,15 +259,15 @@ fn only_incident(mut all: Vec<Folder>) -> io::Result<Vec<Folder>> {
 
 /// Files that an operator has given up come back only on request.
 fn nothing_is_set_aside(shared: &Shared) -> io::Result<String> {
-    let hint = match folders(shared, Shelf::Replaced)?
+    let hint = match folders(shared, KeptCategory::Replaced)?
         .first()
         .and_then(|it| Some((&it.path, it.path.parent()?.parent()?)))
     {
         Some((path, side)) => {
-            let (path, shelf) = (path.display(), side.join(Shelf::SetAside.name()));
+            let (path, category) = (path.display(), side.join(KeptCategory::SetAside.name()));
             format!(
                 "Files that an order has replaced are in {path}. To recover them, move that folder into {}/ and try again",
-                shelf.display()
+                category.display()
             )
         }
         None => "`hastmonctl cluster` names any node that has some".to_owned(),
@@ -279,15 +279,15 @@ fn nothing_is_set_aside(shared: &Shared) -> io::Result<String> {
 pub(super) fn run(shared: &Shared, link: Link, replaces: bool) -> io::Result<String> {
     let (owners, returned, conflicts) = Default::default();
     let (mut recovery, mut places) = (Recovery { shared, link, replaces, owners, returned, conflicts }, Vec::new());
-    let all = folders(shared, Shelf::SetAside)?;
+    let all = folders(shared, KeptCategory::SetAside)?;
     if all.is_empty() {
         return nothing_is_set_aside(shared);
     }
     let all = if replaces { only_incident(all)? } else { all };
     let incident = all.first().map(|folder| folder.name.clone()).unwrap_or_default();
     for folder in all {
-        recovery.walk(&folder.shelf.enter(folder.name.as_bytes())?, &folder.tree)?;
-        if folder.shelf.remove_empty(folder.name.as_bytes()).is_err() {
+        recovery.walk(&folder.category.enter(folder.name.as_bytes())?, &folder.tree)?;
+        if folder.category.remove_empty(folder.name.as_bytes()).is_err() {
             places.push(folder.path.display().to_string());
         }
     }

@@ -151,7 +151,7 @@ impl Scanner {
         let has_ended = self.continue_pass(store);
         let is_scanning = !self.arrivals.is_done() || (self.pass.is_some() && !self.is_complete);
         if std::mem::replace(&mut store.is_scanning, is_scanning) && !is_scanning {
-            store.ring();
+            store.wake_standbys();
         }
         has_ended
     }

@@ -5,9 +5,9 @@
 //! short rounds waits in memory, so neither the network nor a spool file is in their way.
 
 mod file;
-mod habit;
 mod output;
 mod pace;
+mod write_pattern;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
@@ -26,7 +26,7 @@ use super::roots::Access;
 use super::shared::Shared;
 use super::store::{Cause, MAX_CHANGED, superseded};
 use super::trouble::Trouble;
-use super::wire::{End, Frame, Link, Rename, Wish};
+use super::wire::{End, Frame, Link, MomentRequest, Rename};
 
 /// A piece of a first copy ends after this many names or bytes. An interruption loses one piece, and each costs some syncs.
 const PIECE_NAMES: usize = 5000;
@@ -85,16 +85,16 @@ impl Sender {
         Self { feed, queue, again, files, pace: Pace::new(shared.roots.max_lag()) }
     }
 
-    pub(super) fn answer(&mut self, shared: &Shared, link: &mut Link, wish: Wish) -> io::Result<()> {
+    pub(super) fn answer(&mut self, shared: &Shared, link: &mut Link, request: MomentRequest) -> io::Result<()> {
         let store = shared.writer()?;
-        if store.record.source != wish.source {
+        if store.record.source != request.source {
             return Err(superseded());
         }
-        self.files.begin(wish.seed, &wish.wants);
-        self.enqueue(wish.wants.into_iter().map(|(key, _)| (store.index.get(&key), key)).collect());
+        self.files.begin(request.seed, &request.wants);
+        self.enqueue(request.wants.into_iter().map(|(key, _)| (store.index.get(&key), key)).collect());
         drop(store);
         let mut output = Output::new(link);
-        let end = if wish.is_piece { self.piece(shared, &mut output)? } else { self.moment(shared, &mut output)? };
+        let end = if request.is_piece { self.piece(shared, &mut output)? } else { self.moment(shared, &mut output)? };
         self.files.close();
         output.frame(&Frame::End(end))?;
         output.flush()

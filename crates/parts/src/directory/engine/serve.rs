@@ -46,16 +46,16 @@ impl Session {
         loop {
             match serde_json::from_slice(&self.link.line()?)? {
                 Request::Hello => self.link.reply(&self.hello()?)?,
-                Request::Bell(feed) => {
-                    let bell = self.link.socket.try_clone()?;
-                    bell.set_nonblocking(true)?;
+                Request::ChangeSignal(feed) => {
+                    let signal = self.link.socket.try_clone()?;
+                    signal.set_nonblocking(true)?;
                     let mut store = shared.writer()?;
-                    store.feeds.get_mut(&feed).ok_or_else(superseded)?.bell = Some(bell);
-                    store.ring();
+                    store.feeds.get_mut(&feed).ok_or_else(superseded)?.signal = Some(signal);
+                    store.wake_standbys();
                     return Ok(());
                 }
                 Request::Names(cursor) => self.link.reply(&self.names(cursor.as_ref())?)?,
-                Request::Moment(wish) => sender.answer(shared, &mut self.link, wish)?,
+                Request::Moment(request) => sender.answer(shared, &mut self.link, request)?,
                 Request::Compare { files, is_exact } => self.link.reply(&compare::answer(shared, &files, is_exact)?)?,
                 Request::Put(key, meta, body) => {
                     recover::accept(shared, &mut self.link, vec![(key, meta, body)], false)?

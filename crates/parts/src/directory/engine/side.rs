@@ -43,13 +43,13 @@ const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const REPEATED: &str = "-repeated";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Shelf {
+pub(super) enum KeptCategory {
     Deleted,
     SetAside,
     Replaced,
 }
 
-impl Shelf {
+impl KeptCategory {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Deleted => "deleted",
@@ -105,10 +105,10 @@ fn age_of(folder: &str) -> Option<Duration> {
     Some(time_of_day().saturating_sub(made))
 }
 
-/// The folders on a shelf with their ages, oldest first.
-pub(super) fn batches(shelf: &Dir) -> io::Result<Vec<(String, Duration)>> {
+/// The folders on a category with their ages, oldest first.
+pub(super) fn batches(category: &Dir) -> io::Result<Vec<(String, Duration)>> {
     let mut all = Vec::new();
-    for name in shelf.names()?.map_while(Result::ok).filter_map(|name| String::from_utf8(name).ok()) {
+    for name in category.names()?.map_while(Result::ok).filter_map(|name| String::from_utf8(name).ok()) {
         all.extend(age_of(&name).map(|age| (name, age)));
     }
     all.sort_by_cached_key(|(name, _)| name.trim_end_matches(REPEATED).parse::<Timestamp>().ok());
@@ -172,25 +172,31 @@ impl Side {
     /// The directory for deleted files from the directory `key`.
     pub(super) fn deleted(&self, access: &mut Access, key: &Key) -> io::Result<Dir> {
         let span = access.roots.of(key)?.tree.options.keep / BATCHES;
-        let newest = batches(&self.enter(Shelf::Deleted.name(), true)?)?.pop().filter(|(_, age)| *age < span);
-        self.place(access, Shelf::Deleted, &newest.map_or_else(Shelf::new_folder, |(name, _)| name), key)
+        let newest = batches(&self.enter(KeptCategory::Deleted.name(), true)?)?.pop().filter(|(_, age)| *age < span);
+        self.place(access, KeptCategory::Deleted, &newest.map_or_else(KeptCategory::new_folder, |(name, _)| name), key)
     }
 
     /// The directory for kept files from the directory `key`. It and its parents get the owners that they have in the tree.
-    pub(super) fn place(&self, access: &mut Access, shelf: Shelf, folder: &str, key: &Key) -> io::Result<Dir> {
+    pub(super) fn place(
+        &self,
+        access: &mut Access,
+        category: KeptCategory,
+        folder: &str,
+        key: &Key,
+    ) -> io::Result<Dir> {
         let mut original = access.roots.of(key)?.key.clone();
-        let mut dir = private(&self.enter(shelf.name(), true)?, folder.as_bytes(), true)?;
+        let mut dir = private(&self.enter(category.name(), true)?, folder.as_bytes(), true)?;
         for name in key.names() {
             original = original.join(name);
             match dir.stat(name)? {
                 Some(stat) if stat.kind().is_dir() => {}
-                Some(_) if shelf != Shelf::Deleted => return Err(io::ErrorKind::NotADirectory.into()),
+                Some(_) if category != KeptCategory::Deleted => return Err(io::ErrorKind::NotADirectory.into()),
                 _ => {
-                    Shelf::vacate(&dir, name)?;
+                    KeptCategory::vacate(&dir, name)?;
                     dir.make(name)?;
                     let model = access.directory(&original)?;
                     Meta::of(model.file(), &Stat::of(&model)?)?.apply(dir.enter(name)?.file())?;
-                    if shelf != Shelf::Deleted {
+                    if category != KeptCategory::Deleted {
                         dir.file().sync_all()?;
                     }
                 }
@@ -234,8 +240,8 @@ impl Amount {
 }
 
 /// An operator who deletes kept files may leave their directories.
-pub(super) fn has_files(shelf: &Dir, folder: &str) -> bool {
-    Amount::of(shelf, folder.as_bytes(), 0, 1).files > 0
+pub(super) fn has_files(category: &Dir, folder: &str) -> bool {
+    Amount::of(category, folder.as_bytes(), 0, 1).files > 0
 }
 
 /// The kept files of all trees.
@@ -257,14 +263,14 @@ impl Inventory {
 
     /// Enforces the bounds for one tree, and adds what stays. `is_full`: new files do not fit.
     pub(super) fn add(&mut self, earlier: &Self, root: &Root, side: &Side, is_full: bool) -> io::Result<()> {
-        for shelf in [Shelf::Deleted, Shelf::SetAside, Shelf::Replaced] {
-            let Some(dir) = if_present(side.enter(shelf.name(), false))? else { continue };
-            let (path, mut all, mut sum) = (side.path.join(shelf.name()), batches(&dir)?, Amount::default());
+        for category in [KeptCategory::Deleted, KeptCategory::SetAside, KeptCategory::Replaced] {
+            let Some(dir) = if_present(side.enter(category.name(), false))? else { continue };
+            let (path, mut all, mut sum) = (side.path.join(category.name()), batches(&dir)?, Amount::default());
             all.retain(|(name, _)| has_files(&dir, name));
             let found = fstatvfs(&dir)?;
             let [size, free] = [found.f_blocks, found.f_bavail].map(|blocks| blocks.saturating_mul(found.f_frsize));
             let (disk, mut folders) = (Disk { size, free }, Vec::new());
-            let needs_sizes = shelf == Shelf::Deleted && crowds(disk, u64::MAX);
+            let needs_sizes = category == KeptCategory::Deleted && crowds(disk, u64::MAX);
             for (name, age) in &all {
                 let start = now();
                 let measured = match earlier.amounts.get(&path.join(name)) {
@@ -278,7 +284,7 @@ impl Inventory {
                 sum.add(measured.0);
                 folders.push((name.as_str(), Facts { rank: Rank::MaybeUnique, bytes: measured.0.bytes, age: *age }));
             }
-            if let Some((name, why)) = next_removal(shelf, &folders, disk, root.tree.options.keep, is_full) {
+            if let Some((name, why)) = next_removal(category, &folders, disk, root.tree.options.keep, is_full) {
                 std::fs::remove_dir_all(dir.path(name.as_bytes()))?;
                 // This output is logged as a warning, and expiry is routine.
                 if why != Limit::Age {
@@ -288,10 +294,10 @@ impl Inventory {
                 }
             }
             if !folders.is_empty() {
-                let what = format!("{} files of {}", shelf.name(), root.tree.path.display());
+                let what = format!("{} files of {}", category.name(), root.tree.path.display());
                 self.kept.push(Kept { path: path.display().to_string(), bytes: sum.bytes, what });
             }
-            if shelf == Shelf::SetAside {
+            if category == KeptCategory::SetAside {
                 self.set_aside.add(sum);
                 self.incidents.extend(folders.iter().map(|(name, _)| path.join(name)));
             }
@@ -308,7 +314,7 @@ fn crowds(disk: Disk, bytes: u64) -> bool {
 /// The folder to remove, and why. Set-aside files may exist nowhere else, so only their number is limited. Repeated
 /// changes on a standby have their own limit, so that they cannot push out the files of a failover.
 fn next_removal<'a>(
-    shelf: Shelf,
+    category: KeptCategory,
     folders: &[(&'a str, Facts)],
     disk: Disk,
     keep: Duration,
@@ -317,18 +323,20 @@ fn next_removal<'a>(
     let &(first, Facts { age: oldest, .. }) = folders.first()?;
     let bytes = folders.iter().fold(0_u64, |sum, (_, folder)| sum.saturating_add(folder.bytes));
     let surplus = |is_repeated: bool| {
-        let pool = folders.iter().filter(|(name, _)| Shelf::is_repeated(name) == is_repeated);
+        let pool = folders.iter().filter(|(name, _)| KeptCategory::is_repeated(name) == is_repeated);
         let (names, facts): (Vec<_>, Vec<_>) = pool.copied().unzip();
         let (index, why) = bound::next_removal(&facts, Disk::default(), 0)?;
         Some((*names.get(if is_repeated { 0 } else { index })?, why))
     };
-    match shelf {
-        Shelf::SetAside | Shelf::Replaced => surplus(true).or_else(|| surplus(false)),
-        Shelf::Deleted if oldest > keep + keep / BATCHES => Some((first, Limit::Age)),
-        Shelf::Deleted if crowds(disk, bytes) => Some((first, Limit::Space)),
-        Shelf::Deleted if is_full || (oldest > keep / BATCHES + GRACE_TIME && !bound::leaves_reserve(disk, 0)) => {
+    match category {
+        KeptCategory::SetAside | KeptCategory::Replaced => surplus(true).or_else(|| surplus(false)),
+        KeptCategory::Deleted if oldest > keep + keep / BATCHES => Some((first, Limit::Age)),
+        KeptCategory::Deleted if crowds(disk, bytes) => Some((first, Limit::Space)),
+        KeptCategory::Deleted
+            if is_full || (oldest > keep / BATCHES + GRACE_TIME && !bound::leaves_reserve(disk, 0)) =>
+        {
             Some((first, Limit::Space))
         }
-        Shelf::Deleted => None,
+        KeptCategory::Deleted => None,
     }
 }

@@ -20,7 +20,7 @@ use super::log::{Line, Log};
 use super::random;
 use super::redo::Redo;
 use super::roots::{Access, Roots};
-use super::side::Shelf;
+use super::side::KeptCategory;
 use super::trouble::{PATIENCE, Trouble};
 use super::wire::Rename;
 
@@ -60,7 +60,7 @@ pub(super) struct Feed {
     pub(super) changed: Changed,
     pub(super) renames: Vec<Rename>,
     /// A byte on this non-blocking socket wakes the standby.
-    pub(super) bell: Option<UnixStream>,
+    pub(super) signal: Option<UnixStream>,
 }
 
 /// A file that could not be sent to a standby that copies file by file.
@@ -177,8 +177,8 @@ impl Store {
 
     /// The folder for the files that are set aside now.
     pub(super) fn incident(&mut self) -> String {
-        self.record.incident.take_if(|folder| !Shelf::is_recent(folder));
-        self.record.incident.get_or_insert_with(Shelf::new_folder).clone()
+        self.record.incident.take_if(|folder| !KeptCategory::is_recent(folder));
+        self.record.incident.get_or_insert_with(KeptCategory::new_folder).clone()
     }
 
     /// Creates the top directory of a tree.
@@ -293,12 +293,12 @@ impl Store {
             self.unsaved = result.err().map(|error| (error.to_string(), now() + PATIENCE));
         }
         if has_news {
-            self.ring();
+            self.wake_standbys();
         }
     }
 
-    pub(super) fn ring(&self) {
+    pub(super) fn wake_standbys(&self) {
         // A full socket has woken the standby already.
-        self.feeds.values().filter_map(|feed| feed.bell.as_ref()).for_each(|mut bell| _ = bell.write(&[0]));
+        self.feeds.values().filter_map(|feed| feed.signal.as_ref()).for_each(|mut signal| _ = signal.write(&[0]));
     }
 }

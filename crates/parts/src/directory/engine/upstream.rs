@@ -25,7 +25,7 @@ pub(super) trait Follow: Send {
     fn hello(&self) -> &Hello;
 
     /// Becomes readable when a turn is due.
-    fn bell(&self) -> Option<BorrowedFd<'_>>;
+    fn wake_descriptor(&self) -> Option<BorrowedFd<'_>>;
 
     fn next_due(&self) -> Duration;
 
@@ -40,14 +40,14 @@ pub(super) trait Follow: Send {
 }
 
 /// A stream on which the primary sends a byte when it has changes.
-pub(super) struct Bell(Link);
+pub(super) struct ChangeSignal(Link);
 
-impl Bell {
+impl ChangeSignal {
     pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
         self.0.socket.as_fd()
     }
 
-    pub(super) fn has_rung(&self) -> io::Result<bool> {
+    pub(super) fn take(&self) -> io::Result<bool> {
         match (&*self.0.socket).read(&mut [0; 4096]) {
             Ok(0) => Err(io::Error::other("the connection has ended")),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
@@ -59,7 +59,7 @@ impl Bell {
 /// The streams to a primary.
 pub(super) struct Connection {
     pub(super) link: Link,
-    pub(super) bell: Bell,
+    pub(super) signal: ChangeSignal,
     pub(super) hello: Hello,
 }
 
@@ -67,11 +67,11 @@ impl Connection {
     pub(super) fn open(peer: &Peer) -> io::Result<Self> {
         let mut link = peer.connect()?;
         let hello: Hello = link.call(&Request::Hello)?;
-        let mut bell = peer.connect()?;
-        bell.send(&Request::Bell(hello.feed))?;
-        bell.output.flush()?;
-        bell.socket.set_nonblocking(true)?;
-        Ok(Self { link, bell: Bell(bell), hello })
+        let mut signal = peer.connect()?;
+        signal.send(&Request::ChangeSignal(hello.feed))?;
+        signal.output.flush()?;
+        signal.socket.set_nonblocking(true)?;
+        Ok(Self { link, signal: ChangeSignal(signal), hello })
     }
 }
 

@@ -36,11 +36,12 @@ pub(super) enum Request {
     /// [`Hello`]. Begins to collect changes for this stream.
     Hello,
     /// A byte whenever this feed has changes.
-    Bell(u64),
+    #[serde(rename = "Bell")]
+    ChangeSignal(u64),
     /// The next [`Listed`] names after this one, or none at the end.
     Names(Option<Key>),
     /// [`Frame`]s, up to an [`End`].
-    Moment(Wish),
+    Moment(MomentRequest),
     /// The number of all files, and the fingerprint of each of these that exists with this size.
     Compare { files: Vec<(Key, u64)>, is_exact: bool },
     /// Whether the name is free. If it is, the data follows, and the second reply says whether the file was created.
@@ -77,7 +78,7 @@ pub(super) struct Hello {
 
 /// A standby's request for the next moment.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Wish {
+pub(super) struct MomentRequest {
     /// The primary must be the writer of this branch.
     pub(super) source: Option<u64>,
     /// The seed of the hashes of blocks.
@@ -89,7 +90,7 @@ pub(super) struct Wish {
     pub(super) is_piece: bool,
 }
 
-/// One part of the reply to a [`Wish`]. A later frame for a name replaces the earlier ones.
+/// One part of the reply to a [`MomentRequest`]. A later frame for a name replaces the earlier ones.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Frame {
     Gone(Key),
@@ -148,7 +149,7 @@ pub(super) enum End {
     },
     /// The standby keeps what it has staged, and asks again.
     NoMoment(Key, Trouble),
-    /// The reply to [`Wish::is_piece`], with the number of wanted names that are left.
+    /// The reply to [`MomentRequest::is_piece`], with the number of wanted names that are left.
     Piece(usize),
     /// Too many names have changed, so all must be listed again. Some of the changes were these renames.
     Overflow(Vec<Rename>),

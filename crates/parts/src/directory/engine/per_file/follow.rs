@@ -11,7 +11,7 @@ use hastmon_sys::program::now;
 
 use super::backlog::{Backlog, Outcome};
 use super::fetch::{Content, Fetched, Fetcher};
-use crate::directory::engine::change::{self, Batch, Change, Reached, Reuse, Twins};
+use crate::directory::engine::change::{self, Batch, Change, HardLinks, Reached, Reuse};
 use crate::directory::engine::index::{Entry, Kind, State, Version};
 use crate::directory::engine::install::{Installer, changed_meanwhile};
 use crate::directory::engine::key::Key;
@@ -80,7 +80,7 @@ pub(in crate::directory::engine) struct Follower {
     /// The last name that the running listing has covered.
     cursor: Option<Key>,
     transfers: BTreeMap<Key, (Lane, Job<Fetched>)>,
-    twins: Twins,
+    hard_links: HardLinks,
     next_round: Duration,
     may_have_leftovers: bool,
 }
@@ -93,7 +93,7 @@ impl Follower {
         approval: Approval,
     ) -> Self {
         let _ = connection.link.socket.set_read_timeout(Some(REPLY_TIMEOUT));
-        let (record, twins) = (&connection.hello.record, Twins::of(&shared.store().index));
+        let (record, hard_links) = (&connection.hello.record, HardLinks::of(&shared.store().index));
         let mut backlog = Backlog::default();
         backlog.set_listing(true);
         Self {
@@ -104,7 +104,7 @@ impl Follower {
             backlog,
             cursor: None,
             transfers: BTreeMap::new(),
-            twins,
+            hard_links,
             next_round: Duration::ZERO,
             may_have_leftovers: true,
         }
@@ -243,7 +243,7 @@ impl Follower {
         });
         store.record.has_moment = false;
         let failure =
-            change::install(store, &shared.setup.state_dir, batch, &mut self.twins, reached, &self.approval).err();
+            change::install(store, &shared.setup.state_dir, batch, &mut self.hard_links, reached, &self.approval).err();
         store.obstacle = failure.as_ref().and_then(|failure| Some((failure.key.clone()?, Trouble::of(&failure.error))));
         match failure {
             Some(failure) => Err(failure.error),
@@ -273,8 +273,8 @@ impl Follow for Follower {
         &self.connection.hello
     }
 
-    fn bell(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.connection.bell.descriptor())
+    fn wake_descriptor(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.connection.signal.descriptor())
     }
 
     fn next_due(&self) -> Duration {
@@ -282,13 +282,13 @@ impl Follow for Follower {
     }
 
     fn turn(&mut self, shared: &Arc<Shared>) -> io::Result<()> {
-        let (has_rung, mut ended) = (self.connection.bell.has_rung()?, Vec::new());
+        let (has_changes, mut ended) = (self.connection.signal.take()?, Vec::new());
         self.transfers.retain(|key, (_, job)| {
             let Some(result) = job.result(Duration::ZERO) else { return true };
             ended.push((key.clone(), result.unwrap_or_else(|why| Err(Outcome::Failed(Trouble::Error(why))))));
             false
         });
-        if has_rung || !ended.is_empty() || now() >= self.next_round || !shared.store().local.is_empty() {
+        if has_changes || !ended.is_empty() || now() >= self.next_round || !shared.store().local.is_empty() {
             self.round(shared, ended)?;
         }
         Ok(())

@@ -10,8 +10,8 @@ use rustix::fs::syncfs;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::habit::{Changes, Habit, MARGIN_CHUNKS};
 use super::output::Output;
+use super::write_pattern::{Changes, MARGIN_CHUNKS, WritePattern};
 use crate::directory::engine::blocks::{Cache, Chunk, Hashes, MIN_CHUNK};
 use crate::directory::engine::content::FEW_FILES;
 use crate::directory::engine::dir::Stat;
@@ -49,7 +49,7 @@ pub(super) enum Round {
 struct Known {
     key: Key,
     version: Version,
-    habit: Habit,
+    pattern: WritePattern,
     /// All chunks were read for this version.
     is_complete: bool,
 }
@@ -258,13 +258,13 @@ impl Files {
         output: &mut Output<'_>,
         header: &mut Header,
         known: Option<(Hashes, Known)>,
-    ) -> io::Result<(Hashes, Option<Habit>)> {
+    ) -> io::Result<(Hashes, Option<WritePattern>)> {
         let is_large = header.size > SMALL_BYTES;
         if let Some((hashes, known)) = known.filter(|(hashes, _)| is_large && header.size <= hashes.max_size()) {
             (header.origin, header.block) = (Origin::Version(known.key, known.version), hashes.block());
             // A file that has become shorter begins a new life.
-            let habit = Some(known.habit).filter(|_| header.size >= hashes.size());
-            return Ok((hashes, habit));
+            let pattern = Some(known.pattern).filter(|_| header.size >= hashes.size());
+            return Ok((hashes, pattern));
         }
         let mut hashes = Hashes::new(self.seed, header.block)?;
         if is_large && self.is_installed(&header.key) {
@@ -282,16 +282,17 @@ impl Files {
         file: &File,
         known: Option<(Hashes, Known)>,
     ) -> io::Result<()> {
-        let (mut hashes, habit) = self.origin(output, &mut header, known)?;
+        let (mut hashes, pattern) = self.origin(output, &mut header, known)?;
         let (old_size, version) = (hashes.size(), header.label.version);
         hashes.resize(header.size)?;
         let may_read_ends = matches!(self.round, Round::First | Round::Later)
             && kind != Kind::Database
             && hashes.chunks() > MAX_WHOLE_CHUNKS
             && self.readings.len() < FEW_FILES;
-        let log = habit.filter(|habit| may_read_ends && habit.is_sequential());
-        let may_defer =
-            log.is_some_and(Habit::only_grows) && header.size > old_size.max(MAX_CONFIRMED_BYTES) && !self.confirms;
+        let log = pattern.filter(|pattern| may_read_ends && pattern.is_sequential());
+        let may_defer = log.is_some_and(WritePattern::only_grows)
+            && header.size > old_size.max(MAX_CONFIRMED_BYTES)
+            && !self.confirms;
         if may_defer {
             header.label.version = Version(random());
         }
@@ -301,16 +302,16 @@ impl Files {
             None => transfer.chunks(0..transfer.hashes.chunks()).map(|()| None),
         };
         let (read, changes) = transfer.finish(read)?;
-        let habit = habit.map_or_else(|| Habit::begin(&changes), |habit| habit.after(&changes));
+        let pattern = pattern.map_or_else(|| WritePattern::begin(&changes), |pattern| pattern.after(&changes));
         let (key, sent) = (header.key.clone(), std::mem::replace(&mut header.label.version, version));
         if header.size > SMALL_BYTES && self.round != Round::Piece {
             self.known.put(
                 header.id,
                 hashes,
-                Known { key: key.clone(), version: sent, habit, is_complete: read.is_none() },
+                Known { key: key.clone(), version: sent, pattern, is_complete: read.is_none() },
             );
         }
-        if may_defer && habit.only_grows() {
+        if may_defer && pattern.only_grows() {
             self.unconfirmed.insert(key);
         } else if let Some(read) = read {
             self.readings.insert(key, Reading { file: file.try_clone()?, header, sent, read });
@@ -329,12 +330,12 @@ impl Files {
         let (mut hashes, known) = self.known.take(header.id).filter(is_current).ok_or(ErrorKind::NotFound)?;
         header.origin = Origin::Version(known.key.clone(), sent);
         // The chunks after the last change come first, before the writer gets there.
-        let (chunks, first) = (hashes.chunks(), (known.habit.tail / hashes.chunk_bytes()).min(hashes.chunks()));
+        let (chunks, first) = (hashes.chunks(), (known.pattern.tail / hashes.chunk_bytes()).min(hashes.chunks()));
         let mut transfer = Transfer::begin(output, &mut self.chunk, &file, &header, &mut hashes, header.size)?;
         let result = transfer.chunks((first..chunks).chain(0..first).filter(|number| !read.contains(number)));
         let ((), changes) = transfer.finish(result)?;
-        let (version, habit) = (header.label.version, known.habit.after(&changes));
-        self.known.put(header.id, hashes, Known { key: known.key, version, habit, is_complete: true });
+        let (version, pattern) = (header.label.version, known.pattern.after(&changes));
+        self.known.put(header.id, hashes, Known { key: known.key, version, pattern, is_complete: true });
         Ok(changes.is_empty())
     }
 }

@@ -9,7 +9,7 @@ use rustix::fs::{OFlags, syncfs};
 
 use super::{Base, Content, Name, Stage};
 use crate::directory::engine::blocks;
-use crate::directory::engine::change::{self, Batch, Change, Reached, Reuse, Twins};
+use crate::directory::engine::change::{self, Batch, Change, HardLinks, Reached, Reuse};
 use crate::directory::engine::content::FEW_FILES;
 use crate::directory::engine::decide::may_be_unique;
 use crate::directory::engine::dir::{Dir, Stat};
@@ -243,7 +243,7 @@ impl Stage {
         &mut self,
         shared: &Shared,
         peer: &Peer,
-        twins: &mut Twins,
+        hard_links: &mut HardLinks,
         reached: Option<Reached>,
         approval: &Approval,
     ) -> Result<bool, Failure> {
@@ -262,7 +262,7 @@ impl Stage {
             return Ok(false);
         }
         let batch = self.take_batch(&users, &reused)?;
-        change::install(&mut store, &shared.setup.state_dir, batch, twins, reached, approval)?;
+        change::install(&mut store, &shared.setup.state_dir, batch, hard_links, reached, approval)?;
         drop(store);
         if is_moment && std::mem::take(&mut self.has_leftovers) {
             self.contents.clear();

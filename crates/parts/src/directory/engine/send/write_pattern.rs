@@ -46,15 +46,15 @@ impl Changes {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Habit {
+pub(super) struct WritePattern {
     /// Where the next write is expected.
     pub(super) tail: u64,
     trust: i8,
     has_overwritten: bool,
 }
 
-impl Habit {
-    /// The habit after a comparison with content that may be much older.
+impl WritePattern {
+    /// The pattern after a comparison with content that may be much older.
     pub(super) fn begin(changes: &Changes) -> Self {
         Self { tail: changes.spans.last().map_or(0, |span| span.end), ..Self::default() }
     }
@@ -99,14 +99,15 @@ mod tests {
     const SIZE: u64 = 100_000;
 
     /// Each reading is the places of its changes, each 8 bytes long, in a file that ended at `old_end`.
-    fn after(readings: &[(u64, &[u64])]) -> Habit {
-        let mut habit = None;
+    fn after(readings: &[(u64, &[u64])]) -> WritePattern {
+        let mut pattern = None;
         for (old_end, places) in readings {
             let mut changes = Changes::new(CHUNK, *old_end);
             places.iter().for_each(|at| changes.add(&(*at..at + 8)));
-            habit = Some(habit.map_or_else(|| Habit::begin(&changes), |old: Habit| old.after(&changes)));
+            pattern =
+                Some(pattern.map_or_else(|| WritePattern::begin(&changes), |old: WritePattern| old.after(&changes)));
         }
-        habit.unwrap()
+        pattern.unwrap()
     }
 
     #[test]
@@ -115,8 +116,8 @@ mod tests {
         let reserved =
             [(SIZE, &[5000][..]), (SIZE, &[0, 5008]), (SIZE, &[5016]), (SIZE, &[5024, 0, 100]), (SIZE, &[200])];
         for count in 3..=reserved.len() {
-            let habit = after(&reserved[..count]);
-            assert!(habit.is_sequential() && !habit.only_grows(), "{count}");
+            let pattern = after(&reserved[..count]);
+            assert!(pattern.is_sequential() && !pattern.only_grows(), "{count}");
         }
         assert_eq!(after(&reserved).tail, 208);
     }
