@@ -5,6 +5,24 @@
 //! loss at that time could have left. It asks for the next moment, stages the changed blocks outside the trees, and
 //! installs all of them through a redo record. Standbys pull, so an old primary cannot send anything.
 //!
+//! # The way of one changed file
+//!
+//! | Step | Where | After a crash or a power loss of that node |
+//! |---|---|---|
+//! | 1. The kernel notifies the primary of a write. The index file marks the name as changed. | `notify`, `Store::note_write` | The first scan finds the file by that mark, or by its times. |
+//! | 2. The primary examines the file, gives it a new version, raises its own offset, and wakes the standbys. | `Store::examine`, `Store::commit` | The file has a version that no standby has. If a standby is promoted, this node sets the file aside when it returns. |
+//! | 3. A standby requests a moment. The primary sends the changed blocks, and repeats that until no file has changed meanwhile. | `follow`, `send` | The standby has installed nothing, and still holds the previous moment. |
+//! | 4. The standby writes the blocks to a staging directory, checks the file's digest, and syncs them. | `stage` | The trees are unchanged. The staged files are removed, except large new ones, whose transfer resumes. |
+//! | 5. If the old file may exist nowhere else, the standby keeps a link to it or a copy of it. | `aside` | The trees are unchanged. The file may be kept a second time. |
+//! | 6. The standby writes the redo record, which lists all steps of the moment, and syncs it. | `change`, `redo` | An incomplete record fails its checksum, and the previous moment stays. A complete one leads to step 7. |
+//! | 7. The standby renames the staged file into the tree, or patches the old one in place, and syncs. | `install` | The trees mix two moments, and are not promoted. The next start repeats all steps, without the primary. |
+//! | 8. The standby saves the new version and its own new position, and removes the patches. | `change::finish` | Until that is on disk, the next start repeats step 7, which changes nothing more. |
+//!
+//! A first copy, or a change of too many names, is installed in *pieces* by the same steps. A piece is no moment, so the
+//! copy is *partial*, and is not promoted, until a moment has followed.
+//!
+//! # The files
+//!
 //! | Subject | Files |
 //! |---|---|
 //! | Decisions, without I/O | `decide`, `index`, `key`, `send/pace` |

@@ -21,25 +21,30 @@ use super::staged::Staged;
 use super::store::{Cause, Store};
 use super::trouble::{Failure, at};
 
-/// The replacement of a name's file.
+/// The thing that a name will hold after the batch.
 pub(super) enum Successor<'a> {
     Nothing,
     Directory,
-    /// A version, and its whole content if that is staged.
+    /// Another version of a file. Its content is given if it is staged whole, and can then be compared with the old
+    /// file.
     File(Version, Option<&'a Staged>),
-    /// The file itself stays in the tree, but is patched or renamed. It has no content of its own.
+    /// The old file stays in the tree, and is only patched or renamed.
     Reused,
 }
 
+/// Keeps the endangered files of one batch. Nothing in the trees is changed.
 pub(super) struct Keeper<'a> {
     store: &'a mut Store,
     state_dir: &'a Path,
     access: Access,
+    /// The names whose files have been kept.
     kept: BTreeSet<Key>,
-    /// The folder for the files whose names are taken in the incident's folder.
+    /// A second folder, for a file whose name the incident's folder has already.
     repeated: Option<String>,
-    /// The directories that have got a file. With too many, one for each tree.
+    /// The directories that hold newly kept files, and must be synced. A tree's own key stands for its whole file
+    /// system.
     unsynced: BTreeMap<Key, Dir>,
+    /// So many files were kept that one sync of each file system is quicker than a sync of each directory.
     is_bulk: bool,
 }
 
@@ -53,7 +58,11 @@ impl<'a> Keeper<'a> {
         self.store.examine(&mut self.access, key, Cause::default())
     }
 
-    /// A file that `leaves_tree` is kept by a link, and any other by a copy.
+    /// Keeps the file `key` if `successor` would destroy content that the primary never had. Call this for every name
+    /// of a batch before the redo record is written.
+    ///
+    /// A file for which `leaves_tree` holds is kept by a hard link. Any other is copied, because it may still be
+    /// written to.
     pub(super) fn keep(
         &mut self,
         key: &Key,
@@ -90,14 +99,15 @@ impl<'a> Keeper<'a> {
             if content::is_equal((&dir, name), (&staged.dir, &staged.name))? {
                 return Ok(());
             }
-            // An ordinary edit between `stop` and `start` needs no operator.
+            // A standby's file that is newer than its replacement suggests a restored disk, and is reported. An older
+            // one suggests an edit between `stop` and `start`, and only goes to the deleted files.
             let time = |stat: Option<Stat>| stat.map(|Stat(it)| (it.stx_mtime.tv_sec, it.stx_mtime.tv_nsec));
             is_reported |= time(dir.stat(name)?) > time(staged.dir.stat(&staged.name)?);
         }
         self.keep_family(if is_reported { self.category() } else { KeptCategory::Deleted }, &family, leaves_tree)
     }
 
-    /// The file and its relatives, as far as they exist.
+    /// The existing files, not kept yet, among this one and the SQLite database and journals that belong with it.
     fn family(&mut self, key: &Key) -> io::Result<Vec<(Key, Entry)>> {
         let mut family = Vec::new();
         for member in key.family() {
@@ -109,11 +119,12 @@ impl<'a> Keeper<'a> {
         Ok(family)
     }
 
+    /// The category for files that may exist nowhere else.
     const fn category(&self) -> KeptCategory {
         if self.store.record.is_replacing { KeptCategory::Replaced } else { KeptCategory::SetAside }
     }
 
-    /// The directory for the kept files from the directory `key`.
+    /// Creates the directory that takes the kept files of the tree's directory `key`.
     fn place(&mut self, category: KeptCategory, folder: &str, key: &Key) -> io::Result<Dir> {
         let side = Side::open(&mut self.access, key, self.state_dir, true)?;
         if category == KeptCategory::Deleted {
@@ -123,7 +134,8 @@ impl<'a> Keeper<'a> {
         }
     }
 
-    /// The incident's directory for these files, unless one of their names is taken there.
+    /// A directory in which the names of the file `first` and of its journals are free, so that no kept file is
+    /// overwritten.
     fn free_place(&mut self, category: KeptCategory, first: &Key) -> io::Result<Dir> {
         let (folder, parent) = (self.store.incident(), first.parent());
         let place = self.place(category, &folder, &parent);
@@ -143,6 +155,8 @@ impl<'a> Keeper<'a> {
         }
     }
 
+    /// Links or copies these files into one directory of `category`. They are on disk only after
+    /// [`finish`](Self::finish).
     fn keep_family(
         &mut self,
         category: KeptCategory,
@@ -164,7 +178,8 @@ impl<'a> Keeper<'a> {
                 None => self.copy(key).and_then(|copy| copy.dir.rename(&copy.name, &place, name))?,
             }
             if copies.contains_key(key) && may_be_unique(entry, None) {
-                // A later piece replaces the file, and must not keep it again beside a newer relative.
+                // The file stays in the tree for now. It gets a version that no node has, so that a later batch
+                // replaces it without keeping it a second time.
                 self.store.set(key, Some(Entry { version: Version(random()), state: State::Clean, ..*entry }));
                 self.store.local.add(key, None);
             }
@@ -177,6 +192,7 @@ impl<'a> Keeper<'a> {
         Ok(())
     }
 
+    /// Copies a file of the tree, with its attributes, into the staging directory, and syncs the copy.
     fn copy(&mut self, key: &Key) -> io::Result<Staged> {
         let staging = Side::open(&mut self.access, key, self.state_dir, true)?.enter(STAGING, true)?;
         let (dir, name) = self.access.locate(key)?;

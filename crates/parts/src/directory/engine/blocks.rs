@@ -27,11 +27,12 @@ type Hash = u128;
 /// Stands for a block that the standby does not have.
 const ABSENT: Hash = 0;
 
+/// Converts a number of bytes into a length in memory.
 fn length(bytes: u64) -> io::Result<usize> {
     usize::try_from(bytes).map_err(io::Error::other)
 }
 
-/// The places within `range` that are no holes.
+/// The ranges within `range` in which the file has data, and no hole.
 pub(super) fn extents(file: &File, range: Range<u64>) -> io::Result<Vec<Range<u64>>> {
     let (mut all, mut end) = (Vec::new(), range.start);
     while end < range.end {
@@ -55,7 +56,7 @@ pub(super) fn extents(file: &File, range: Range<u64>) -> io::Result<Vec<Range<u6
 #[derive(Default)]
 pub(super) struct Chunk {
     range: Range<u64>,
-    /// The places that have data. Without any, `bytes` is not used.
+    /// The ranges of the file that have data. If the chunk is one hole, `bytes` is not used.
     extents: Vec<Range<u64>>,
     bytes: Vec<u8>,
 }
@@ -90,7 +91,8 @@ impl Chunk {
         Ok(self.bytes.get_mut(within).ok_or(ErrorKind::InvalidData)?)
     }
 
-    /// A file that has become shorter reads as zeros. That change causes a notification, and so another reading.
+    /// Reads `range` of a file. If the file has become shorter, the rest reads as zeros. That is harmless, because the
+    /// truncation is notified and the file is read again.
     pub(super) fn read(&mut self, file: &File, range: Range<u64>, is_sparse: bool) -> io::Result<()> {
         let places = if is_sparse { extents(file, range.clone())? } else { vec![range.clone()] };
         self.reset(range, places.clone())?;
@@ -114,7 +116,7 @@ impl Chunk {
         places.iter().try_for_each(|place| to.write_all(self.bytes_at(place)?))
     }
 
-    /// Takes the data from [`send`](Self::send).
+    /// Reads the data that [`send`](Self::send) has written. The ranges come from a peer, so they are checked first.
     pub(super) fn receive(&mut self, run: Range<u64>, places: &[Range<u64>], from: &mut impl Read) -> io::Result<()> {
         let is_inside =
             |place: &Range<u64>| run.start <= place.start && place.start < place.end && place.end <= run.end;
@@ -201,7 +203,8 @@ impl Hashes {
         self.block * MAX_BLOCKS
     }
 
-    /// New blocks, and one whose length changes, differ from any content.
+    /// Changes the size of the file. New blocks, and a last block whose length changes, get a hash that matches no
+    /// content.
     pub(super) fn resize(&mut self, size: u64) -> io::Result<()> {
         if size > self.max_size() {
             return Err(ErrorKind::FileTooLarge.into());
@@ -249,7 +252,7 @@ impl Hashes {
         Ok(old != hash)
     }
 
-    /// Enters the blocks of a chunk. Returns the runs of those that have changed.
+    /// Stores the hashes of a chunk's blocks. Returns the ranges of the blocks whose hashes have changed.
     pub(super) fn update(&mut self, chunk: &Chunk) -> io::Result<Vec<Range<u64>>> {
         let (mut runs, mut at) = (Vec::<Range<u64>>::new(), chunk.range.start);
         while at < chunk.range.end {
@@ -266,7 +269,7 @@ impl Hashes {
         Ok(runs)
     }
 
-    /// Enters a whole file while `goes_on` holds.
+    /// Hashes a whole file. It stops with an error when `goes_on` no longer holds.
     pub(super) fn read(
         &mut self,
         file: &File,
@@ -290,7 +293,7 @@ impl Hashes {
         self.all.iter().try_for_each(|hash| to.write_all(&hash.to_le_bytes()))
     }
 
-    /// Takes the data from [`send`](Self::send) for a file of this size.
+    /// Reads the hashes that [`send`](Self::send) has written for a file of this size.
     pub(super) fn receive(&mut self, size: u64, from: &mut impl Read) -> io::Result<()> {
         self.resize(size)?;
         for index in 0..self.all.len() {
@@ -302,7 +305,8 @@ impl Hashes {
     }
 }
 
-/// The hashes of the files that have changed most recently, each with further facts. The key is a file's ID.
+/// The hashes of the most recently changed files, by each file's ID, with a value of the caller. When `recent` is full,
+/// it replaces `older`.
 pub(super) struct Cache<T> {
     recent: BTreeMap<u64, (Hashes, T)>,
     recent_bytes: usize,

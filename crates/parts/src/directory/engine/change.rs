@@ -23,7 +23,7 @@ use super::store::{Cause, PAGE, Store};
 use super::trouble::{Failure, at};
 use super::wire::Label;
 
-/// Any staged data of a change is synced.
+/// The change of one name. Its staged data, if any, is on disk already.
 pub(super) enum Change {
     Remove,
     Directory(Label, Meta),
@@ -31,22 +31,26 @@ pub(super) enum Change {
     Reuse(Label, Reuse),
 }
 
-/// A file of the tree becomes the new version.
+/// The standby turns a file that it has into the new version, by renaming it, patching it or setting its attributes.
 pub(super) struct Reuse {
+    /// The present name of that file.
     pub(super) base: Key,
-    /// As in its entry. A user could put another file in its place.
+    /// The file's [`Entry::inode`](super::index::Entry::inode). It is checked again, because a user could put another
+    /// file under the name meanwhile.
     pub(super) inode: u32,
-    /// All its names so far. The batch must have a change for each.
+    /// All present names of the file. A patch changes the content under each of them, so the batch must have a change
+    /// for each.
     pub(super) old_names: Vec<Key>,
     pub(super) meta: Meta,
     pub(super) size: u64,
-    /// The blocks to write in place.
+    /// A staged file, and its ranges that are copied into the reused file.
     pub(super) patch: Option<(Staged, Vec<Range<u64>>)>,
 }
 
 pub(super) type Batch = BTreeMap<Key, Change>;
 
-/// One name of each version that has hard links.
+/// One name for each version that has hard links, so that a further name of that version can be linked to the same
+/// file.
 pub(super) struct HardLinks(BTreeMap<Version, Key>);
 
 impl HardLinks {
@@ -54,6 +58,7 @@ impl HardLinks {
         Self(index.after(None, &|entry| entry.is_linked).map(|(key, entry)| (entry.version, key)).collect())
     }
 
+    /// Drops the versions that the index no longer has, once they could outnumber the files.
     fn trim(&mut self, index: &Index) {
         if self.0.len() as u64 > index.files() + PAGE as u64 {
             self.0.retain(|version, key| index.get(key).is_some_and(|entry| entry.version == *version));
@@ -61,6 +66,10 @@ impl HardLinks {
     }
 }
 
+/// Installs a batch, and then moves the copy to the position `reached`, if one is given.
+///
+/// The gate must have approved following this primary, the service must not run here, and no redo record may be
+/// unfinished. The caller holds the store's lock throughout, so that no promotion can intervene.
 pub(super) fn install(
     store: &mut Store,
     state_dir: &Path,
@@ -93,7 +102,8 @@ pub(super) fn install(
     Ok(())
 }
 
-/// Carries out the redo record, if there is one. After an error it stays, and can be carried out again.
+/// Carries out the redo record, if there is one. The service must not run here. After an error the record stays, and
+/// can be carried out again.
 pub(super) fn finish(store: &mut Store, state_dir: &Path) -> Result<(), Failure> {
     let Some((redo, began)) = store.redo.take() else { return Ok(()) };
     if let Err(failure) = Installer::apply_all(store, state_dir, &redo.steps) {
@@ -102,7 +112,7 @@ pub(super) fn finish(store: &mut Store, state_dir: &Path) -> Result<(), Failure>
     }
     redo.reached.iter().for_each(|reached| reached.enter(&mut store.record));
     store.record.installed += 1;
-    // Until the record is on disk, a restart needs the patches.
+    // Until the new position is on disk, a restart repeats the steps, and needs the patches for that.
     if store.save().is_ok() {
         let (mut access, mut stagings) = (store.access(), Stagings::default());
         for (key, name) in redo.patches() {
@@ -112,6 +122,7 @@ pub(super) fn finish(store: &mut Store, state_dir: &Path) -> Result<(), Failure>
     Ok(())
 }
 
+/// Adds a removal for each name below a directory that goes, so that each of them is checked for unique content.
 fn add_contents_of_removed_directories(index: &Index, batch: &mut Batch) {
     let mut inner = Vec::new();
     for (key, _) in batch.iter().filter(|(_, change)| !matches!(change, Change::Directory(..))) {
@@ -124,7 +135,10 @@ fn add_contents_of_removed_directories(index: &Index, batch: &mut Batch) {
     }
 }
 
-/// Returns the names whose old files need not be kept among the deleted ones.
+/// Keeps the files that the batch would destroy and that may exist nowhere else. They are on disk when this returns.
+///
+/// Returns the names that can simply be unlinked, without a place among the deleted files: those kept here, those whose
+/// files are reused, and journals.
 fn keep_unique_files(store: &mut Store, state_dir: &Path, batch: &Batch) -> Result<BTreeSet<Key>, Failure> {
     let (mut reused, mut kept) = (BTreeSet::new(), BTreeSet::new());
     for (key, change) in batch {
@@ -155,7 +169,8 @@ fn keep_unique_files(store: &mut Store, state_dir: &Path, batch: &Batch) -> Resu
     Ok(kept)
 }
 
-/// The names that stay as they are and have a version which the batch brings under a further name.
+/// For each version that the batch brings under a further name: a name in the tree that has this version and stays as
+/// it is.
 fn find_link_sources(store: &mut Store, batch: &Batch, hard_links: &mut HardLinks) -> BTreeMap<Version, Source> {
     let (mut access, mut sources) = (store.access(), BTreeMap::new());
     for (key, change) in batch {
@@ -190,6 +205,8 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
+    /// Turns a change into a step. A reused file that gets another name is first linked into the staging directory,
+    /// because an earlier step may replace its old name.
     fn action(&mut self, key: &Key, change: Change, is_kept: bool) -> io::Result<Action> {
         let mut base_inode = None;
         let (label, staged, update) = match change {
@@ -205,7 +222,7 @@ impl Plan<'_> {
                 (label, moved, Some(Update { meta, size, patch }))
             }
         };
-        // The staging directory is synced with the others.
+        // Opening the staging directory adds it to those that are synced before the redo record is written.
         self.stagings.of(&mut self.access, key, self.state_dir)?;
         let stat = match &staged {
             Some(staged) => staged.dir.stat(&staged.name)?,
@@ -221,13 +238,15 @@ impl Plan<'_> {
         Ok(Action::Place(Placement { label, inode, staged: staged.map(|staged| self.hold(staged)), update }))
     }
 
+    /// Keeps a staged file from being removed while the steps are prepared, and returns its name.
     fn hold(&mut self, staged: Staged) -> Bytes {
         let name = Bytes(staged.name.clone());
         self.staged.push(staged);
         name
     }
 
-    /// If no link can be made, the names get a file each.
+    /// Replaces a staged file with a hard link to another file of the same version. If that fails, the name gets its
+    /// own file.
     fn link_to_source(&mut self, label: Label, mut staged: Staged) -> Staged {
         let linked = match self.sources.get(&label.version).filter(|_| label.is_linked) {
             Some(Source::Tree(other_name)) => {

@@ -56,6 +56,7 @@ impl std::fmt::Display for Examples {
 
 #[derive(Default)]
 pub(super) struct Comparison {
+    /// A hash of the names and fingerprints of this node's files.
     pub(super) checksum: u64,
     pub(super) peer: Option<String>,
     /// The compared trees, unless all were compared.
@@ -70,7 +71,8 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// The primary's service may have changed files since it began with `first_checksum`.
+    /// `first_checksum` is that of the files with which the primary began. A node that has exactly those is alike, even
+    /// if the service has changed the primary's files since.
     pub(super) fn likeness(&self, first_checksum: Option<u64>) -> Likeness {
         match self.only_here.count + self.different.count {
             1.. if first_checksum != Some(self.checksum) => Likeness::Different,
@@ -88,6 +90,7 @@ impl Comparison {
     }
 }
 
+/// A fingerprint of a file: of its content if `is_exact`, and otherwise of its size and time.
 fn print(access: &mut Access, key: &Key, stat: &Stat, is_exact: bool) -> io::Result<u64> {
     let (dir, name) = access.locate(key)?;
     let of = |name: &[u8], stat: &Stat| match stat.kind().is_file() && !is_exact {
@@ -138,6 +141,7 @@ fn for_pages(
     }
 }
 
+/// Compares this node's files with those of `peer`. Without a peer, it computes only their checksum.
 fn compare(shared: &Shared, peer: Option<String>, trees: BTreeSet<Key>) -> io::Result<Comparison> {
     let mut link = peer.as_ref().map(|peer| Peer::new(&shared.setup.channel, peer).connect()).transpose()?;
     let mut found = Comparison { peer, local_count: shared.store().local_count, ..Comparison::default() };
@@ -186,7 +190,8 @@ impl Comparer {
         self.job.is_some()
     }
 
-    /// Without a peer, only the checksum is computed. Without `trees`, all are compared.
+    /// Takes the result of a comparison that has ended, and begins the next if one is due. Without a peer, only the
+    /// checksum is computed. If `trees` is empty, all are compared.
     pub(super) fn turn(&mut self, shared: &Arc<Shared>, peer: Option<&String>, trees: BTreeSet<Key>) {
         if let Some(result) = Job::finish(&mut self.job, Duration::ZERO) {
             self.last = result.ok().or(self.last.take());

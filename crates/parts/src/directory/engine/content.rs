@@ -22,7 +22,7 @@ fn buffer(length: u64) -> io::Result<Vec<u8>> {
     Ok(vec![0; usize::try_from(length).map_err(io::Error::other)?])
 }
 
-/// The places of a file that have data.
+/// The size of a file, and its ranges that have data.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Layout {
     pub(super) size: u64,
@@ -51,7 +51,8 @@ impl Layout {
         self.extents.iter().fold(0, |sum, (_, length)| sum.saturating_add(*length))
     }
 
-    /// Passes the data on. A file that has become shorter gives [`ErrorKind::UnexpectedEof`].
+    /// Writes the file's data, without its holes, to `to`. A file that has become shorter gives
+    /// [`ErrorKind::UnexpectedEof`].
     pub(super) fn read(&self, mut file: &File, to: &mut impl io::Write) -> io::Result<()> {
         for &(start, length) in &self.extents {
             file.seek(io::SeekFrom::Start(start))?;

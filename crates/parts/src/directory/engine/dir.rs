@@ -58,10 +58,12 @@ impl Stat {
         mix(&[self.0.stx_ino, nanoseconds(self.0.stx_btime)])
     }
 
+    /// A hash of the size and the time of modification, which a copy of the file shares.
     pub(super) fn shape(&self) -> u32 {
         short_mix(&[self.size(), nanoseconds(self.0.stx_mtime)])
     }
 
+    /// A hash that changes with every change of the inode, including its owner, mode and number of names.
     pub(super) fn stamp(&self) -> u32 {
         let Statx { stx_ino, stx_ctime, stx_mode, stx_uid, stx_gid, stx_nlink, .. } = self.0;
         let owner = (u64::from(stx_uid) << 32) | u64::from(stx_gid);
@@ -79,7 +81,7 @@ impl Stat {
     }
 }
 
-/// Turns the errors into `None` which say that no such file is there.
+/// Returns `None` in place of an error which says that the file does not exist, or that its path leads through a link.
 pub(super) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(found) => Ok(Some(found)),

@@ -38,6 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Kept files and problems are checked this often.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The daemon's goal for the copy, with the facts that the driver needs for it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Order {
     pub(super) goal: Goal,
@@ -45,7 +46,7 @@ pub(super) struct Order {
     pub(super) is_serving: bool,
 }
 
-/// The values that the steps and the driver exchange.
+/// The values that [`Replica::step`](hastmon_replica::Replica::step) and the driver's thread exchange.
 #[derive(Default)]
 pub(super) struct Desk {
     pub(super) order: Option<Order>,
@@ -53,7 +54,8 @@ pub(super) struct Desk {
     pub(super) answered: Option<Order>,
     pub(super) report: Report,
     pub(super) reported_at: Duration,
-    /// Set while the driver may be changing the trees.
+    /// The primary that this node follows. While it is set, the driver may be changing the trees, so the copy must not
+    /// be promoted.
     pub(super) pulls_from: Option<Arc<Peer>>,
     pub(super) is_closed: bool,
 }
@@ -85,11 +87,13 @@ pub(super) struct Driver {
     has_failed_disk: bool,
     /// The goal of the last turn was to lead.
     was_leading: bool,
-    /// The trees were complete when the goal became to lead. Files that vanish since were deleted by the starting service.
+    /// The trees were complete when this node was ordered to lead. Files that have vanished since were deleted by the
+    /// starting service, and are no sign of an accident.
     leads_intact: bool,
     /// An operator has accepted the trees as the running pass finds them.
     is_confirmed: bool,
     pass: Option<PassRequest>,
+    /// The answers to the daemon's requests for a full pass and for a recovery.
     answers: FilesReport,
     recovery: Option<Job<String>>,
     inventory: Inventory,
@@ -123,6 +127,7 @@ impl Driver {
         }
     }
 
+    /// Carries out the latest order and reports on it, again and again, until the handle is dropped.
     pub(super) fn run(mut self, mailbox: &Mailbox) {
         per_file::remove_leftover_images();
         while !lock(&mailbox.desk).is_closed {
@@ -148,7 +153,7 @@ impl Driver {
         self.stop(false);
     }
 
-    /// Whether a refused tree keeps all trees from being read.
+    /// Whether a tree was unmounted or replaced, and no tree is read until that is resolved.
     const fn is_halted(&self) -> bool {
         self.fault.is_some() && !self.has_passed
     }
@@ -159,6 +164,7 @@ impl Driver {
         [jobs, scan, self.pull.as_ref().map(Pull::next_due)].into_iter().flatten().min().unwrap_or(Duration::MAX)
     }
 
+    /// Sleeps until `until`, a new order, a notification, or a signal of the primary.
     fn wait(&self, mailbox: &Mailbox, until: Duration) {
         sleep(until.saturating_sub(now()).clamp(BREATH, LONG_BREATH));
         let signal = self.pull.as_ref().and_then(|pull| pull.follower.as_ref()?.wake_descriptor());
@@ -179,6 +185,8 @@ impl Driver {
         store.unnotified.clear();
     }
 
+    /// Ends all copying. If the `directory` lines were removed, it also deletes the index. The trees and the kept files
+    /// stay.
     fn stop(&mut self, is_removed: bool) {
         let shared = Arc::clone(&self.shared);
         let mut store = shared.store();
@@ -189,7 +197,7 @@ impl Driver {
         }
     }
 
-    /// Brings the index and the record up to date.
+    /// Brings the index and the record up to date: checks the trees, finishes a redo record, and scans for changes.
     fn examine(&mut self, order: &Order) {
         let shared = Arc::clone(&self.shared);
         let mut store = shared.store();
@@ -198,7 +206,8 @@ impl Driver {
                 self.fault = Some(format!("cannot read the index in {}: {error}", shared.setup.state_dir.display()));
                 return;
             }
-            // An earlier process may have skipped a busy file.
+            // The previous helper may have sent only the ends of a log, and that is not stored. The last pass must
+            // assume so.
             (self.is_loaded, store.has_skipped) = (true, order.is_serving);
         }
         let asked = order.evidence.files.full_pass.filter(|number| Some(*number) != self.answers.full_pass);
@@ -209,7 +218,8 @@ impl Driver {
             }
             self.shared.scanner().restart();
         }
-        // Later changes are those of the starting service.
+        // Files that a standby has lost are counted when it is ordered to lead. Later changes are those of the starting
+        // service.
         let was_leading = std::mem::replace(&mut self.was_leading, matches!(order.goal, Goal::Lead { .. }));
         if self.was_leading && !was_leading && !store.record.is_writer {
             store.record.whole = store.record.whole.min(intact_until(&store.index));
@@ -243,6 +253,7 @@ impl Driver {
         }
     }
 
+    /// Makes this copy the writer, whose changes get versions. Call this only while the service may run here.
     fn promote(&mut self, store: &mut Store, goal: &Goal) {
         // Only an operator promotes a copy with unfinished steps. They must not change the files of a running service.
         store.abandon_redo();
@@ -262,7 +273,8 @@ impl Driver {
         }
     }
 
-    /// After the last pass, changes are only marked. The position then stands still, so that a standby can reach it.
+    /// Handles the end of a full pass. After the last pass of a stopped primary, changes get no more versions. Its
+    /// position then stands still, so that a standby can reach it.
     fn end_pass(&mut self, store: &mut Store, order: &Order) {
         if std::mem::take(&mut self.is_confirmed) {
             identity::accept_missing(store);
@@ -283,6 +295,8 @@ impl Driver {
         }
     }
 
+    /// Begins, continues or ends following the primary. A node follows only after a full pass, and never while the
+    /// service runs on it.
     fn follow(&mut self, order: &Order, mailbox: &Mailbox) {
         let rebuild = match &order.goal {
             _ if order.is_serving || !self.has_passed => None,
@@ -298,12 +312,14 @@ impl Driver {
             self.pull = None;
             return;
         };
-        // A new `Pull` only connects in its first turn, so the desk names it before it can change a tree.
+        // A new `Pull` only connects in its first turn. `Desk::pulls_from` is therefore set before a tree can change.
         if let Some(approval) = pull.turn(&self.shared, rebuild, &order.evidence, self.comparer.last.as_ref()) {
             lock(&mailbox.desk).report.approved = Some((approval.act, approval.ground));
         }
     }
 
+    /// Starts the work that runs in other threads, and takes its results: comparisons, recoveries, and the upkeep of
+    /// kept files.
     fn run_jobs(&mut self, order: &Order) {
         let pull = self.pull.as_ref().filter(|pull| pull.needs_comparison);
         let rival = pull.map(|pull| &pull.peer.node).or(order.evidence.files.rivals.first());
@@ -355,6 +371,7 @@ impl Driver {
         })
     }
 
+    /// Removes the remains of transfers that the present role cannot resume, and expires and measures the kept files.
     fn start_upkeep(&self, is_serving: bool) -> Job<Inventory> {
         let (shared, earlier) = (Arc::clone(&self.shared), self.inventory.clone());
         let is_full = self.troubles(&shared.store()).iter().any(|(_, trouble)| *trouble == Trouble::Full);
@@ -378,7 +395,7 @@ fn connect_to_self(shared: &Arc<Shared>) -> io::Result<Link> {
     Link::new(near)
 }
 
-/// The last primary of a stopped resource, if this node is that one or has followed it.
+/// Connects to the node that ran a stopped resource last. That must be this node, or the one that it has followed.
 fn find_last_primary(shared: &Arc<Shared>) -> io::Result<Link> {
     let (own, mut found) = (shared.store().record.clone(), None);
     for (node, _) in &shared.setup.peers {

@@ -36,11 +36,11 @@ const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The result of one request.
 enum Outcome {
-    Current {
-        has_paused: bool,
-    },
+    /// A moment was installed. `has_paused`: the primary had to suspend a writer for it.
+    Current { has_paused: bool },
     /// The next request is due after this time.
     Unfinished(Duration),
+    /// The primary has found no moment, because of this file.
     NoMoment(Key, Trouble),
 }
 
@@ -64,10 +64,12 @@ struct Receiver {
     /// The primary's record, without the trees that it has lost.
     primary: Record,
     has_all_trees: bool,
+    /// The names that both nodes replicate.
     common: Common,
+    /// The seed of the hashes of blocks on this connection.
     seed: u64,
     listing: Listing,
-    /// See [`MomentRequest::wants`].
+    /// The names to ask for in the next request; see [`MomentRequest::wants`].
     wants: BTreeMap<Key, Option<Version>>,
     /// The number of wanted names that the primary has not sent yet.
     queued: usize,
@@ -79,6 +81,7 @@ struct Receiver {
 }
 
 impl Receiver {
+    /// Requests one moment, or one piece if too many names are needed, and installs it.
     fn request(&mut self) -> Result<Outcome, Failure> {
         let shared = Arc::clone(&self.shared);
         let _alone = lock(&shared.staging);
@@ -129,14 +132,16 @@ impl Receiver {
         store.record.partial.iter().any(is_sent)
     }
 
-    /// From now on the trees are filled piece by piece, as in a first copy, and are not promoted.
+    /// Marks the copy as partial on disk, so that it is not promoted. This must precede the first piece, after which
+    /// the trees hold no moment.
     fn give_up_moment(&self) -> io::Result<()> {
         let mut store = store_to_install(&self.shared, &self.peer)?;
         store.record.mark_partial();
         store.save()
     }
 
-    /// The removals of a piece may make room for the rest. A copy that holds a moment keeps it.
+    /// If the disk is full during a first copy, installs the staged part, whose removals may make room. A copy that
+    /// holds a moment is left as it is. Returns `failure`.
     fn make_room(&mut self, failure: Failure) -> Failure {
         if Trouble::of(&failure.error) == Trouble::Full && self.has_only_partial_trees() {
             let _ = self.install(None);
@@ -153,6 +158,7 @@ impl Receiver {
         self.stage.install(&self.shared, &self.peer, &mut self.hard_links, reached, &self.approval)
     }
 
+    /// Installs the staged frames as the moment at `offset`, unless a file must be sent again first.
     fn install_moment(&mut self, offset: u64, is_whole: bool, has_paused: bool) -> Result<Outcome, Failure> {
         let (primary, whole) = (self.primary.clone(), (is_whole && self.has_all_trees).then_some(offset));
         let reached = Reached { primary, offset, whole, is_moment: true, unknown_owner: self.stage.owners.stranger() };
@@ -164,7 +170,8 @@ impl Receiver {
         }
     }
 
-    /// A renamed directory with more files than a moment can take is renamed here too, instead of being copied again.
+    /// Drops the staged frames after too many changes, and compares all names again. A large directory that was renamed
+    /// is first renamed here too, so that its files are not sent again.
     fn list_again(&mut self, renames: &[Rename]) -> io::Result<Outcome> {
         (self.stage, self.listing) = (Stage::new(self.seed), Listing::Due);
         self.wants.clear();
@@ -177,6 +184,7 @@ impl Receiver {
         Ok(Outcome::Unfinished(Duration::ZERO))
     }
 
+    /// Adds a name to the next request, with the version that this node has of it.
     fn want(&mut self, store: &Store, key: Key) {
         let has =
             store.index.present(&key).map(|own| if is_trusted(store, &own) { own.version } else { Version::default() });
@@ -184,6 +192,7 @@ impl Receiver {
         self.wants.insert(key, has);
     }
 
+    /// Asks for the primary's state of all files that were changed on this node.
     fn want_local_changes(&mut self, store: &mut Store) {
         let local = std::mem::take(&mut store.local);
         if local.has_overflowed {
@@ -208,7 +217,7 @@ impl Receiver {
         }
     }
 
-    /// Compares names until enough are wanted.
+    /// Compares names with the primary's, until all are compared or a moment could take no more.
     fn list(&mut self) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         if self.listing == Listing::Due {
@@ -230,6 +239,7 @@ impl Receiver {
         Ok(())
     }
 
+    /// Asks for a name of the primary's list, unless this node has that version.
     fn compare(&mut self, store: &mut Store, Listed(key, version, is_directory): Listed) {
         let own = store.index.get(&key);
         let is_directory = if version.is_some() { is_directory } else { store.index.is(&key, Kind::Directory) };
@@ -254,7 +264,8 @@ impl Receiver {
     }
 }
 
-/// A release that copies file by file sends a database as an image, which need not have the bytes of its version.
+/// Whether the file may have come from 0014a6ba. That release sends a SQLite database merged with its journal, so the
+/// bytes can differ from the primary's file of the same version.
 fn may_be_image(store: &Store, own: &Entry) -> bool {
     own.kind == Kind::Database && !store.record.has_moment
 }
@@ -265,6 +276,7 @@ fn is_trusted(store: &Store, own: &Entry) -> bool {
 }
 
 enum Work {
+    /// No request is running.
     Idle(Box<Receiver>),
     Running {
         job: Job<(Box<Receiver>, Result<Outcome, Failure>)>,
@@ -276,15 +288,17 @@ enum Work {
     Failed,
 }
 
+/// Decides when a standby asks for the next moment, and runs each request in another thread.
 pub(super) struct Follower {
     peer: Arc<Peer>,
     signal: ChangeSignal,
     hello: Hello,
     work: Work,
-    /// The next request is due at this time. Before `not_before`, not even the signal causes one.
+    /// The next request is due at this time, or earlier if the primary signals a change.
     due: Duration,
+    /// No request begins before this time, even if the primary signals a change.
     not_before: Duration,
-    /// Why the primary has found no moment, and when to report that.
+    /// The file and the trouble for which the primary has found no moment, and the time from which they are reported.
     lack: Option<(Key, Trouble, Duration)>,
     /// The primary has paused a writer for the last moment.
     has_paused: bool,
@@ -331,6 +345,7 @@ impl Follower {
         Ok(())
     }
 
+    /// Schedules the next request after one that began at `began`.
     fn enter(&mut self, outcome: Outcome, began: Duration) {
         let pause = match outcome {
             Outcome::Current { has_paused } => {
@@ -339,7 +354,8 @@ impl Follower {
             }
             Outcome::Unfinished(pause) => pause,
             Outcome::NoMoment(key, trouble) => {
-                // The last resort comes after half of `max_lag`, and needs no operator if it works.
+                // The primary suspends a busy writer after half of `max_lag`. If that works, no operator is needed, so
+                // the report waits longer.
                 let patience = if trouble.is_busy() { self.max_lag * 3 / 4 } else { PATIENCE.min(self.max_lag) };
                 let report_at = self.lack.take().map_or(Duration::MAX, |(_, _, at)| at).min(began + patience);
                 self.lack = Some((key, trouble, report_at));

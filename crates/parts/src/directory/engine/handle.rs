@@ -33,6 +33,7 @@ struct Handle {
     last: Report,
 }
 
+/// Reads the copy's record, and starts the threads that drive the copy and answer other nodes.
 pub(in crate::directory) fn start(setup: ReplicaSetup, trees: &[Tree]) -> io::Result<Box<dyn Replica>> {
     let roots = Roots(trees.iter().map(|tree| Root::new(tree, trees, &setup.state_dir)).collect());
     let log = Log::new(&setup.state_dir);
@@ -64,7 +65,8 @@ impl Handle {
 impl Replica for Handle {
     fn step(&mut self, goal: &Goal) -> Report {
         if *goal == Goal::Stop && self.evidence.is_removed {
-            // No hook stops a service that was detached. Its mark would make this node a writer if the line returns.
+            // No hook stops a service that was detached, so its mark is removed here. The mark would make this node a
+            // writer if the line is added again.
             let _ = crate::Part::stop(&self.shared.mark, Duration::ZERO);
         }
         let order = Order { goal: goal.clone(), evidence: self.evidence.clone(), is_serving: self.shared.is_serving() };

@@ -31,6 +31,7 @@ pub(super) fn short_mix(numbers: &[u64]) -> u32 {
 pub(super) struct Version(pub(super) u64);
 
 impl Version {
+    /// The bits that identify the content.
     pub(super) const fn content(self) -> u64 {
         self.0 & !ATTRIBUTE_BITS
     }
@@ -39,6 +40,7 @@ impl Version {
         self.content() == other.content()
     }
 
+    /// A version with the same content that equals no version of the primary.
     pub(super) const fn with_other_attributes(self) -> Self {
         Self(self.0 ^ 1)
     }
@@ -73,6 +75,7 @@ pub(super) enum State {
     Missing,
 }
 
+/// The index's knowledge of one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) version: Version,
@@ -82,7 +85,8 @@ pub(super) struct Entry {
     pub(super) inode: u32,
     /// A hash of the size and the time of modification.
     pub(super) shape: u32,
-    /// A hash of all that, and of the inode's change time, which no user can set.
+    /// A hash of the inode number, size, times, owner, mode and number of names. It includes the change time, which no
+    /// user can set.
     pub(super) stamp: u32,
     pub(super) kind: Kind,
     pub(super) state: State,
@@ -93,7 +97,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// A file that was created on a node that is not recording has none.
+    /// A file that was created on a standby, or while the service was stopped, has no version.
     pub(super) fn has_version(&self) -> bool {
         self.version != Version::default()
     }
@@ -127,6 +131,7 @@ impl Index {
         self.present(key).is_some_and(|entry| entry.kind == kind)
     }
 
+    /// Stores or removes an entry, and updates the counts of its tree.
     pub(super) fn set(&mut self, key: &Key, new: Option<Entry>) {
         let (parent, name) = key.split();
         let names = self.directories.entry(key.parent()).or_default();

@@ -24,19 +24,20 @@ pub(super) fn changed_meanwhile() -> io::Error {
     io::Error::other("a program on the standby is changing it")
 }
 
-/// One batch of changes.
+/// Carries out the steps of one redo record. It removes and replaces files without further checks, so any file that may
+/// exist nowhere else must have been kept before.
 pub(super) struct Installer<'a> {
     store: &'a mut Store,
     state_dir: &'a Path,
     access: Access,
     stagings: Stagings,
-    /// The directories that have changed, each with the time that it must have afterwards.
+    /// The directories in which names have changed, each with the time of modification that it must have afterwards.
     touched: BTreeMap<Key, Meta>,
     /// The inodes whose number of names has changed.
     relinked: BTreeSet<u32>,
     /// The files that were changed in place.
     updated: Vec<Key>,
-    /// The directory that got the last deleted file, and the one from which that came.
+    /// The tree's directory from which the last file was deleted, and the open directory that keeps its deleted files.
     last_place: Option<(Key, Dir)>,
 }
 
@@ -46,7 +47,9 @@ impl<'a> Installer<'a> {
         Self { access: store.access(), store, state_dir, stagings, touched, relinked, updated, last_place: None }
     }
 
-    /// Returns when the steps are on disk and in the index.
+    /// Carries out the steps, and returns when they are on disk and in the index. Their redo record must be on disk.
+    ///
+    /// Removals come first, from the deepest name upward, so that the names and the space are free for the other steps.
     pub(super) fn apply_all(store: &'a mut Store, state_dir: &'a Path, steps: &[(Key, Action)]) -> Result<(), Failure> {
         let mut installer = Self::new(store, state_dir);
         // The directory's line may have changed since the record was written.
@@ -76,7 +79,8 @@ impl<'a> Installer<'a> {
         installer.restamp_links()
     }
 
-    /// Repeats renames of the primary. If one fails, its files are copied again.
+    /// Repeats renames of the primary, without a redo record. The copy must be marked as partial on disk. If a rename
+    /// fails, its files are copied again.
     pub(super) fn rename_all(
         store: &'a mut Store,
         state_dir: &'a Path,
@@ -90,6 +94,7 @@ impl<'a> Installer<'a> {
         Ok(())
     }
 
+    /// Like [`Store::examine`], but the changes that this batch has made do not count as local ones.
     fn examine(&mut self, key: &Key) -> io::Result<Option<Entry>> {
         match self.store.index.present(key) {
             Some(entry) if self.touched.contains_key(key) || self.relinked.contains(&entry.inode) => {
@@ -100,7 +105,8 @@ impl<'a> Installer<'a> {
         self.store.examine(&mut self.access, key, Cause::default())
     }
 
-    /// Accepts the new change time that this batch has given to a file or directory.
+    /// Stores the new change time that this batch has given to a file or directory, so that it does not look like a
+    /// local change.
     fn restamp(&mut self, key: &Key, old: Entry) -> io::Result<()> {
         let is_same =
             |seen: &Entry| seen.inode == old.inode && (seen.shape == old.shape || seen.kind == Kind::Directory);
@@ -128,6 +134,7 @@ impl<'a> Installer<'a> {
         self.touch(key)
     }
 
+    /// Opens a directory, and notes its time of modification, which [`sync`](Self::sync) restores.
     fn touch(&mut self, key: &Key) -> io::Result<Dir> {
         let dir = self.access.directory(key)?;
         if !self.touched.contains_key(key) {
@@ -136,7 +143,8 @@ impl<'a> Installer<'a> {
         Ok(dir)
     }
 
-    /// The directory counts as a local change until it has its attributes.
+    /// Creates a directory. A file of that name goes to the deleted ones. The directory counts as a local change until
+    /// its own step has set its attributes.
     fn create_directory(&mut self, key: &Key) -> io::Result<()> {
         if key.is_root() {
             self.store.create_root(key)?;
@@ -148,12 +156,15 @@ impl<'a> Installer<'a> {
         self.examine(key).map(drop)
     }
 
+    /// Creates a directory if necessary, and sets its attributes.
     fn directory(&mut self, key: &Key, meta: &Meta) -> io::Result<()> {
         meta.apply(self.prepare(key)?.file())?;
         self.touched.insert(key.clone(), meta.clone());
         Ok(())
     }
 
+    /// Renames a staged file over the name, and applies any patch. The old file of that name is lost, so it must be a
+    /// version that the primary has had, or have been kept.
     fn place(&mut self, key: &Key, placement: &Placement) -> io::Result<()> {
         self.clear_shared_memory(key)?;
         if let Some(staged) = &placement.staged {
@@ -177,6 +188,8 @@ impl<'a> Installer<'a> {
         placement.update.iter().try_for_each(|update| self.update(key, placement.inode, update))
     }
 
+    /// Patches a file in place, and sets its size and attributes. It refuses any other file than `inode`. The old
+    /// content must be a version that the primary has had.
     fn update(&mut self, key: &Key, inode: u64, update: &Update) -> io::Result<()> {
         let (dir, name) = self.access.locate(key)?;
         let old_size = dir.stat(name)?.ok_or_else(changed_meanwhile)?.size();
@@ -196,7 +209,8 @@ impl<'a> Installer<'a> {
         update.meta.apply(&file)
     }
 
-    /// SQLite rebuilds this file, which is left from the time when the service ran here.
+    /// Removes the `-shm` file of a database that is about to change. It is left from the time when the service ran
+    /// here, and SQLite rebuilds it.
     fn clear_shared_memory(&mut self, key: &Key) -> io::Result<()> {
         if self.store.index.is(key, Kind::Database) {
             let memory = key.with_suffix(SHARED_MEMORY);
@@ -207,7 +221,8 @@ impl<'a> Installer<'a> {
         Ok(())
     }
 
-    /// Moves a file or directory out of the tree, to the deleted ones.
+    /// Moves a file or directory out of the tree, to the deleted ones. Those expire, so a file that may exist nowhere
+    /// else must have been set aside before.
     fn keep_deleted(&mut self, key: &Key) -> io::Result<()> {
         let parent = key.parent();
         let place = match self.last_place.take() {
@@ -221,7 +236,8 @@ impl<'a> Installer<'a> {
         Ok(())
     }
 
-    /// Takes a name out of the tree, with all that is below it.
+    /// Takes a name out of the tree and the index, with all that is below it. With `is_kept`, the file is unlinked, so
+    /// its content must be elsewhere or of no use. Otherwise it goes to the deleted ones.
     fn remove(&mut self, key: &Key, is_kept: bool) -> io::Result<()> {
         if key.is_root() {
             return Ok(());
@@ -251,6 +267,7 @@ impl<'a> Installer<'a> {
         Ok(())
     }
 
+    /// Repeats one rename, if the new name is free and this node has exactly the versions that the primary has renamed.
     fn rename(&mut self, rename: &Rename) -> io::Result<()> {
         let Rename { from, to, digest } = rename;
         let Some(old) = self.examine(from)? else { return Ok(()) };
@@ -304,7 +321,7 @@ impl<'a> Installer<'a> {
         Ok(())
     }
 
-    /// A file's change time is that of all its names.
+    /// Restamps the other names of the files that have gained or lost a name, because all names share one change time.
     fn restamp_links(&mut self) -> Result<(), Failure> {
         if self.relinked.is_empty() {
             return Ok(());

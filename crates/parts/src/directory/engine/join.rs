@@ -62,7 +62,8 @@ impl Pull {
         }
     }
 
-    /// Returns the approval of a rebuild that has begun.
+    /// Continues following, or takes the next step of connecting. Returns the gate's approval if a rebuild has just
+    /// begun.
     pub(super) fn turn(
         &mut self,
         shared: &Arc<Shared>,
@@ -96,7 +97,10 @@ impl Pull {
         (self.follower, self.failure, self.retry_at) = (None, failure, now() + self.pause);
     }
 
-    /// `None` while the copy waits for a comparison or for the gate.
+    /// Asks the gate whether this copy may follow the primary. If so, it marks the files that the primary may never
+    /// have had, so that they are set aside later, and starts the follower.
+    ///
+    /// Returns `None` while the copy waits for a comparison, or the gate refuses.
     fn join(
         &mut self,
         shared: &Arc<Shared>,
@@ -109,7 +113,8 @@ impl Pull {
         if CopyId(theirs.copy) != self.primary.member.copy || theirs.position().generation < self.primary.generation {
             return Err("it does not have the copy of the present primary".to_owned());
         }
-        // The steps lead to a moment that may still be promoted.
+        // An unfinished redo record leads to a moment that could still be promoted, so it is not given up within
+        // `max_lag`.
         let is_recent = store.redo.as_ref().is_some_and(|(_, began)| now() < *began + shared.roots.max_lag());
         if is_recent && !matches!(rebuild, Rebuild::Replace(_)) {
             return Err("the last changes have not been installed completely".to_owned());
@@ -132,7 +137,8 @@ impl Pull {
         store.revise(&|entry| joining.classify(*entry) != *entry, &mut |store, key, entry| {
             store.set(key, Some(joining.classify(entry)));
         });
-        // The marks must be on disk before the record that no longer shows the need for them.
+        // The marks must be on disk first. The new record no longer shows that this copy has diverged, so a restart
+        // could not make them again.
         store.commit();
         store.record.join(theirs, &joining, random());
         (store.is_recording, store.local) = (false, Changed::default());

@@ -51,6 +51,7 @@ pub(super) struct Log {
     /// `None` if the file lacks lines, and must be rewritten.
     file: Option<File>,
     buffer: Vec<u8>,
+    /// The size that the file would have without outdated lines, as last estimated.
     necessary_bytes: u64,
 }
 
@@ -124,6 +125,8 @@ impl Log {
         self.file.take_if(|file| file.sync_data().is_err());
     }
 
+    /// Makes the appended lines and `record` durable. It rewrites the file if that has grown too much, or if a write
+    /// has failed.
     pub(super) fn save(&mut self, record: &Record, index: &Index) -> io::Result<()> {
         self.append(&Line::Record(Box::new(record.clone())));
         self.sync();
@@ -137,6 +140,8 @@ impl Log {
         if self.file.is_some() { Ok(()) } else { result }
     }
 
+    /// Replaces the file with one that has the whole index. The new file is synced before the rename, so a crash leaves
+    /// one of the two.
     fn rewrite(&mut self, temporary: &Path, record: &Record, index: &Index) -> io::Result<()> {
         let mut file = BufWriter::new(files::open(temporary, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?);
         let (entries, mut text) = (index.after(None, &|_| true), Vec::new());

@@ -70,7 +70,7 @@ impl Owners {
         Ok(self.numbers.get(&key).copied())
     }
 
-    /// A user or group of the primary that this host lacks. Its files keep their number.
+    /// A user or group of the primary that this host lacks, for a warning. Its files keep the primary's number.
     pub(super) fn stranger(&self) -> Option<String> {
         let (class, name) = self.unknown.first()?;
         Some(format!("{} {name}", if *class == Class::User { "user" } else { "group" }))
@@ -91,6 +91,7 @@ impl Owners {
     }
 }
 
+/// The attributes of a file, as they are sent to another node.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Meta {
     mode: u32,
@@ -153,6 +154,7 @@ impl Meta {
         Ok(meta)
     }
 
+    /// Replaces each user and group ID, in the owner and in the ACLs, with the result of `map`.
     fn map_ids(&mut self, map: &mut dyn FnMut(Class, u32) -> u32) {
         self.owner = (map(Class::User, self.owner.0), map(Class::Group, self.owner.1));
         for (_, acl) in self.attributes.iter_mut().filter(|(name, _)| name.0.starts_with(ACL_PREFIX)) {
@@ -224,7 +226,8 @@ impl Meta {
         Ok(())
     }
 
-    /// The owner comes first, because changing it clears capabilities and the set-user-ID bit.
+    /// Gives a file exactly these attributes. The owner comes first, because changing it clears capabilities and the
+    /// set-user-ID bit.
     pub(super) fn apply(&self, file: &File) -> io::Result<()> {
         fchown(file, Some(self.owner.0), Some(self.owner.1))?;
         for name in attribute_names(Holder::Open(file))? {

@@ -30,6 +30,7 @@ fn allowed_watches() -> usize {
     text.trim().parse().map_or(usize::MAX, |limit: usize| limit - limit / SPARED_WATCHES_DIVISOR)
 }
 
+/// A name that was notified, and has not been examined since.
 struct Pending {
     cause: Cause,
     due: Duration,
@@ -77,7 +78,7 @@ impl Notifier {
         Ok(())
     }
 
-    /// Returns whether all events have been read.
+    /// Moves the kernel's events to the waiting names. Returns `false` if more events are left.
     pub(super) fn read(&mut self) -> bool {
         let Some(inotify) = self.inotify.clone() else { return true };
         let mut buffer = [MaybeUninit::uninit(); 16 << 10];
@@ -107,6 +108,7 @@ impl Notifier {
         true
     }
 
+    /// Handles the effects of an event beyond its own name: the parent's time, a new directory, and a rename.
     fn note_names(&mut self, key: &Key, flags: ReadFlags, cookie: u32, time: Duration) {
         let arrives = flags.intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO);
         if arrives || flags.intersects(ReadFlags::DELETE | ReadFlags::MOVED_FROM) {
@@ -126,8 +128,10 @@ impl Notifier {
         }
     }
 
+    /// Adds an event to a waiting name, and decides when that is examined: at once if its writer has finished, and
+    /// otherwise later.
     fn note(&mut self, key: Key, flags: ReadFlags, time: Duration) {
-        // A journal comes and goes with each transaction.
+        // A SQLite journal is created and closed with each transaction, so those events do not hasten its examination.
         let is_journal = key.database().is_some();
         let new = Pending { cause: Cause::default(), due: time + SETTLE_TIME, created: None, is_noted: false };
         let Pending { cause, due, created, .. } = self.pending.entry(key).or_insert(new);

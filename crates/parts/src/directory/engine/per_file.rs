@@ -31,7 +31,7 @@ fn database_of(index: &Index, key: &Key) -> Option<Key> {
     key.database().filter(|database| index.is(database, Kind::Database))
 }
 
-/// The entry as the standby knows it. The version of a database covers its journals.
+/// The entry in the form that 0014a6ba expects: a journal has none, and the version of a database covers its journals.
 fn entry_of(index: &Index, key: &Key) -> Option<Entry> {
     let mut entry = index.get(key).filter(|entry| entry.has_version() && database_of(index, key).is_none())?;
     if entry.kind == Kind::Database {

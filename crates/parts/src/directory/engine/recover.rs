@@ -24,14 +24,16 @@ use super::wire::{Body, Link, Request, describe};
 /// Deeper directories are left to the operator. That bounds the stack and the open files.
 const MAX_DEPTH: usize = 100;
 
-/// The names that must be free for a file. A journal must never meet another database than its own.
+/// The names that must be free before a file comes back: its own, and those of its database and journals. SQLite would
+/// apply a journal to the wrong database.
 fn related(key: &Key) -> Vec<Key> {
     let mut names = key.family();
     names.extend(names.first().map(|database| database.with_suffix(SHARED_MEMORY)));
     names
 }
 
-/// A running service would go on using the files that were replaced.
+/// Files are added only while the service runs here. They are replaced only while it is stopped, because it would go on
+/// using the old ones.
 fn check_service(shared: &Shared, replaces: bool) -> io::Result<()> {
     match (shared.is_serving(), replaces) {
         (false, false) => Err(io::Error::other("the resource does not run")),
@@ -40,7 +42,8 @@ fn check_service(shared: &Shared, replaces: bool) -> io::Result<()> {
     }
 }
 
-/// The primary's side of [`Request::Put`] and [`Request::Restore`].
+/// The primary's side of [`Request::Put`] and [`Request::Restore`]: stores one file, or a database with its journals.
+/// An existing file is replaced only with `replaces`, and is then kept.
 pub(super) fn accept(
     shared: &Shared,
     link: &mut Link,
@@ -77,7 +80,7 @@ pub(super) fn accept(
         keep_replaced(&mut store, &side, &names)?;
     }
     let mut is_created = true;
-    // A service that finds the database also finds its journal.
+    // The journals are created first, so that a service which finds the database also finds them.
     for (key, meta, file) in staged.iter().rev() {
         is_created = is_created && create(&dir, key.split().1, meta, file.as_ref())?;
     }
@@ -87,7 +90,7 @@ pub(super) fn accept(
     link.reply(&is_created)
 }
 
-/// Creates the tree if the primary has never had it.
+/// Checks that files may come back now, and creates the top directory if the primary has never had it.
 fn open_tree(shared: &Shared, key: &Key, replaces: bool) -> io::Result<Access> {
     let (mut store, tree) = (shared.writer()?, &shared.roots.of(key)?.key);
     check_service(shared, replaces)?;
@@ -97,6 +100,8 @@ fn open_tree(shared: &Shared, key: &Key, replaces: bool) -> io::Result<Access> {
     Ok(store.access())
 }
 
+/// Moves the primary's files of these names to a folder `replaced`. The service must be stopped, and an operator must
+/// have ordered the replacement.
 fn keep_replaced(store: &mut Store, side: &Side, names: &[Key]) -> io::Result<()> {
     let mut access = store.access();
     let present: Vec<_> = names.iter().filter(|key| matches!(access.stat(key), Ok(Some(_)))).collect();
@@ -112,7 +117,7 @@ fn keep_replaced(store: &mut Store, side: &Side, names: &[Key]) -> io::Result<()
     place.file().sync_all()
 }
 
-/// Returns whether the name was still free.
+/// Gives a staged file its name, or creates a directory. Returns `false`, and replaces nothing, if the name is taken.
 fn create(dir: &Dir, name: &[u8], meta: &Meta, file: Option<&Staged>) -> io::Result<bool> {
     let Some(staged) = file else {
         return Ok(dir.make(name)? && meta.apply(dir.enter(name)?.file()).map(|()| true)?);
@@ -185,7 +190,8 @@ impl Recovery<'_> {
         Ok((meta, body, content))
     }
 
-    /// Returns whether the primary has stored the files, which are then removed here.
+    /// Offers files that belong together to the primary, and returns whether it has stored them. They are removed here
+    /// only after the primary has synced them.
     fn put(&mut self, dir: &Dir, group: &[Key]) -> io::Result<bool> {
         let (mut files, mut contents) = (Vec::new(), Vec::new());
         for key in group {
@@ -218,7 +224,7 @@ struct Folder {
     name: String,
     age: Duration,
     tree: Key,
-    category: Dir,
+    parent: Dir,
     path: PathBuf,
 }
 
@@ -231,17 +237,18 @@ fn folders(shared: &Shared, kind: KeptCategory) -> io::Result<Vec<Folder>> {
         };
         // The operator may move a folder there.
         side.enter(KeptCategory::SetAside.name(), true)?;
-        let Some(category) = if_present(side.enter(kind.name(), false))? else { continue };
-        for (name, age) in batches(&category)?.into_iter().rev().filter(|(name, _)| has_files(&category, name)) {
+        let Some(parent) = if_present(side.enter(kind.name(), false))? else { continue };
+        for (name, age) in batches(&parent)?.into_iter().rev().filter(|(name, _)| has_files(&parent, name)) {
             let path = side.path.join(kind.name()).join(&name);
-            all.push(Folder { name, age, tree: root.key.clone(), category: category.clone(), path });
+            all.push(Folder { name, age, tree: root.key.clone(), parent: parent.clone(), path });
         }
     }
     all.sort_by_key(|folder| folder.age);
     Ok(all)
 }
 
-/// The folders of the one incident that can be meant. Later changes on the standby, as by a look into its database, are none.
+/// Returns the folders of the only incident, or an error if there are several. Files that were later changed on the
+/// standby, as by a query of its database, count only if there is no other incident.
 fn only_incident(mut all: Vec<Folder>) -> io::Result<Vec<Folder>> {
     if !all.iter().all(|folder| KeptCategory::is_repeated(&folder.name)) {
         all.retain(|folder| !KeptCategory::is_repeated(&folder.name));
@@ -257,17 +264,17 @@ fn only_incident(mut all: Vec<Folder>) -> io::Result<Vec<Folder>> {
     )))
 }
 
-/// Files that an operator has given up come back only on request.
+/// The message if no files are set aside. It explains how to recover those that a rebuild has replaced.
 fn nothing_is_set_aside(shared: &Shared) -> io::Result<String> {
     let hint = match folders(shared, KeptCategory::Replaced)?
         .first()
         .and_then(|it| Some((&it.path, it.path.parent()?.parent()?)))
     {
         Some((path, side)) => {
-            let (path, category) = (path.display(), side.join(KeptCategory::SetAside.name()));
+            let (path, target) = (path.display(), side.join(KeptCategory::SetAside.name()));
             format!(
                 "Files that an order has replaced are in {path}. To recover them, move that folder into {}/ and try again",
-                category.display()
+                target.display()
             )
         }
         None => "`hastmonctl cluster` names any node that has some".to_owned(),
@@ -286,8 +293,8 @@ pub(super) fn run(shared: &Shared, link: Link, replaces: bool) -> io::Result<Str
     let all = if replaces { only_incident(all)? } else { all };
     let incident = all.first().map(|folder| folder.name.clone()).unwrap_or_default();
     for folder in all {
-        recovery.walk(&folder.category.enter(folder.name.as_bytes())?, &folder.tree)?;
-        if folder.category.remove_empty(folder.name.as_bytes()).is_err() {
+        recovery.walk(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree)?;
+        if folder.parent.remove_empty(folder.name.as_bytes()).is_err() {
             places.push(folder.path.display().to_string());
         }
     }

@@ -23,9 +23,10 @@ const FILE_NAME: &str = "redo";
 /// A shorter record is written over the last one, whose rest stays. Its sync then needs no change of the file's size.
 const MAX_UNUSED_BYTES: u64 = 1 << 20;
 
+/// The step for one name.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Action {
-    /// A file that is not kept elsewhere goes to the deleted ones.
+    /// Removes the name. The file goes to the deleted ones, unless it `is_kept` elsewhere.
     Remove {
         is_kept: bool,
     },
@@ -33,12 +34,13 @@ pub(super) enum Action {
     Place(Placement),
 }
 
+/// Gives a name its new file, or changes the one that it has.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Placement {
     pub(super) label: Label,
     /// The file that the name must have, as in [`Stat::inode`](super::dir::Stat::inode).
     pub(super) inode: u64,
-    /// Its name in the staging directory, unless it has its name already.
+    /// The file's name in the staging directory. `None` if the file is at its place in the tree already.
     pub(super) staged: Option<Bytes>,
     pub(super) update: Option<Update>,
 }
@@ -48,7 +50,7 @@ pub(super) struct Placement {
 pub(super) struct Update {
     pub(super) meta: Meta,
     pub(super) size: u64,
-    /// A file in the staging directory, and its places to copy.
+    /// The name of a staged file, and its ranges that are copied into the file.
     pub(super) patch: Option<(Bytes, Vec<Range<u64>>)>,
 }
 
@@ -89,7 +91,8 @@ impl Redo {
         Self { follows: (record.copy, record.installed), steps, reached }
     }
 
-    /// The record that is due. One that was not written completely has not been begun.
+    /// Returns the redo record if it is unfinished. One with a wrong checksum was not written completely, so none of
+    /// its steps has begun.
     pub(super) fn read(state_dir: &Path, record: &Record) -> io::Result<Option<Self>> {
         let Some(file) = if_present(files::open(&state_dir.join(FILE_NAME), OFlags::RDONLY))? else { return Ok(None) };
         let mut lines = BufReader::new(file).split(b'\n');
@@ -100,6 +103,8 @@ impl Redo {
         Ok(Some(serde_json::from_slice::<Self>(&json)?).filter(|redo| redo.follows == (record.copy, record.installed)))
     }
 
+    /// Makes the record durable. All staged files that it names must be on disk. From then on, a restart carries it
+    /// out.
     pub(super) fn write(&self, state_dir: &Path) -> io::Result<()> {
         let json = serde_json::to_vec(self)?;
         let text = [&checksum(&json), &json, &Vec::new()].map(Vec::as_slice).join(&b'\n');

@@ -103,7 +103,8 @@ impl Roots {
     }
 }
 
-/// Access to the trees for one piece of work.
+/// Opens the directories of the trees for one piece of work. It keeps the last directory open, because the next name is
+/// usually in it.
 pub(super) struct Access {
     pub(super) roots: Roots,
     pub(super) identities: BTreeMap<Key, Identity>,
@@ -115,7 +116,8 @@ impl Access {
         Self { roots, identities, last: None }
     }
 
-    /// Call this after a directory was renamed or removed.
+    /// Closes the last directory. Call this after a directory was renamed or removed, because its key may now mean
+    /// another one.
     pub(super) fn forget(&mut self) {
         self.last = None;
     }
@@ -127,7 +129,8 @@ impl Access {
         !self.roots.of(key).is_ok_and(is_known)
     }
 
-    /// Opens a directory. A replaced tree is an error, and never looks like deleted files.
+    /// Opens a directory without following a link or entering another mount. A tree that was replaced gives an error,
+    /// so that its files never look deleted.
     pub(super) fn directory(&mut self, key: &Key) -> io::Result<Dir> {
         if let Some((_, dir)) = self.last.as_ref().filter(|(last, _)| last == key) {
             return Ok(dir.clone());

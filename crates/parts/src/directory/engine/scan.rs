@@ -36,6 +36,7 @@ struct Reading {
     found: u64,
 }
 
+/// A number for one name and its inode. The sum for a directory shows whether it has the names of the index.
 fn weight(name: &[u8], inode: u32) -> u64 {
     mix(&[name.len() as u64, inode.into()])
 }
@@ -45,6 +46,7 @@ fn weight(name: &[u8], inode: u32) -> u64 {
 struct Walk {
     left: Vec<Key>,
     reading: Option<Reading>,
+    /// Some directory could not be watched.
     is_blind: bool,
 }
 
@@ -53,6 +55,7 @@ impl Walk {
         self.left.is_empty() && self.reading.is_none()
     }
 
+    /// Reads directories for one slice of time.
     fn advance(&mut self, store: &mut Store, notifier: &mut Notifier) {
         let (mut access, until) = (store.access(), now() + SLICE);
         while now() < until {
@@ -70,6 +73,7 @@ impl Walk {
         }
     }
 
+    /// Watches a directory, and begins to read it.
     fn open(&mut self, store: &mut Store, access: &mut Access, notifier: &mut Notifier, key: &Key) -> io::Result<()> {
         if store.examine(access, key, Cause::default())?.is_some_and(|entry| entry.kind == Kind::Directory) {
             let dir = access.directory(key)?;
@@ -81,6 +85,7 @@ impl Walk {
         Ok(())
     }
 
+    /// Examines the names of a directory until the time `until`. At its end, it examines the names that have vanished.
     fn read(
         &mut self,
         store: &mut Store,
@@ -113,6 +118,7 @@ impl Walk {
 #[derive(Default)]
 pub(super) struct Scanner {
     pub(super) notifier: Notifier,
+    /// The walk through the directories that have appeared since the last full pass.
     arrivals: Walk,
     /// The running full pass, and the processor time that it has taken.
     pass: Option<(Walk, Duration)>,
@@ -172,7 +178,8 @@ impl Scanner {
         }
     }
 
-    /// Returns whether all events have been read.
+    /// Reads the notifications, and examines the names that are due at the time `due`. Returns whether all events have
+    /// been read.
     fn take_events(&mut self, store: &mut Store, due: Duration) -> bool {
         let has_all_events = self.notifier.read();
         self.is_complete &= !self.notifier.has_lost_events;
@@ -201,6 +208,7 @@ impl Scanner {
         has_all_events
     }
 
+    /// Begins a full pass if one is due, and does one slice of it. Returns whether it has ended.
     fn continue_pass(&mut self, store: &mut Store) -> bool {
         if self.pass.is_none() && (std::mem::take(&mut self.notifier.has_lost_events) || now() >= self.next_pass) {
             let left = store.roots.0.iter().map(|root| root.key.clone()).collect();

@@ -33,9 +33,10 @@ const PIECE_NAMES: usize = 5000;
 const PIECE_BYTES: u64 = 256 << 20;
 /// The interval for checking whether the service has stopped, or whether a full pass has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Rounds that wait this long for the network again and again end a search when the last resort is due.
+/// A later round that takes longer has waited for the network. Two of them end a search if it is time to suspend the
+/// writers.
 const SLOW_ROUND: Duration = Duration::from_millis(100);
-/// The last resort pauses the writers of this many files, the most restless ones.
+/// Only the writers of this many files are suspended: of those that took longest to read again.
 const MAX_PAUSED_FILES: usize = 8;
 
 /// The result of taking the notifications.
@@ -54,8 +55,9 @@ struct Search {
     effort: Effort,
     /// The time that each name has taken after the first round.
     repeated: BTreeMap<Key, Duration>,
+    /// A file that could not be read, which ends the search.
     failed: Option<(Key, Trouble)>,
-    /// The time for reading the rest of logs.
+    /// The time spent on reading the middle of logs, of which the rounds had read only the ends.
     confirming: Duration,
 }
 
@@ -85,6 +87,7 @@ impl Sender {
         Self { feed, queue, again, files, pace: Pace::new(shared.roots.max_lag()) }
     }
 
+    /// Sends the frames that answer one request: a piece or a moment.
     pub(super) fn answer(&mut self, shared: &Shared, link: &mut Link, request: MomentRequest) -> io::Result<()> {
         let store = shared.writer()?;
         if store.record.source != request.source {
@@ -100,7 +103,8 @@ impl Sender {
         output.flush()
     }
 
-    /// Renamed files come before the removal of their old names, and removals before the files that may need the space.
+    /// Queues names in the order that costs the standby least. Renamed files come before the removal of their old
+    /// names, and removals before the files that may need the space.
     fn enqueue(&mut self, mut names: Vec<(Option<Entry>, Key)>) {
         names.sort_by_cached_key(|(entry, key)| match entry {
             Some(entry)
@@ -109,13 +113,14 @@ impl Sender {
                 0
             }
             None => 1,
-            // The further names of such a file are then not sent whole.
+            // A file that the standby has comes before its new hard links, which then need no content.
             Some(_) if self.files.is_installed(key) => 2,
             Some(_) => 3,
         });
         self.queue.extend(names.into_iter().map(|(entry, key)| (key, entry)));
     }
 
+    /// Sends the next queued names, each as it is now, without looking for a moment.
     fn piece(&mut self, shared: &Shared, output: &mut Output<'_>) -> io::Result<End> {
         let mut access = shared.store().access();
         self.files.begin_round(file::Round::Piece, self.queue.len());
@@ -131,7 +136,8 @@ impl Sender {
         Ok(End::Piece(self.queue.len()))
     }
 
-    /// Returns the trouble with a file. An error ends the connection.
+    /// Sends one name, and notes it for the next round if it has changed meanwhile. Returns the trouble if it cannot be
+    /// read. An error ends the connection.
     fn send(
         &mut self,
         access: &mut Access,
@@ -155,6 +161,8 @@ impl Sender {
         Ok(trouble)
     }
 
+    /// Waits until the budget for reading allows a search, and searches for a moment. If none was found for too long,
+    /// it searches again while the writers are suspended.
     fn moment(&mut self, shared: &Shared, output: &mut Output<'_>) -> io::Result<End> {
         self.pace.begin(now());
         while now() < self.pace.next_search() && shared.is_serving() {
@@ -187,7 +195,7 @@ impl Sender {
         Ok(end)
     }
 
-    /// Returns the moment if there is one, and the length of the pause.
+    /// Searches while the writers are suspended. Returns the moment if there is one, and the length of the suspension.
     fn search_paused(
         &mut self,
         shared: &Shared,
@@ -203,6 +211,8 @@ impl Sender {
         Ok((end, pause.length()))
     }
 
+    /// Sends rounds of changes until one is followed by no change, which is a moment, or until the time for a search is
+    /// spent.
     fn search(
         &mut self,
         shared: &Shared,
@@ -255,7 +265,8 @@ impl Sender {
     /// Brings the index up to date, and queues the names that have changed.
     fn drain(&mut self, shared: &Shared) -> io::Result<Drain> {
         let mut store = shared.writer()?;
-        // A planned move must lose nothing. Its last pass raises the offset if a log is unconfirmed, and ends the recording.
+        // After the last pass of a planned move, which ends the recording, every log is read whole, so that nothing is
+        // lost.
         self.files.confirms |= !store.is_recording;
         if self.files.confirms {
             self.again.append(&mut self.files.unconfirmed);
@@ -291,6 +302,7 @@ impl Sender {
         Ok(if is_sure { Drain::Changed } else { Drain::Unsure })
     }
 
+    /// Sends all queued names, and notes how long each repeated one takes.
     fn round(
         &mut self,
         shared: &Shared,
@@ -314,8 +326,8 @@ impl Sender {
         Ok(())
     }
 
-    /// Reads the rest of the logs of which a round has read only the ends. Returns whether that rest is unchanged. It was
-    /// then the same before and after the moment, and so, in a log, also at the moment.
+    /// Reads the middle of the logs of which a round has read only the ends. Returns whether it is unchanged. A log's
+    /// middle that is the same before and after the moment was also the same at the moment.
     fn complete_readings(&mut self, output: &mut Output<'_>, search: &mut Search) -> io::Result<bool> {
         let mut is_unchanged = true;
         while let Some((key, reading)) = self.files.next_reading() {

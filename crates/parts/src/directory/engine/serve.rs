@@ -41,6 +41,7 @@ struct Session {
 }
 
 impl Session {
+    /// Answers requests until the stream ends, or becomes a signal or an rsync transfer.
     fn run(&mut self) -> io::Result<()> {
         let (shared, mut sender) = (&*self.shared, Sender::new(&self.shared, self.feed));
         loop {

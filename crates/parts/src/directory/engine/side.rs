@@ -31,7 +31,7 @@ pub(super) const STAGING: &str = "staging";
 pub(super) const INCOMING: &str = "incoming";
 /// Marks the older of two deleted files that have the same name. 0014a6ba has also used it for set-aside files.
 pub(super) const OLDER: &str = ".hastmon-older-";
-/// Deleted files expire in this many batches.
+/// Deleted files are grouped into this many folders for each `keep`, and a folder expires as a whole.
 const BATCHES: u32 = 8;
 /// Files that are changed on a standby within this time share a folder.
 const INCIDENT_TIME: Duration = Duration::from_secs(24 * 3600);
@@ -42,10 +42,14 @@ const MEASURE_PAUSE_FACTOR: u32 = 5000;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const REPEATED: &str = "-repeated";
 
+/// The reason why a file is kept outside the tree. Each category has a directory with one folder for each time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum KeptCategory {
+    /// The primary has deleted the file. It expires after `keep`.
     Deleted,
+    /// The primary may never have had the file. It is reported, and does not expire.
     SetAside,
+    /// An operator has chosen another node's file. It does not expire, and causes no warning.
     Replaced,
 }
 
@@ -74,7 +78,7 @@ impl KeptCategory {
         age_of(folder).is_some_and(|age| age < INCIDENT_TIME)
     }
 
-    /// Frees a name among deleted files, by giving its file another one.
+    /// Frees a name among the deleted files, by adding a suffix to the file that has it.
     pub(super) fn vacate(dir: &Dir, name: &[u8]) -> io::Result<()> {
         /// Leaves room for the suffix in a name of 255 bytes.
         const MAX_STEM: usize = 200;
@@ -83,7 +87,8 @@ impl KeptCategory {
     }
 }
 
-/// Opens a directory that no other user can enter. A `chown -R` of a tree that is a mount point is undone.
+/// Opens a directory that no other user can enter, and creates it if `creates`. It restores the owner and the mode,
+/// which a `chown -R` changes if the tree is a mount point.
 fn private(parent: &Dir, name: &[u8], creates: bool) -> io::Result<Dir> {
     if creates && !parent.stat(name)?.is_some_and(|stat| stat.kind().is_dir()) {
         // Another thread may have made the directory meanwhile.
@@ -105,10 +110,10 @@ fn age_of(folder: &str) -> Option<Duration> {
     Some(time_of_day().saturating_sub(made))
 }
 
-/// The folders on a category with their ages, oldest first.
-pub(super) fn batches(category: &Dir) -> io::Result<Vec<(String, Duration)>> {
+/// The folders in the directory of a category, with their ages, oldest first.
+pub(super) fn batches(parent: &Dir) -> io::Result<Vec<(String, Duration)>> {
     let mut all = Vec::new();
-    for name in category.names()?.map_while(Result::ok).filter_map(|name| String::from_utf8(name).ok()) {
+    for name in parent.names()?.map_while(Result::ok).filter_map(|name| String::from_utf8(name).ok()) {
         all.extend(age_of(&name).map(|age| (name, age)));
     }
     all.sort_by_cached_key(|(name, _)| name.trim_end_matches(REPEATED).parse::<Timestamp>().ok());
@@ -140,13 +145,15 @@ impl Stagings {
     }
 }
 
+/// The private directory of one tree.
 pub(super) struct Side {
     dir: Dir,
-    /// For messages.
+    /// Its path, which is only shown and never opened.
     pub(super) path: PathBuf,
 }
 
 impl Side {
+    /// Opens the private directory for the tree of `key`, and creates it if `creates`.
     pub(super) fn open(access: &mut Access, key: &Key, state_dir: &Path, creates: bool) -> io::Result<Self> {
         let roots = access.roots.clone();
         let root = roots.of(key)?;
@@ -163,7 +170,7 @@ impl Side {
         private(&self.dir, name.as_bytes(), creates)
     }
 
-    /// Removes the remains of interrupted transfers.
+    /// Removes the files in `staging` or `incoming`. No transfer and no unfinished redo record may need them.
     pub(super) fn clear(&self, name: &str) -> io::Result<()> {
         let Some(dir) = if_present(self.enter(name, false))? else { return Ok(()) };
         dir.names()?.try_for_each(|name| dir.unlink(&name?))
@@ -239,9 +246,9 @@ impl Amount {
     }
 }
 
-/// An operator who deletes kept files may leave their directories.
-pub(super) fn has_files(category: &Dir, folder: &str) -> bool {
-    Amount::of(category, folder.as_bytes(), 0, 1).files > 0
+/// Whether a folder holds any file. An operator who deletes kept files may leave their empty directories.
+pub(super) fn has_files(parent: &Dir, folder: &str) -> bool {
+    Amount::of(parent, folder.as_bytes(), 0, 1).files > 0
 }
 
 /// The kept files of all trees.
@@ -261,7 +268,8 @@ impl Inventory {
         self.amounts.clear();
     }
 
-    /// Enforces the bounds for one tree, and adds what stays. `is_full`: new files do not fit.
+    /// Measures the kept files of one tree, and removes at most one folder of each category, as [`next_removal`]
+    /// decides. `is_full`: the standby has no room for new files.
     pub(super) fn add(&mut self, earlier: &Self, root: &Root, side: &Side, is_full: bool) -> io::Result<()> {
         for category in [KeptCategory::Deleted, KeptCategory::SetAside, KeptCategory::Replaced] {
             let Some(dir) = if_present(side.enter(category.name(), false))? else { continue };

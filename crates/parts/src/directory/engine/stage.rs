@@ -42,26 +42,28 @@ struct Base {
 /// The content of one of the primary's files.
 #[derive(Default)]
 struct Content {
-    /// The default unless the digest has confirmed the content.
+    /// The version of this content. It is the default until a digest has confirmed the content.
     version: Version,
     size: u64,
     base: Option<Base>,
     /// The received blocks, each at its own place. Without a base, this is the whole file.
     data: Option<Staged>,
-    /// With a base: the size of a block, and whether each one was received.
+    /// The size of a block in `changed`.
     block: u64,
+    /// For each block, whether it is in `data` and not in the base. Empty without a base.
     changed: Vec<bool>,
 }
 
+/// The state that a name has on the primary.
 enum Name {
     Gone,
     Directory(Label, Meta),
     Special(Label, Staged),
-    /// The number is the key of its content.
+    /// A regular file. The number is its key in [`Stage::contents`].
     File(Label, Meta, u64),
 }
 
-/// The means of one request.
+/// The connection and the shared state, for the duration of one request.
 struct Context<'a> {
     shared: &'a Shared,
     peer: &'a Peer,
@@ -71,6 +73,7 @@ struct Context<'a> {
     is_piece: bool,
 }
 
+/// The frames that a standby has received since its last installation.
 pub(super) struct Stage {
     seed: u64,
     names: BTreeMap<Key, Name>,
@@ -81,6 +84,7 @@ pub(super) struct Stage {
     again: BTreeMap<Key, Option<Version>>,
     /// The files of interrupted transfers, by the start of their names.
     leftovers: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The staging directories have not been cleared since this connection began.
     has_leftovers: bool,
     stagings: Stagings,
     chunk: Chunk,
@@ -97,7 +101,8 @@ impl Stage {
         !self.leftovers.is_empty() && self.leftovers.contains_key(&resumed_name(key))
     }
 
-    /// Notes the large files that earlier connections have left, and removes the rest.
+    /// Notes the large files whose transfers can resume, and removes all other staged files. No redo record may be
+    /// unfinished, because it would need them.
     pub(super) fn find_leftovers(&mut self, shared: &Shared) {
         if !self.names.is_empty() || !self.contents.is_empty() {
             return;
@@ -134,6 +139,7 @@ impl Stage {
         std::mem::take(&mut self.again)
     }
 
+    /// Drops a content, and removes its staged file.
     fn discard(&mut self, id: u64) {
         self.hashes.take(id);
         if let Some(mut data) = self.contents.remove(&id).and_then(|content| content.data) {
@@ -141,13 +147,14 @@ impl Stage {
         }
     }
 
-    /// Asks for a name again, and for the hashes of whatever is here.
+    /// Drops the staged state of a name, and asks for it again. The primary then assumes nothing about this node's
+    /// content.
     fn doubt(&mut self, key: &Key) {
         self.names.remove(key);
         self.again.insert(key.clone(), Some(Version::default()));
     }
 
-    /// Takes the reply to one request. After an error, the link is unusable.
+    /// Stages the frames that answer one request, and returns their end. After an error, the link is unusable.
     pub(super) fn receive(
         &mut self,
         shared: &Shared,
@@ -179,6 +186,7 @@ impl Stage {
         }
     }
 
+    /// Stages the removal of a name, if this node has it and both nodes replicate it.
     fn remove(&mut self, cx: &Context<'_>, key: Key) {
         self.again.remove(&key);
         match cx.shared.store().index.get(&key) {
@@ -193,6 +201,7 @@ impl Stage {
         self.stagings.of(&mut cx.access, key, &cx.shared.setup.state_dir)
     }
 
+    /// Stages a directory or a special file.
     fn other(
         &mut self,
         cx: &mut Context<'_>,
@@ -234,7 +243,8 @@ impl Stage {
         Ok(entry.map(|entry| Base { key: key.clone(), entry }))
     }
 
-    /// Begins a content with what was staged or left over for the file, or else with the tree's file of that name.
+    /// Chooses the content to which the primary's changes for a file will apply, and returns its hashes. The choice is
+    /// a staged file, the tree's file of that name, or the rest of an interrupted transfer.
     fn hash(&mut self, cx: &mut Context<'_>, key: &Key, id: u64, block: u64) -> io::Result<Hashes> {
         let mut hashes = Hashes::new(self.seed, block)?;
         let mut content = self.contents.remove(&id).filter(|it| it.base.is_none()).unwrap_or_default();
@@ -297,6 +307,8 @@ impl Stage {
         Ok(Some((Content { size: stat.size(), base: Some(base), ..Content::default() }, hashes)))
     }
 
+    /// Receives the runs of a regular file, and stages them. If the result cannot be confirmed, the file is asked for
+    /// again.
     fn file(&mut self, cx: &mut Context<'_>, mut header: Header) -> Result<(), Failure> {
         let (key, is_common) = (header.key.clone(), cx.common.includes(&header.key, false));
         self.names.remove(&key);
@@ -337,6 +349,7 @@ impl Stage {
         Ok(())
     }
 
+    /// Asks again for a file, and for the name whose content the primary wrongly assumed this node to have.
     fn doubt_origin(&mut self, header: &Header, is_common: bool) {
         if is_common {
             self.doubt(&header.key);
@@ -384,6 +397,8 @@ impl<'a> Assembly<'a> {
         Ok(assembly)
     }
 
+    /// Opens the staged file, and creates it if there is room. A large new file gets a name by which a later connection
+    /// finds it.
     fn open(&mut self) -> io::Result<&File> {
         let file = match (self.file.take(), &self.content.data) {
             (Some(file), _) => file,
@@ -402,7 +417,7 @@ impl<'a> Assembly<'a> {
         Ok(self.file.insert(file))
     }
 
-    /// Without hashes, the file cannot be confirmed, and is asked for again.
+    /// Stages one run. Without hashes, it drops the run: the file cannot be confirmed then, and is asked for again.
     fn write(&mut self, chunk: &Chunk, run: &std::ops::Range<u64>) -> io::Result<()> {
         let Some(hashes) = &mut self.hashes else { return Ok(()) };
         hashes.update(chunk)?;
@@ -419,7 +434,8 @@ impl<'a> Assembly<'a> {
         Ok(())
     }
 
-    /// The content has a version only if the digest confirms it.
+    /// Sets the staged file's size and attributes. The content gets its version only if it matches `digest`, or without
+    /// a digest, the size.
     fn finish(self, digest: Option<u128>) -> io::Result<(Content, Option<Hashes>)> {
         let Self { header, mut content, hashes, file, .. } = self;
         let is_confirmed = match digest {

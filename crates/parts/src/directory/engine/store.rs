@@ -70,6 +70,7 @@ pub(super) struct Skipped {
     pub(super) last: Duration,
 }
 
+/// The state of one copy, behind one lock.
 pub(super) struct Store {
     pub(super) roots: Roots,
     pub(super) record: Record,
@@ -84,19 +85,21 @@ pub(super) struct Store {
     /// The trees that this standby has created, and that are not watched yet.
     pub(super) new_roots: Vec<Key>,
     pub(super) feeds: BTreeMap<u64, Feed>,
-    /// The names that were only marked, and the number of such marks.
+    /// The names that were changed while this node was not recording.
     pub(super) local: Changed,
+    /// The number of all such changes. A comparison with another node is outdated when it has risen.
     pub(super) local_count: u64,
     /// The names that cannot be examined, each with its warning.
     pub(super) problems: BTreeMap<Key, String>,
     pub(super) skipped: BTreeMap<Key, Skipped>,
-    /// A standby's position may have passed a file that was not read whole.
+    /// A standby may have the present position without the middle of a large log. The last pass then raises the offset,
+    /// so that the log is read whole.
     pub(super) has_skipped: bool,
-    /// A file was set aside in this turn.
+    /// A file was set aside since the driver last measured the kept files.
     pub(super) has_set_aside: bool,
     /// Why the record is not on disk, and when to try again.
     pub(super) unsaved: Option<(String, Duration)>,
-    /// The next commit raises the offset.
+    /// Some file has a new version, so the next commit raises the offset.
     pub(super) has_news: bool,
     /// The inodes with several names that have changed since the last commit.
     pub(super) linked: BTreeSet<u32>,
@@ -108,7 +111,7 @@ pub(super) struct Store {
     pub(super) obstacle: Option<(Key, Trouble)>,
     /// On a standby: the file for which the primary has last paused a writer, the length of the pause, and its end.
     pub(super) last_pause: Option<(Key, Duration, Duration)>,
-    /// The record as it is on disk, unless entries have changed since.
+    /// The record as it was last saved. `None` if entries have changed since, so that the next commit must write.
     saved: Option<Record>,
     /// Makes the versions of the next batch unique.
     salt: u64,
@@ -167,7 +170,7 @@ impl Store {
         self.redo = Some((redo, now()));
     }
 
-    /// Gives up steps that cannot be finished. The trees then hold no moment.
+    /// Gives up a redo record that cannot be finished. The trees then hold no moment, so the copy becomes partial.
     pub(super) fn abandon_redo(&mut self) {
         if self.redo.take().is_some() {
             self.record.mark_partial();
@@ -191,8 +194,8 @@ impl Store {
         Ok(syncfs(self.access().directory(key)?)?)
     }
 
-    /// Marks a file as changed on disk only, until it gets its next version. A power loss can keep the data of a write
-    /// in place and lose the file's times, and no scan would find that.
+    /// Marks a file as changed in the index file, but not in memory, until it gets its next version. A power loss can
+    /// keep the data of a write and lose the file's new time, and no scan would find that.
     pub(super) fn note_write(&mut self, key: Key) {
         if self.is_recording
             && let Some(entry) = self.index.present(&key)
@@ -216,7 +219,7 @@ impl Store {
         Version(mix(&[self.salt, entry.inode.into(), entry.stamp.into(), entry.shape.into()]))
     }
 
-    /// Calls `each` for the entries that pass a test.
+    /// Calls `each` for the entries that pass `test`. It reads a page at a time, so that `each` can change the index.
     pub(super) fn revise(&mut self, test: &dyn Fn(&Entry) -> bool, each: &mut dyn FnMut(&mut Self, &Key, Entry)) {
         let mut cursor = None;
         loop {
@@ -227,7 +230,8 @@ impl Store {
         }
     }
 
-    /// Turns all local changes into versions.
+    /// Gives versions to all changes that were made while this node was not recording. Only the writer may do this, and
+    /// only if its trees are not refused: the standbys remove the files that are missing here.
     pub(super) fn adopt(&mut self) {
         let offset = self.record.offset;
         if intact_until(&self.index) != u64::MAX {
@@ -263,7 +267,8 @@ impl Store {
         }
     }
 
-    /// A file that changes again gets another version, even within one tick of the clock.
+    /// Examines the other names of changed files, and changes the salt. A file that changes again then gets another
+    /// version, even within one tick of the clock.
     pub(super) fn end_batch(&mut self) {
         self.examine_links();
         self.salt = self.salt.wrapping_add(1);
@@ -297,6 +302,7 @@ impl Store {
         }
     }
 
+    /// Signals to each standby that it should ask for a moment.
     pub(super) fn wake_standbys(&self) {
         // A full socket has woken the standby already.
         self.feeds.values().filter_map(|feed| feed.signal.as_ref()).for_each(|mut signal| _ = signal.write(&[0]));

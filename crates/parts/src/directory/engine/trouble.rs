@@ -10,7 +10,7 @@ use super::key::Key;
 /// A trouble is reported when it has lasted this long. Shorter spells are normal.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The first three arise only while one node runs a release that copies file by file.
+/// The reason why a file is not copied. `Restless`, `Locked` and `Damaged` arise only while one node runs 0014a6ba.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Trouble {
     Restless,

@@ -24,7 +24,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) trait Follow: Send {
     fn hello(&self) -> &Hello;
 
-    /// Becomes readable when a turn is due.
+    /// A descriptor that becomes readable when a turn is due before [`next_due`](Self::next_due).
     fn wake_descriptor(&self) -> Option<BorrowedFd<'_>>;
 
     fn next_due(&self) -> Duration;
@@ -47,6 +47,7 @@ impl ChangeSignal {
         self.0.socket.as_fd()
     }
 
+    /// Returns whether the primary has signalled a change since the last call.
     pub(super) fn take(&self) -> io::Result<bool> {
         match (&*self.0.socket).read(&mut [0; 4096]) {
             Ok(0) => Err(io::Error::other("the connection has ended")),
@@ -102,7 +103,7 @@ impl Common {
     }
 }
 
-/// Adds to a page of the primary's names those in the same range that only the standby has.
+/// Adds to a page of the primary's names, without a version, those in the same range that only the standby has.
 pub(super) fn with_gone(index: &Index, cursor: Option<&Key>, page: Vec<Listed>) -> Vec<Listed> {
     let (mut theirs, mut all) = (page.iter().map(|name| name.0.split()).peekable(), Vec::new());
     for (key, _) in index.after(cursor, &|_| true) {

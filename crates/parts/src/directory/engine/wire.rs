@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(3600);
 pub(super) enum Request {
     /// [`Hello`]. Begins to collect changes for this stream.
     Hello,
-    /// A byte whenever this feed has changes.
+    /// No reply. The primary sends a byte on this stream whenever the feed with this number has changes.
     #[serde(rename = "Bell")]
     ChangeSignal(u64),
     /// The next [`Listed`] names after this one, or none at the end.
@@ -62,9 +62,11 @@ pub(super) enum Request {
     Verify { length: u64 },
 }
 
+/// The primary's description of its copy.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) record: Record,
+    /// The number under which the primary collects the changes for this standby.
     pub(super) feed: u64,
     pub(super) files: u64,
     pub(super) excludes: BTreeMap<Key, Vec<String>>,
@@ -114,6 +116,7 @@ pub(super) enum Frame {
     End(End),
 }
 
+/// Describes a regular file, before its changed blocks.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Header {
     pub(super) key: Key,
@@ -143,7 +146,7 @@ pub(super) enum End {
     /// The frames since the last installation lead to the primary's trees as they were at this offset.
     Moment {
         offset: u64,
-        /// No log is assumed to have only grown.
+        /// Every file was read whole. Otherwise the middle of some large log was assumed to be unchanged.
         is_whole: bool,
         has_paused: bool,
     },
@@ -221,8 +224,8 @@ pub(super) struct Label {
 }
 
 impl Label {
-    /// Gives a file this host's numbers. With an owner that this host lacks, the file does not count as this version,
-    /// so that every comparison of all names asks for its attributes again.
+    /// Replaces the primary's user and group IDs with this host's. If this host lacks an owner, the label gets another
+    /// version, so that each comparison of all names asks for the attributes again.
     pub(super) fn localize(&mut self, meta: &mut Meta, owners: &mut Owners) -> io::Result<()> {
         if !meta.localize(owners)? {
             self.version = self.version.with_other_attributes();

@@ -29,6 +29,8 @@ pub(super) fn has_failed_disk(store: &Store) -> bool {
     tops.any(|top| matches!(fsync(top), Err(Errno::IO | Errno::ROFS)))
 }
 
+/// Accepts that the missing files are gone. An operator must have confirmed that, because a writer's standbys then
+/// remove them too.
 pub(super) fn accept_missing(store: &mut Store) {
     if store.record.is_writer {
         store.adopt();
@@ -57,6 +59,7 @@ fn is_harmless(store: &Store, root: &Root, known: Identity, found: Identity, fol
 }
 
 impl Driver {
+    /// Checks that each tree is still the directory that the index describes, and sets `fault` if one is not.
     pub(super) fn check_trees(&mut self, store: &mut Store, order: &Order) {
         let is_confirmed = authorize(Act::DropDamaged, &Facts::default(), &order.evidence).is_ok();
         if is_confirmed && !self.is_confirmed && (self.fault.is_some() || emptied(store).is_some()) {
@@ -88,7 +91,7 @@ impl Driver {
         }
     }
 
-    /// Returns what has happened to a tree that is refused.
+    /// Accepts the directory at a tree's path, or returns the end of a sentence that says why it is refused.
     fn check_tree(&mut self, store: &mut Store, root: &Root, goal: &Goal) -> io::Result<Option<String>> {
         let known = store.record.identities.get(&root.key).copied();
         if known.map(|known| known.directory) == Some(root.directory()?) {

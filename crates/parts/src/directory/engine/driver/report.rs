@@ -51,7 +51,8 @@ fn progress(store: &Store, hello: &Hello, primary: &str) -> String {
     }
 }
 
-/// Shows the last resort while it is in use. It needs no operator, and only the detail of a standby raises no alarm.
+/// The detail for a standby whose primary has recently suspended a writer. It is no warning, because no operator is
+/// needed.
 fn last_resort(store: &Store) -> Option<String> {
     let (key, length, at) = store.last_pause.as_ref()?;
     let (path, length) = (store.roots.show(key), length.as_millis());
@@ -74,6 +75,7 @@ impl Driver {
         obstacle.cloned().chain(self.follower().map(Follow::troubles).unwrap_or_default()).collect()
     }
 
+    /// The report of the copy, once its trees have been examined.
     pub(super) fn report(&self, order: &Order) -> Report {
         let store = self.shared.store();
         let mut report = summarize(&store.record, order.is_serving);
@@ -115,6 +117,7 @@ impl Driver {
         report
     }
 
+    /// The state of a node on which the service does not run, with the text that explains it.
     fn standby_state(&self, store: &Store, order: &Order) -> (CopyState, Option<String>) {
         let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
         if !self.has_passed {
@@ -177,6 +180,7 @@ impl Driver {
         ))
     }
 
+    /// Adds the problems that need an operator, but do not stop the copy.
     fn add_warnings(&self, store: &Store, order: &Order, report: &mut Report) {
         let (node, own_troubles) = (&self.shared.setup.node, self.troubles(store));
         let lasting = store.skipped.iter().filter(|(key, it)| {

@@ -33,13 +33,15 @@ const WRITEBACK_TIME: Duration = Duration::from_secs(120);
 /// The names of owners are looked up again after this time.
 const OWNERS_TIME: Duration = Duration::from_secs(10);
 
+/// The purpose of a round, which decides how its files are read and synced.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Round {
-    /// Not part of a moment.
+    /// The round is a piece, and belongs to no moment.
     Piece,
+    /// The first round of a search, which sends the bulk of the changes.
     #[default]
     First,
-    /// Must be short.
+    /// A round for the changes during the previous one. It must fit between two writes, so syncs are put off.
     Later,
     /// The writers are held still, so files are read whole.
     Paused,
@@ -58,7 +60,7 @@ struct Known {
 pub(super) struct Reading {
     file: File,
     header: Header,
-    /// The version under which those were sent.
+    /// The version under which the chunks in `read` were sent.
     sent: Version,
     read: BTreeSet<u64>,
 }
@@ -72,18 +74,22 @@ struct Unsynced {
     trees: BTreeMap<Vec<u8>, File>,
 }
 
+/// Sends files to one standby, and remembers which content that standby has.
 #[derive(Default)]
 pub(super) struct Files {
     seed: u64,
     round: Round,
-    /// The round has too many files to sync them one by one. These trees have been synced.
+    /// The trees whose file systems were synced in this round. `None` if the round has so few files that each is synced
+    /// alone.
     synced_trees: Option<BTreeSet<Vec<u8>>>,
     unsynced: Unsynced,
     /// The version that the standby has installed under each name that has changed since its last moment.
     installed: BTreeMap<Key, Option<Version>>,
-    /// The reverse, by a whole version, or by its content and the inode. The content alone has too few bits for many files.
+    /// The reverse of `installed`, to find a renamed file. The key is a whole version, or its content bits and the
+    /// inode, because those bits alone are too few to tell many files apart.
     holders: BTreeMap<(u64, Option<u32>), Key>,
-    /// The names that the standby has asked for. It may lack what the cache says.
+    /// The names that the standby has asked for. `known` is not trusted for them, because the standby may have lost
+    /// that content.
     doubted: BTreeSet<Key>,
     /// See [`Store::unnotified`](crate::directory::engine::store::Store::unnotified).
     pub(super) unnotified: Vec<Key>,
@@ -92,7 +98,7 @@ pub(super) struct Files {
     /// The logs of which only the ends were read for a moment. They were sent under a version that no index has, so a
     /// standby that connects again asks for them.
     pub(super) unconfirmed: BTreeSet<Key>,
-    /// This search reads the rest of all logs.
+    /// This search reads the middle of every log, however large.
     pub(super) confirms: bool,
     chunk: Chunk,
     owners: Owners,
@@ -100,6 +106,7 @@ pub(super) struct Files {
 }
 
 impl Files {
+    /// Begins a request, in which the standby asks for the names `wants` besides the changed ones.
     pub(super) fn begin(&mut self, seed: u64, wants: &[(Key, Option<Version>)]) {
         if std::mem::replace(&mut self.seed, seed) != seed {
             self.known = Cache::default();
@@ -118,7 +125,8 @@ impl Files {
         (self.round, self.synced_trees) = (round, (names > FEW_FILES).then(BTreeSet::new));
     }
 
-    /// Only the first change of a name says what the standby has.
+    /// Notes the version that a changed name had before. Only the first call after a moment counts, because the standby
+    /// has that version.
     pub(super) fn note_change(&mut self, key: &Key, installed: Option<Version>, inode: Option<u32>) {
         if !self.installed.contains_key(key) {
             self.installed.insert(key.clone(), installed);
@@ -128,7 +136,7 @@ impl Files {
         }
     }
 
-    /// Call this when the standby's file of this name is no longer known.
+    /// Forgets which version the standby has under this name, as after a piece that has replaced it.
     pub(super) fn forget(&mut self, key: &Key) {
         if let Some(Some(version)) = self.installed.remove(key) {
             self.holders.remove(&(version.0, None));
@@ -151,15 +159,15 @@ impl Files {
         [key].into_iter().chain(renamed.into_iter().flatten()).find(has_content)
     }
 
-    /// Call this before the standby learns of the moment.
+    /// Syncs the sent files, and forgets the standby's old versions. Call this before the end of the moment is sent.
     pub(super) fn end_moment(&mut self) {
         self.close();
         self.installed.clear();
         self.holders.clear();
     }
 
-    /// Nothing stays open between two requests, because that would prevent an unmount. If the disk fails, the standby
-    /// needs the files all the more, so errors are ignored.
+    /// Syncs and closes all files, because an open one would prevent an unmount. Errors are ignored: if the disk fails,
+    /// the standby needs the files all the more.
     pub(super) fn close(&mut self) {
         let Unsynced { files, trees } = std::mem::take(&mut self.unsynced);
         trees.values().for_each(|file| _ = syncfs(file));
@@ -167,6 +175,7 @@ impl Files {
         (self.readings, self.chunk) = Default::default();
     }
 
+    /// Syncs a file before it is read, or in a short round notes it for later; see [`Unsynced`].
     fn sync(&mut self, output: &mut Output<'_>, header: &Header, file: &File) -> io::Result<()> {
         let tree = header.key.in_tree().0;
         if matches!(self.round, Round::Later | Round::Paused) && !self.unnotified.contains(&header.key) {
@@ -185,7 +194,8 @@ impl Files {
         Ok(())
     }
 
-    /// Returns whether the name still matches its entry. A file that is gone or replaced gives [`Errno::NOENT`].
+    /// Sends the frames for one name. Returns `false` if the file has changed since `entry` was made, and must be sent
+    /// again. A file that is gone or replaced gives [`Errno::NOENT`].
     pub(super) fn send(
         &mut self,
         access: &mut Access,
@@ -252,7 +262,8 @@ impl Files {
         Ok(meta)
     }
 
-    /// The hashes of the standby's content for a file. Sets the header's origin to that content.
+    /// Returns the hashes of the content that the standby has for a file, from the cache or by asking, and names that
+    /// content in the header.
     fn origin(
         &self,
         output: &mut Output<'_>,
@@ -262,7 +273,7 @@ impl Files {
         let is_large = header.size > SMALL_BYTES;
         if let Some((hashes, known)) = known.filter(|(hashes, _)| is_large && header.size <= hashes.max_size()) {
             (header.origin, header.block) = (Origin::Version(known.key, known.version), hashes.block());
-            // A file that has become shorter begins a new life.
+            // A file that has become shorter may be written in another way from now on.
             let pattern = Some(known.pattern).filter(|_| header.size >= hashes.size());
             return Ok((hashes, pattern));
         }
@@ -274,6 +285,8 @@ impl Files {
         Ok((hashes, None))
     }
 
+    /// Sends the blocks of a file that the standby lacks. Of a large log it reads only the ends, and leaves the rest to
+    /// [`complete`](Self::complete).
     fn send_content(
         &mut self,
         output: &mut Output<'_>,
@@ -323,7 +336,7 @@ impl Files {
         self.readings.pop_first()
     }
 
-    /// Reads and sends the other chunks. Returns whether they are unchanged.
+    /// Reads the chunks that a round has left out, and sends those that have changed. Returns whether none has.
     pub(super) fn complete(&mut self, output: &mut Output<'_>, reading: Reading) -> io::Result<bool> {
         let Reading { file, mut header, sent, read } = reading;
         let is_current = |(hashes, known): &(Hashes, Known)| hashes.size() == header.size && known.version == sent;
@@ -381,7 +394,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(!runs.is_empty())
     }
 
-    /// Reads the changes that continue at the start and at `tail`, and all beyond `old_size`. Returns the numbers of the chunks.
+    /// Reads the places at which a log changes: its start, the position `tail`, and all beyond `old_size`. Returns the
+    /// numbers of the chunks that it has read.
     fn ends(&mut self, tail: u64, old_size: u64) -> io::Result<BTreeSet<u64>> {
         let (mut read, old_end) = (BTreeSet::new(), old_size / self.hashes.chunk_bytes());
         for start in [0, tail.saturating_sub(1) / self.hashes.chunk_bytes()] {

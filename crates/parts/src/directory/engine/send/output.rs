@@ -29,6 +29,7 @@ impl<'a> Output<'a> {
         Self { link, buffer: Vec::new(), limit: BATCH_BYTES, flushed: 0, waited: Duration::ZERO }
     }
 
+    /// While it is holding, frames wait in memory, so that a short round does not wait for the network.
     pub(super) const fn set_holding(&mut self, is_holding: bool) {
         self.limit = if is_holding { HELD_BYTES } else { BATCH_BYTES };
     }
@@ -37,11 +38,12 @@ impl<'a> Output<'a> {
         self.flushed + self.buffer.len() as u64
     }
 
-    /// A clock that stands still during waits.
+    /// The time on a clock that stands still during [`wait`](Self::wait). Differences of it measure the reading alone.
     pub(super) fn busy_time(&self) -> Duration {
         now().saturating_sub(self.waited)
     }
 
+    /// Runs work that waits for the standby or a disk, and does not count its time as reading.
     pub(super) fn wait<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let (began, earlier) = (now(), self.waited);
         let result = work(self);
@@ -68,6 +70,8 @@ impl<'a> Output<'a> {
         result.inspect_err(|_| self.break_off())
     }
 
+    /// Ends the connection after a part of a message may have been sent. The buffer is left non-empty, so that the next
+    /// flush fails too.
     fn break_off(&mut self) {
         let _ = self.link.socket.shutdown(Shutdown::Both);
         self.buffer.push(b'\n');

@@ -5,7 +5,8 @@ use std::time::Duration;
 /// Reading takes a fifth of the time at most, and a tenth while it finds no moment.
 const COST_FACTOR: u32 = 5;
 const FAILED_COST_FACTOR: u32 = 10;
-/// After a quiet time, this much cost causes no rest, so that the checkpoint of a large database delays nothing.
+/// Searches may run this far ahead of their budget. After a quiet time, the checkpoint of a large database is then sent
+/// at once.
 const CREDIT: Duration = Duration::from_secs(5);
 /// Each moment costs the standby several syncs, so a file that changes all the time is sent four times a second.
 const REWRITE_COST: Duration = Duration::from_millis(250);
@@ -71,7 +72,8 @@ impl Pace {
         self.confirm_at = now + took * CONFIRM_FACTOR;
     }
 
-    /// Whether the last resort is due. It is then not due again for a while, because a pause may not help.
+    /// Whether the writers may be suspended now. If so, the next suspension is put off for a while, because this one
+    /// may not help.
     pub(super) fn take_pause(&mut self, now: Duration) -> bool {
         let is_due = self.is_pause_due(now);
         if is_due {
@@ -80,6 +82,7 @@ impl Pace {
         is_due
     }
 
+    /// Charges a search to the budget, which delays the next one.
     pub(super) fn finish(&mut self, now: Duration, effort: &Effort, has_found: bool) {
         let cost = match has_found {
             true if effort.has_rewritten => (effort.total * COST_FACTOR).max(REWRITE_COST),

@@ -45,16 +45,21 @@ impl Changes {
     }
 }
 
+/// The way in which a file has been written so far.
 #[derive(Clone, Copy, Default)]
 pub(super) struct WritePattern {
     /// Where the next write is expected.
     pub(super) tail: u64,
+    /// Rises with each reading that has found the file advanced in sequence, and drops to [`DISTRUSTED`] at a change
+    /// elsewhere.
     trust: i8,
+    /// Some change was within the old content, and not appended.
     has_overwritten: bool,
 }
 
 impl WritePattern {
-    /// The pattern after a comparison with content that may be much older.
+    /// The pattern after the first reading. Its changes may have gathered over a long time, so they show only where the
+    /// last one is.
     pub(super) fn begin(changes: &Changes) -> Self {
         Self { tail: changes.spans.last().map_or(0, |span| span.end), ..Self::default() }
     }
@@ -68,6 +73,7 @@ impl WritePattern {
         self.is_sequential() && !self.has_overwritten
     }
 
+    /// The pattern after a further reading has found `changes`.
     pub(super) fn after(mut self, changes: &Changes) -> Self {
         let (old_tail, mut restart) = (self.tail, None);
         let near_tail = old_tail.saturating_sub(changes.chunk)..old_tail + changes.reach();

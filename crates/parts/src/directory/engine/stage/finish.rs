@@ -25,11 +25,11 @@ use crate::directory::engine::trouble::{Failure, at};
 use crate::directory::engine::upstream::store_to_install;
 use crate::directory::engine::wire::{Label, Peer};
 
-/// The contents that take over the file of their base, each with the names that this file has had.
+/// The contents whose base file is itself turned into the new version, each with the present names of that file.
 type Reused = BTreeMap<u64, Vec<Key>>;
 
 impl Content {
-    /// The places of the blocks that were received, or else of those that the base has.
+    /// The ranges of the blocks that were received, or with `false`, of those that must come from the base.
     fn runs(&self, were_received: bool) -> Vec<Range<u64>> {
         if self.changed.is_empty() {
             return Vec::from_iter((!were_received).then_some(0..self.size));
@@ -49,7 +49,8 @@ impl Content {
         self.changed.iter().filter(|changed| **changed).count()
     }
 
-    /// Whether the base itself can become the new version. Otherwise its blocks are copied. `names` of it are staged.
+    /// Whether the base file may be changed in place. Otherwise its blocks are copied into a new file. `names` is the
+    /// number of its names that the batch changes.
     fn can_reuse(
         &self,
         base: &Base,
@@ -75,7 +76,8 @@ impl Content {
             && dir.open(name, OFlags::WRONLY).is_ok())
     }
 
-    /// Makes the staged data the whole file.
+    /// Copies the blocks that were not received from the base into the staged file, which is then the whole new
+    /// version.
     fn fill(&mut self, access: &mut Access, staging: &Dir, meta: &Meta) -> io::Result<()> {
         let Some(base) = &self.base else { return Ok(()) };
         let (dir, name) = access.locate(&base.key)?;
@@ -121,7 +123,7 @@ impl Stage {
         doubted.is_empty()
     }
 
-    /// Chooses the contents that take over the file of their base. The least changed content has the first claim.
+    /// Chooses the contents that reuse their base file. If several have the same base, the least changed one gets it.
     fn choose_reused(&self, store: &Store, users: &BTreeMap<u64, Vec<Key>>) -> Result<Reused, Failure> {
         let mut links = BTreeMap::<_, Vec<Key>>::new();
         for key in self.names.keys() {
@@ -182,6 +184,7 @@ impl Stage {
         disks.into_values().try_for_each(|(key, staging)| syncfs(staging).map_err(|error| at(key)(error.into())))
     }
 
+    /// Turns all staged names into changes.
     fn take_batch(&mut self, users: &BTreeMap<u64, Vec<Key>>, reused: &Reused) -> Result<Batch, Failure> {
         let mut batch = Batch::new();
         for (key, name) in std::mem::take(&mut self.names) {
@@ -199,7 +202,8 @@ impl Stage {
         Ok(batch)
     }
 
-    /// The last name of a content gets its data.
+    /// The change for one name of a content. The last name takes the staged file, and earlier ones get hard links to
+    /// it.
     fn take_change(
         &mut self,
         label: Label,
@@ -239,6 +243,9 @@ impl Stage {
     }
 
     /// Installs a moment, or without `reached` a piece. Returns `false` if some file must be sent again first.
+    ///
+    /// The store is unlocked while the staged data is synced, so the goal and the base files are checked again
+    /// afterwards.
     pub(in crate::directory::engine) fn install(
         &mut self,
         shared: &Shared,
@@ -272,6 +279,7 @@ impl Stage {
         Ok(true)
     }
 
+    /// Empties the staging directories. A moment must just have been installed, so that nothing in them is needed.
     fn clear_leftovers(shared: &Shared) {
         let mut access = shared.store().access();
         for root in shared.roots.0.iter() {

@@ -28,7 +28,7 @@ pub(in crate::directory::engine) struct Cause {
     pub(crate) is_closed: bool,
     /// The file was open for writing, so it may have been changed through a memory mapping.
     pub(crate) was_open: bool,
-    /// No event was lost, so without the other signs the content has not changed.
+    /// No event was lost. If the file was neither written nor open for writing, its content is therefore unchanged.
     pub(crate) is_complete: bool,
 }
 
@@ -106,7 +106,8 @@ impl Store {
         }
     }
 
-    /// A data directory that appears later is still copied, so that a switchover does not lose it.
+    /// Warns if this name shows that a database server keeps its data in the tree. The data is still copied, so that a
+    /// switchover does not lose it.
     fn note_server(&mut self, key: &Key, exists: bool) {
         self.problems.remove(key);
         if exists && servers::may_be_sign(key.split().1) && self.problems.len() < MAX_PROBLEMS {
@@ -124,6 +125,7 @@ impl Store {
         }
     }
 
+    /// Records that everything below a former directory is gone.
     fn lose_content(&mut self, directory: &Key) {
         loop {
             let present = self.index.below(directory).filter(|(_, entry)| entry.state != State::Missing);
@@ -135,6 +137,7 @@ impl Store {
         }
     }
 
+    /// Records the new state of a name: as a version on a recording primary, and otherwise as a local change.
     fn change(&mut self, key: &Key, seen: Option<Entry>, cause: Cause) {
         let old = self.index.get(key);
         self.linked.extend(old.iter().chain(&seen).filter(|entry| entry.is_linked).map(|entry| entry.inode));
@@ -162,6 +165,8 @@ impl Store {
         }
     }
 
+    /// The entry for a changed file. It keeps the content bits of the old version if the notifications prove that only
+    /// attributes have changed.
     fn with_new_version(&self, old: Option<Entry>, seen: Entry, cause: Cause) -> Entry {
         let (mut version, same_file) = (self.new_version(&seen), old.filter(|old| old.inode == seen.inode));
         // A `chown -R` or a rename must not send all content again.
@@ -175,7 +180,7 @@ impl Store {
         Entry { version, is_closed: (cause.is_closed && cause.was_open) || stays_closed, ..seen }
     }
 
-    /// A notification names only one of a file's hard links.
+    /// Examines the other names of the changed files that have hard links, because a notification names only one.
     pub(super) fn examine_links(&mut self) {
         if self.linked.is_empty() {
             return;
