@@ -34,7 +34,7 @@ pub const OP: &str = "left-behind";
 pub const ORDER_VARIABLE: &str = "HASTMON_INVENTORY";
 const DATABASE_STEPS: &str = "see \"A database in a container\" in /usr/share/doc/hastmon/docs/compose.md";
 
-/// The reply of a node. It has no digests, so that a witness may get it.
+/// A node's reply to [`OP`]. It contains no digests of files or passwords, so a witness may receive it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Survey {
     /// The warning for each place that the service declares or has open on that node.
@@ -46,8 +46,9 @@ pub struct Survey {
     pub comparison: Option<Comparison>,
 }
 
-/// Whether the hosts of a resource are compared. A database alone has its server checks, and hastmon does not know
-/// whether a script runs a service at all.
+/// Whether the files and accounts of a resource's hosts are compared. That needs a part which runs a program or has
+/// files. A database alone is covered by its server checks, and of a script hastmon does not know whether it runs a
+/// service.
 pub fn is_compared(resource: &Resource) -> bool {
     let Program::Parts(parts) = &resource.exec else { return false };
     let has_files =
@@ -55,7 +56,8 @@ pub fn is_compared(resource: &Resource) -> bool {
     resource.nodes.len() > 1 && parts.iter().any(has_files)
 }
 
-/// The paths that other resources than `own` move or mark as local, and those that the server checks compare.
+/// The paths that the resource `own` need not compare: those that other resources move or mark with `local_path`, and a
+/// database server's configuration, which its server checks compare.
 pub fn elsewhere<'a>(own: &str, resources: impl IntoIterator<Item = &'a Resource>) -> Vec<String> {
     let mut paths = Vec::new();
     for resource in resources {
@@ -80,7 +82,8 @@ pub fn elsewhere<'a>(own: &str, resources: impl IntoIterator<Item = &'a Resource
     paths
 }
 
-/// The warning for each place that the service declares or has open, and the paths of those places on this host.
+/// Finds the places that the service declares or has open for writing, and that a move would leave behind. Returns the
+/// warning for each by its name, and their paths on this host.
 fn stores(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> (BTreeMap<String, String>, Vec<PathBuf>) {
     let (mut all, settled) = (footprint.stores.clone(), settled(parts, local_paths));
     let host_files = usual::HostFiles::new();
@@ -88,7 +91,8 @@ fn stores(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> (BTr
         for (file, open) in written_files(*process) {
             let is_same = file.metadata().is_ok_and(|found| (found.dev(), found.ino()) == (open.dev(), open.ino()));
             if is_same && !places::is_disposable(&file) && !settled.iter().any(|top| file.starts_with(top)) {
-                // A package's other files in /var/lib/NAME belong with the open one.
+                // If the open file is in /var/lib/NAME, the warning names that whole directory, because a package's
+                // files belong together.
                 let package = usual::place_of(&file).filter(|place| place.starts_with("/var") && *place != file);
                 let package = package.filter(|place| !host_files.has(place));
                 let directory = package.or(file.parent()).filter(|path| places::can_replicate(&path.to_string_lossy()));
@@ -108,13 +112,15 @@ fn stores(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> (BTr
     (warnings, paths)
 }
 
+/// Whether a process has the host's root directory. The paths of a process in a container mean other files.
 fn sees_host_files(process: Pid) -> bool {
     let identity = |path: &str| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
     identity(&format!("/proc/{process}/root")) == identity("/")
 }
 
-/// The `directory` lines that the Compose stacks among these parts lack: their own directories, and the `stores` that
-/// they mount. The directories of the host itself and homes with ssh keys are left to the operator.
+/// The paths for the `directory` lines that the Compose stacks among `parts` lack: each stack's own directory, and the
+/// `stores` that it mounts. It leaves out directories that the host needs and homes with ssh keys, about which an
+/// operator must decide.
 pub fn directories_of_stacks(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> Vec<String> {
     for part in parts {
         if let Part::Compose(line) = part {
@@ -123,7 +129,8 @@ pub fn directories_of_stacks(mut stores: Vec<Store>, parts: &[Part], local_paths
     }
     let mounted = stranded(stores, parts, local_paths).into_iter().filter(|it| matches!(it.sign, Sign::Mounted(_)));
     let names: Vec<String> = mounted.map(|store| store.name).collect();
-    // The line of the outer directory copies only the link.
+    // If a name is a symbolic link within another replicated directory, only the link would be copied. Its target needs
+    // the line.
     let without_link = |name: &String| {
         let mut others = names.iter().map(String::as_str).chain(parts.iter().filter_map(moved_by));
         let is_inside = others.any(|other| other != name && Path::new(name).starts_with(other));
@@ -133,7 +140,7 @@ pub fn directories_of_stacks(mut stores: Vec<Store>, parts: &[Part], local_paths
     names.iter().map(without_link).filter(|name| places::can_replicate(name) && is_safe(&real(name))).collect()
 }
 
-/// The paths that move, or are marked as local.
+/// The real paths that need no warning, because a part moves them or `local_path` marks them.
 fn settled(parts: &[Part], local_paths: &[String]) -> Vec<PathBuf> {
     parts.iter().filter_map(moved_by).chain(local_paths.iter().map(String::as_str)).map(real).collect()
 }
@@ -155,7 +162,8 @@ fn moved_by(part: &Part) -> Option<&str> {
     }
 }
 
-/// The stores with data that neither moves nor is marked as local. One inside another is left out.
+/// The stores whose data neither moves nor is marked with `local_path`. A store within another one is left out, because
+/// the outer one's warning covers it.
 fn stranded(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> Vec<Store> {
     let mut settled = settled(parts, local_paths);
     let marked: Vec<PathBuf> = local_paths.iter().map(PathBuf::from).collect();
@@ -179,6 +187,7 @@ fn stranded(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> V
     stores
 }
 
+/// The warning for a store: why hastmon takes it for the service's data, and the line that would replicate it.
 fn describe(store: &Store) -> String {
     let (path, seen_as) = (real(&store.name), store.seen_as.display().to_string());
     let evidence = match &store.sign {
@@ -213,6 +222,7 @@ struct Shape {
     database: Option<(Database, String)>,
 }
 
+/// The advice on how to replicate the place `name`.
 fn remedy(name: &str, shape: &Shape) -> String {
     match &shape.database {
         Some((Database::Postgresql, data)) => format!("replace its server's line with `postgresql {}`", word(data)),
@@ -222,7 +232,8 @@ fn remedy(name: &str, shape: &Shape) -> String {
             "move the data into a directory of its own, with a `directory` line".to_owned()
         }
         None => {
-            // Any user in /home may get keys later.
+            // A person's ssh keys must not be replaced with those of another host. /home always excludes them, because
+            // a user may add keys later.
             let has_keys_of_people = shape.has_keys && !accounts::is_home_of_service(name);
             let exclude = if has_keys_of_people || name == "/home" { " exclude=.ssh" } else { "" };
             format!("add `directory {}{exclude}` before the service", word(name))
@@ -230,7 +241,8 @@ fn remedy(name: &str, shape: &Shape) -> String {
     }
 }
 
-/// `name` is the place as the service names it, and `path` as a line of the configuration takes it.
+/// Builds the warning. `name` is the place as the service names it, such as a volume, and `path` is its form for a
+/// `local_path` line.
 fn warning(name: &str, path: &str, evidence: &str, remedy: &str) -> String {
     format!(
         "{name} would stay behind in a move ({evidence}): {remedy}, or add `local_path {}` if each host has its own",

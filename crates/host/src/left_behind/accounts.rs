@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::digest::digest;
 use super::entry::{Entry, Rank, listed};
 
-/// The numbers that `useradd` gives to people. Packages create their own accounts below them.
+/// The user IDs that `useradd` gives to people. Accounts that packages create have lower ones.
 const REGULAR: Range<u32> = 1000..60_000;
 /// The field of /etc/shadow with the day on which an account closes.
 const EXPIRY_FIELD: usize = 7;
@@ -24,14 +24,18 @@ pub(super) struct Account {
     pub(super) home: String,
     pub(super) shell: String,
     groups: BTreeSet<String>,
-    /// A keyed digest of the password's hash and the account's expiry. It includes the salt, so it is of no use for guessing the password.
+    /// A keyed digest of the password's hash and the account's expiry. The hash's salt is not sent, so the digest does
+    /// not help to guess the password.
     password: Option<u64>,
-    /// A person, an account with a shell or a password, or a user of the service. Other accounts come with their packages.
+    /// The account is compared, because it belongs to a person, has a shell or a password, or runs the service. Other
+    /// accounts are created by their packages.
     pub(super) matters: bool,
 }
 
-/// Reads the files in `etc`. Without a `key`, passwords are left out. `local_paths` exempt all accounts, all passwords,
-/// or the account with that home. root is always left out, because each host has its own.
+/// Reads the accounts from passwd, group and shadow in `etc`. Without a `key`, passwords are left out. root is always
+/// left out, because each host has its own.
+///
+/// A file that `local_paths` names is not read, and an account whose home it names is not compared.
 pub(super) fn read(etc: &Path, key: &str, users: &BTreeSet<String>, local_paths: &[PathBuf]) -> Accounts {
     let is_local = |path: &Path| local_paths.iter().any(|local| local == path);
     let text = |name: &str| {
@@ -73,13 +77,15 @@ pub(super) fn read(etc: &Path, key: &str, users: &BTreeSet<String>, local_paths:
     accounts
 }
 
-/// Whether a package has made this directory the home of its own account. Keys in it belong to the service.
+/// Whether this directory is the home of a package's account. Its ssh keys then belong to the service, and should move
+/// with it.
 pub(super) fn is_home_of_service(path: &str) -> bool {
     let accounts = read(Path::new("/etc"), "", &BTreeSet::new(), &[]);
     accounts.values().any(|account| account.home == path && account.number < REGULAR.start)
 }
 
-/// One entry for each kind of difference. `needs_numbers`: the hosts mount the same disk, which stores only numbers.
+/// Returns one entry for each kind of difference between the primary's accounts and a standby's. With `needs_numbers`,
+/// user IDs must be equal too, because the hosts mount one disk, which stores owners as numbers.
 pub(super) fn compare(own: &Accounts, (standby, theirs): (&str, &Accounts), needs_numbers: bool) -> Vec<Entry> {
     let [mut missing, mut groups, mut passwords, mut others, mut surplus] = [const { Vec::new() }; 5];
     // An account that was deleted on the primary could log in again after a move.

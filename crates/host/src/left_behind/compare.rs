@@ -11,7 +11,7 @@ use super::inventory::{Inventory, Place};
 use super::usual::{self, SITES, is_configuration};
 use super::{Shape, accounts, remedy};
 
-/// More entries in one of the [`SITES`] become a single one for that directory.
+/// If more entries than this lie directly in one of the [`SITES`], one entry for that directory replaces them.
 const MAX_SIBLINGS: usize = 3;
 
 /// The result of comparing a primary with its standbys.
@@ -20,15 +20,16 @@ const MAX_SIBLINGS: usize = 3;
 pub struct Comparison {
     /// The differences.
     pub entries: Vec<Entry>,
-    /// The places that are equal as far as they were read, but have more files.
+    /// The places in which no difference was found, but not all files were read. A second comparison reads further.
     pub unfinished: Vec<String>,
     /// The standbys that were compared.
     pub standbys: Vec<String>,
-    /// A message for each standby that was not.
+    /// For each standby that could not be compared, a message that says why.
     pub gaps: Vec<String>,
 }
 
-/// Compares two hosts, each with its name.
+/// Lists the files and accounts that the primary has and the standby lacks. Each host is given as its name and its
+/// inventory.
 pub fn compare((primary, own): (&str, &Inventory), (standby, theirs): (&str, &Inventory)) -> Comparison {
     let mut found = Comparison { standbys: vec![standby.to_owned()], ..Comparison::default() };
     let pair = Pair { primary, standby, places: &own.places, skipped: &theirs.skipped };
@@ -54,7 +55,8 @@ pub fn compare((primary, own): (&str, &Inventory), (standby, theirs): (&str, &In
     let all: Vec<String> = found.entries.iter().map(|entry| entry.subject.clone()).collect();
     let is_inner = |entry: &Entry| {
         let is_around = |outer: &String| *outer != entry.subject && Path::new(&entry.subject).starts_with(outer);
-        // No line that is advised for the outer directory copies keys.
+        // An entry within another is dropped, except for ssh keys: the line that is advised for the outer directory
+        // excludes them.
         all.iter().any(is_around) && !entry.subject.contains("/.ssh/")
     };
     found.entries.retain(|entry| !is_inner(entry));
@@ -63,16 +65,19 @@ pub fn compare((primary, own): (&str, &Inventory), (standby, theirs): (&str, &In
     found
 }
 
-/// Whether the standby has read all files that the primary has.
+/// Whether the standby's inventory lists every file of the primary's, so that its unread rest does not matter. In a
+/// service's configuration it does matter, because a further file changes the service.
 fn has_all(own: &Place, other: &Place) -> bool {
     !own.configures && own.files.keys().all(|file| other.files.contains_key(file))
 }
 
+/// The two hosts of one comparison.
 struct Pair<'a> {
     primary: &'a str,
     standby: &'a str,
     places: &'a BTreeMap<String, Place>,
-    /// The paths that the standby has not read, because it names them itself.
+    /// The paths that the standby has not read, because it warns of them as stores. Their absence from its inventory is
+    /// no difference.
     skipped: &'a [String],
 }
 
@@ -81,7 +86,8 @@ impl Pair<'_> {
         self.skipped.iter().any(|top| path.starts_with(top))
     }
 
-    /// The files of `own` that are known to be missing or different in `other`.
+    /// The files of `own` that are known to be missing or different in `other`. Files that belong to another place
+    /// within this one are left to that place.
     fn lacking<'p>(&self, name: &str, own: &'p Place, other: &Place) -> Vec<&'p str> {
         let lacks = |(file, sum): &(&String, &u64)| match other.files.get(*file) {
             Some(theirs) => theirs != *sum,
@@ -94,16 +100,19 @@ impl Pair<'_> {
         own.files.iter().filter(lacks).map(|(file, _)| file.as_str()).filter(|file| !is_in_inner_place(file)).collect()
     }
 
+    /// The entries for one place, which is `own` on the primary and `other` on the standby.
     fn entries(&self, name: &str, own: &Place, other: &Place) -> Vec<Entry> {
         let (path, lacking) = (Path::new(name), self.lacking(name, own, other));
         if own.configures || own.is_file || is_configuration(path) {
-            // A further drop-in changes the service too.
+            // A file that only the standby has also counts, because a further drop-in changes the service too.
             let differs = !lacking.is_empty() || (own.configures && !self.lacking(name, other, own).is_empty());
             return Vec::from_iter(differs.then(|| self.configuration(name, own, other, &lacking)));
         }
         let is_state = path.starts_with("/var/lib") || path.starts_with("/opt") || path.starts_with("/usr");
         let is_written = |file: &&str| own.written.keys().any(|top| path.join(file).starts_with(top));
-        // Packages create empty directories when they first run. An administrator creates one for a purpose.
+        // A missing directory counts even if it is empty, because an administrator has created it for a purpose. A
+        // package's directory counts only if the service is known to use it, because packages create theirs when they
+        // first run.
         let is_missing = own.exists && !other.exists && (own.evidence.is_some() || !is_state);
         if own.written.contains_key(name) || (lacking.iter().all(is_written) && !is_missing) {
             return own.written.iter().map(|(top, why)| stays_behind(Rank::USED_DATA, top, why, own)).collect();
@@ -126,12 +135,13 @@ impl Pair<'_> {
         vec![stays_behind(rank, name, &why, own)]
     }
 
+    /// The entry for a file or directory of configuration that differs. `lacking` are the files that differ.
     fn configuration(&self, name: &str, own: &Place, other: &Place, lacking: &[&str]) -> Entry {
         let Self { primary, standby, .. } = self;
         let is_usual = usual::place_of(Path::new(name)) == Some(Path::new(name));
         let state = match (own.files.is_empty(), other.files.is_empty()) {
             (true, _) => format!("is missing on {primary}"),
-            // The standby reads such a path only if its own configuration refers to it.
+            // The standby lists such a path only if its own configuration refers to it, so the path may exist there.
             (_, true) if !own.configures && !is_usual => format!("is missing or unused on {standby}"),
             (_, true) => format!("is missing on {standby}"),
             _ => format!("differs between {primary} and {standby}"),
@@ -157,7 +167,7 @@ impl Pair<'_> {
     }
 }
 
-/// The entry for `name`, which is `place` or a directory in it.
+/// The entry that says that `name` would stay behind. `name` is the path of `place`, or of a directory in it.
 fn stays_behind(rank: Rank, name: &str, evidence: &str, place: &Place) -> Entry {
     let database = place.database.clone().filter(|(_, data)| Path::new(data).starts_with(name));
     let remedy = remedy(name, &Shape { is_file: false, has_keys: place.has_keys, database });

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The examples in one message.
+/// A message lists at most this many names, and counts the others.
 const MAX_LISTED: usize = 5;
 
-/// The importance of an entry. The lowest comes first. It is a number, so that other releases can read new ranks.
+/// The importance of an entry, by which the list is sorted, lowest first. It is a number and no enum, so that an
+/// earlier release can read a new rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rank(u8);
 
@@ -23,15 +24,15 @@ impl Rank {
 /// One thing that a move would leave behind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its place in the list.
+    /// The importance of the entry.
     pub rank: Rank,
-    /// The path, or the kind of difference. Each is named only once.
+    /// The path, or the kind of difference between accounts. The list has one entry for each subject.
     pub subject: String,
     /// The message, with the remedy.
     pub text: String,
 }
 
-/// The first few of these names.
+/// Joins the first few names for a message, and counts the rest: "a, b, c, d, e and 2 more".
 pub fn listed(names: &[String]) -> String {
     let shown = names.iter().take(MAX_LISTED).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(MAX_LISTED) {

@@ -22,18 +22,23 @@ use super::usual::{self, HostFiles, is_configuration};
 use super::{real, references};
 use crate::os::clock;
 
-/// The names that are read in each place at first. That shows most differences, and all of most places.
+/// The first inventory reads this many names in each place. Most places have fewer, and most differences show among
+/// them.
 const QUICK_NAMES: usize = 300;
-/// The names that are read in a place for which those were not enough, and in all such places together. They keep an
-/// inventory below about 10 MB.
+/// The second inventory reads this many names in all of the unfinished places together. That keeps it below about 10
+/// MB.
 const DEEP_NAMES: usize = 50_000;
-/// The time for reading files. Two hosts make two inventories each, of which only the second takes long.
+/// One inventory reads files for at most this long. A comparison needs up to four, but only each host's second one
+/// takes long.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
-/// Many services share root and nobody, so their directories say nothing about one of them.
+/// The IDs of root and nobody. Many services run as these users, so a directory that they own need not belong to this
+/// service.
 const SHARED_USERS: [u32; 2] = [0, 65534];
-/// A place with more directories of the service's users counts as a whole.
+/// If the service's users own more directories than this in one place, the warning names the place instead of each
+/// directory.
 const MAX_WRITTEN: usize = 3;
-/// The last names of paths that many programs share. A reference to one says nothing about a service.
+/// The last components of paths that many programs use, such as /etc/ssl/certs. A reference to such a path does not
+/// make it the service's.
 const SHARED_NAMES: [&str; 12] = [
     "bin",
     "ca-bundle.crt",
@@ -59,9 +64,9 @@ pub enum Scope {
     /// The places that the service declares, or has open.
     #[default]
     Stores,
-    /// Its configuration, and the files which that refers to.
+    /// The service's configuration, and the files that it refers to.
     Service,
-    /// The usual places, and the accounts.
+    /// The usual places for data on a host, and the accounts.
     Host,
 }
 
@@ -69,11 +74,11 @@ pub enum Scope {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Order {
-    /// How much it covers.
+    /// How much the inventory covers.
     pub scope: Scope,
     /// The key of all digests, which is new for each comparison. Without one, passwords are left out.
     pub key: String,
-    /// The places that are read beyond their first names.
+    /// The places that the first comparison has left unfinished, and of which more names are read.
     pub deep: Vec<String>,
     /// The paths that need no comparison for reasons outside the resource's lines; see [`elsewhere`](super::elsewhere).
     pub elsewhere: Vec<String>,
@@ -86,10 +91,11 @@ pub struct Inventory {
     /// The warning for each place that the service declares or has open. These need no comparison.
     pub stores: BTreeMap<String, String>,
     pub(super) places: BTreeMap<String, Place>,
-    /// The paths of the stores, which the places leave out.
+    /// The paths of the `stores`. They have a warning already, so they are not read for `places`.
     pub(super) skipped: Vec<String>,
     pub(super) accounts: Accounts,
-    /// The resource mounts a disk, on which owners are numbers.
+    /// The resource mounts a disk that moves between the hosts. It stores owners as numbers, so the user IDs must be
+    /// equal.
     pub(super) needs_numbers: bool,
 }
 
@@ -99,16 +105,19 @@ pub struct Inventory {
 pub(super) struct Place {
     pub(super) exists: bool,
     pub(super) is_file: bool,
-    /// A part of the resource names it as its configuration.
+    /// A part of the resource names this place as its configuration.
     pub(super) configures: bool,
-    /// How the service is known to use it.
+    /// The reason to believe that the service uses this place, as words for the message.
     pub(super) evidence: Option<String>,
-    /// Equal for two nodes on one host that see the same directory.
+    /// A digest of the boot ID, device and inode. It is equal if two nodes run on one host and see the same directory,
+    /// which then needs no comparison.
     pub(super) identity: Option<u64>,
     /// The digest of each file and link, by its relative name.
     pub(super) files: BTreeMap<String, u64>,
+    /// `files` lists all files of the place.
     pub(super) is_complete: bool,
-    /// The directories in it that the service writes to, each with the evidence. They count even while they are equal.
+    /// The directories in this place that the service writes to, each with the evidence. They are reported even while
+    /// the hosts have equal files, because later writes would stay behind.
     pub(super) written: BTreeMap<String, String>,
     pub(super) has_keys: bool,
     pub(super) database: Option<(Database, String)>,
@@ -119,7 +128,8 @@ fn text(path: &Path) -> String {
 }
 
 impl Inventory {
-    /// Searches this host. `footprint` is that of `parts`.
+    /// Makes the inventory of this host for the resource with these `parts`. `footprint` has the processes, users and
+    /// declared places of those parts.
     pub fn of(footprint: &Footprint, parts: &[Part], local_paths: &[String], order: &Order) -> Self {
         let (stores, skipped) = super::stores(footprint, parts, local_paths);
         let mut this = Self { stores, skipped: skipped.iter().map(|path| text(path)).collect(), ..Self::default() };
@@ -150,6 +160,7 @@ impl Inventory {
         this
     }
 
+    /// Adds the entries of /etc, /var/lib, /srv and the like that neither move nor belong to the host itself.
     fn add_usual_places(&mut self, reader: &Reader<'_>) {
         let is_wanted = |path: &PathBuf| !reader.host_files.covers(path) && reader.is_own(path);
         for path in usual::places(|path| reader.mounts.is_on_disk(path)).into_iter().filter(is_wanted) {
@@ -161,7 +172,8 @@ impl Inventory {
         }
     }
 
-    /// A directory in /var/cache counts if the service works in it. BIND keeps its zones and keys there.
+    /// Adds a directory in /var/cache if it is the working directory of one of the service's processes. BIND keeps its
+    /// zones and keys there.
     fn add_working_directories(&mut self, footprint: &Footprint, reader: &Reader<'_>) {
         for process in footprint.processes.iter().filter(|process| super::sees_host_files(**process)) {
             let Ok(path) = fs::read_link(format!("/proc/{process}/cwd")) else { continue };
@@ -171,8 +183,8 @@ impl Inventory {
         }
     }
 
-    /// Adds the keys that admit each user, unless they are replicated. The host's own keys count if clients reach the
-    /// service through ssh, because they refuse a host with other keys.
+    /// Adds each user's `authorized_keys`, unless it is replicated. If clients reach the service through ssh, it also
+    /// adds sshd's settings and the host's keys, because clients refuse a host with other keys.
     fn add_ssh_keys(&mut self, parts: &[Part], local: &[PathBuf], mounts: &Mounts) {
         let (mut files, mut serves_ssh) = (Vec::new(), false);
         for (name, account) in &self.accounts {
@@ -193,7 +205,7 @@ impl Inventory {
         }
     }
 
-    /// Adds the configuration of the parts, and the paths which that and the replicated directories refer to.
+    /// Adds the configuration of the parts, and the paths that it or a replicated directory refers to.
     fn add_configuration(&mut self, footprint: &Footprint, parts: &[Part], reader: &Reader<'_>) {
         let mut tops: Vec<PathBuf> = footprint.settings.clone();
         tops.retain(|path| !places::is_of_host(path) && reader.mounts.is_on_disk(path));
@@ -256,7 +268,8 @@ impl<'a> Reader<'a> {
         !self.settled.iter().any(|top| path.starts_with(top)) && self.mounts.is_on_disk(path)
     }
 
-    /// Certificates, the files of root and those in /usr/local/share count only if the service refers to them.
+    /// Whether a reference to this path makes it a place. That includes certificates and the files in /root and
+    /// /usr/local, which are not compared without a reference.
     fn may_be_referred_to(&self, path: &Path) -> bool {
         if !self.is_own(path) {
             return false;
@@ -264,12 +277,14 @@ impl<'a> Reader<'a> {
         if ["/etc/ssl", "/etc/pki", "/root", "/usr/local"].iter().any(|top| path.starts_with(top)) {
             return !SHARED_NAMES.iter().any(|name| path.ends_with(name));
         }
-        // Other words that begin with a slash may be secrets, or parts of URLs.
+        // A word counts as a path only if its first component exists. Other words that begin with a slash may be
+        // secrets, or parts of URLs.
         let has_top = || path.iter().take(2).collect::<PathBuf>().symlink_metadata().is_ok();
         !self.host_files.covers(path) && !is_disposable(path) && has_top()
     }
 
-    /// Fills in a place from the top down, until `limit` names have been read or the time is over. Returns their number.
+    /// Lists the files of a place, upper directories first, until `limit` names have been read or the time is over.
+    /// Returns the number of names that it has read.
     fn read(&self, top: &Path, place: &mut Place, limit: usize) -> usize {
         let Ok(found) = top.metadata() else {
             place.is_complete = true;
@@ -278,7 +293,8 @@ impl<'a> Reader<'a> {
         let inode = [found.dev(), found.ino()].map(u64::to_be_bytes);
         place.identity = self.boot.as_ref().map(|boot| digest(self.key, &[boot, inode.as_flattened()]));
         (place.exists, place.is_file) = (true, !found.is_dir());
-        // Elsewhere, users choose the names, and `logs` may be their data.
+        // Names such as `logs` and `cache` are skipped only where packages choose them. Elsewhere, such a directory may
+        // hold a user's data.
         let has_disposable = is_configuration(top) || top.starts_with("/var/lib");
         let (mut pending, mut room, mut is_cut) = (VecDeque::from([top.to_owned()]), limit, false);
         while let Some(path) = pending.pop_front() {
@@ -310,6 +326,7 @@ impl<'a> Reader<'a> {
         limit - room
     }
 
+    /// Adds the digest of a file's size and beginning, or of a link's target, to its place.
     fn add_file(&self, top: &Path, path: &Path, found: &fs::Metadata, place: &mut Place) {
         let content = if found.is_symlink() {
             fs::read_link(path).map(|target| target.as_os_str().as_bytes().to_vec())
@@ -326,11 +343,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Notes a topmost directory that a user of the service owns, such as that for the uploads of a new installation.
+    /// Notes a directory as written if a user of the service owns it and none above it is noted. That finds a directory
+    /// for uploads while it is still empty.
     fn note_owner(&self, top: &Path, path: &Path, found: &fs::Metadata, place: &mut Place) {
         let Some(user) = self.users.get(&found.uid()).filter(|_| !is_configuration(top)) else { return };
         let is_known = place.written.keys().any(|known| path.starts_with(known));
-        // The user of a database owns the directories above its replicated data.
+        // A directory above replicated data is skipped, because a database's user owns it without writing there.
         if is_known || self.settled.iter().any(|inner| inner.starts_with(path)) {
             return;
         }

@@ -10,7 +10,7 @@ use hastmon_parts::footprint::{Sign, Store};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
-/// Everything below these belongs to the host, or is lost at a boot anyway.
+/// The files below these paths describe the host, or are lost at a boot anyway. They are never a service's data.
 const HOST_TREES: [&str; 21] = [
     "/boot",
     "/dev",
@@ -34,9 +34,10 @@ const HOST_TREES: [&str; 21] = [
     "/var/lock",
     "/var/run",
 ];
-/// A service that has one of these as a whole manages or watches its host.
+/// A service that mounts or declares one of these directories as a whole manages or monitors its host, and keeps no
+/// data there.
 const HOST_ROOTS: [&str; 7] = ["/", "/etc", "/usr", "/var", "/var/lib", "/var/lib/docker", "/var/lib/docker/volumes"];
-/// The names of directories whose content can be lost, and the last words of such files and volumes.
+/// A path holds nothing of value if one of its components, or the last word of its name, is one of these.
 const DISPOSABLE: [&str; 9] = ["cache", "caches", "lck", "lock", "log", "logs", "pid", "temp", "tmp"];
 /// The types of file systems that are in memory, or that all hosts can mount.
 const NOT_ON_DISK: [&str; 13] = [
@@ -56,7 +57,8 @@ const NOT_ON_DISK: [&str; 13] = [
 ];
 /// Images keep a database up to this many levels below its volume, as in `18/docker`.
 const DATABASE_DEPTH: usize = 2;
-/// The entries that are examined in one directory. A directory with more holds data, and no installations.
+/// A search reads at most this many entries of a directory. One with more holds a service's files, and is unlikely to
+/// have a database among them.
 const MAX_ENTRIES: usize = 200;
 /// Only this much of a file is read. It covers most configuration, and the header of a database.
 const HEAD_BYTES: u64 = 64 << 10;
@@ -79,7 +81,8 @@ const DATABASE_FILES: [(&str, Database); 4] = [
     ("WiredTiger", Database::Other),
 ];
 
-/// `path` is that of the store on this host. The name of a mount says nothing, because somebody has chosen to keep it.
+/// Whether a store, which is at `path` on this host, may hold data that a move would lose. A mounted store counts even
+/// if it is named `cache` or `logs`, because somebody has chosen to keep it.
 pub(super) fn holds_data(store: &Store, path: &Path, mounts: &Mounts) -> bool {
     let is_dropped = match store.sign {
         Sign::Mounted(_) => HOST_TREES.iter().any(|tree| Path::new(&store.name).starts_with(tree)),
@@ -91,11 +94,12 @@ pub(super) fn holds_data(store: &Store, path: &Path, mounts: &Mounts) -> bool {
     !is_dropped && !HOST_ROOTS.iter().any(|root| path == Path::new(root)) && mounts.is_on_disk(path) && !is_special()
 }
 
-/// Whether a path that a service reads says nothing about its configuration.
+/// Whether a path belongs to the host or is disposable. A service that reads it is not configured by it.
 pub(super) fn is_of_host(path: &Path) -> bool {
     HOST_ROOTS.iter().any(|root| path == Path::new(root)) || is_disposable(path)
 }
 
+/// Whether a path belongs to the host, or its name suggests a cache, a log, a lock or a temporary file.
 pub(super) fn is_disposable(path: &Path) -> bool {
     let text = path.to_string_lossy().to_lowercase();
     let last_word = text.rsplit(['/', '.', '-', '_']).next();
@@ -103,7 +107,8 @@ pub(super) fn is_disposable(path: &Path) -> bool {
     HOST_TREES.iter().any(|tree| path.starts_with(tree)) || names.any(|name| DISPOSABLE.contains(&name))
 }
 
-/// Whether a path is below one of these directories, or holds nothing of value beside them.
+/// Whether `directories` cover a path: it lies below one of them, or it contains one and otherwise only links and
+/// disposable files.
 pub(super) fn is_within(path: &Path, directories: &[PathBuf]) -> bool {
     if directories.iter().any(|directory| path.starts_with(directory)) {
         return true;
@@ -116,7 +121,7 @@ pub(super) fn is_shared_with_host(path: &Path) -> bool {
     SHARED_WITH_HOST.iter().any(|shared| path == Path::new(shared))
 }
 
-/// Whether a `directory` line would take this path or volume, if it is no file.
+/// Whether the configuration's parser accepts this path or volume in a `directory` line.
 pub(super) fn can_replicate(name: &str) -> bool {
     Program::from_lines(&format!("directory {}", word(name))).is_some()
 }
@@ -142,7 +147,7 @@ pub(super) fn database_with(file: &Path) -> Option<Database> {
     DATABASE_FILES.iter().find(|(name, _)| file.ends_with(name)).map(|(_, kind)| *kind)
 }
 
-/// The beginning of a regular file.
+/// The first bytes of a regular file. Any other kind of file gives none.
 pub(super) fn head_of(path: &Path) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     // Opening a device can have an effect, and the file may be replaced with a pipe meanwhile.
@@ -166,7 +171,8 @@ impl Mounts {
         Self(points)
     }
 
-    /// Reads no file, because the server of a network file system may hang.
+    /// Whether a path is on a disk of this host. It looks only at the mount table, because a network file system may
+    /// hang.
     pub(super) fn is_on_disk(&self, path: &Path) -> bool {
         path.ancestors().find_map(|point| self.0.get(point.to_str()?)).is_none_or(|is_on_disk| *is_on_disk)
     }

@@ -8,14 +8,15 @@ use std::path::{Component, Path, PathBuf};
 use super::places::head_of;
 use super::usual::is_configuration;
 
-/// The names that are read in one tree, from the top down. Configuration has far fewer.
+/// The search reads this many names in each tree, upper directories first. A service's configuration has far fewer.
 const MAX_NAMES: usize = 2000;
 /// Bounds the work for a configuration that lists files, such as a map of redirects.
 const MAX_REFERENCES: usize = 500;
-/// Debian ships settings under these names, which take effect only through a link or an `include`.
+/// The endings of names under which Debian ships inactive settings. They take effect only through a link or an
+/// `include`, so they are not searched.
 const UNUSED: [&str; 2] = ["-available", "snakeoil.conf"];
 
-/// The file that refers to a path.
+/// The place from which a path is referred to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Reference {
     pub(super) by: PathBuf,
@@ -23,11 +24,12 @@ pub(super) struct Reference {
     pub(super) is_per_user: bool,
 }
 
-/// The references in these files and trees. Only paths that `is_wanted` accepts are returned.
+/// Returns the paths that the files and trees `tops` refer to, as far as `is_wanted` accepts them. Links count in every
+/// tree, and paths in text only in configuration.
 pub(super) fn find(tops: &[PathBuf], is_wanted: impl Fn(&Path) -> bool) -> BTreeMap<PathBuf, Reference> {
     let mut found = BTreeMap::<PathBuf, Reference>::new();
     let mut add = |path: PathBuf, by: &Path, is_per_user: bool| {
-        // The second test follows links, so the first keeps it away from a network file system.
+        // The path is tested before it is resolved, because resolving it could hang on a network file system.
         if found.len() < MAX_REFERENCES
             && let Some(path) = is_wanted(&path).then(|| resolved(&path)).filter(|path| is_wanted(path))
             && found.get(&path).is_none_or(|known| is_per_user && !known.is_per_user)
@@ -73,7 +75,8 @@ fn without_dots(path: &Path) -> PathBuf {
     plain
 }
 
-/// The path without links in its directories. A link to a file stays, because the other host needs the link too.
+/// Resolves the links in a path. A last component that is a link to a file is kept, because the other host needs that
+/// link too.
 fn resolved(path: &Path) -> PathBuf {
     let real = match (path.parent(), path.file_name()) {
         (Some(parent), Some(name)) if !path.is_dir() => parent.canonicalize().map(|parent| parent.join(name)),
@@ -82,7 +85,8 @@ fn resolved(path: &Path) -> PathBuf {
     real.unwrap_or_else(|_| path.to_owned())
 }
 
-/// The absolute paths outside comments, each up to its first variable or wildcard, and whether that stands for a user.
+/// The absolute paths in a text, outside comments. Each is cut before its first variable or wildcard, and comes with
+/// whether that variable stands for a user.
 fn paths_in(text: &str) -> impl Iterator<Item = (&str, bool)> {
     let is_comment = |line: &str| ["#", ";", "//", "/*", "*"].iter().any(|sign| line.trim_start().starts_with(sign));
     let lines = text.lines().filter(move |line| !is_comment(line));

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// Each entry of these directories is a place.
+/// Services keep their files in entries of these directories. Each entry is one place, which is compared and reported
+/// as a whole.
 const PARENTS: [&str; 12] = [
     "/etc",
     "/var/spool",
@@ -51,7 +52,7 @@ const OF_THE_HOST: [(&str, &str); 7] = [
          sudoers* sysconfig systemd timezone udev ufw vconsole.conf wireguard yum* zfs",
     ),
 ];
-/// The files within a place that shells, editors and hastmon write on each host. Each name is a pattern.
+/// Patterns for the files that shells, editors and hastmon write on each host, in any directory. They are not compared.
 const TRACES: &str = ".*_history .*hst .*-hsts .Xauthority .ansible .cache .selected_editor .sudo_as_admin_successful \
                       .viminfo lost+found *.hastmon* *.unused* zz-hastmon* *.dpkg-* *.ucf-*";
 /// The settings in /etc/default that describe the hardware or the network.
@@ -73,17 +74,17 @@ impl HostFiles {
         Self { within: lists.map(|(top, list)| (Path::new(top), patterns(list))).collect(), traces: patterns(TRACES) }
     }
 
-    /// Whether the last name of this path is one of them.
+    /// Whether the last component of this path names a file that is never compared.
     pub(super) fn has(&self, path: &Path) -> bool {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return false };
         let name = name.to_string_lossy();
         let own = self.within.iter().filter(|(top, _)| top.as_os_str() == parent.as_os_str());
-        // Few names have a dot or a dash or a plus sign, and matching takes most of the time of a walk.
+        // Every pattern for traces has one of these characters, and matching takes most of the time of a search.
         let traces = self.traces.iter().filter(|_| name.contains(['.', '-', '+']));
         own.flat_map(|(_, list)| list).chain(traces).any(|pattern| pattern.matches(&name))
     }
 
-    /// Whether this path is, or lies below, one of them.
+    /// Whether this path, or a directory above it, is never compared.
     pub(super) fn covers(&self, path: &Path) -> bool {
         path.ancestors().take_while(|path| !is_parent(path)).any(|path| self.has(path))
     }
@@ -109,7 +110,8 @@ pub(super) fn places(may_read: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     all
 }
 
-/// Whether a service may keep work in this place that is gone a moment later. /var/spool/cron holds settings.
+/// Whether this place is a spool directory, which holds data only now and then, and so counts even while it is empty.
+/// `cron` and `mail` hold lasting files, and are compared as usual.
 pub(super) fn is_queue(place: &Path) -> bool {
     place.parent() == Some(Path::new("/var/spool")) && !place.ends_with("cron") && !place.ends_with("mail")
 }
