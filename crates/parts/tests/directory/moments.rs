@@ -160,6 +160,29 @@ fn unfinished_installation_is_not_promoted_and_ends_without_the_primary() {
 }
 
 #[test]
+fn interrupted_installation_does_not_count_as_a_change_on_the_standby() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/first a/last; echo old | tee a/first/f a/last/f");
+    let mut pair = Pair::running();
+    hold(&mut pair);
+    // The primary writes in place. The standby renames the new file into `first`, and so changes that directory's time.
+    sh("chattr +i b/last; echo new | tee a/first/f a/last/f");
+    pair.follow(B, Rebuild::Forbidden);
+    pair.says(B, "b/last");
+    (pair.copies[B], pair.goals[B]) = (None, Goal::Standby);
+    let time = sh("chattr -i b/last; stat -c %y a/first; rm -r a/first");
+    pair.boot(B);
+    pair.wait(|[_, b]| b.state == CopyState::Standby && !is_partial(b));
+    let found = sh("cat b/first/f; stat -c %y b/first");
+    pair.follow(B, Rebuild::Forbidden);
+    pair.converge();
+    assert_eq!(sh("find . -name set-aside"), "");
+    assert_eq!(found, format!("new\n{time}"));
+}
+
+#[test]
 fn disk_without_room_for_two_moments_keeps_the_old_one_until_a_rebuild() {
     if !is_isolated() {
         return;

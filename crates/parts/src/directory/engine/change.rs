@@ -10,9 +10,10 @@ use std::path::Path;
 use hastmon_replica::Approval;
 
 use super::aside::{Keeper, Successor};
-use super::index::{Index, Kind, State, Version, short_mix};
+use super::dir::Stat;
+use super::index::{Entry, Index, Kind, State, Version, short_mix};
 use super::install::{Installer, changed_meanwhile};
-use super::key::{Bytes, Key};
+use super::key::{Bytes, Key, SHARED_MEMORY};
 use super::meta::Meta;
 pub(super) use super::redo::Reached;
 use super::redo::{Action, Placement, Redo, Update};
@@ -85,6 +86,7 @@ pub(super) fn install(
     };
     add_contents_of_removed_directories(&store.index, &mut batch);
     let kept = keep_unique_files(store, state_dir, &batch)?;
+    add_parent_directories(store, &mut batch)?;
     let sources = find_link_sources(store, &batch, hard_links);
     let mut plan =
         Plan { access: store.access(), state_dir, stagings: Stagings::default(), staged: Vec::new(), sources };
@@ -133,6 +135,36 @@ fn add_contents_of_removed_directories(index: &Index, batch: &mut Batch) {
     for key in inner {
         batch.entry(key).or_insert(Change::Remove);
     }
+}
+
+/// Adds a step for each directory in which the batch adds, replaces or removes a name, and which has no change of its own.
+///
+/// The installation changes the time of such a directory, and restores it at the end. After a crash in between, only the
+/// redo record can tell that change from one by a user, which would be set aside.
+fn add_parent_directories(store: &mut Store, batch: &mut Batch) -> Result<(), Failure> {
+    let (mut access, mut parents) = (store.access(), BTreeSet::new());
+    for (key, change) in batch.iter().filter(|(key, _)| !key.is_root()) {
+        let keeps_names = match change {
+            Change::Reuse(_, reuse) if store.index.is(key, Kind::Database) => {
+                reuse.base == *key && !matches!(access.stat(&key.with_suffix(SHARED_MEMORY)), Ok(Some(_)))
+            }
+            Change::Reuse(_, reuse) => reuse.base == *key,
+            Change::Directory(..) => store.index.is(key, Kind::Directory),
+            Change::Remove | Change::Replace(..) => false,
+        };
+        if !keeps_names && !batch.contains_key(key.split().0) {
+            parents.insert(key.parent());
+        }
+    }
+    for key in parents {
+        let entry = store.examine(&mut access, &key, Cause::default()).map_err(at(&key))?;
+        if let Some(Entry { kind: Kind::Directory, state: State::Clean, version, offset, .. }) = entry {
+            let meta = access.directory(&key).and_then(|dir| Meta::of(dir.file(), &Stat::of(&dir)?));
+            let label = Label { version, offset, is_linked: false };
+            batch.insert(key.clone(), Change::Directory(label, meta.map_err(at(&key))?));
+        }
+    }
+    Ok(())
 }
 
 /// Keeps the files that the batch would destroy and that may exist nowhere else. They are on disk when this returns.
