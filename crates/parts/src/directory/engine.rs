@@ -28,7 +28,7 @@
 //! | Decisions, without I/O | `decide`, `index`, `key`, `send/pace` |
 //! | The thread that carries them out | `handle`, `driver`, `join`, `shared` |
 //! | Access that cannot leave a tree | `dir`, `roots`, `content`, `blocks`, `meta` |
-//! | Finding and recording changes | `notify`, `scan`, `store`, `log`, `sqlite` |
+//! | Finding and recording changes | `notify`, `scan`, `open_files`, `writers`, `store`, `log`, `sqlite` |
 //! | The writer finds a moment | `serve`, `send`, `pause` |
 //! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
@@ -54,6 +54,7 @@ mod key;
 mod log;
 mod meta;
 mod notify;
+mod open_files;
 mod packaged;
 mod pause;
 mod per_file;
@@ -72,9 +73,12 @@ mod store;
 mod trouble;
 mod upstream;
 mod wire;
+mod writers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
+
+use rustix::time::{ClockId, clock_gettime};
 
 pub(super) use self::handle::start;
 
@@ -84,6 +88,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn time_of_day() -> Duration {
     UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// The processor time that this thread has used.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// An identifier. It is no secret, so the clock will do if the kernel has no random numbers.

@@ -7,6 +7,7 @@ mod model;
 mod moments;
 mod pair;
 mod recovery;
+mod unnotified;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

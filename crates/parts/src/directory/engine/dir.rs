@@ -40,6 +40,16 @@ impl Stat {
         Self::at(file.as_fd(), b"")
     }
 
+    /// Follows links, and does not ask the server of a network file system, which may hang.
+    pub(super) fn cached(path: &Path) -> io::Result<Self> {
+        let how = AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT;
+        Ok(Self(fs::statx(fs::CWD, path, how, StatxFlags::TYPE | StatxFlags::INO | StatxFlags::BTIME)?))
+    }
+
+    pub(super) const fn device(&self) -> (u32, u32) {
+        (self.0.stx_dev_major, self.0.stx_dev_minor)
+    }
+
     pub(super) fn kind(&self) -> FileType {
         FileType::from_raw_mode(self.0.stx_mode.into())
     }

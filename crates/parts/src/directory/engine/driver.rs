@@ -182,6 +182,7 @@ impl Driver {
         (store.is_ready, store.is_recording) = (false, false);
         store.feeds.clear();
         store.problems.clear();
+        store.silent.clear();
         store.unnotified.clear();
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
@@ -24,6 +25,8 @@ const MAX_PENDING: usize = 100_000;
 const MAX_EVENTS: usize = 16_384;
 /// All programs of root share one limit of watches. This limit divided by this number is left to the others.
 const SPARED_WATCHES_DIVISOR: usize = 4;
+/// Files with several names get at most this part of the allowed watches.
+const FILE_WATCHES_DIVISOR: usize = 4;
 
 fn allowed_watches() -> usize {
     let text = fs::read_to_string("/proc/sys/fs/inotify/max_user_watches").unwrap_or_default();
@@ -40,10 +43,23 @@ struct Pending {
     is_noted: bool,
 }
 
+/// A watched directory, or a watched file with several names.
+struct Watch {
+    key: Key,
+    is_file: bool,
+    /// The watch was added or renewed since the last full pass began.
+    is_current: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Notifier {
     inotify: Option<Arc<OwnedFd>>,
-    directories: BTreeMap<i32, Key>,
+    watches: BTreeMap<i32, Watch>,
+    /// The numbers of the current watches on directories and on files.
+    directories: usize,
+    files: usize,
+    /// The directories have needed all allowed watches, so no file is watched.
+    is_crowded: bool,
     /// The last result of [`allowed_watches`].
     allowed: usize,
     pending: BTreeMap<Key, Pending>,
@@ -61,21 +77,83 @@ impl Notifier {
         self.inotify.clone()
     }
 
+    /// Watches the names in a directory. The watches on files make way if the limit is reached.
     pub(super) fn watch(&mut self, key: &Key, dir: &Dir) -> io::Result<()> {
-        if self.directories.len() >= self.allowed {
+        let names = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
+        let flags = names | WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE | WatchFlags::EXCL_UNLINK;
+        let mut result = self.add(key, &dir.path(b"."), flags, false);
+        if result.is_err() && !std::mem::replace(&mut self.is_crowded, true) {
+            self.remove_all(&|watch| watch.is_file);
+            result = self.add(key, &dir.path(b"."), flags, false);
+        }
+        result.map(drop)
+    }
+
+    /// Watches a file itself, so that writes through its names outside the tree are notified. Returns whether the watch
+    /// is new.
+    pub(super) fn watch_file(&mut self, key: &Key, dir: &Dir) -> io::Result<bool> {
+        if self.is_crowded || self.files >= self.allowed / FILE_WATCHES_DIVISOR {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        // A watched directory may have taken the name meanwhile, and must keep its events.
+        let flags = WatchFlags::MODIFY | WatchFlags::CLOSE_WRITE | WatchFlags::DONT_FOLLOW | WatchFlags::MASK_ADD;
+        self.add(key, &dir.path(key.split().1), flags, true)
+    }
+
+    /// Adds or renews a watch. Returns whether it is new.
+    fn add(&mut self, key: &Key, path: &Path, flags: WatchFlags, is_file: bool) -> io::Result<bool> {
+        if self.directories + self.files >= self.allowed {
             self.allowed = allowed_watches();
         }
-        if self.directories.len() >= self.allowed {
+        if self.directories + self.files >= self.allowed {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
         let inotify = match &self.inotify {
             Some(inotify) => inotify,
             None => self.inotify.insert(Arc::new(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?)),
         };
-        let names = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
-        let files = WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE | WatchFlags::EXCL_UNLINK;
-        self.directories.insert(inotify::add_watch(inotify, dir.path(b"."), names | files)?, key.clone());
-        Ok(())
+        let number = inotify::add_watch(inotify, path, flags)?;
+        let is_new = !self.forget(number);
+        self.watches.insert(number, Watch { key: key.clone(), is_file, is_current: true });
+        *(if is_file { &mut self.files } else { &mut self.directories }) += 1;
+        Ok(is_new)
+    }
+
+    /// Drops a watch from the list. Returns whether it was there.
+    fn forget(&mut self, number: i32) -> bool {
+        let Some(watch) = self.watches.remove(&number) else { return false };
+        *(if watch.is_file { &mut self.files } else { &mut self.directories }) -= usize::from(watch.is_current);
+        true
+    }
+
+    /// Ends the watches that pass a test.
+    fn remove_all(&mut self, test: &dyn Fn(&Watch) -> bool) {
+        let Some(inotify) = self.inotify.clone() else { return };
+        let numbers: Vec<i32> = self.watches.iter().filter(|(_, it)| test(it)).map(|(number, _)| *number).collect();
+        for some in numbers.chunks(MAX_EVENTS / 4) {
+            some.iter().for_each(|number| _ = inotify::remove_watch(&inotify, *number));
+            // Each removal queues an event, and the queue must not overflow.
+            self.read();
+            some.iter().for_each(|number| _ = self.forget(*number));
+        }
+    }
+
+    /// Call this when a full pass begins. The pass renews each watch that is still needed.
+    pub(super) fn begin_pass(&mut self) {
+        self.watches.values_mut().for_each(|watch| watch.is_current = false);
+        (self.directories, self.files) = (0, 0);
+    }
+
+    /// Ends the watches that the pass has not renewed: those of files that have left the tree or have only one name now,
+    /// and those whose end was among lost events.
+    pub(super) fn end_pass(&mut self) {
+        self.remove_all(&|watch| !watch.is_current);
+        self.is_crowded &= self.directories > self.allowed / 2;
+    }
+
+    /// Whether a name was notified, and has not been examined since.
+    pub(super) fn is_waiting(&self, key: &Key) -> bool {
+        self.pending.contains_key(key)
     }
 
     /// Moves the kernel's events to the waiting names. Returns `false` if more events are left.
@@ -89,16 +167,18 @@ impl Notifier {
             }
             let Ok(event) = reader.next() else { break };
             let flags = event.events();
-            if flags.intersects(ReadFlags::QUEUE_OVERFLOW | ReadFlags::UNMOUNT) || self.pending.len() >= MAX_PENDING {
+            if flags.contains(ReadFlags::IGNORED) {
+                self.forget(event.wd());
+            } else if flags.intersects(ReadFlags::QUEUE_OVERFLOW | ReadFlags::UNMOUNT)
+                || self.pending.len() >= MAX_PENDING
+            {
                 self.has_lost_events = true;
-            } else if flags.contains(ReadFlags::IGNORED) {
-                self.directories.remove(&event.wd());
-            } else if let Some(directory) = self.directories.get(&event.wd()) {
-                let key = event.file_name().map_or_else(|| directory.clone(), |name| directory.join(name.to_bytes()));
+            } else if let Some(Watch { key: watched, .. }) = self.watches.get(&event.wd()) {
+                let key = event.file_name().map_or_else(|| watched.clone(), |name| watched.join(name.to_bytes()));
                 if flags.contains(ReadFlags::MOVED_FROM | ReadFlags::ISDIR) {
                     // The directory may have left the tree. If it has not, it is watched again under its new name.
-                    for (watch, _) in self.directories.iter().filter(|(_, watched)| watched.is_within(&key)) {
-                        let _ = inotify::remove_watch(&inotify, *watch);
+                    for (number, _) in self.watches.iter().filter(|(_, watch)| watch.key.is_within(&key)) {
+                        let _ = inotify::remove_watch(&inotify, *number);
                     }
                 }
                 self.note_names(&key, flags, event.cookie(), time);
@@ -136,6 +216,7 @@ impl Notifier {
         let new = Pending { cause: Cause::default(), due: time + SETTLE_TIME, created: None, is_noted: false };
         let Pending { cause, due, created, .. } = self.pending.entry(key).or_insert(new);
         cause.was_open |= flags.contains(ReadFlags::CLOSE_WRITE);
+        cause.is_created |= flags.contains(ReadFlags::CREATE);
         if flags.contains(ReadFlags::CREATE) && !is_journal {
             created.get_or_insert(time);
         }
@@ -169,5 +250,27 @@ impl Notifier {
 
     pub(super) fn next_due(&self) -> Option<Duration> {
         self.pending.values().map(|pending| pending.due).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_pass_ends_the_watches_that_it_has_not_renewed() {
+        let (top, mut notifier) = (tempfile::tempdir().unwrap(), Notifier::default());
+        let (key, dir) = (Key::default().join(b"tree"), Dir::new(fs::File::open(top.path()).unwrap()));
+        fs::write(top.path().join("linked"), "").unwrap();
+        notifier.watch(&key, &dir).unwrap();
+        assert!(notifier.watch_file(&key.join(b"linked"), &dir).unwrap());
+        // The kernel has ended this watch, and the event was lost.
+        notifier.watches.insert(4711, Watch { key: key.join(b"gone"), is_file: false, is_current: false });
+        notifier.begin_pass();
+        notifier.watch(&key, &dir).unwrap();
+        notifier.end_pass();
+        assert_eq!(Vec::from_iter(notifier.watches.values().map(|watch| &watch.key)), [&key]);
+        assert_eq!((notifier.directories, notifier.files), (1, 0));
+        assert!(notifier.watch_file(&key.join(b"linked"), &dir).unwrap());
     }
 }

@@ -2,9 +2,6 @@
 //! lets the process continue when the tracing thread ends, even if hastmon is killed.
 
 use std::collections::BTreeSet;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::sync::Mutex;
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
@@ -72,26 +69,9 @@ impl Drop for Pause {
     }
 }
 
-/// The processes that have one of these files open for writing. The init process and hastmon's own are left out.
-pub(super) fn writers(files: &[(Vec<u8>, fs::Metadata)]) -> BTreeSet<i32> {
-    let is_writing = |link: &Path| {
-        // The name is compared first, because another file may be on a disk that hangs.
-        let Ok(target) = fs::read_link(link) else { return false };
-        files.iter().any(|(name, wanted)| {
-            target.file_name().is_some_and(|found| found.as_bytes() == name)
-                && fs::symlink_metadata(link).is_ok_and(|access| access.mode() & 0o200 != 0)
-                && fs::metadata(link).is_ok_and(|found| (found.dev(), found.ino()) == (wanted.dev(), wanted.ino()))
-        })
-    };
-    let mut found = BTreeSet::new();
-    for process in proc::all().into_iter().flatten().flatten().map(|process| process.as_raw_nonzero().get()) {
-        let mut links = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-        let is_own = || proc::read(process, "comm").ok() == proc::read("self", "comm").ok();
-        if process != 1 && links.any(|link| is_writing(&link.path())) && !is_own() {
-            found.insert(process);
-        }
-    }
-    found
+/// Whether a process may be suspended. The init process and hastmon's own may not.
+pub(super) fn may_pause(process: i32) -> bool {
+    process != 1 && proc::read(process, "comm").ok() != proc::read("self", "comm").ok()
 }
 
 /// Nothing waits for the threads with waitpid(2), so a signal that arrives meanwhile is delivered afterwards.

@@ -5,28 +5,27 @@ use std::io;
 use std::time::Duration;
 
 use hastmon_sys::program::now;
-use rustix::time::{ClockId, clock_gettime};
 
 use super::dir::{Names, if_present};
 use super::index::{Kind, State, mix};
 use super::key::Key;
-use super::notify::Notifier;
+use super::notify::{Notifier, SETTLE_TIME};
+use super::open_files::OpenFiles;
+use super::processor_time;
 use super::roots::Access;
 use super::store::{Cause, Store, observe};
 use super::wire::Rename;
 
 /// The length of one slice.
 const SLICE: Duration = Duration::from_millis(50);
-/// The pause after a full pass is this multiple of its processor time, so that passes take under 0.1 % of a processor.
-const PAUSE_FACTOR: u32 = 1200;
+/// The pause after a full pass is this multiple of its processor time. Together with the surveys of open files, passes
+/// then take about 0.1 % of a processor.
+const PAUSE_FACTOR: u32 = 2000;
 const MIN_PAUSE: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
 /// Without notifications, passes are the only way to find changes, and are this many times as frequent.
-const BLIND_SPEEDUP: u32 = 30;
-
-fn processor_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
+const BLIND_SPEEDUP: u32 = 50;
+const MIN_BLIND_PAUSE: Duration = Duration::from_secs(1);
 
 /// A directory that is being read.
 struct Reading {
@@ -115,9 +114,25 @@ impl Walk {
     }
 }
 
+/// Watches the examined files that have several names, because one of those may be outside the tree. A file for which no
+/// watch is left is covered by the surveys of open files and by full passes.
+fn watch_linked_files(store: &mut Store, notifier: &mut Notifier) {
+    let mut access = store.access();
+    for key in std::mem::take(&mut store.to_watch) {
+        if let Ok(true) = access.locate(&key).and_then(|(dir, _)| notifier.watch_file(&key, &dir)) {
+            // The file may have changed before it was watched.
+            let _ = store.examine(&mut access, &key, Cause::default());
+            store.to_watch.remove(&key);
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Scanner {
     pub(super) notifier: Notifier,
+    pub(super) open_files: OpenFiles,
+    /// When the files of [`Store::polled`] are examined next, unless a moment needs that earlier.
+    next_poll: Duration,
     /// The walk through the directories that have appeared since the last full pass.
     arrivals: Walk,
     /// The running full pass, and the processor time that it has taken.
@@ -153,6 +168,7 @@ impl Scanner {
     /// Does one slice of work. Returns whether a full pass has ended.
     pub(super) fn turn(&mut self, store: &mut Store) -> bool {
         self.take_events(store, now());
+        self.open_files.turn(store, &self.notifier);
         self.read_arrivals(store);
         let has_ended = self.continue_pass(store);
         let is_scanning = !self.arrivals.is_done() || (self.pass.is_some() && !self.is_complete);
@@ -175,6 +191,7 @@ impl Scanner {
             let was_blind = self.is_blind();
             self.arrivals.advance(store, &mut self.notifier);
             self.notifier.has_lost_events |= self.is_blind() && !was_blind;
+            watch_linked_files(store, &mut self.notifier);
         }
     }
 
@@ -197,11 +214,18 @@ impl Scanner {
         }
         for (key, cause) in self.notifier.take_due(due) {
             // The store has recorded any error.
-            let _ = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
+            let found = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
+            if matches!(found, Ok(Some(entry)) if cause.is_created && !cause.was_open && entry.kind == Kind::File) {
+                self.open_files.note_created(key);
+            }
         }
-        for key in store.unnotified.clone() {
-            let _ = store.examine(&mut access, &key, Cause::default());
+        if due >= self.next_poll {
+            for key in store.polled() {
+                let _ = store.examine(&mut access, &key, Cause::default());
+            }
+            self.next_poll = now() + SETTLE_TIME;
         }
+        watch_linked_files(store, &mut self.notifier);
         self.notifier.take_written().into_iter().for_each(|key| store.note_write(key));
         self.arrivals.left.append(&mut self.notifier.arrivals);
         self.arrivals.left.append(&mut store.new_roots);
@@ -212,19 +236,22 @@ impl Scanner {
     fn continue_pass(&mut self, store: &mut Store) -> bool {
         if self.pass.is_none() && (std::mem::take(&mut self.notifier.has_lost_events) || now() >= self.next_pass) {
             let left = store.roots.0.iter().map(|root| root.key.clone()).collect();
+            self.notifier.begin_pass();
             self.pass = Some((Walk { left, ..Walk::default() }, Duration::ZERO));
         }
         let Some((walk, took)) = &mut self.pass else { return false };
         let start = processor_time();
         walk.advance(store, &mut self.notifier);
+        watch_linked_files(store, &mut self.notifier);
         *took += processor_time().saturating_sub(start);
         if !walk.is_done() {
             return false;
         }
         let pause = took.saturating_mul(PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
-        self.next_pass = now() + if walk.is_blind { pause / BLIND_SPEEDUP } else { pause };
+        self.next_pass = now() + if walk.is_blind { (pause / BLIND_SPEEDUP).max(MIN_BLIND_PAUSE) } else { pause };
         (self.arrivals.is_blind, self.is_complete) = (walk.is_blind, !walk.is_blind);
         self.pass = None;
+        self.notifier.end_pass();
         self.take_events(store, Duration::MAX);
         true
     }

@@ -27,6 +27,7 @@ use super::shared::Shared;
 use super::store::{Cause, MAX_CHANGED, superseded};
 use super::trouble::Trouble;
 use super::wire::{End, Frame, Link, MomentRequest, Rename};
+use super::writers::{Writers, disks_of};
 
 /// A piece of a first copy ends after this many names or bytes. An interruption loses one piece, and each costs some syncs.
 const PIECE_NAMES: usize = 5000;
@@ -297,7 +298,7 @@ impl Sender {
             self.files.note_change(&key, installed.map(|(version, _)| version), installed.map(|(_, inode)| inode));
             names.insert(key);
         }
-        self.files.unnotified.clone_from(&store.unnotified);
+        self.files.polled = store.polled();
         self.enqueue(names.into_iter().map(|key| (store.index.get(&key), key)).collect());
         Ok(if is_sure { Drain::Changed } else { Drain::Unsure })
     }
@@ -351,13 +352,12 @@ impl Sender {
 
 /// The last resort: holds still the processes that write the most restless files.
 fn pause_writers(shared: &Shared, search: &Search) -> Option<Pause> {
-    let (mut access, mut files) = (shared.store().access(), Vec::new());
-    for key in search.restless().into_iter().take(MAX_PAUSED_FILES) {
-        if let Ok((dir, name)) = access.locate(key)
-            && let Ok(found) = std::fs::symlink_metadata(dir.path(name))
-        {
-            files.push((name.to_vec(), found));
-        }
-    }
-    Pause::begin(pause::writers(&files))
+    let store = shared.store();
+    let restless = search.restless().into_iter().take(MAX_PAUSED_FILES);
+    let inodes: Vec<u32> = restless.filter_map(|key| Some(store.index.present(key)?.inode)).collect();
+    let mut access = store.access();
+    drop(store);
+    let mut processes = Writers::default().refreshed(&disks_of(&mut access)).processes_of(&inodes);
+    processes.retain(|process| pause::may_pause(*process));
+    Pause::begin(processes)
 }

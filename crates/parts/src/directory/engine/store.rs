@@ -12,7 +12,7 @@ use hastmon_sys::place::create_directories;
 use hastmon_sys::program::now;
 use rustix::fs::{Mode, syncfs};
 
-pub(super) use self::examine::{Cause, observe};
+pub(super) use self::examine::{Cause, is_on_tmpfs, observe};
 use super::decide::{Record, intact_until};
 use super::index::{Entry, Index, State, Version, mix};
 use super::key::Key;
@@ -103,8 +103,12 @@ pub(super) struct Store {
     pub(super) has_news: bool,
     /// The inodes with several names that have changed since the last commit.
     pub(super) linked: BTreeSet<u32>,
-    /// The last files that have changed without a notification, as through a memory mapping. Each turn examines them.
+    /// The files that a process has mapped or opened in a way that causes no notifications.
+    pub(super) silent: BTreeSet<Key>,
+    /// The last other files that have changed without a notification, as when hastmon cannot see their writer.
     pub(super) unnotified: Vec<Key>,
+    /// The files with several names that were examined since the scanner has last watched such files.
+    pub(super) to_watch: BTreeSet<Key>,
     /// The steps that a standby has begun and not finished, and since when.
     pub(super) redo: Option<(Redo, Duration)>,
     /// The file that a standby could not store.
@@ -138,7 +142,9 @@ impl Store {
             unsaved: None,
             has_news: false,
             linked: BTreeSet::new(),
+            silent: BTreeSet::new(),
             unnotified: Vec::new(),
+            to_watch: BTreeSet::new(),
             redo: None,
             obstacle: None,
             last_pause: None,
@@ -158,6 +164,11 @@ impl Store {
 
     pub(super) fn access(&self) -> Access {
         Access::new(self.roots.clone(), self.record.identities.clone())
+    }
+
+    /// The files that are examined for each round of a moment, because their changes may not be notified.
+    pub(super) fn polled(&self) -> BTreeSet<Key> {
+        self.silent.iter().chain(&self.unnotified).cloned().collect()
     }
 
     pub(super) fn set(&mut self, key: &Key, entry: Option<Entry>) {

@@ -210,6 +210,8 @@ impl Driver {
                 warn(path, text);
             }
         }
+        let open_files = self.shared.scanner().open_files.warnings(store);
+        open_files.into_iter().for_each(|(subject, text)| warn(subject, text));
         if self.shared.scanner().is_blind() {
             let text = "changes are noticed late, and a failover can mix files from different times: raise the sysctls \
                         fs.inotify.max_user_watches and max_user_instances";

@@ -91,8 +91,8 @@ pub(super) struct Files {
     /// The names that the standby has asked for. `known` is not trusted for them, because the standby may have lost
     /// that content.
     doubted: BTreeSet<Key>,
-    /// See [`Store::unnotified`](crate::directory::engine::store::Store::unnotified).
-    pub(super) unnotified: Vec<Key>,
+    /// See [`Store::polled`](crate::directory::engine::store::Store::polled). These files are synced before each reading.
+    pub(super) polled: BTreeSet<Key>,
     known: Cache<Known>,
     readings: BTreeMap<Key, Reading>,
     /// The logs of which only the ends were read for a moment. They were sent under a version that no index has, so a
@@ -178,7 +178,7 @@ impl Files {
     /// Syncs a file before it is read, or in a short round notes it for later; see [`Unsynced`].
     fn sync(&mut self, output: &mut Output<'_>, header: &Header, file: &File) -> io::Result<()> {
         let tree = header.key.in_tree().0;
-        if matches!(self.round, Round::Later | Round::Paused) && !self.unnotified.contains(&header.key) {
+        if matches!(self.round, Round::Later | Round::Paused) && !self.polled.contains(&header.key) {
             if self.unsynced.files.len() < FEW_FILES {
                 self.unsynced.files.insert(header.id, file.try_clone()?);
             } else if !self.unsynced.files.contains_key(&header.id) && !self.unsynced.trees.contains_key(tree) {

@@ -24,6 +24,10 @@ const MAX_UNNOTIFIED: usize = 32;
 #[derive(Clone, Copy, Default)]
 pub(in crate::directory::engine) struct Cause {
     pub(crate) is_written: bool,
+    /// The name was created, which a new hard link also is.
+    pub(crate) is_created: bool,
+    /// No write was notified for this name, but the content may have changed without a sign in the file's times.
+    pub(crate) is_suspect: bool,
     /// The last event has closed the file after writing, or has renamed it to this name.
     pub(crate) is_closed: bool,
     /// The file was open for writing, so it may have been changed through a memory mapping.
@@ -60,7 +64,7 @@ pub(in crate::directory::engine) fn observe(
     Ok(Some(Entry { version, offset: 0, inode, shape, stamp, kind, state, is_linked, is_closed: false }))
 }
 
-fn is_on_tmpfs(access: &mut Access, key: &Key) -> bool {
+pub(in crate::directory::engine) fn is_on_tmpfs(access: &mut Access, key: &Key) -> bool {
     access.locate(key).is_ok_and(|(dir, _)| fstatfs(dir).is_ok_and(|disk| i128::from(disk.f_type) == TMPFS))
 }
 
@@ -82,11 +86,14 @@ impl Store {
         let seen = observe(access, key, old).inspect_err(|error| self.report(key, error))?;
         self.note_server(key, seen.is_some());
         let (was, is) = (old.map(|old| old.kind), seen.map(|seen| seen.kind));
+        if seen.is_some_and(|seen| seen.is_linked && seen.kind != Kind::Special) {
+            self.to_watch.insert(key.clone());
+        }
         // The change time is too coarse to show every write. A write through a mapping changes it only for a clean page,
         // and a file that was still open may have been read before it was synced.
         let may_be_mapped = cause.was_open
             && (old.is_some_and(|old| !old.is_closed) || is_on_tmpfs(access, key) && is == Some(Kind::File));
-        let is_forced = self.is_recording && is.is_some() && (cause.is_written || may_be_mapped);
+        let is_forced = self.is_recording && is.is_some() && (cause.is_written || cause.is_suspect || may_be_mapped);
         if !is_forced && old.map(|old| old.stamp) == seen.map(|seen| seen.stamp) {
             return Ok(old);
         }
@@ -154,12 +161,14 @@ impl Store {
         self.local_count += 1;
     }
 
+    /// Has a file polled if only a scan has found it changed, until a write to it is notified.
     fn note_unnotified(&mut self, key: &Key, old: Option<Entry>, seen: Option<Entry>, cause: Cause) {
         let Some((old, seen)) = old.zip(seen).filter(|(old, seen)| old.inode == seen.inode && !cause.is_written) else {
             return self.unnotified.retain(|known| known != key);
         };
         let is_file = matches!(seen.kind, Kind::File | Kind::Database);
-        if self.is_ready && is_file && old.shape != seen.shape && !cause.is_complete && !self.unnotified.contains(key) {
+        let is_surprise = old.shape != seen.shape && !cause.is_complete && !cause.is_suspect;
+        if self.is_ready && is_file && is_surprise && !self.silent.contains(key) && !self.unnotified.contains(key) {
             self.unnotified.insert(0, key.clone());
             self.unnotified.truncate(MAX_UNNOTIFIED);
         }
@@ -176,7 +185,8 @@ impl Store {
         {
             version = version.with_content_of(old.version);
         }
-        let stays_closed = same_file.is_some_and(|old| old.is_closed && old.shape == seen.shape) && !cause.is_written;
+        let stays_closed = same_file.is_some_and(|old| old.is_closed && old.shape == seen.shape)
+            && !(cause.is_written || cause.is_suspect);
         Entry { version, is_closed: (cause.is_closed && cause.was_open) || stays_closed, ..seen }
     }
 
@@ -187,7 +197,7 @@ impl Store {
         }
         let (inodes, mut access) = (std::mem::take(&mut self.linked), self.access());
         self.revise(&|entry| inodes.contains(&entry.inode), &mut |store, key, _| {
-            let _ = store.examine(&mut access, key, Cause { is_written: true, ..Cause::default() });
+            let _ = store.examine(&mut access, key, Cause { is_suspect: true, ..Cause::default() });
         });
         self.linked.clear();
     }

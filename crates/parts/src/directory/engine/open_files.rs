@@ -1,0 +1,171 @@
+//! Finds the changes that cause no notification, by examining the primary's files that are open or mapped for writing.
+//!
+//! A *survey* lists those files. Each survey examines all of them, so that the lag counts their changes. Files whose
+//! writes are never notified become [`Store::silent`], and so part of each moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hastmon_sys::program::now;
+
+use super::index::{Entry, Kind};
+use super::key::Key;
+use super::notify::Notifier;
+use super::processor_time;
+use super::store::{Cause, MAX_CHANGED, Store, is_on_tmpfs};
+use super::writers::{WriteMode, Writers, Written, disks_of};
+use crate::shared::job::Job;
+
+/// While files change, the pause after a survey is this multiple of its processor time, and at least the minimum. It
+/// doubles while nothing changes. It never exceeds a quarter of `max_lag`.
+const PAUSE_FACTOR: u32 = 200;
+const MIN_PAUSE: Duration = Duration::from_millis(500);
+/// Each round of a moment examines at most this many silent files, which takes a few milliseconds.
+const MAX_SILENT: usize = 1000;
+
+/// A file of the trees that some process can write to.
+struct OpenFile {
+    mode: WriteMode,
+    /// Its [`Entry::stamp`] at the last survey.
+    stamp: Option<u32>,
+    /// The file was read again after a whole pause with that stamp.
+    is_settled: bool,
+    /// The file is mapped on tmpfs, where a write need not change the stamp.
+    is_untraceable: bool,
+}
+
+#[derive(Default)]
+pub(super) struct OpenFiles {
+    /// The running survey, which returns its processor time too. It has its own thread, because /proc can block.
+    survey: Option<Job<(Writers, Duration)>>,
+    began: Duration,
+    /// The result of the last survey, and when to list even the processes that seem not to have run.
+    writers: Writers,
+    expires: Duration,
+    /// The pause before the next survey if files have changed, and if none has.
+    short_pause: Duration,
+    long_pause: Duration,
+    /// The copy's offset when `written` was looked up in the index.
+    offset: u64,
+    written: Written,
+    files: BTreeMap<Key, OpenFile>,
+    /// The new names that nobody has closed, since the last survey began and before it. Such a name can be a hard link
+    /// to a file that is still written under its removed first name, and closed before a survey sees it.
+    created: BTreeSet<Key>,
+    created_earlier: BTreeSet<Key>,
+}
+
+impl OpenFiles {
+    /// Has a new name examined again after the next survey.
+    pub(super) fn note_created(&mut self, key: Key) {
+        if self.created.len() < MAX_CHANGED {
+            self.created.insert(key);
+        }
+    }
+
+    /// Takes the result of a survey that has ended, and begins the next if it is due. Call this after the notifications
+    /// have been read.
+    pub(super) fn turn(&mut self, store: &mut Store, notifier: &Notifier) {
+        if !store.is_recording {
+            *self = Self::default();
+            store.silent.clear();
+            return;
+        }
+        let (max_lag, has_changed) = (store.roots.max_lag(), store.record.offset != self.offset);
+        if let Some(Ok((writers, took))) = Job::finish(&mut self.survey, Duration::ZERO) {
+            let (start, earlier) = (processor_time(), self.files.keys().cloned().collect());
+            self.look_up(store, writers.files());
+            self.examine(store, notifier, earlier);
+            self.short_pause = ((took + processor_time().saturating_sub(start)) * PAUSE_FACTOR).max(MIN_PAUSE);
+            self.long_pause = if has_changed { self.short_pause } else { (self.long_pause * 2).min(max_lag) };
+            self.writers = writers;
+            return;
+        }
+        let pause = if has_changed { self.short_pause } else { self.long_pause };
+        if self.survey.is_none() && store.is_ready && now() >= self.began + pause.min(max_lag / 4) {
+            if now() >= self.expires {
+                (self.writers, self.expires) = (Writers::default(), now() + max_lag);
+            }
+            let (earlier, disks) = (std::mem::take(&mut self.writers), disks_of(&mut store.access()));
+            self.created_earlier.append(&mut self.created);
+            self.began = now();
+            // The thread is new, so all of its processor time is that of the survey.
+            self.survey = Some(Job::start(move || Ok((earlier.refreshed(&disks), processor_time()))));
+        }
+    }
+
+    /// Finds the names of the written files. That reads the whole index, so it is skipped if nothing has changed.
+    fn look_up(&mut self, store: &Store, written: Written) {
+        let is_unchanged = written == self.written && (written.is_empty() || store.record.offset == self.offset);
+        (self.written, self.offset) = (written, store.record.offset);
+        if is_unchanged {
+            return;
+        }
+        let (mut earlier, mut access) = (std::mem::take(&mut self.files), store.access());
+        let is_written = |entry: &Entry| {
+            matches!(entry.kind, Kind::File | Kind::Database) && self.written.contains_key(&entry.inode)
+        };
+        for (key, entry) in store.index.after(None, &is_written) {
+            let Some(&mode) = self.written.get(&entry.inode) else { continue };
+            let file = match earlier.remove(&key) {
+                Some(known) if known.mode == mode => known,
+                _ => {
+                    let is_untraceable = mode == WriteMode::Mapping && is_on_tmpfs(&mut access, &key);
+                    OpenFile { mode, stamp: None, is_settled: false, is_untraceable }
+                }
+            };
+            self.files.insert(key, file);
+        }
+    }
+
+    fn silent(&self) -> impl Iterator<Item = (&Key, &OpenFile)> {
+        self.files.iter().filter(|(_, file)| file.mode != WriteMode::Descriptor)
+    }
+
+    /// Examines the files that are open now or were at the `earlier` survey, and the new names.
+    fn examine(&mut self, store: &mut Store, notifier: &Notifier, mut earlier: BTreeSet<Key>) {
+        store.silent = self.silent().take(MAX_SILENT).map(|(key, _)| key.clone()).collect();
+        earlier.append(&mut self.created_earlier);
+        let mut access = store.access();
+        // The store records any error. A waiting name is examined anyway, and its change is not an unnotified one.
+        for key in earlier.iter().chain(self.files.keys()).filter(|key| !notifier.is_waiting(key)) {
+            let _ = store.examine(&mut access, key, Cause::default());
+        }
+        for (key, file) in self.files.iter_mut().filter(|(_, file)| file.mode != WriteMode::Descriptor) {
+            let stamp = store.index.present(key).map(|entry| entry.stamp);
+            let is_steady = std::mem::replace(&mut file.stamp, stamp) == stamp;
+            // The data can reach a file after its time has changed: when an asynchronous write ends, or in a page that
+            // was dirty before the mapping was known. The file is therefore read once more when it has come to rest.
+            if file.is_untraceable || (is_steady && !file.is_settled) {
+                let _ = store.examine(&mut access, key, Cause { is_suspect: true, ..Cause::default() });
+            }
+            file.is_settled = is_steady;
+        }
+    }
+
+    /// The files that cannot be part of a moment, each with the subject and the text of its warning.
+    pub(super) fn warnings(&self, store: &Store) -> Vec<(String, String)> {
+        let effect = "so after a failover it can be older than the other files";
+        let mut all = Vec::new();
+        if let Some((key, _)) = self.silent().find(|(_, file)| file.is_untraceable) {
+            let path = store.roots.show(key);
+            let text = format!(
+                "{path} is written through a memory mapping on tmpfs, {effect}. Exclude it, or keep it on a disk"
+            );
+            all.push((path, text));
+        }
+        if let Some((key, _)) = self.silent().nth(MAX_SILENT) {
+            let text = format!(
+                "{} is one of more than {MAX_SILENT} files that are mapped or open for direct I/O, {effect}. Use drbd",
+                store.roots.show(key)
+            );
+            all.push(("mappings".to_owned(), text));
+        }
+        if self.survey.is_some() && now() > self.began + store.roots.max_lag() {
+            let text = "listing the open files in /proc hangs, so writes through new mappings are noticed late. Look \
+                        for processes that hang, and see dmesg";
+            all.push(("open files".to_owned(), text.to_owned()));
+        }
+        all
+    }
+}
