@@ -7,6 +7,7 @@ mod model;
 mod moments;
 mod pair;
 mod recovery;
+mod transfer;
 mod unnotified;
 
 use std::fs;

@@ -14,7 +14,7 @@ fn counter(name: &str) -> u64 {
 }
 
 /// The bytes that both copies and the scripts have written so far.
-fn written() -> u64 {
+pub(crate) fn written() -> u64 {
     counter("wchar: ")
 }
 

@@ -76,6 +76,8 @@ pub(super) struct Sender {
     feed: u64,
     /// The names to send, each with its entry. An entry is from before its file is read, so no content is older than its version.
     queue: VecDeque<(Key, Option<Entry>)>,
+    /// The number of names at the front of the queue that [`Files::ask_in_advance`] has covered.
+    prepared: usize,
     /// The names that did not match their entries, or could not be read.
     again: BTreeSet<Key>,
     files: Files,
@@ -85,7 +87,7 @@ pub(super) struct Sender {
 impl Sender {
     pub(super) fn new(shared: &Shared, feed: u64) -> Self {
         let (queue, again, files) = Default::default();
-        Self { feed, queue, again, files, pace: Pace::new(shared.roots.max_lag()) }
+        Self { feed, queue, prepared: 0, again, files, pace: Pace::new(shared.roots.max_lag()) }
     }
 
     /// Sends the frames that answer one request: a piece or a moment.
@@ -121,12 +123,26 @@ impl Sender {
         self.queue.extend(names.into_iter().map(|(entry, key)| (key, entry)));
     }
 
+    fn begin_round(&mut self, round: file::Round) {
+        self.files.begin_round(round, self.queue.len());
+        self.prepared = 0;
+    }
+
+    /// Takes the next name from the queue.
+    fn next_name(&mut self, access: &mut Access, output: &mut Output<'_>) -> io::Result<Option<(Key, Option<Entry>)>> {
+        if self.prepared == 0 {
+            self.prepared = self.files.ask_in_advance(access, output, self.queue.iter())?;
+        }
+        self.prepared = self.prepared.saturating_sub(1);
+        Ok(self.queue.pop_front())
+    }
+
     /// Sends the next queued names, each as it is now, without looking for a moment.
     fn piece(&mut self, shared: &Shared, output: &mut Output<'_>) -> io::Result<End> {
         let mut access = shared.store().access();
-        self.files.begin_round(file::Round::Piece, self.queue.len());
+        self.begin_round(file::Round::Piece);
         for _ in 0..PIECE_NAMES {
-            let Some((key, entry)) = self.queue.pop_front() else { break };
+            let Some((key, entry)) = self.next_name(&mut access, output)? else { break };
             // The next moment reports a file that cannot be read.
             self.send(&mut access, output, &key, entry)?;
             self.files.forget(&key);
@@ -312,9 +328,9 @@ impl Sender {
         round: file::Round,
     ) -> io::Result<()> {
         let mut access = shared.store().access();
-        self.files.begin_round(round, self.queue.len());
+        self.begin_round(round);
         output.set_holding(round != file::Round::First);
-        while let Some((key, entry)) = self.queue.pop_front() {
+        while let Some((key, entry)) = self.next_name(&mut access, output)? {
             let began = output.busy_time();
             let is_file = entry.is_some_and(|entry| entry.kind != Kind::Directory);
             search.effort.has_rewritten |= is_file && self.files.is_installed(&key);

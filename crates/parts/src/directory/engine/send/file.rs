@@ -22,8 +22,17 @@ use crate::directory::engine::random;
 use crate::directory::engine::roots::Access;
 use crate::directory::engine::wire::{Frame, Header, Label, Origin, describe};
 
-/// A changed file up to this size is sent whole, which is cheaper than asking for its hashes.
+/// The hashes of a file up to this size are not cached. They are asked for in advance, for many files at once.
 const SMALL_BYTES: u64 = MIN_CHUNK;
+/// A file up to this size is sent whole, which costs no more than asking for its hashes.
+const TINY_BYTES: u64 = 512;
+/// The names in one advance question have at most this length together. The question then fits in a socket's buffer, so
+/// both nodes are never blocked in writing at once.
+const MAX_QUESTION_BYTES: usize = 16 << 10;
+/// A shorter name counts as this long, for the rest of its frame.
+const MIN_NAME_BYTES: usize = 64;
+/// The last comparisons of small files, about this many, decide whether a later round makes more.
+const MAX_MATCHES: i8 = 8;
 /// Of a log with more chunks, a round reads only the ends.
 const MAX_WHOLE_CHUNKS: u64 = 16;
 /// The rest of a log above this size, which has only ever grown, is not read for each moment.
@@ -94,6 +103,10 @@ pub(super) struct Files {
     /// See [`Store::polled`](crate::directory::engine::store::Store::polled). These files are synced before each reading.
     pub(super) polled: BTreeSet<Key>,
     known: Cache<Known>,
+    /// The hashes of the standby's content that were asked for in advance, by each file's ID.
+    asked: BTreeMap<u64, Hashes>,
+    /// Rises for each small file that was compared in this request and found unchanged, and falls for each changed one.
+    matches: i8,
     readings: BTreeMap<Key, Reading>,
     /// The logs of which only the ends were read for a moment. They were sent under a version that no index has, so a
     /// standby that connects again asks for them.
@@ -105,12 +118,18 @@ pub(super) struct Files {
     owners_until: Duration,
 }
 
+/// See [`Header::id`].
+fn id_of(key: &Key, stat: &Stat) -> u64 {
+    xxh3_64_with_seed(key.in_tree().0, stat.inode())
+}
+
 impl Files {
     /// Begins a request, in which the standby asks for the names `wants` besides the changed ones.
     pub(super) fn begin(&mut self, seed: u64, wants: &[(Key, Option<Version>)]) {
         if std::mem::replace(&mut self.seed, seed) != seed {
             self.known = Cache::default();
         }
+        self.matches = 0;
         if now() >= self.owners_until {
             (self.owners, self.owners_until) = (Owners::default(), now() + OWNERS_TIME);
         }
@@ -172,7 +191,49 @@ impl Files {
         let Unsynced { files, trees } = std::mem::take(&mut self.unsynced);
         trees.values().for_each(|file| _ = syncfs(file));
         files.values().for_each(|file| _ = file.sync_data());
-        (self.readings, self.chunk) = Default::default();
+        (self.readings, self.asked, self.chunk) = Default::default();
+    }
+
+    /// Whether a small file is compared with the standby's file of its name, instead of being sent whole. That costs a
+    /// round trip, which a later round affords only while the files turn out to have changed in their attributes alone.
+    fn compares_small(&self, key: &Key) -> bool {
+        self.is_installed(key)
+            && match self.round {
+                Round::Piece | Round::First => true,
+                Round::Later => self.matches >= 0,
+                Round::Paused => false,
+            }
+    }
+
+    /// Asks in one round trip for the hashes of the small files among the first of these names. Returns the number of
+    /// names that it has covered, which is at least one if there is any.
+    pub(super) fn ask_in_advance<'k>(
+        &mut self,
+        access: &mut Access,
+        output: &mut Output<'_>,
+        names: impl Iterator<Item = &'k (Key, Option<Entry>)>,
+    ) -> io::Result<usize> {
+        let (mut questions, mut covered, mut bytes) = (BTreeMap::new(), 0, 0);
+        for (key, entry) in names {
+            if let Some(entry) = entry.filter(|entry| matches!(entry.kind, Kind::File | Kind::Database))
+                && self.compares_small(key)
+                && self.holder_of(key, entry.version, entry.inode).is_none()
+                && let Ok(Some(stat)) = access.stat(key)
+                && (TINY_BYTES + 1..=SMALL_BYTES).contains(&stat.size())
+            {
+                let hashes = Hashes::new(self.seed, Hashes::block_for(stat.size()))?;
+                questions.entry(id_of(key, &stat)).or_insert((key, hashes));
+            }
+            (covered, bytes) = (covered + 1, bytes + key.bytes().len().max(MIN_NAME_BYTES));
+            if bytes >= MAX_QUESTION_BYTES {
+                break;
+            }
+        }
+        if !questions.is_empty() {
+            output.ask(questions.iter_mut().map(|(id, (key, hashes))| (&**key, *id, hashes)).collect())?;
+        }
+        self.asked = questions.into_iter().map(|(id, (_, hashes))| (id, hashes)).collect();
+        Ok(covered)
     }
 
     /// Syncs a file before it is read, or in a short round notes it for later; see [`Unsynced`].
@@ -230,7 +291,7 @@ impl Files {
             key: key.clone(),
             label,
             meta: self.with_names(access, key, Meta::of(&file, &stat)?)?,
-            id: xxh3_64_with_seed(key.in_tree().0, stat.inode()),
+            id: id_of(key, &stat),
             size: stat.size(),
             allocated: stat.allocated(),
             block: Hashes::block_for(stat.size()),
@@ -241,7 +302,11 @@ impl Files {
             Some((_, known)) => Some(&known.key).filter(|_| known.is_complete && known.version.has_content_of(version)),
             None => self.holder_of(key, version, entry.inode),
         };
-        if let Some(holder) = holder.filter(|_| stat.shape() == entry.shape).cloned() {
+        // The answer to a question has replaced whatever the standby had staged for this file.
+        if let Some(holder) = holder.cloned()
+            && stat.shape() == entry.shape
+            && !self.asked.contains_key(&header.id)
+        {
             if let Some((hashes, known)) = known {
                 self.known.put(header.id, hashes, Known { key: key.clone(), version, ..known });
             }
@@ -265,13 +330,23 @@ impl Files {
     /// Returns the hashes of the content that the standby has for a file, from the cache or by asking, and names that
     /// content in the header.
     fn origin(
-        &self,
+        &mut self,
         output: &mut Output<'_>,
         header: &mut Header,
         known: Option<(Hashes, Known)>,
     ) -> io::Result<(Hashes, Option<WritePattern>)> {
         let is_large = header.size > SMALL_BYTES;
-        if let Some((hashes, known)) = known.filter(|(hashes, _)| is_large && header.size <= hashes.max_size()) {
+        if let Some(hashes) = self.asked.remove(&header.id) {
+            if header.size <= hashes.max_size() {
+                (header.origin, header.block) = (Origin::Hashed, hashes.block());
+                return Ok((hashes, None));
+            }
+        } else if let Some((hashes, known)) = known
+            // The standby caches the hashes of large files only.
+            && is_large
+            && hashes.size() > SMALL_BYTES
+            && header.size <= hashes.max_size()
+        {
             (header.origin, header.block) = (Origin::Version(known.key, known.version), hashes.block());
             // A file that has become shorter may be written in another way from now on.
             let pattern = Some(known.pattern).filter(|_| header.size >= hashes.size());
@@ -279,7 +354,7 @@ impl Files {
         }
         let mut hashes = Hashes::new(self.seed, header.block)?;
         if is_large && self.is_installed(&header.key) {
-            output.ask(&header.key, header.id, &mut hashes)?;
+            output.ask(vec![(&header.key, header.id, &mut hashes)])?;
             header.origin = Origin::Hashed;
         }
         Ok((hashes, None))
@@ -317,7 +392,11 @@ impl Files {
         let (read, changes) = transfer.finish(read)?;
         let pattern = pattern.map_or_else(|| WritePattern::begin(&changes), |pattern| pattern.after(&changes));
         let (key, sent) = (header.key.clone(), std::mem::replace(&mut header.label.version, version));
-        if header.size > SMALL_BYTES && self.round != Round::Piece {
+        if header.size <= SMALL_BYTES && matches!(header.origin, Origin::Hashed) {
+            self.matches = (self.matches + if changes.is_empty() { 1 } else { -1 }).clamp(-MAX_MATCHES, MAX_MATCHES);
+        }
+        // A small file is remembered only so that its other names need no content.
+        if (header.size > SMALL_BYTES || header.label.is_linked) && self.round != Round::Piece {
             self.known.put(
                 header.id,
                 hashes,

@@ -77,11 +77,15 @@ impl<'a> Output<'a> {
         self.buffer.push(b'\n');
     }
 
-    /// Fills `hashes` with those of the standby's content for a file.
-    pub(super) fn ask(&mut self, key: &Key, id: u64, hashes: &mut Hashes) -> io::Result<()> {
-        self.frame(&Frame::Hashes { key: key.clone(), id, block: hashes.block() })?;
+    /// Asks for the hashes of the standby's content for some files, each given by its name and its ID, and fills them in.
+    pub(super) fn ask(&mut self, files: Vec<(&Key, u64, &mut Hashes)>) -> io::Result<()> {
+        for (key, id, hashes) in &files {
+            self.frame(&Frame::Hashes { key: (*key).clone(), id: *id, block: hashes.block() })?;
+        }
         self.flush()?;
-        let result = self.wait(|this| hashes.receive(this.link.receive()?, &mut this.link.input));
+        let result = self.wait(|this| {
+            files.into_iter().try_for_each(|(_, _, hashes)| hashes.receive(this.link.receive()?, &mut this.link.input))
+        });
         result.inspect_err(|_| self.break_off())
     }
 }
