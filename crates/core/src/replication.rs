@@ -21,6 +21,9 @@ use crate::time::Duration;
 /// the other stages of a shutdown within the unit's `TimeoutStopSec`.
 pub(crate) const LAST_ROUND_TIME: Duration = Duration::from_secs(90);
 
+/// A switchover is refused if its target has not caught up with the files in this time. The service runs meanwhile.
+pub(crate) const FILES_CATCH_UP_TIME: Duration = Duration::from_secs(60);
+
 /// The time within which all nodes learn that a directory was replaced, unmounted or emptied. Its helper checks that each
 /// second. A `start` or a switchover waits this long, because the operator may have changed it a moment ago.
 pub(crate) const FILES_NOTICE_TIME: Duration = Duration::from_millis(1500);

@@ -214,6 +214,7 @@ impl Run {
         let from = self.trees[host.0].upstream.filter(|from| !self.world.kernel.cuts.contains(&(*from, host)))?;
         self.order(from).filter(|order| order.goal != Goal::Stop && self.trees[from.0].is_last_writer)?;
         let mut source = self.trees[from.0].clone();
+        let is_last_round = source.pass.is_some() && !self.world.runs_on(from);
         let tree = &mut self.trees[host.0];
         if tree.replaced_at.is_some() {
             matches!(order.goal, Goal::Follow { rebuild: Rebuild::Replace(_), .. }).then_some(())?;
@@ -231,9 +232,9 @@ impl Run {
             if tree.refused.is_some() || self.is_stalled {
                 return Some(CopyState::Diverged);
             }
-        } else if self.is_stalled && self.is_restless && source.pass.is_some() && tree.position.generation == 0 {
+        } else if self.is_stalled && self.is_restless && is_last_round && tree.position.generation == 0 {
             return Some(CopyState::Preparing);
-        } else if self.is_stalled || (self.is_restless && source.pass.is_none()) || self.rng.percent(50) {
+        } else if self.is_stalled || (self.is_restless && !is_last_round) || self.rng.percent(50) {
             return Some(CopyState::Streaming);
         }
         source.files.truncate(source.noticed);
@@ -401,6 +402,24 @@ fn primary_that_dies_in_its_last_round_leaves_an_ordinary_failover() {
     run.world.apply(Fault::PowerLoss(primary));
     run.run_for(Duration::from_secs(30));
     run.require(run.served.0 != primary, "no node has taken over");
+}
+
+#[test]
+fn switchover_stops_nothing_until_its_target_has_caught_up() {
+    for seed in PAIRS {
+        let mut run = Run::new(seed);
+        let (primary, standby) = run.pair();
+        run.is_stalled = true;
+        run.world.apply(Fault::Switchover(primary, None));
+        for _ in 0..80 {
+            run.run_for(Duration::from_secs(1));
+            run.require(run.world.runs_on(primary), "the service was stopped");
+        }
+        run.is_stalled = false;
+        run.settle();
+        let moved = run.switchover(primary, standby);
+        run.require_success(&moved);
+    }
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! Without a database, the files are the copy that the in-sync set lists. Beside one, `beside.rs` drives them. In both
 //! cases the set has a floor for files: the primary's position of `max_lag` ago, or its final one after a planned stop.
 
+mod catch_up;
+
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
@@ -10,12 +12,12 @@ use alloc::vec::Vec;
 
 use hastmon_replica::{Act, FilesEvidence};
 
+use self::catch_up::CatchUp;
 use super::beside::Beside;
 use super::comparison::{check_contains, have_different_files};
 use super::last_round::LastRound;
 use super::member::{Obstacle, check_member};
 use super::{Facts, PendingCommand, Replicas};
-use crate::eligibility::FilesDelay;
 use crate::replication::{CopyState, Member, Position, ReplicaStatus, Report};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -24,13 +26,12 @@ use crate::types::{Role, State};
 const SAMPLES_PER_MAX_LAG: u32 = 64;
 /// A standby that stays behind drops every second sample when it has this many.
 const MAX_SAMPLES: usize = 1024;
-/// A switchover lets its target catch up to this lag first, because clients would wait for the rest.
-const SWITCHOVER_LAG: Duration = Duration::from_secs(2);
 
 /// The state of this node's directories.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     pub(super) beside: Beside,
+    catch_up: Option<CatchUp>,
     pub(super) last_round: Option<LastRound>,
     /// The refused act that an operator has confirmed. It lapses with the refusal.
     pub(super) confirmed: Option<Act>,
@@ -231,8 +232,9 @@ impl Replicas {
     }
 
     pub(super) fn files_evidence(&self, facts: &Facts<'_>) -> FilesEvidence {
+        let before_stop = self.files.catch_up.map(|catch_up| catch_up.full_pass);
         FilesEvidence {
-            full_pass: self.files.last_round.and_then(LastRound::full_pass),
+            full_pass: self.files.last_round.and_then(LastRound::full_pass).or(before_stop),
             recover: self.command.as_ref().and_then(PendingCommand::recovery),
             recovery_replaces: self.command.as_ref().is_some_and(PendingCommand::replaces_files),
             rivals: self.file_rivals(facts),
@@ -246,21 +248,5 @@ impl Replicas {
         let own = self.files_report().and_then(|own| own.position);
         let has_more = status.of_files().is_some_and(|it| it.copy() == Some(primary.copy) && it.position() > own);
         has_more || facts.votes_for == Some(primary.node.as_str())
-    }
-
-    /// The standbys for whose files a switchover must wait.
-    pub(super) fn files_delays(&self, facts: &Facts<'_>) -> Vec<(String, FilesDelay)> {
-        if self.lead.is_none() || self.files_report().is_none_or(|own| own.refused.is_some()) {
-            return Vec::new();
-        }
-        let delay = |status: &ReplicaStatus| match status.of_files() {
-            // Such a standby catches up only after the stop.
-            Some(files) if files.report.as_ref().is_some_and(Report::awaits_moment) => None,
-            Some(files) if files.state() == Some(CopyState::Streaming) => {
-                (files.lag_time > Some(SWITCHOVER_LAG)).then_some(FilesDelay::Lagging)
-            }
-            _ => Some(FilesDelay::Detached),
-        };
-        self.recent_copies(facts).filter_map(|(node, status)| Some((node.into(), delay(status)?))).collect()
     }
 }

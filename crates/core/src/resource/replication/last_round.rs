@@ -118,8 +118,9 @@ impl Replicas {
         Some(next)
     }
 
-    /// Advances the round. Returns whether the status must be exchanged with the peers now.
+    /// Advances the round, and the catching up before it. Returns whether the status must be exchanged with the peers now.
     pub(in crate::resource) fn check_last_round(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) -> bool {
+        self.check_catch_up(cx, facts);
         let has_files = facts.managed_part().is_some() && facts.program.has_files();
         let Some(machine) = facts.any_machine.filter(|_| has_files && facts.holds_lease) else {
             return self.files.last_round.take().is_some();

@@ -14,6 +14,7 @@ use crate::config::Resource;
 use crate::hooks::failures::Failure;
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
+use crate::replication::{FILES_CATCH_UP_TIME, LAST_ROUND_TIME};
 use crate::route::RouteReport;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -90,8 +91,8 @@ pub(super) struct Progress {
 
 /// The longest that a requester waits for a switchover.
 pub(super) fn time_limit(settings: &Resource) -> Duration {
-    let last_round = if settings.exec.has_files() { crate::replication::LAST_ROUND_TIME } else { Duration::ZERO };
-    settings.longest_stop() + last_round + settings.start_timeout + settings.status_timeout * 2 + TIMEOUT_MARGIN
+    let for_files = if settings.exec.has_files() { FILES_CATCH_UP_TIME + LAST_ROUND_TIME } else { Duration::ZERO };
+    settings.longest_stop() + for_files + settings.start_timeout + settings.status_timeout * 2 + TIMEOUT_MARGIN
 }
 
 impl Progress {

@@ -5,18 +5,20 @@ use alloc::format;
 use alloc::string::String;
 
 use crate::eligibility::{CopyFacts, FilesDelay};
-use crate::replication::{FILES_NOTICE_TIME, Report};
+use crate::replication::{FILES_CATCH_UP_TIME, FILES_NOTICE_TIME, Report};
 use crate::time::{Duration, Instant};
 
-/// The longest preparation. Health checks do not move the resource meanwhile.
+/// The longest preparation, after the files have arrived. Health checks do not move the resource meanwhile.
 const MAX_TIME: Duration = Duration::from_secs(120);
-/// The longest wait for the files of the target. Files that change all the time never catch up before the stop.
-const FILES_TIME: Duration = Duration::from_secs(10);
+/// The longest wait for a target that receives no files to connect.
+const CONNECT_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Preparation {
+    began: Instant,
+    /// The time for the steps of a database, and its end. It begins when the files have arrived.
+    database_time: Duration,
     deadline: Instant,
-    files_deadline: Instant,
     /// Until then, a directory may have been replaced without this node knowing it.
     earliest_stop: Instant,
     /// The target has caught up once. An earlier checkpoint would be outdated by then.
@@ -35,9 +37,11 @@ pub(super) enum Stage {
 impl Preparation {
     /// The requester's time limit has room for a part of `stop_time`.
     pub(super) fn new(now: Instant, stop_time: Duration, has_files: bool) -> Self {
+        let database_time = MAX_TIME.min(stop_time / 2);
         Self {
-            deadline: now + MAX_TIME.min(stop_time / 2),
-            files_deadline: now + FILES_TIME,
+            began: now,
+            database_time,
+            deadline: now + database_time,
             earliest_stop: if has_files { now + FILES_NOTICE_TIME } else { now },
             wants_checkpoint: false,
             is_done: false,
@@ -55,15 +59,25 @@ impl Preparation {
             return Err(why.clone());
         }
         let files = own.files_delays.iter().find(|(node, _)| node == to).map(|(_, delay)| *delay);
+        let awaits_files = match files {
+            Some(FilesDelay::Lagging) => now < self.began + FILES_CATCH_UP_TIME,
+            Some(FilesDelay::Detached) => now < self.began + CONNECT_TIME,
+            None => false,
+        };
         match target.map_or((None, None), |report| (report.disk, report.backlog)) {
             (Some(fault), _) if fault.is_failure() => Err(format!("{to} cannot run it: {fault}")),
             _ if self.is_done => Ok(Stage::Ready),
-            _ if now < self.earliest_stop || (files.is_some() && now < self.files_deadline) => {
+            _ if now < self.earliest_stop || awaits_files => {
+                self.deadline = now + self.database_time;
                 Ok(Stage::Waits(format!("{to} is not known to have the latest files")))
             }
             _ if files == Some(FilesDelay::Detached) => {
                 Err(format!("{to} does not receive the files: nothing was stopped. hastmonctl status shows why"))
             }
+            _ if files == Some(FilesDelay::Lagging) => Err(format!(
+                "{to} has not caught up with the files, and clients would wait for that: nothing was stopped. \
+                 hastmonctl status shows what is left. Try again when the lag is a few seconds"
+            )),
             _ if own.is_busy && now < self.deadline => {
                 Ok(Stage::Waits("the server is busy with a slow command".into()))
             }
