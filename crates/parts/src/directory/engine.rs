@@ -30,7 +30,7 @@
 //! | Access that cannot leave a tree | `dir`, `roots`, `content`, `blocks`, `meta` |
 //! | Finding and recording changes | `notify`, `scan`, `open_files`, `writers`, `store`, `log`, `sqlite` |
 //! | The writer finds a moment | `serve`, `send`, `pause` |
-//! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged` |
+//! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged`, `progress` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
 //! | Between nodes | `wire`, `trouble`, `compare`, `recover` |
 //! | With a node that runs 0014a6ba | `per_file` |
@@ -58,6 +58,7 @@ mod open_files;
 mod packaged;
 mod pause;
 mod per_file;
+mod progress;
 mod recover;
 mod redo;
 mod roots;

@@ -125,6 +125,16 @@ impl Dir {
         Path::new(&format!("/proc/self/fd/{}", self.0.as_raw_fd())).join(OsStr::from_bytes(name))
     }
 
+    /// Whether an open file was deleted, or moved out of this directory and all below it. `name` is that by which it was
+    /// opened. In doubt, the answer is no.
+    pub(super) fn has_lost(&self, file: &File, name: &[u8]) -> bool {
+        /// The kernel adds this to the path of a file whose name was removed.
+        const DELETED: &[u8] = b" (deleted)";
+        let path_of = |file: &File| std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let (Ok(own), Ok(path)) = (path_of(&self.0), path_of(file)) else { return false };
+        !path.starts_with(own) || (path.as_os_str().as_bytes().ends_with(DELETED) && !name.ends_with(DELETED))
+    }
+
     pub(super) fn stat(&self, name: &[u8]) -> io::Result<Option<Stat>> {
         if_present(Stat::at(self.as_fd(), name))
     }

@@ -105,7 +105,9 @@ impl Receiver {
             wants,
             is_piece,
         }))?;
-        let end = match self.stage.receive(&shared, &self.peer, &mut self.link, &self.common, is_piece) {
+        let received = self.stage.receive(&shared, &self.peer, &mut self.link, &self.common, is_piece);
+        *lock(&shared.progress) = None;
+        let end = match received {
             Ok(end) => end,
             Err(failure) => return Err(self.make_room(failure)),
         };

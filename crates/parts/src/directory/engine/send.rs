@@ -37,6 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A later round that takes longer has waited for the network. Two of them end a search if it is time to suspend the
 /// writers.
 const SLOW_ROUND: Duration = Duration::from_millis(100);
+/// A round that has lasted this long counts the size of its remaining files, which the standby then shows.
+const LONG_ROUND: Duration = Duration::from_secs(1);
 /// Only the writers of this many files are suspended: of those that took longest to read again.
 const MAX_PAUSED_FILES: usize = 8;
 
@@ -330,7 +332,13 @@ impl Sender {
         let mut access = shared.store().access();
         self.begin_round(round);
         output.set_holding(round != file::Round::First);
+        let count_at = now() + LONG_ROUND;
         while let Some((key, entry)) = self.next_name(&mut access, output)? {
+            if self.files.queued.is_none() && now() >= count_at {
+                let left = self.queue.iter().map(|(key, _)| key).chain([&key]);
+                let found = left.filter_map(|key| access.stat(key).ok().flatten()).filter(|stat| stat.kind().is_file());
+                self.files.queued = Some(found.fold(0, |sum: u64, stat| sum.saturating_add(stat.size())));
+            }
             let began = output.busy_time();
             let is_file = entry.is_some_and(|entry| entry.kind != Kind::Directory);
             search.effort.has_rewritten |= is_file && self.files.is_installed(&key);

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::lock;
+use super::progress::Progress;
 use super::roots::Roots;
 use super::scan::Scanner;
 use super::store::{Store, superseded};
@@ -22,6 +23,8 @@ pub(super) struct Shared {
     pub(super) scanner: Mutex<Scanner>,
     /// Held while files are staged, because the thread of an earlier connection may not have ended yet.
     pub(super) staging: Mutex<()>,
+    /// The progress of the request that this standby is receiving.
+    pub(super) progress: Mutex<Option<Progress>>,
     /// The open files that standbys are about to fetch with rsync, by ticket.
     pub(super) offers: Mutex<BTreeMap<u64, Arc<File>>>,
 }

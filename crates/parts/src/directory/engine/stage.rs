@@ -14,7 +14,9 @@ use super::content::number_of;
 use super::dir::{Dir, Stat, if_present};
 use super::index::{Entry, Kind, State, Version};
 use super::key::Key;
+use super::lock;
 use super::meta::{Meta, Owners};
+use super::progress::Progress;
 use super::roots::Access;
 use super::shared::Shared;
 use super::side::Stagings;
@@ -313,6 +315,9 @@ impl Stage {
         let (key, is_common) = (header.key.clone(), cx.common.includes(&header.key, false));
         self.names.remove(&key);
         self.again.remove(&key);
+        let mut progress = lock(&cx.shared.progress);
+        *progress = Some(Progress::next(progress.take(), &header, now()));
+        drop(progress);
         let mut assembly = None;
         if is_common && let Some((content, hashes)) = self.origin(cx, &header).map_err(at(&key))? {
             header.label.localize(&mut header.meta, &mut self.owners).map_err(at(&key))?;
@@ -323,11 +328,19 @@ impl Stage {
             match cx.link.receive()? {
                 Frame::Run(run, places) => {
                     self.chunk.receive(run.clone(), &places, &mut cx.link.input)?;
+                    if let Some(progress) = lock(&cx.shared.progress).as_mut() {
+                        progress.add_run(run.end, places.iter().map(|place| place.end - place.start).sum());
+                    }
                     assembly.iter_mut().try_for_each(|it| it.write(&self.chunk, &run)).map_err(at(&key))?;
                 }
                 Frame::Done(digest) => break digest,
-                // The primary sends the name again.
-                Frame::Unreadable => return Ok(()),
+                // The primary sends the name again. The received part is removed, because its file may be gone for good.
+                Frame::Unreadable => {
+                    if let Some(mut data) = assembly.and_then(|it| it.content.data) {
+                        data.stays = false;
+                    }
+                    return Ok(());
+                }
                 _ => return Err(io::Error::from(ErrorKind::InvalidData).into()),
             }
         };

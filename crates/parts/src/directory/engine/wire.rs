@@ -110,6 +110,7 @@ pub(super) enum Frame {
     Run(Range<u64>, Vec<Range<u64>>),
     /// The digest of the file, unless it was not read.
     Done(Option<u128>),
+    /// The file could not be read to its end, or is gone.
     Unreadable,
     /// The primary has paused the writer of this file for this long.
     Paused(Key, Duration),
@@ -129,6 +130,13 @@ pub(super) struct Header {
     pub(super) allocated: u64,
     pub(super) block: u64,
     pub(super) origin: Origin,
+    /// The size of the files that follow in this round. It is counted only once a round has taken long.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) queued: u64,
+}
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The content to which the runs of a file apply.

@@ -12,6 +12,7 @@ use super::{Driver, Order, identity};
 use crate::directory::engine::decide::Record;
 use crate::directory::engine::join::Pull;
 use crate::directory::engine::key::Key;
+use crate::directory::engine::lock;
 use crate::directory::engine::side::Amount;
 use crate::directory::engine::store::Store;
 use crate::directory::engine::trouble::{PATIENCE, Trouble};
@@ -65,6 +66,19 @@ fn last_resort(store: &Store) -> Option<String> {
 }
 
 impl Driver {
+    /// Describes a request that takes long, and says whether it has lasted for half of `max_lag`.
+    fn long_transfer(&self) -> Option<(String, bool)> {
+        let progress = lock(&self.shared.progress).clone()?;
+        let text = progress.describe(&self.shared.roots.show(&progress.key), now())?;
+        Some((text, progress.age(now()) >= self.shared.roots.max_lag() / 2))
+    }
+
+    /// See [`FilesReport::awaits_moment`]. A standby that is far from the end of a transfer lacks more than a moment.
+    fn awaits_moment(&self) -> bool {
+        let is_far_behind = lock(&self.shared.progress).as_ref().is_some_and(|progress| progress.is_end_far(now()));
+        self.follower().is_some_and(Follow::awaits_moment) && !is_far_behind
+    }
+
     fn follower(&self) -> Option<&dyn Follow> {
         self.pull.as_ref()?.follower.as_deref()
     }
@@ -88,7 +102,7 @@ impl Driver {
         report.files = Some(FilesReport {
             is_partial: !store.record.partial.is_empty() || store.redo.is_some(),
             is_writer: store.record.is_writer,
-            awaits_moment: self.follower().is_some_and(Follow::awaits_moment),
+            awaits_moment: self.awaits_moment(),
             ..self.answers.clone()
         });
         report.disk = self.has_failed_disk.then_some(DiskFault::Unwritable);
@@ -142,12 +156,19 @@ impl Driver {
             }
             (Some(refusal), _) => (CopyState::Diverged, Some(refusal.explain(resource, node))),
             (None, Some(_)) if store.record.partial.is_empty() && identity::emptied(store).is_none() => {
-                (CopyState::Streaming, last_resort(store))
+                match self.long_transfer() {
+                    Some((text, false)) => (CopyState::Streaming, Some(text)),
+                    // An overdue transfer has a warning.
+                    _ => (CopyState::Streaming, last_resort(store)),
+                }
             }
-            (None, Some(follower)) if follower.awaits_moment() => {
+            (None, Some(_)) if self.awaits_moment() => {
                 (CopyState::Streaming, Some(format!("waiting for a moment at which the files on {primary} hold still")))
             }
-            (None, Some(follower)) => (CopyState::Preparing, Some(progress(store, follower.hello(), primary))),
+            (None, Some(follower)) => {
+                let transfer = self.long_transfer().map(|(text, _)| format!("; {text}")).unwrap_or_default();
+                (CopyState::Preparing, Some(progress(store, follower.hello(), primary) + &transfer))
+            }
             (None, None) => {
                 (CopyState::Standby, pull.failure.as_ref().map(|why| format!("cannot copy from {primary}: {why}")))
             }
@@ -209,6 +230,15 @@ impl Driver {
                 );
                 warn(path, text);
             }
+        }
+        if let Some((text, true)) = self.long_transfer()
+            && store.record.partial.is_empty()
+        {
+            let text = format!(
+                "the standby falls behind, because it is still {text}. All other changes wait for that. Exclude large \
+                 files that need not move, or raise max_lag"
+            );
+            warn("transfer".to_owned(), text);
         }
         let open_files = self.shared.scanner().open_files.warnings(store);
         open_files.into_iter().for_each(|(subject, text)| warn(subject, text));

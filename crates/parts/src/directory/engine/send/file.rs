@@ -35,6 +35,8 @@ const MIN_NAME_BYTES: usize = 64;
 const MAX_MATCHES: i8 = 8;
 /// Of a log with more chunks, a round reads only the ends.
 const MAX_WHOLE_CHUNKS: u64 = 16;
+/// A transfer checks after this many chunks, which is a megabyte or more, whether its file still exists.
+const CHECKED_CHUNKS: u64 = 16;
 /// The rest of a log above this size, which has only ever grown, is not read for each moment.
 const MAX_CONFIRMED_BYTES: u64 = 16 << 20;
 /// The kernel has written a file to its disk this long after the last change.
@@ -113,6 +115,8 @@ pub(super) struct Files {
     pub(super) unconfirmed: BTreeSet<Key>,
     /// This search reads the middle of every log, however large.
     pub(super) confirms: bool,
+    /// The size of the queued files, once it has been counted in this round.
+    pub(super) queued: Option<u64>,
     chunk: Chunk,
     owners: Owners,
     owners_until: Duration,
@@ -121,6 +125,17 @@ pub(super) struct Files {
 /// See [`Header::id`].
 fn id_of(key: &Key, stat: &Stat) -> u64 {
     xxh3_64_with_seed(key.in_tree().0, stat.inode())
+}
+
+/// Whether the rest of a file of this `size` is no longer worth sending: it has left the tree, or lost most of its content.
+/// A file that was renamed within the tree is still sent, because its new name needs the same content.
+fn is_gone(access: &mut Access, key: &Key, file: &File, size: u64, round: Round) -> bool {
+    // A file that is replaced faster than it can be sent must arrive once, so that only its changes follow.
+    if round == Round::Piece && matches!(access.stat(key), Ok(Some(_))) {
+        return false;
+    }
+    let top = access.directory(&Key::default().join(key.in_tree().0));
+    top.is_ok_and(|top| top.has_lost(file, key.split().1)) || Stat::of(file).is_ok_and(|stat| stat.size() < size / 2)
 }
 
 impl Files {
@@ -142,6 +157,7 @@ impl Files {
 
     pub(super) fn begin_round(&mut self, round: Round, names: usize) {
         (self.round, self.synced_trees) = (round, (names > FEW_FILES).then(BTreeSet::new));
+        self.queued = None;
     }
 
     /// Notes the version that a changed name had before. Only the first call after a moment counts, because the standby
@@ -287,6 +303,7 @@ impl Files {
         }
         let file = dir.read(name)?;
         let stat = Some(Stat::of(&file)?).filter(is_as_indexed).ok_or(Errno::NOENT)?;
+        self.queued = self.queued.map(|bytes| bytes.saturating_sub(stat.size()));
         let header = Header {
             key: key.clone(),
             label,
@@ -296,6 +313,7 @@ impl Files {
             allocated: stat.allocated(),
             block: Hashes::block_for(stat.size()),
             origin: Origin::Nothing,
+            queued: self.queued.unwrap_or(0),
         };
         let known = self.known.take(header.id).filter(|_| !is_doubted);
         let holder = match &known {
@@ -316,7 +334,9 @@ impl Files {
         if stat.age() < WRITEBACK_TIME {
             self.sync(output, &header, &file)?;
         }
-        self.send_content(output, header, entry.kind, &file, known)?;
+        let round = self.round;
+        let mut is_gone = || is_gone(access, key, &file, stat.size(), round);
+        self.send_content(output, header, entry.kind, &file, known, &mut is_gone)?;
         Ok(Stat::of(&file)?.stamp() == entry.stamp)
     }
 
@@ -369,6 +389,7 @@ impl Files {
         kind: Kind,
         file: &File,
         known: Option<(Hashes, Known)>,
+        is_gone: &mut dyn FnMut() -> bool,
     ) -> io::Result<()> {
         let (mut hashes, pattern) = self.origin(output, &mut header, known)?;
         let (old_size, version) = (hashes.size(), header.label.version);
@@ -387,7 +408,7 @@ impl Files {
         let mut transfer = Transfer::begin(output, &mut self.chunk, file, &header, &mut hashes, old_size)?;
         let read = match log {
             Some(log) => transfer.ends(log.tail, old_size).map(Some),
-            None => transfer.chunks(0..transfer.hashes.chunks()).map(|()| None),
+            None => transfer.whole(is_gone).map(|()| None),
         };
         let (read, changes) = transfer.finish(read)?;
         let pattern = pattern.map_or_else(|| WritePattern::begin(&changes), |pattern| pattern.after(&changes));
@@ -458,6 +479,17 @@ impl<'a, 'b> Transfer<'a, 'b> {
 
     fn chunks(&mut self, mut numbers: impl Iterator<Item = u64>) -> io::Result<()> {
         numbers.try_for_each(|number| self.chunk(number).map(drop))
+    }
+
+    /// Reads all chunks. It ends early, with [`Errno::NOENT`], if the file is gone.
+    fn whole(&mut self, is_gone: &mut dyn FnMut() -> bool) -> io::Result<()> {
+        for number in 0..self.hashes.chunks() {
+            if (number + 1).is_multiple_of(CHECKED_CHUNKS) && is_gone() {
+                return Err(Errno::NOENT.into());
+            }
+            self.chunk(number)?;
+        }
+        Ok(())
     }
 
     /// Returns whether the chunk has changed.
