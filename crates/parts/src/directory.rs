@@ -21,6 +21,22 @@ use crate::shared::disk::DiskWatch;
 use crate::shared::replica::ReplicaSetup;
 
 const NEEDS_LINUX: &str = "a replicated directory needs Linux";
+/// The types of file systems that are in memory, or that all hosts can mount.
+pub const NOT_ON_DISK: [&str; 13] = [
+    "autofs",
+    "tmpfs",
+    "nfs",
+    "nfs4",
+    "cifs",
+    "smb3",
+    "ceph",
+    "gfs2",
+    "ocfs2",
+    "fuse.glusterfs",
+    "fuse.rclone",
+    "fuse.s3fs",
+    "fuse.sshfs",
+];
 
 /// One replicated directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

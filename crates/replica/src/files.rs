@@ -25,6 +25,9 @@ pub struct FilesEvidence {
     /// A standby's copy must not become the writer yet, because the start of the service may still fail.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub awaits_service: bool,
+    /// The paths that other parts of the resource move, or that `local_path` marks. A link may lead there without a warning.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settled_paths: Vec<String>,
 }
 
 /// The state of a copy of files, besides that of any copy.

@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use hastmon_core::config::{Program, word};
+use hastmon_parts::directory::NOT_ON_DISK;
 use hastmon_parts::footprint::{Sign, Store};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
@@ -39,22 +40,6 @@ const HOST_TREES: [&str; 21] = [
 const HOST_ROOTS: [&str; 7] = ["/", "/etc", "/usr", "/var", "/var/lib", "/var/lib/docker", "/var/lib/docker/volumes"];
 /// A path holds nothing of value if one of its components, or the last word of its name, is one of these.
 const DISPOSABLE: [&str; 9] = ["cache", "caches", "lck", "lock", "log", "logs", "pid", "temp", "tmp"];
-/// The types of file systems that are in memory, or that all hosts can mount.
-const NOT_ON_DISK: [&str; 13] = [
-    "autofs",
-    "tmpfs",
-    "nfs",
-    "nfs4",
-    "cifs",
-    "smb3",
-    "ceph",
-    "gfs2",
-    "ocfs2",
-    "fuse.glusterfs",
-    "fuse.rclone",
-    "fuse.s3fs",
-    "fuse.sshfs",
-];
 /// Images keep a database up to this many levels below its volume, as in `18/docker`.
 const DATABASE_DEPTH: usize = 2;
 /// A search reads at most this many entries of a directory. One with more holds a service's files, and is unlikely to

@@ -28,7 +28,7 @@
 //! | Decisions, without I/O | `decide`, `index`, `key`, `send/pace` |
 //! | The thread that carries them out | `handle`, `driver`, `join`, `shared` |
 //! | Access that cannot leave a tree | `dir`, `roots`, `content`, `blocks`, `meta` |
-//! | Finding and recording changes | `notify`, `scan`, `open_files`, `writers`, `store`, `log`, `sqlite` |
+//! | Finding and recording changes | `notify`, `scan`, `open_files`, `writers`, `store`, `log`, `sqlite`, `links` |
 //! | The writer finds a moment | `serve`, `send`, `pause` |
 //! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged`, `progress` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
@@ -51,6 +51,7 @@ mod index;
 mod install;
 mod join;
 mod key;
+mod links;
 mod log;
 mod meta;
 mod notify;

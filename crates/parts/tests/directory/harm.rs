@@ -61,3 +61,29 @@ fn other_programs_keep_a_share_of_the_watches() {
     pair.wait(|[a, _]| a.warnings.is_empty());
     assert_eq!(most_watches(), "51");
 }
+
+#[test]
+fn link_that_leads_to_data_outside_the_trees_is_reported() {
+    if !is_isolated() {
+        return;
+    }
+    // Links into /run are never reported.
+    sh("mount -t tmpfs none /srv; mount --bind /run/t /mnt");
+    std::env::set_current_dir("/mnt").unwrap();
+    sh("mkdir -p a/uploads a/inner a.more b.more; echo 1 >a/db; install /dev/null program; ln -s ../program a; ln -s .. a/above
+        cd a; ln -s inner near; ln -s $PWD/inner absolute; ln -s ../a.more other; ln -s /usr/share package
+        ln -s /etc/passwd settings; ln -s /srv memory; ln -s /mnt/nothing dangling; ln -s host:4711 lock");
+    let mut pair = Pair::running();
+    pair.converge();
+    assert!(pair.reports[A].warnings.is_empty(), "{:?}", pair.reports[A].warnings);
+    sh("mkdir big; mv a/uploads a/db big; ln -s /mnt/big/uploads a/uploads; ln -s ../big/db a/db");
+    pair.says(A, "a/uploads is a link to /mnt/big/uploads, which is not replicated");
+    pair.says(A, "a/db is a link to /mnt/big/db,");
+    pair.copies[A] = None;
+    pair.boot(A);
+    pair.says(A, "a/uploads is a link");
+    sh("rm a/db; mv big/db a");
+    pair.wait(|[a, _]| a.warnings.len() == 1);
+    pair.evidence[A].files.settled_paths = vec!["/mnt/big".into()];
+    pair.wait(|[a, _]| a.warnings.is_empty());
+}

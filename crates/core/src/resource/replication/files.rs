@@ -18,6 +18,7 @@ use super::comparison::{check_contains, have_different_files};
 use super::last_round::LastRound;
 use super::member::{Obstacle, check_member};
 use super::{Facts, PendingCommand, Replicas};
+use crate::config::{Part, Program};
 use crate::replication::{CopyState, Member, Position, ReplicaStatus, Report};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -70,6 +71,16 @@ impl Facts<'_> {
         let set = self.in_sync.newest().filter(|set| !set.is_retired)?;
         Some(set.files_floor).filter(|floor| *floor != Position::default())
     }
+}
+
+/// See [`FilesEvidence::settled_paths`].
+fn settled_paths(facts: &Facts<'_>) -> Vec<String> {
+    let (true, Program::Parts(parts)) = (facts.program.has_files(), facts.program) else { return Vec::new() };
+    let moved = parts.iter().filter(|part| !part.has_files()).filter_map(|part| match part {
+        Part::Filesystem { directory, .. } => Some(directory.as_str()),
+        _ => part.data_location(),
+    });
+    moved.map(String::from).chain(facts.settings.local_paths.iter().cloned()).collect()
 }
 
 impl Replicas {
@@ -239,6 +250,7 @@ impl Replicas {
             recovery_replaces: self.command.as_ref().is_some_and(PendingCommand::replaces_files),
             rivals: self.file_rivals(facts),
             awaits_service: self.awaits_service(facts),
+            settled_paths: settled_paths(facts),
         }
     }
 

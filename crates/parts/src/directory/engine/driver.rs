@@ -6,6 +6,7 @@ mod report;
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
@@ -182,6 +183,7 @@ impl Driver {
         (store.is_ready, store.is_recording) = (false, false);
         store.feeds.clear();
         store.problems.clear();
+        store.stranded.clear();
         store.silent.clear();
         store.unnotified.clear();
     }
@@ -211,6 +213,7 @@ impl Driver {
             // assume so.
             (self.is_loaded, store.has_skipped) = (true, order.is_serving);
         }
+        store.settled_paths = order.evidence.files.settled_paths.iter().map(PathBuf::from).collect();
         let asked = order.evidence.files.full_pass.filter(|number| Some(*number) != self.answers.full_pass);
         if let Some(number) = asked.filter(|number| self.pass.is_none_or(|pass| pass.number != *number)) {
             self.pass = Some(PassRequest { number, is_last: !order.is_serving });
@@ -346,7 +349,9 @@ impl Driver {
         }
         if owes_warning || (self.upkeep.is_none() && now() >= self.next_upkeep) {
             self.has_failed_disk = self.has_failed_disk && identity::has_failed_disk(&self.shared.store());
-            let problems: Vec<_> = self.shared.store().problems.keys().cloned().collect();
+            let store = self.shared.store();
+            let problems: Vec<_> = store.problems.keys().chain(store.stranded.keys()).cloned().collect();
+            drop(store);
             problems.into_iter().for_each(|key| self.shared.scanner().revisit(key));
             (self.upkeep, self.next_upkeep) = (Some(self.start_upkeep(order.is_serving)), now() + UPKEEP_INTERVAL);
         }

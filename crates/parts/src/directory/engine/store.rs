@@ -5,7 +5,7 @@ mod examine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_sys::place::create_directories;
@@ -91,6 +91,10 @@ pub(super) struct Store {
     pub(super) local_count: u64,
     /// The names that cannot be examined, each with its warning.
     pub(super) problems: BTreeMap<Key, String>,
+    /// The links that lead to data outside the trees, each with its warning.
+    pub(super) stranded: BTreeMap<Key, String>,
+    /// See [`FilesEvidence::settled_paths`](hastmon_replica::FilesEvidence::settled_paths).
+    pub(super) settled_paths: Vec<PathBuf>,
     pub(super) skipped: BTreeMap<Key, Skipped>,
     /// A standby may have the present position without the middle of a large log. The last pass then raises the offset,
     /// so that the log is read whole.
@@ -136,6 +140,8 @@ impl Store {
             local: Changed::default(),
             local_count: 0,
             problems: BTreeMap::new(),
+            stranded: BTreeMap::new(),
+            settled_paths: Vec::new(),
             skipped: BTreeMap::new(),
             has_skipped: false,
             has_set_aside: false,

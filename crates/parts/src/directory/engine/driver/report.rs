@@ -222,6 +222,9 @@ impl Driver {
         {
             warn(store.roots.show(key), text);
         }
+        for (key, text) in store.stranded.iter().take(MAX_NAMED) {
+            warn(store.roots.show(key), text.clone());
+        }
         for root in store.roots.0.iter().filter(|_| order.is_serving && self.has_passed) {
             if store.record.identities.get(&root.key).is_some_and(|known| known.directory.is_none()) {
                 let path = store.roots.show(&root.key);

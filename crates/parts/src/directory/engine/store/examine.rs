@@ -10,8 +10,8 @@ use crate::directory::engine::dir::{Stat, if_present};
 use crate::directory::engine::index::{Entry, Kind, State, Version, short_mix};
 use crate::directory::engine::key::{Key, SHARED_MEMORY};
 use crate::directory::engine::roots::{Access, other_mount};
-use crate::directory::engine::sqlite;
 use crate::directory::engine::trouble::Trouble;
+use crate::directory::engine::{links, sqlite};
 use crate::directory::servers;
 
 /// The type of tmpfs, where a write through a memory mapping need not change a file's times.
@@ -86,6 +86,7 @@ impl Store {
         let seen = observe(access, key, old).inspect_err(|error| self.report(key, error))?;
         self.note_server(key, seen.is_some());
         let (was, is) = (old.map(|old| old.kind), seen.map(|seen| seen.kind));
+        self.note_link(access, key, is == Some(Kind::Special));
         if seen.is_some_and(|seen| seen.is_linked && seen.kind != Kind::Special) {
             self.to_watch.insert(key.clone());
         }
@@ -120,6 +121,17 @@ impl Store {
         if exists && servers::may_be_sign(key.split().1) && self.problems.len() < MAX_PROBLEMS {
             let why = self.roots.of(key).ok().and_then(|root| servers::refusal(&root.tree.path, &root.path_of(key)));
             self.problems.extend(why.map(|why| (key.clone(), why.replace(char::is_control, "?"))));
+        }
+    }
+
+    /// Warns if this name is a link to data that a move would leave behind, as for a mount.
+    fn note_link(&mut self, access: &mut Access, key: &Key, may_be_link: bool) {
+        self.stranded.remove(key);
+        if may_be_link
+            && self.stranded.len() < MAX_PROBLEMS
+            && let Some(target) = links::stranded_target(access, key, &self.settled_paths)
+        {
+            self.stranded.insert(key.clone(), links::explain(&self.roots.show(key), &target, target.is_dir()));
         }
     }
 
