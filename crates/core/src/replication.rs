@@ -148,6 +148,8 @@ pub enum ReplicaCommand {
     Init(Initialization),
     /// Brings back the files that this node has set aside.
     Recover,
+    /// Lists the files that `Recover` would bring back. The reply is empty if there are none.
+    PreviewRecovery,
     /// Puts the files that this node has set aside last in place of the last primary's.
     RecoverReplacing,
     /// For `setup --deploy`: lets the primary's files replace those that this node had before hastmon.

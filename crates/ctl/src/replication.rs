@@ -1,5 +1,6 @@
 //! The commands of hastmonctl for replicated data: `in-sync` and `replica`, and the warning of `role --force`.
 
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use hastmon_core::replication::{CopyDetail, ReplicaCommand};
@@ -49,7 +50,30 @@ pub(super) fn replica(args: &CtlArgs, wanted: &ReplicaArgs) -> Result<u8, Contro
             return Ok(sysexits::USAGE);
         }
     }
+    // Scripts run this command without `--yes`, so only a person at a terminal is asked.
+    if command == ReplicaCommand::Recover && !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        let warning = recovery_warning(&control, resource);
+        if !warning.is_empty() && !confirm(&warning, "you are sure", "bring the files back")? {
+            return Ok(sysexits::USAGE);
+        }
+    }
     send(&control, remote, resource, command)
+}
+
+/// The text before the question of `replica recover`. It is empty if no file would come back.
+fn recovery_warning(control: &Path, resource: &str) -> String {
+    let request = Request::Replica { resource: resource.to_owned(), command: ReplicaCommand::PreviewRecovery };
+    let files = match ask(control, None, &request, PauseReply::decode).map(|reply| reply.entries.into_iter().next()) {
+        Ok(Some(Ok(files))) if files.is_empty() => return files,
+        Ok(Some(Ok(files))) => clean(&files),
+        // The daemon of an earlier release refuses the request, but can bring the files back.
+        Ok(Some(Err(why))) => format!("The files cannot be listed: {}", clean(&why)),
+        Ok(None) | Err(_) => "The files cannot be listed".to_owned(),
+    };
+    format!(
+        "{files}.\nThe running service sees the files at once. That suits uploads and mail. It can DAMAGE a store whose \
+         files belong together, such as a database of many files or a repository.\n"
+    )
 }
 
 fn why_no_detail(control: &Path, resource: &str) -> ControlError {

@@ -17,6 +17,10 @@ pub struct FilesEvidence {
     pub full_pass: Option<u64>,
     /// An operator wants the files that this node has set aside brought back to the primary.
     pub recover: Option<u64>,
+    /// An operator wants to see which files a recovery would bring back. It is no option of `recover`, because a helper
+    /// of an earlier release would ignore that. An empty answer means that no file would come back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview_recovery: Option<u64>,
     /// The requested recovery puts one incident's files in place of the last primary's. The service must be stopped.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub recovery_replaces: bool,
@@ -36,7 +40,7 @@ pub struct FilesEvidence {
 pub struct FilesReport {
     /// The last [`FilesEvidence::full_pass`] whose findings the position includes.
     pub full_pass: Option<u64>,
-    /// The last [`FilesEvidence::recover`] that has ended, with the message for the operator.
+    /// The last [`FilesEvidence::recover`] or preview that has ended, with the message for the operator.
     pub recovered: Option<(u64, Result<String, String>)>,
     /// Some directory has not been copied completely yet, so only an operator may promote this copy.
     pub is_partial: bool,

@@ -42,6 +42,7 @@ const CMD_RECOVER_FILES: u8 = 46;
 const CMD_YIELD_FILES: u8 = 47;
 /// Not an option of [`CMD_RECOVER_FILES`], because an earlier release would ignore that.
 const CMD_REPLACE_FILES: u8 = 48;
+const CMD_PREVIEW_RECOVERY: u8 = 49;
 const CMD_OPERATE: u8 = 50;
 
 /// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
@@ -224,6 +225,7 @@ impl Request {
                     ReplicaCommand::Restart => (CMD_RESTART_REPLICA, &[]),
                     ReplicaCommand::Rebuild => (CMD_REBUILD_REPLICA, &[]),
                     ReplicaCommand::Recover => (CMD_RECOVER_FILES, &[]),
+                    ReplicaCommand::PreviewRecovery => (CMD_PREVIEW_RECOVERY, &[]),
                     ReplicaCommand::RecoverReplacing => (CMD_REPLACE_FILES, &[]),
                     ReplicaCommand::YieldFiles => (CMD_YIELD_FILES, &[]),
                     ReplicaCommand::Confirm => (CMD_CONFIRM_LOSS, &[]),
@@ -316,6 +318,7 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
         }
         CMD_RESTART_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Restart },
         CMD_RECOVER_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::Recover },
+        CMD_PREVIEW_RECOVERY => Request::Replica { resource: resource()?, command: ReplicaCommand::PreviewRecovery },
         CMD_REPLACE_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::RecoverReplacing },
         CMD_YIELD_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::YieldFiles },
         CMD_CONFIRM_LOSS => Request::Replica { resource: resource()?, command: ReplicaCommand::Confirm },

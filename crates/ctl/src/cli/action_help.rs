@@ -44,10 +44,11 @@ asks, and then lets hastmon continue. A copy waits for this command if:
     (
         "replica",
         "recover",
-        "[--replace [-y]] RESOURCE
+        "[--replace] [-y] RESOURCE
 
 Run it on the node that has set files aside; hastmonctl status lists them as
-\"kept\". They are brought to the primary, unless it has a file of the same name.
+\"kept\". They are brought to the primary, unless it has or has deleted a file of
+the same name. At a terminal, it lists them and asks.
 
 With --replace it asks, and then puts those of one incident in place of the last
 primary's files, which are kept. First run: hastmonctl stop RESOURCE",

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use hastmon_harness::cluster::Cluster;
 use hastmon_harness::cluster::redis::resource::{
     self, NAME, copy, helper, metrics, order, other, power_off, start, start_all, stop, wait_in_sync,
 };
+use hastmon_harness::cluster::{CONFIG, Cluster};
 use hastmon_harness::process;
 use hastmon_harness::time::{pause, wait_for};
 
@@ -88,6 +88,12 @@ fn assert_needs_decision(cluster: &Cluster, node: &str, command: &[&str], writer
     let advice = |action| format!("run on {writer}: hastmonctl replica {action} {NAME}");
     let parts = [format!("{ROOT}/uploads "), advice("confirm"), advice("rebuild")];
     assert!(refused.code != 0 && parts.iter().all(|part| refused.stderr.contains(part)), "{refused:?}");
+}
+
+/// Runs `replica recover` at a terminal, types an answer, and returns the screen.
+fn recover_at_terminal(cluster: &Cluster, node: &str, answer: &str) -> String {
+    let command = format!("hastmonctl -c {CONFIG} replica recover {NAME}");
+    cluster.site.machine(node).shell(&format!("echo {answer} | script -qc '{command}' /dev/null"))
 }
 
 mod slow {
@@ -331,7 +337,15 @@ mod slow {
         wait_shown(cluster, "a", "status", &format!("run there: hastmonctl replica recover {NAME}; to remove it"));
         let refused = cluster.ctl("b", &["replica", "recover", "--replace", "--yes", NAME]);
         assert!(refused.code != 0 && refused.stderr.contains(&format!("hastmonctl stop {NAME}")), "{refused:?}");
+        let asked = recover_at_terminal(cluster, "b", "no");
+        assert!(asked.contains(&format!("{ROOT}/uploads/late")) && asked.contains("Nothing was done"), "{asked}");
+        assert!(!path(cluster, "a", "uploads/late").exists());
         order(cluster, "b", &["replica", "recover"]);
         ["a", "b"].iter().for_each(|node| wait_file(cluster, node, "uploads/late", "never sent"));
+
+        cluster.site.machine("b").shell(&format!("cd /var/lib; printf text >stray; mv stray {ROOT}/keys"));
+        wait_for("the file is set aside", || !path(cluster, "b", "keys/stray").exists());
+        assert!(recover_at_terminal(cluster, "b", "yes").contains("files brought back"));
+        wait_file(cluster, "a", "keys/stray", "text");
     }
 }

@@ -32,7 +32,7 @@
 //! | The writer finds a moment | `serve`, `send`, `pause` |
 //! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged`, `progress` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
-//! | Between nodes | `wire`, `trouble`, `compare`, `recover` |
+//! | Between nodes | `wire`, `trouble`, `compare`, `recover`, `deletions` |
 //! | With a node that runs 0014a6ba | `per_file` |
 
 mod aside;
@@ -41,6 +41,7 @@ mod change;
 mod compare;
 mod content;
 mod decide;
+mod deletions;
 mod dir;
 mod driver;
 mod follow;

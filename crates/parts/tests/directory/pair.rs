@@ -173,6 +173,20 @@ impl Pair {
         self.serial += 1;
         let (files, number) = (&mut self.evidence[node].files, self.serial);
         (files.recover, files.recovery_replaces) = (Some(number), replaces);
+        self.await_recovery(node, number)
+    }
+
+    /// Returns the text that `replica recover` shows before its question.
+    #[track_caller]
+    pub(crate) fn preview(&mut self, node: usize) -> Result<String, String> {
+        self.serial += 1;
+        let (files, number) = (&mut self.evidence[node].files, self.serial);
+        (files.recover, files.preview_recovery) = (None, Some(number));
+        self.await_recovery(node, number)
+    }
+
+    #[track_caller]
+    fn await_recovery(&mut self, node: usize, number: u64) -> Result<String, String> {
         let answer = |report: &Report| report.files.as_ref().unwrap().recovered.clone().filter(|it| it.0 == number);
         self.wait(|reports| answer(&reports[node]).is_some());
         answer(&self.reports[node]).unwrap().1

@@ -267,3 +267,41 @@ fn files_that_were_given_up_can_come_back_and_an_outdated_writer_replaces_nothin
     pair.demote(B);
     assert!(pair.recover(A, true).unwrap_err().contains("b has run the resource since"));
 }
+
+#[test]
+fn recovery_returns_no_file_that_a_later_primary_has_deleted() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/log a/album; echo 1 >a/log/1; echo old >a/again");
+    let mut pair = Pair::running();
+    sh("rm a/again");
+    let unsent = "cd a; echo more >>log/1; echo 2 | tee log/2 log/3 log/lock album/photo upload again";
+    pair.fail_over(A, unsent, "cd b; touch log/2 log/lock; rm -r log/lock log/1 album");
+    // The new primary reaches the third segment only after the old one has returned.
+    for script in ["touch b/log/3", "rm b/log/2 b/log/3"] {
+        sh(script);
+        pair.converge();
+    }
+    pair.copies[B] = None;
+    pair.boot(B);
+    pair.reach(B, CopyState::Writable);
+    sh("touch b/log/4");
+    pair.converge();
+    let (before, preview) = (sh("find a.state/trees b"), pair.preview(A).unwrap());
+    assert!(preview.contains("on the primary: /run/t/a/again, /run/t/a/upload. Left out"), "{preview}");
+    assert_eq!(sh("find a.state/trees b"), before);
+    let message = pair.recover(A, false).unwrap();
+    assert_eq!(sh("cd b; find . -type f | sort"), "./again\n./log/4\n./upload", "{message}");
+    assert!(message.contains("has deleted: 5 (album/photo, log/1, log/2, ...)"), "{message}");
+
+    // After a move back, only the standby knows of the deletions.
+    pair.hand_over(B);
+    pair.follow(B, Rebuild::Forbidden);
+    pair.converge();
+    assert_eq!(pair.preview(A).unwrap(), "");
+    assert!(pair.recover(A, false).unwrap().contains("brought back: 0"));
+    pair.copies[B] = None;
+    assert!(pair.recover(A, false).unwrap_err().contains("no answer from b"));
+    assert_eq!(sh("ls a/log; find a.state/trees/app/set-aside -type f | wc -l"), "4\n5");
+}

@@ -22,6 +22,8 @@ impl Daemon {
         match command {
             // A script may repeat this at every heartbeat. Each change of the set has its own event.
             ReplicaCommand::InSync(_) => {}
+            // It changes nothing.
+            ReplicaCommand::PreviewRecovery => {}
             ReplicaCommand::Restart => step.log_command(Some(name), "replica restart", client),
             ReplicaCommand::Rebuild => step.log_command(Some(name), "replica rebuild", client),
             ReplicaCommand::Init(_) => step.log_command(Some(name), "replica init", client),

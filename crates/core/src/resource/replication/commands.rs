@@ -53,6 +53,11 @@ impl PendingCommand {
         (self.command == ReplicaCommand::Recover || self.replaces_files()).then(|| self.began.as_nanos())
     }
 
+    /// The number of a request to list the files that would come back.
+    pub(super) fn preview(&self) -> Option<u64> {
+        (self.command == ReplicaCommand::PreviewRecovery).then(|| self.began.as_nanos())
+    }
+
     pub(super) fn replaces_files(&self) -> bool {
         self.command == ReplicaCommand::RecoverReplacing
     }
@@ -99,7 +104,11 @@ impl Replicas {
         }
         let ReplicaCommand::InSync(nodes) = command else {
             let replaces = *command == ReplicaCommand::RecoverReplacing;
-            let is_for_files = replaces || matches!(command, ReplicaCommand::Recover | ReplicaCommand::YieldFiles);
+            let is_for_files = replaces
+                || matches!(
+                    command,
+                    ReplicaCommand::Recover | ReplicaCommand::PreviewRecovery | ReplicaCommand::YieldFiles
+                );
             return match facts.role {
                 _ if facts.is_paused => Err(format!("{name} is paused; first run: hastmonctl resume {name}")),
                 _ if is_for_files && !facts.program.has_files() => Err(format!("{name} has no `directory` line")),
@@ -156,7 +165,9 @@ impl Replicas {
                 ControlFlow::Break(outcome) => outcome,
                 ControlFlow::Continue(wanted) => return self.propose_set(facts, facts.in_sync.newest(), wanted),
             },
-            (_, ReplicaCommand::Recover | ReplicaCommand::RecoverReplacing) => self.check_recovery()?,
+            (_, ReplicaCommand::Recover | ReplicaCommand::PreviewRecovery | ReplicaCommand::RecoverReplacing) => {
+                self.check_recovery()?
+            }
             (_, ReplicaCommand::YieldFiles) => self.yield_files(facts)?,
             (_, ReplicaCommand::Rebuild) if self.has_refused_newest_files(facts) => self.give_up_files(facts),
             (_, ReplicaCommand::Rebuild) if self.is_rebuild_for_files(facts) => self.rebuild_files(facts),
@@ -195,7 +206,8 @@ impl Replicas {
 
     fn check_recovery(&self) -> Option<Outcome> {
         let (number, outcome) = self.files_report()?.files.as_ref()?.recovered.as_ref()?;
-        (self.command.as_ref()?.recovery() == Some(*number)).then(|| outcome.clone())
+        let command = self.command.as_ref()?;
+        (command.recovery().or(command.preview()) == Some(*number)).then(|| outcome.clone())
     }
 
     /// Whether `replica rebuild` means the files beside a database, because only they wait for a decision.

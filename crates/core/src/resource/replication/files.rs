@@ -247,6 +247,7 @@ impl Replicas {
         FilesEvidence {
             full_pass: self.files.last_round.and_then(LastRound::full_pass).or(before_stop),
             recover: self.command.as_ref().and_then(PendingCommand::recovery),
+            preview_recovery: self.command.as_ref().and_then(PendingCommand::preview),
             recovery_replaces: self.command.as_ref().is_some_and(PendingCommand::replaces_files),
             rivals: self.file_rivals(facts),
             awaits_service: self.awaits_service(facts),

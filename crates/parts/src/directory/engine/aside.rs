@@ -78,6 +78,7 @@ impl<'a> Keeper<'a> {
                 // A Maildir needs its empty directories.
                 let folder = self.store.incident();
                 self.place(self.category(), &folder, key)?;
+                self.store.log.deletions.cancel(key);
             }
             return Ok(());
         }
@@ -182,6 +183,9 @@ impl<'a> Keeper<'a> {
                 // replaces it without keeping it a second time.
                 self.store.set(key, Some(Entry { version: Version(random()), state: State::Clean, ..*entry }));
                 self.store.local.add(key, None);
+            }
+            if category != KeptCategory::Deleted {
+                self.store.log.deletions.cancel(key);
             }
             self.kept.insert(key.clone());
         }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use hastmon_replica::{Evidence, FilesReport, Goal, Report};
+use hastmon_replica::{Evidence, FilesEvidence, FilesReport, Goal, Report};
 use hastmon_sys::program::{now, sleep};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -19,6 +19,7 @@ use super::compare::Comparer;
 use super::decide::{Record, intact_until};
 use super::join::Pull;
 use super::log::Log;
+use super::recover::Mode;
 use super::scan::Scanner;
 use super::shared::Shared;
 use super::side::{INCOMING, Inventory, STAGING, Side};
@@ -96,7 +97,8 @@ pub(super) struct Driver {
     pass: Option<PassRequest>,
     /// The answers to the daemon's requests for a full pass and for a recovery.
     answers: FilesReport,
-    recovery: Option<Job<String>>,
+    /// The running recovery, with the number of its request.
+    recovery: Option<(u64, Job<String>)>,
     inventory: Inventory,
     upkeep: Option<Job<Inventory>>,
     next_upkeep: Duration,
@@ -332,15 +334,7 @@ impl Driver {
         } else {
             self.comparer = Comparer::default();
         }
-        let (ended, answered) = (Job::finish(&mut self.recovery, Duration::ZERO), self.answers.recovered.as_ref());
-        if let Some(number) = order.evidence.files.recover.filter(|number| answered.is_none_or(|it| it.0 != *number)) {
-            if let Some(result) = ended {
-                (self.answers.recovered, self.next_upkeep) = (Some((number, result)), Duration::ZERO);
-                self.inventory.expire();
-            } else if self.recovery.is_none() {
-                self.recovery = Some(self.start_recovery(order.evidence.files.recovery_replaces));
-            }
-        }
+        self.recover(&order.evidence.files);
         // The copy must not look healthy before the warning about set-aside files appears.
         let has_set_aside = std::mem::take(&mut self.shared.store().has_set_aside);
         let owes_warning = has_set_aside && self.inventory.incidents.is_empty();
@@ -361,16 +355,35 @@ impl Driver {
         }
     }
 
-    fn start_recovery(&self, replaces: bool) -> Job<String> {
+    /// Takes the result of a recovery that has ended, and starts the one that is requested.
+    fn recover(&mut self, asked: &FilesEvidence) {
+        if let Some((number, job)) = &self.recovery
+            && let Some(result) = job.result(Duration::ZERO)
+        {
+            self.answers.recovered = Some((*number, result));
+            (self.recovery, self.next_upkeep) = (None, Duration::ZERO);
+            self.inventory.expire();
+        }
+        let (number, mode) = match (asked.recover, asked.preview_recovery) {
+            (Some(number), _) => (number, if asked.recovery_replaces { Mode::Replace } else { Mode::Add }),
+            (None, Some(number)) => (number, Mode::Preview),
+            (None, None) => return,
+        };
+        if self.recovery.is_none() && self.answers.recovered.as_ref().is_none_or(|(answered, _)| *answered != number) {
+            self.recovery = Some((number, self.start_recovery(mode)));
+        }
+    }
+
+    fn start_recovery(&self, mode: Mode) -> Job<String> {
         let (shared, primary) = (Arc::clone(&self.shared), self.pull.as_ref().map(|pull| pull.peer.node.clone()));
         let work = move || {
             let link = match primary {
                 Some(node) => Peer::new(&shared.setup.channel, &node).connect()?,
-                None if replaces => find_last_primary(&shared)?,
+                None if mode == Mode::Replace => find_last_primary(&shared)?,
                 None if shared.is_serving() => connect_to_self(&shared)?,
                 None => return Err(io::Error::other("this node follows no primary")),
             };
-            recover::run(&shared, link, replaces)
+            recover::run(&shared, link, mode)
         };
         Job::start(move || {
             work().map_err(|error| format!("cannot bring all files back: {error}. The rest is still kept"))

@@ -11,6 +11,7 @@ use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
 use super::decide::Record;
+use super::deletions::Deletions;
 use super::dir::if_present;
 use super::index::{Entry, Index, Kind, State, Version};
 use super::key::Key;
@@ -47,6 +48,8 @@ impl Line {
 }
 
 pub(super) struct Log {
+    /// Saved before the index, so that a name which has left the index is among them.
+    pub(super) deletions: Deletions,
     path: PathBuf,
     /// `None` if the file lacks lines, and must be rewritten.
     file: Option<File>,
@@ -57,7 +60,13 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn new(state_dir: &Path) -> Self {
-        Self { path: state_dir.join("index"), file: None, buffer: Vec::new(), necessary_bytes: 0 }
+        Self {
+            deletions: Deletions::new(state_dir),
+            path: state_dir.join("index"),
+            file: None,
+            buffer: Vec::new(),
+            necessary_bytes: 0,
+        }
     }
 
     fn read(&self, prefix: &[u8], each: &mut dyn FnMut(Line)) -> io::Result<()> {
@@ -128,6 +137,8 @@ impl Log {
     /// Makes the appended lines and `record` durable. It rewrites the file if that has grown too much, or if a write
     /// has failed.
     pub(super) fn save(&mut self, record: &Record, index: &Index) -> io::Result<()> {
+        // A disk that refuses these refuses the index too, and that is reported.
+        let _ = self.deletions.save();
         self.append(&Line::Record(Box::new(record.clone())));
         self.sync();
         if self.file.is_some() && self.length() < 2 * self.necessary_bytes + SLACK_BYTES {
@@ -163,6 +174,6 @@ impl Log {
 
     pub(super) fn remove(&mut self) -> io::Result<()> {
         self.file = None;
-        files::remove(&self.path)
+        self.deletions.remove().and_then(|()| files::remove(&self.path))
     }
 }

@@ -1,6 +1,10 @@
-//! Brings set-aside files back to the primary. A file conflicts if the primary has its name, unless an operator has chosen
-//! to replace the primary's files. A database and its journals come back together or not at all.
+//! Brings set-aside files back to the primary. A database and its journals come back together or not at all.
+//!
+//! A file stays if the primary has its name, or if a primary has deleted that name or a directory above it. Such a file
+//! is an outdated part of a store, such as an old log segment, and would damage it. Neither rule applies if an operator
+//! has chosen to replace the primary's files.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::PathBuf;
@@ -18,11 +22,24 @@ use super::roots::Access;
 use super::shared::Shared;
 use super::side::{INCOMING, KeptCategory, OLDER, Side, batches, has_files};
 use super::staged::Staged;
-use super::store::{Cause, Store};
-use super::wire::{Body, Link, Request, describe};
+use super::store::{Cause, MAX_CHANGED, PAGE, Store};
+use super::wire::{Body, Link, Peer, Request, describe};
 
 /// Deeper directories are left to the operator. That bounds the stack and the open files.
 const MAX_DEPTH: usize = 100;
+/// A preview names this many of the files that would come back.
+const MAX_PREVIEWED: usize = 20;
+
+/// The operator's order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Lists the files that `Add` would bring back, and changes nothing.
+    Preview,
+    /// Brings back the files that no primary has had since.
+    Add,
+    /// Puts the files of one incident in place of the last primary's.
+    Replace,
+}
 
 /// The names that must be free before a file comes back: its own, and those of its database and journals. SQLite would
 /// apply a journal to the wrong database.
@@ -143,16 +160,127 @@ fn record(store: &mut Store, names: &[Key]) {
     store.is_recording = was_recording;
 }
 
+/// The reply to [`Request::Deletions`].
+pub(super) fn own_deletions(shared: &Shared, keys: &[Key]) -> io::Result<Vec<bool>> {
+    if let Ok(mut store) = shared.writer() {
+        shared.scanner().catch_up(&mut store);
+    }
+    let deletions = shared.store().log.deletions.clone();
+    deletions.find(keys)
+}
+
+/// Adds the keys of everything in a folder's directory `dir`, and the names related to them.
+fn list(dir: &Dir, key: &Key, all: &mut BTreeSet<Key>) -> io::Result<()> {
+    for name in dir.names()? {
+        let name = name?;
+        let key = key.join(&name);
+        if dir.stat(&name)?.is_some_and(|stat| stat.kind().is_dir()) && key.names().count() <= MAX_DEPTH {
+            list(&dir.enter(&name)?, &key, all)?;
+        }
+        all.extend(related(&key));
+        all.insert(key);
+    }
+    Ok(())
+}
+
+/// The fate of the set-aside names on the primaries.
+#[derive(Default)]
+struct History {
+    /// The present primary has these names.
+    present: BTreeSet<Key>,
+    /// Some primary has deleted these names.
+    deleted: BTreeSet<Key>,
+    /// The nodes that could not say which names they have deleted.
+    unknown: Vec<String>,
+}
+
+impl History {
+    /// Asks every data node, because any of them may have been the primary since the files were set aside.
+    fn ask(shared: &Shared, primary: &mut Link, folders: &[Folder]) -> io::Result<Self> {
+        let (mut history, mut keys) = (Self::default(), BTreeSet::new());
+        for folder in folders {
+            keys.insert(folder.tree.clone());
+            list(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree, &mut keys)?;
+        }
+        let keys = Vec::from_iter(keys);
+        for page in keys.chunks(PAGE) {
+            // No file has this size, so none is read.
+            let files = page.iter().map(|key| (key.clone(), u64::MAX)).collect();
+            let (_, found): (u64, Vec<Option<u64>>) = primary.call(&Request::Compare { files, is_exact: false })?;
+            history.add_present(page, &found);
+        }
+        history.add_deleted(&keys, &own_deletions(shared, &keys)?);
+        let mut silent = 0;
+        for (node, _) in &shared.setup.peers {
+            let answered = history.ask_node(shared, node, &keys);
+            silent += usize::from(answered.is_err());
+            if !matches!(answered, Ok(true)) {
+                history.unknown.push(node.clone());
+            }
+        }
+        if silent > 0 && silent == shared.setup.peers.len() {
+            return Err(io::Error::other(format!(
+                "no answer from {}, which may have deleted some of them as the primary. Try again when it is back, or \
+                 copy the files by hand",
+                history.unknown.join(" and ")
+            )));
+        }
+        Ok(history)
+    }
+
+    /// Returns `false` if the node runs a release that does not remember deletions.
+    fn ask_node(&mut self, shared: &Shared, node: &str, keys: &[Key]) -> io::Result<bool> {
+        let mut link = Peer::new(&shared.setup.channel, node).connect()?;
+        for page in keys.chunks(MAX_CHANGED) {
+            let Some(found) = link.try_call::<Vec<bool>>(&Request::Deletions(page.to_vec()))? else { return Ok(false) };
+            self.add_deleted(page, &found);
+        }
+        Ok(true)
+    }
+
+    fn add_present(&mut self, keys: &[Key], found: &[Option<u64>]) {
+        self.present.extend(keys.iter().zip(found).filter(|(_, found)| found.is_some()).map(|(key, _)| key.clone()));
+    }
+
+    fn add_deleted(&mut self, keys: &[Key], found: &[bool]) {
+        self.deleted.extend(keys.iter().zip(found).filter(|(_, found)| **found).map(|(key, _)| key.clone()));
+    }
+
+    /// Whether the primary has this name, or that of a database or journal that belongs with it.
+    fn is_taken(&self, key: &Key) -> bool {
+        related(key).iter().any(|name| self.present.contains(name))
+    }
+
+    /// Whether this name or a directory above it was deleted, and does not exist again.
+    fn is_deleted(&self, key: &Key) -> bool {
+        let mut names = std::iter::successors(Some(key.clone()), |key| (!key.is_root()).then(|| key.parent()));
+        !self.is_taken(key) && names.any(|name| self.deleted.contains(&name) && !self.present.contains(&name))
+    }
+
+    /// The end of a message, if some node's deletions are not known.
+    fn caveat(&self) -> String {
+        if self.unknown.is_empty() {
+            return String::new();
+        }
+        format!(". It is not known which files {} has deleted, so those are not left out", self.unknown.join(" or "))
+    }
+}
+
 struct Recovery<'a> {
     shared: &'a Shared,
     link: Link,
-    replaces: bool,
+    mode: Mode,
+    history: History,
     owners: Owners,
     returned: Examples,
     conflicts: Examples,
+    deleted: Examples,
+    /// The paths of the first files that a preview has found.
+    previewed: Vec<String>,
 }
 
 impl Recovery<'_> {
+    /// Brings back the content of a folder's directory `dir`, which was the tree's directory `key`.
     fn walk(&mut self, dir: &Dir, key: &Key) -> io::Result<()> {
         let mut names = dir.names()?.collect::<io::Result<Vec<_>>>()?;
         names.sort();
@@ -164,15 +292,79 @@ impl Recovery<'_> {
             if String::from_utf8_lossy(&name).contains(OLDER) || key.names().count() > MAX_DEPTH {
                 self.conflicts.add(&key);
             } else if stat.kind().is_dir() {
-                self.put(dir, &group)?;
+                if self.mode != Mode::Preview && !self.history.is_deleted(&key) {
+                    self.put(dir, &group)?;
+                }
                 self.walk(&dir.enter(&name)?, &key)?;
-                let _ = dir.remove_empty(&name);
+                if self.mode != Mode::Preview {
+                    let _ = dir.remove_empty(&name);
+                }
             } else if group.first() == Some(&key) {
-                let examples = if self.put(dir, &group)? { &mut self.returned } else { &mut self.conflicts };
-                group.iter().for_each(|member| examples.add(member));
+                self.bring_back(dir, &key, &group)?;
             }
         }
         Ok(())
+    }
+
+    /// Brings back the file `key` with the others of its `group`, or counts why they stay.
+    fn bring_back(&mut self, dir: &Dir, key: &Key, group: &[Key]) -> io::Result<()> {
+        if self.history.is_deleted(key) {
+            group.iter().for_each(|member| self.deleted.add(member));
+            return Ok(());
+        }
+        let comes_back = match self.mode {
+            Mode::Preview => !self.history.is_taken(key) && self.shared.roots.includes(key, false),
+            Mode::Add | Mode::Replace => self.put(dir, group)?,
+        };
+        if comes_back && self.mode == Mode::Preview {
+            // The same name in an older incident then conflicts.
+            self.history.present.insert(key.clone());
+            self.previewed.extend(group.iter().map(|member| self.shared.roots.show(member)));
+            self.previewed.truncate(MAX_PREVIEWED);
+        }
+        let examples = if comes_back { &mut self.returned } else { &mut self.conflicts };
+        group.iter().for_each(|member| examples.add(member));
+        Ok(())
+    }
+
+    /// The text before the question. It is empty if no file would come back, so that there is nothing to ask.
+    fn preview(&self) -> String {
+        let Self { returned, conflicts, deleted, previewed, history, .. } = self;
+        let more = match returned.count - previewed.len() as u64 {
+            _ if returned.count == 0 => return String::new(),
+            0 => String::new(),
+            more => format!(", and {more} more"),
+        };
+        format!(
+            "These files would be added on the primary: {}{more}. Left out, because the primary has their names: \
+             {conflicts}. Left out, because the primary has deleted them: {deleted}{}",
+            previewed.join(", "),
+            history.caveat()
+        )
+    }
+
+    /// The message after a recovery that adds files. `places` are the folders that still have some.
+    fn outcome(&self, places: &str) -> String {
+        let Self { returned, conflicts, deleted, history, .. } = self;
+        let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
+        let mut text = format!("files brought back: {returned}{}", history.caveat());
+        if deleted.count > 0 {
+            text += &format!(". Left out, as files that the primary has deleted: {deleted}");
+        }
+        if conflicts.count > 0 {
+            text += &format!(". In conflict with a file of the primary: {conflicts}");
+        }
+        if deleted.count + conflicts.count > 0 {
+            text += &format!(". They stay in {places}. Take what you need from there, and then delete it");
+        }
+        // Files that a store has dropped would damage it also while it is stopped.
+        if conflicts.count > 0 && deleted.count == 0 {
+            text += &format!(
+                ". Or use them in place of the primary's files, with three commands on {node}: first `hastmonctl stop \
+                 {resource}`, then `hastmonctl replica recover --replace {resource}`, and then `hastmonctl start {resource}`"
+            );
+        }
+        text
     }
 
     fn describe(&mut self, dir: &Dir, key: &Key) -> io::Result<(Meta, Body, Option<File>)> {
@@ -202,10 +394,11 @@ impl Recovery<'_> {
             files.push((key.clone(), meta, body));
         }
         let is_directory = matches!(files.first(), Some((_, _, Body::Directory)));
+        let replaces = self.mode == Mode::Replace;
         // The simple request is also known to 0014a6ba.
         let request = match files.as_slice() {
-            [(key, meta, body)] if !self.replaces => Request::Put(key.clone(), meta.clone(), body.clone()),
-            _ => Request::Restore { files, replaces: self.replaces },
+            [(key, meta, body)] if !replaces => Request::Put(key.clone(), meta.clone(), body.clone()),
+            _ => Request::Restore { files, replaces },
         };
         if !self.link.call::<bool>(&request)? {
             return Ok(false);
@@ -283,35 +476,33 @@ fn nothing_is_set_aside(shared: &Shared) -> io::Result<String> {
 }
 
 /// Sends this node's set-aside files, newest first. Returns the message for the operator.
-pub(super) fn run(shared: &Shared, link: Link, replaces: bool) -> io::Result<String> {
-    let (owners, returned, conflicts) = Default::default();
-    let (mut recovery, mut places) = (Recovery { shared, link, replaces, owners, returned, conflicts }, Vec::new());
+pub(super) fn run(shared: &Shared, mut link: Link, mode: Mode) -> io::Result<String> {
     let all = folders(shared, KeptCategory::SetAside)?;
     if all.is_empty() {
-        return nothing_is_set_aside(shared);
+        return if mode == Mode::Preview { Ok(String::new()) } else { nothing_is_set_aside(shared) };
     }
-    let all = if replaces { only_incident(all)? } else { all };
-    let incident = all.first().map(|folder| folder.name.clone()).unwrap_or_default();
+    let (history, all) = match mode {
+        Mode::Replace => (History::default(), only_incident(all)?),
+        Mode::Preview | Mode::Add => (History::ask(shared, &mut link, &all)?, all),
+    };
+    let (owners, returned, conflicts, deleted, previewed) = Default::default();
+    let mut recovery = Recovery { shared, link, mode, history, owners, returned, conflicts, deleted, previewed };
+    let (incident, mut places) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
     for folder in all {
         recovery.walk(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree)?;
-        if folder.parent.remove_empty(folder.name.as_bytes()).is_err() {
+        if mode != Mode::Preview && folder.parent.remove_empty(folder.name.as_bytes()).is_err() {
             places.push(folder.path.display().to_string());
         }
     }
-    let (Recovery { returned, conflicts, .. }, places) = (recovery, places.join(" and "));
-    let (resource, node) = (&shared.setup.resource, &shared.setup.node);
-    Ok(match (returned.count, conflicts.count) {
-        (_, 0) if replaces => format!(
+    let (Recovery { returned, conflicts, .. }, places) = (&recovery, places.join(" and "));
+    Ok(match mode {
+        Mode::Preview => recovery.preview(),
+        Mode::Add => recovery.outcome(&places),
+        Mode::Replace if conflicts.count == 0 => format!(
             "files brought back: {returned}, from the incident {incident}. The last primary keeps those that they have \
-             replaced. Next: hastmonctl start {resource}"
+             replaced. Next: hastmonctl start {}",
+            shared.setup.resource
         ),
-        (_, 0) => format!("files brought back: {returned}"),
-        _ if replaces => format!("files brought back: {returned}. Left in {places}: {conflicts}. Copy those by hand"),
-        _ => format!(
-            "files brought back: {returned}. In conflict with a file of the primary: {conflicts}. They stay in \
-             {places}. Take what you need from there, and then delete it. Or use them in place of the primary's files, \
-             with three commands on {node}: first `hastmonctl stop {resource}`, then `hastmonctl replica recover --replace \
-             {resource}`, and then `hastmonctl start {resource}`"
-        ),
+        Mode::Replace => format!("files brought back: {returned}. Left in {places}: {conflicts}. Copy those by hand"),
     })
 }

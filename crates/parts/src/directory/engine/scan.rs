@@ -215,8 +215,15 @@ impl Scanner {
         for (key, cause) in self.notifier.take_due(due) {
             // The store has recorded any error.
             let found = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
-            if matches!(found, Ok(Some(entry)) if cause.is_created && !cause.was_open && entry.kind == Kind::File) {
-                self.open_files.note_created(key);
+            match found {
+                Ok(Some(entry)) if cause.is_created && !cause.was_open && entry.kind == Kind::File => {
+                    self.open_files.note_created(key);
+                }
+                // A lock file can come and go before the index has it.
+                Ok(None) if cause.is_created && store.is_recording && store.roots.includes(&key, false) => {
+                    store.note_deletion(&key);
+                }
+                _ => {}
             }
         }
         if due >= self.next_poll {

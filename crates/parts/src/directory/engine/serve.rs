@@ -62,6 +62,7 @@ impl Session {
                     recover::accept(shared, &mut self.link, vec![(key, meta, body)], false)?
                 }
                 Request::Restore { files, replaces } => recover::accept(shared, &mut self.link, files, replaces)?,
+                Request::Deletions(keys) => self.link.reply(&recover::own_deletions(shared, &keys)?)?,
                 Request::Changes => self.link.reply(&per_file::changes(shared, self.feed)?)?,
                 Request::List(cursor) => self.link.reply(&per_file::list(shared, cursor.as_ref())?)?,
                 Request::Fetch { source, lane, asks } => per_file::send(shared, &mut self.link, source, lane, &asks)?,

@@ -229,6 +229,15 @@ impl Store {
         self.set(key, entry.map(|entry| Entry { offset, state: State::Clean, ..entry }));
         self.feeds.values_mut().for_each(|feed| feed.changed.add(key, old));
         self.has_news = true;
+        if entry.is_none() {
+            self.note_deletion(key);
+        }
+    }
+
+    /// Remembers that the primary has had a file of this name, and no longer has it.
+    pub(super) fn note_deletion(&mut self, key: &Key) {
+        self.log.deletions.add(key);
+        self.saved = None;
     }
 
     /// Hard links that are examined in the same batch get the same version.
@@ -250,7 +259,7 @@ impl Store {
     /// Gives versions to all changes that were made while this node was not recording. Only the writer may do this, and
     /// only if its trees are not refused: the standbys remove the files that are missing here.
     pub(super) fn adopt(&mut self) {
-        let offset = self.record.offset;
+        let (offset, intact) = (self.record.offset, self.record.terms.last().map_or(0, |term| term.whole));
         if intact_until(&self.index) != u64::MAX {
             self.record.adopted = offset + 1;
             // The standbys get the record when they connect again.
@@ -259,7 +268,13 @@ impl Store {
         self.revise(
             &|entry| entry.state != State::Clean || entry.offset > offset,
             &mut |store, key, entry| match entry.state {
-                State::Missing => store.publish(key, None),
+                State::Missing => {
+                    store.publish(key, None);
+                    // The file may have been lost before the promotion, and not deleted by the service. It may come back.
+                    if entry.offset > intact {
+                        store.log.deletions.cancel(key);
+                    }
+                }
                 State::Clean | State::Unsent => store.publish(key, Some(entry)),
                 _ => store.publish(key, Some(Entry { version: store.new_version(&entry), ..entry })),
             },

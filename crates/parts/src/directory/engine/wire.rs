@@ -48,6 +48,9 @@ pub(super) enum Request {
     Put(Key, Meta, Body),
     /// The same for files that belong together. With `replaces`, the names need not be free.
     Restore { files: Vec<(Key, Meta, Body)>, replaces: bool },
+    /// For each name, whether this node has deleted it as the primary. Every node answers, except those of 63f291f3 and
+    /// earlier releases, which refuse.
+    Deletions(Vec<Key>),
 
     // The rest is used only with a release that copies file by file.
     /// [`Changes`].
@@ -310,6 +313,12 @@ impl Link {
 
     pub(super) fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         serde_json::from_slice::<Result<T, String>>(&self.line()?)?.map_err(io::Error::other)
+    }
+
+    /// Like [`call`](Self::call), but a refusal gives `None`. An earlier release refuses a request that it does not know.
+    pub(super) fn try_call<T: DeserializeOwned>(&mut self, request: &Request) -> io::Result<Option<T>> {
+        self.send(request)?;
+        Ok(serde_json::from_slice::<Result<T, String>>(&self.line()?)?.ok())
     }
 
     pub(super) fn call<T: DeserializeOwned>(&mut self, request: &Request) -> io::Result<T> {

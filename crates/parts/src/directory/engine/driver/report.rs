@@ -196,8 +196,8 @@ impl Driver {
         let (noun, size) = (if files == 1 { "file" } else { "files" }, human_bytes(bytes));
         Some(format!(
             "files that the primary lacks were set aside ({files} {noun}, {size}), and may be the only copies. To bring \
-             them back, run on {node}: hastmonctl replica recover {resource}. Delete them if you do not need them. They \
-             are in {place}"
+             them back, run on {node}: hastmonctl replica recover {resource} (may damage a store). Or delete them. \
+             They are in {place}"
         ))
     }
 

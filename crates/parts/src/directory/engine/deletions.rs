@@ -1,0 +1,131 @@
+//! Remembers the names that this node has deleted as the primary, so that `replica recover` does not bring them back.
+//!
+//! The file is a sequence of 64-bit hashes of names. The lowest bit of each is set if it cancels an earlier deletion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use hastmon_sys::files;
+use rustix::fs::OFlags;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::dir::if_present;
+use super::key::Key;
+
+/// A full file, which has a million names, replaces the previous one. At least that many are therefore remembered.
+const MAX_BYTES: u64 = 8 << 20;
+/// A name is written only once among this many, because journals and lock files are deleted all the time.
+const MAX_RECENT: usize = 4096;
+const CANCELS: u64 = 1;
+
+fn hash_of(key: &Key) -> u64 {
+    xxh3_64(key.bytes()) & !CANCELS
+}
+
+#[derive(Clone)]
+pub(super) struct Deletions {
+    path: PathBuf,
+    unsaved: Vec<u8>,
+    recent: BTreeSet<u64>,
+}
+
+impl Deletions {
+    pub(super) fn new(state_dir: &Path) -> Self {
+        Self { path: state_dir.join("deletions"), unsaved: Vec::new(), recent: BTreeSet::new() }
+    }
+
+    fn previous(&self) -> PathBuf {
+        self.path.with_extension("previous")
+    }
+
+    fn push(&mut self, number: u64) {
+        if (self.unsaved.len() as u64) < MAX_BYTES {
+            self.unsaved.extend(number.to_le_bytes());
+        }
+    }
+
+    pub(super) fn add(&mut self, key: &Key) {
+        if self.recent.len() >= MAX_RECENT {
+            self.recent.clear();
+        }
+        if self.recent.insert(hash_of(key)) {
+            self.push(hash_of(key));
+        }
+    }
+
+    /// Forgets the earlier deletions of a name, because they say nothing about the file that has it now.
+    pub(super) fn cancel(&mut self, key: &Key) {
+        self.recent.remove(&hash_of(key));
+        self.push(hash_of(key) | CANCELS);
+    }
+
+    /// Makes the new names durable. After an error, the next call tries again.
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        if self.unsaved.is_empty() {
+            return Ok(());
+        }
+        let mut file = files::open(&self.path, OFlags::WRONLY | OFlags::CREATE | OFlags::APPEND)?;
+        let length = file.metadata()?.len();
+        // A power loss or a full disk may have left a part of a number.
+        let torn = length % size_of::<u64>() as u64;
+        if torn > 0 {
+            file.set_len(length - torn)?;
+        }
+        file.write_all(&self.unsaved)?;
+        file.sync_data()?;
+        self.unsaved = Vec::new();
+        if length >= MAX_BYTES {
+            fs::rename(&self.path, self.previous())?;
+        }
+        if length == 0 { files::sync_directory(&self.path.with_file_name(".")) } else { Ok(()) }
+    }
+
+    /// Whether each of these names was deleted.
+    pub(super) fn find(&self, keys: &[Key]) -> io::Result<Vec<bool>> {
+        let read = |path: &Path| {
+            let mut bytes = Vec::new();
+            if_present(files::open(path, OFlags::RDONLY).and_then(|mut file| file.read_to_end(&mut bytes)))
+                .map(|_| bytes)
+        };
+        // The newer file is read first, so that it is not missed if it replaces the previous one meanwhile.
+        let (newer, previous) = (read(&self.path)?, read(&self.previous())?);
+        let mut found: BTreeMap<u64, bool> = keys.iter().map(|key| (hash_of(key), false)).collect();
+        for bytes in [&previous, &newer, &self.unsaved] {
+            for number in bytes.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes)) {
+                found.entry(number & !CANCELS).and_modify(|is_deleted| *is_deleted = number & CANCELS == 0);
+            }
+        }
+        Ok(keys.iter().map(|key| found.get(&hash_of(key)) == Some(&true)).collect())
+    }
+
+    pub(super) fn remove(&mut self) -> io::Result<()> {
+        (self.unsaved, self.recent) = Default::default();
+        files::remove(&self.previous()).and_then(|()| files::remove(&self.path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_outlast_a_torn_write_and_one_full_file() {
+        let top = tempfile::tempdir().unwrap();
+        let keys = [b"first", b"torn!", b"again", b"never"].map(|name| Key::default().join(name));
+        let (mut deletions, found) = (Deletions::new(top.path()), || Deletions::new(top.path()).find(&keys).unwrap());
+        let mut add_after = |length: u64, key: &Key| {
+            files::open(&deletions.path, OFlags::WRONLY | OFlags::CREATE).unwrap().set_len(length).unwrap();
+            deletions.add(key);
+            deletions.save().unwrap();
+        };
+        add_after(MAX_BYTES, &keys[0]);
+        add_after(3, &keys[1]);
+        deletions.add(&keys[2]);
+        deletions.cancel(&keys[2]);
+        deletions.save().unwrap();
+        assert_eq!(found(), [true, true, false, false]);
+        assert_eq!(fs::metadata(&deletions.path).unwrap().len(), 24);
+    }
+}
