@@ -74,23 +74,36 @@ pub(super) fn may_pause(process: i32) -> bool {
     process != 1 && proc::read(process, "comm").ok() != proc::read("self", "comm").ok()
 }
 
-/// Nothing waits for the threads with waitpid(2), so a signal that arrives meanwhile is delivered afterwards.
+/// The letter for a thread's state in /proc. `None` if the thread has exited.
+fn state_of(process: i32, thread: i32) -> Option<u8> {
+    let text = fs::read(format!("/proc/{process}/task/{thread}/stat")).ok()?;
+    StatLine::parse(&text).filter(|stat| !stat.is_zombie() && stat.state != b'X').map(|stat| stat.state)
+}
+
+/// Begins to stop a thread. One that has exited since it was listed writes nothing more, and is no error.
+fn seize(process: i32, thread: i32) -> io::Result<()> {
+    let id = Pid::from_raw(thread);
+    match ptrace::seize(id, ptrace::Options::empty()).and_then(|()| ptrace::interrupt(id)) {
+        Err(error) if state_of(process, thread).is_some() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Returns when all threads of a process have stopped. Nothing waits for them with waitpid(2), so a signal that arrives
+/// meanwhile is delivered afterwards.
 fn stop_threads(process: i32, until: Duration) -> io::Result<()> {
     let mut seized = BTreeSet::new();
     while now() < until {
         let mut is_still = true;
         for task in fs::read_dir(format!("/proc/{process}/task"))? {
             let Ok(id) = task?.file_name().to_string_lossy().parse() else { continue };
-            let text = fs::read(format!("/proc/{process}/task/{id}/stat")).unwrap_or_default();
-            match StatLine::parse(&text) {
+            match state_of(process, id) {
                 None => {}
-                Some(stat) if stat.is_zombie() => {}
                 Some(_) if seized.insert(id) => {
-                    ptrace::seize(Pid::from_raw(id), ptrace::Options::empty())?;
-                    ptrace::interrupt(Pid::from_raw(id))?;
+                    seize(process, id)?;
                     is_still = false;
                 }
-                Some(stat) => is_still &= stat.state == b't',
+                Some(state) => is_still &= state == b't',
             }
         }
         if is_still {
@@ -99,4 +112,23 @@ fn stop_threads(process: i32, until: Duration) -> io::Result<()> {
         sleep(POLL_INTERVAL);
     }
     Err(io::ErrorKind::TimedOut.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thread_that_has_just_exited_fails_no_suspension() {
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let id = i32::try_from(child.id()).unwrap();
+        while state_of(id, id).is_some() {
+            sleep(POLL_INTERVAL);
+        }
+        assert!(seize(id, id).is_ok(), "before it is reaped");
+        child.wait().unwrap();
+        assert!(seize(id, id).is_ok(), "afterwards");
+        let own = i32::try_from(std::process::id()).unwrap();
+        assert!(seize(own, own).is_err(), "a running thread that cannot be traced");
+    }
 }
