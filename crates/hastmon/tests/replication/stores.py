@@ -23,6 +23,8 @@ import time
 import traceback
 from pathlib import Path
 
+import lmdb
+
 FIRST, SECOND = Path("/var/lib/first"), Path("/var/lib/postgresql/second")
 FIRST_STEPS = 12
 
@@ -218,10 +220,33 @@ class Etcd:
         self.call("put", key=f"{number:09}", value=f"{number:09}" * 50)
 
 
+class Lmdb:
+    """With `writemap`, LMDB writes its pages through a memory mapping, which causes no notification."""
+
+    def __init__(self, path):
+        self.path, self.store = path, None
+
+    def create(self):
+        self.path.mkdir()
+
+    def open(self):
+        self.store = lmdb.open(str(self.path), map_size=8 << 20, writemap=True)
+        with self.store.begin() as reading:
+            pairs = list(reading.cursor())
+        for key, value in pairs:
+            require(value == key * 50, f"a wrong value for {key}")
+        return count_of([int(key) for key, _ in pairs])
+
+    def step(self, number):
+        with self.store.begin(write=True) as writing:
+            writing.put(b"%09d" % number, b"%09d" % number * 50)
+
+
 STORES = {
     "git": Git(FIRST / "git"),
     "wal": Sqlite(FIRST / "wal.db"),
     "etcd": Etcd(FIRST / "etcd"),
+    "lmdb": Lmdb(FIRST / "lmdb"),
     "rollback": Sqlite(SECOND / "delete.db"),
     "maildir": Maildir(SECOND / "maildir"),
     "log": Log(SECOND / "log"),
@@ -252,7 +277,7 @@ def create(names):
 def judge(name):
     try:
         return {"steps": STORES[name].open(), "tally": tally(name).stat().st_size}
-    except (OSError, ValueError, sqlite3.Error, mailbox.Error) as error:
+    except (OSError, ValueError, sqlite3.Error, mailbox.Error, lmdb.Error) as error:
         return {"damage": repr(error)}
 
 

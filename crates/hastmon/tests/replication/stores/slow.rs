@@ -133,6 +133,27 @@ fn real_programs_find_their_data_sound_after_power_losses() {
 }
 
 #[test]
+fn program_that_writes_through_a_mapping_loses_no_step_that_had_arrived() {
+    let Some(stores) = &Stores::create(&["lmdb", "log"]) else { return };
+    start_all(&stores.cluster);
+    for _ in 0..2 {
+        let (primary, standby) = stores.roles();
+        // The mapping is found some seconds after the program has started. Only then does the file change again and again.
+        let content = || std::fs::read(standby.path(FIRST).join("lmdb/data.mdb")).unwrap();
+        for _ in 0..5 {
+            let before = content();
+            wait_for("the standby's database changes", || content() != before);
+        }
+        let arrived = stores.await_steps(primary, standby);
+        stores.await_steps(primary, standby);
+        stores.assert_one_moment(&stores.verdict_after(standby, || primary.power_off()), &arrived);
+        start(&stores.cluster, primary.name);
+    }
+    stores.switch_over();
+    stores.assert_no_writer_has_failed();
+}
+
+#[test]
 fn hosts_need_neither_rsync_nor_sqlite3() {
     let Some(stores) = &Stores::create(&["wal", "rollback"]) else { return };
     let cluster = &stores.cluster;
