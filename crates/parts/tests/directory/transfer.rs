@@ -10,11 +10,13 @@ fn content_is_not_sent_again_whatever_has_changed_in_its_metadata() {
     if !is_isolated() {
         return;
     }
-    sh("mkdir -p a/d; for name in $(seq 100); do head -c 60k /dev/urandom >a/d/$name; done");
+    sh("mkdir -p a/d; for name in $(seq 100); do head -c 60k /dev/urandom >a/d/$name; done
+        head -c 3M /dev/urandom >a/d/large");
     let mut pair = Pair::running();
     let scripts = [
         "cp -al a snapshot",
         "chmod -R g+w a/d",
+        "for name in a/d/*; do mv $name $name.seen; done",
         "rm -r snapshot",
         "touch -a a/d/*",
         "for name in a/d/*; do touch -d yesterday $name; done",

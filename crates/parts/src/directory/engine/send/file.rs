@@ -26,11 +26,11 @@ use crate::directory::engine::wire::{Frame, Header, Label, Origin, describe};
 const SMALL_BYTES: u64 = MIN_CHUNK;
 /// A file up to this size is sent whole, which costs no more than asking for its hashes.
 const TINY_BYTES: u64 = 512;
-/// The names in one advance question have at most this length together. The question then fits in a socket's buffer, so
+/// One advance question has about this size at most. It then fits in a socket's buffer, so
 /// both nodes are never blocked in writing at once.
-const MAX_QUESTION_BYTES: usize = 16 << 10;
-/// A shorter name counts as this long, for the rest of its frame.
-const MIN_NAME_BYTES: usize = 64;
+const MAX_QUESTION_BYTES: usize = 24 << 10;
+/// The size of a question's frame besides its name. It also bounds the number of files that are examined in advance.
+const FRAME_BYTES: usize = 80;
 /// The last comparisons of small files, about this many, decide whether a later round makes more.
 const MAX_MATCHES: i8 = 8;
 /// Of a log with more chunks, a round reads only the ends.
@@ -99,6 +99,8 @@ pub(super) struct Files {
     /// The reverse of `installed`, to find a renamed file. The key is a whole version, or its content bits and the
     /// inode, because those bits alone are too few to tell many files apart.
     holders: BTreeMap<(u64, Option<u32>), Key>,
+    /// The names of `installed`, each after the inode that it had on the primary.
+    former_inodes: BTreeSet<(u32, Key)>,
     /// The names that the standby has asked for. `known` is not trusted for them, because the standby may have lost
     /// that content.
     doubted: BTreeSet<Key>,
@@ -165,6 +167,7 @@ impl Files {
     pub(super) fn note_change(&mut self, key: &Key, installed: Option<Version>, inode: Option<u32>) {
         if !self.installed.contains_key(key) {
             self.installed.insert(key.clone(), installed);
+            self.former_inodes.extend(inode.map(|inode| (inode, key.clone())));
             if let Some(version) = installed.filter(|version| *version != Version::default()) {
                 self.holders.insert((if inode.is_some() { version.content() } else { version.0 }, inode), key.clone());
             }
@@ -194,11 +197,21 @@ impl Files {
         [key].into_iter().chain(renamed.into_iter().flatten()).find(has_content)
     }
 
+    /// The name of the standby's file that is most likely to have blocks of this one: a name that its inode has had, or
+    /// else its present name.
+    fn counterpart<'a>(&'a self, key: &'a Key, inode: u32) -> Option<&'a Key> {
+        let of_inode = self.former_inodes.range((inode, Key::default())..).take_while(|(other, _)| *other == inode);
+        let former = of_inode.map(|(_, name)| name).filter(|name| name.in_tree().0 == key.in_tree().0);
+        let unmoved = self.former_inodes.get(&(inode, key.clone())).map(|(_, name)| name);
+        unmoved.into_iter().chain(former).chain([key]).find(|name| self.is_installed(name))
+    }
+
     /// Syncs the sent files, and forgets the standby's old versions. Call this before the end of the moment is sent.
     pub(super) fn end_moment(&mut self) {
         self.close();
         self.installed.clear();
         self.holders.clear();
+        self.former_inodes.clear();
     }
 
     /// Syncs and closes all files, because an open one would prevent an unmount. Errors are ignored: if the disk fails,
@@ -210,15 +223,14 @@ impl Files {
         (self.readings, self.asked, self.chunk) = Default::default();
     }
 
-    /// Whether a small file is compared with the standby's file of its name, instead of being sent whole. That costs a
-    /// round trip, which a later round affords only while the files turn out to have changed in their attributes alone.
-    fn compares_small(&self, key: &Key) -> bool {
-        self.is_installed(key)
-            && match self.round {
-                Round::Piece | Round::First => true,
-                Round::Later => self.matches >= 0,
-                Round::Paused => false,
-            }
+    /// Whether small files are compared with the standby's, instead of being sent whole. That costs a round trip, which a
+    /// later round affords only while the files turn out to have changed in their attributes alone.
+    const fn compares_small(&self) -> bool {
+        match self.round {
+            Round::Piece | Round::First => true,
+            Round::Later => self.matches >= 0,
+            Round::Paused => false,
+        }
     }
 
     /// Asks in one round trip for the hashes of the small files among the first of these names. Returns the number of
@@ -232,21 +244,23 @@ impl Files {
         let (mut questions, mut covered, mut bytes) = (BTreeMap::new(), 0, 0);
         for (key, entry) in names {
             if let Some(entry) = entry.filter(|entry| matches!(entry.kind, Kind::File | Kind::Database))
-                && self.compares_small(key)
+                && self.compares_small()
+                && let Some(counterpart) = self.counterpart(key, entry.inode)
                 && self.holder_of(key, entry.version, entry.inode).is_none()
                 && let Ok(Some(stat)) = access.stat(key)
                 && (TINY_BYTES + 1..=SMALL_BYTES).contains(&stat.size())
             {
                 let hashes = Hashes::new(self.seed, Hashes::block_for(stat.size()))?;
-                questions.entry(id_of(key, &stat)).or_insert((key, hashes));
+                questions.entry(id_of(key, &stat)).or_insert((counterpart.clone(), hashes));
+                bytes += counterpart.bytes().len();
             }
-            (covered, bytes) = (covered + 1, bytes + key.bytes().len().max(MIN_NAME_BYTES));
+            (covered, bytes) = (covered + 1, bytes + FRAME_BYTES);
             if bytes >= MAX_QUESTION_BYTES {
                 break;
             }
         }
         if !questions.is_empty() {
-            output.ask(questions.iter_mut().map(|(id, (key, hashes))| (&**key, *id, hashes)).collect())?;
+            output.ask(questions.iter_mut().map(|(id, (key, hashes))| (&*key, *id, hashes)).collect())?;
         }
         self.asked = questions.into_iter().map(|(id, (_, hashes))| (id, hashes)).collect();
         Ok(covered)
@@ -336,7 +350,7 @@ impl Files {
         }
         let round = self.round;
         let mut is_gone = || is_gone(access, key, &file, stat.size(), round);
-        self.send_content(output, header, entry.kind, &file, known, &mut is_gone)?;
+        self.send_content(output, header, entry, &file, known, &mut is_gone)?;
         Ok(Stat::of(&file)?.stamp() == entry.stamp)
     }
 
@@ -353,6 +367,7 @@ impl Files {
         &mut self,
         output: &mut Output<'_>,
         header: &mut Header,
+        inode: u32,
         known: Option<(Hashes, Known)>,
     ) -> io::Result<(Hashes, Option<WritePattern>)> {
         let is_large = header.size > SMALL_BYTES;
@@ -373,8 +388,8 @@ impl Files {
             return Ok((hashes, pattern));
         }
         let mut hashes = Hashes::new(self.seed, header.block)?;
-        if is_large && self.is_installed(&header.key) {
-            output.ask(vec![(&header.key, header.id, &mut hashes)])?;
+        if is_large && let Some(counterpart) = self.counterpart(&header.key, inode) {
+            output.ask(vec![(counterpart, header.id, &mut hashes)])?;
             header.origin = Origin::Hashed;
         }
         Ok((hashes, None))
@@ -386,16 +401,16 @@ impl Files {
         &mut self,
         output: &mut Output<'_>,
         mut header: Header,
-        kind: Kind,
+        entry: Entry,
         file: &File,
         known: Option<(Hashes, Known)>,
         is_gone: &mut dyn FnMut() -> bool,
     ) -> io::Result<()> {
-        let (mut hashes, pattern) = self.origin(output, &mut header, known)?;
+        let (mut hashes, pattern) = self.origin(output, &mut header, entry.inode, known)?;
         let (old_size, version) = (hashes.size(), header.label.version);
         hashes.resize(header.size)?;
         let may_read_ends = matches!(self.round, Round::First | Round::Later)
-            && kind != Kind::Database
+            && entry.kind != Kind::Database
             && hashes.chunks() > MAX_WHOLE_CHUNKS
             && self.readings.len() < FEW_FILES;
         let log = pattern.filter(|pattern| may_read_ends && pattern.is_sequential());
