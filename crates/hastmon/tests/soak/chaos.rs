@@ -50,6 +50,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         ]);
         heavy_work(order, scene, "shop", format!("{MARIADB} -e '{create}; {add}; {next}'"));
     }),
+    // Accounts are rows of Aria tables, which the server changes before it logs the statement.
+    command("change-accounts", 2, 2000, |order, scene| {
+        let user = format!("guest{}", scene.random.below(5));
+        let change = format!("CREATE OR REPLACE USER {user}; GRANT SELECT ON app.* TO {user}; DO SLEEP(0.02);");
+        heavy_work(order, scene, "shop", format!("mariadb --sigint-ignore -e '{}'", change.repeat(20)));
+    }),
     // The rows are committed in another order than they were inserted, so a replica gives them other numbers.
     command("add-key", 1, 3000, |order, scene| {
         let create = "CREATE OR REPLACE TABLE payments (amount int)";

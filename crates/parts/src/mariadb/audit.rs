@@ -103,6 +103,12 @@ pub(super) fn sample(
     }
     let space = lack_of_space("its data", &line.data, SPARE_BYTES).or_else(|| extras.cache_space.clone());
     let mut sample = Sample { space, ..compared(instance, &mut session, &values)? };
+    let outdated = launch::upgrade::describe_need(instance, values.text("version"));
+    if is_primary {
+        extras.risks.insert("upgrade", outdated);
+    } else {
+        sample.findings.extend(outdated.map(|text| Finding::new(Check::Database, "mysql", text)));
+    }
     let port = values.text("port").parse().unwrap_or_default();
     for address in not_listening(&setup.addresses, port) {
         let text = format!(

@@ -78,6 +78,8 @@ pub(super) struct Answer<'a> {
     pub(super) is_lagging: bool,
     /// The result of a comparison with the primary, if that has found a difference.
     pub(super) damage: Option<&'a Damage>,
+    /// The server has crashed, and all that is not in InnoDB has yet to be compared with the primary's.
+    pub(super) awaits_comparison: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -353,7 +355,15 @@ fn follow(facts: &Facts<'_>, answer: &Answer<'_>, target: (&Upstream, Rebuild), 
         return facts.rebuild(CopyState::Diverged, &format!("it cannot follow {node}"), target, evidence);
     }
     let is_streaming = is_attached && seen.receiver == Receiver::Connected(server);
-    let decision = if is_streaming { facts.report(CopyState::Streaming, "") } else { connecting };
+    // A member of the in-sync set is compared while it streams, because commits would wait for it.
+    let is_kept_out = answer.awaits_comparison && target.1 != Rebuild::Forbidden;
+    let decision = match (is_streaming, is_kept_out) {
+        (false, _) => connecting,
+        (true, true) => {
+            facts.report(CopyState::Preparing, "comparing its accounts and tables with the primary's after a crash")
+        }
+        (true, false) => facts.report(CopyState::Streaming, ""),
+    };
     let Some(order) = answer.order else {
         return decision.taking((seen.is_receiving() && answer.silent_for >= SILENCE).then_some(Step::Detach));
     };

@@ -73,6 +73,7 @@ impl Mariadb {
             node: record.node,
             server: record.server,
             compared_until: record.compared_until,
+            journal_compared: record.journal_compared,
             ..Record::default()
         })?;
         if let Err(error) = events::take_over(&mut session) {
@@ -115,7 +116,7 @@ fn describe_risks(line: &Line, mut session: Session) -> Result<Option<String>, E
     let accounts = risks::unsafe_accounts(&mut session)?;
     session.timeout = SEARCH_TIMEOUT;
     let tables = Tables::read(&mut session)?;
-    let found = [tables.loss(), accounts, tables.delay(&mut session)?, tables.doubt(), cache];
+    let found = [tables.loss(), tables.other_engines(), accounts, tables.delay(&mut session)?, tables.doubt(), cache];
     Ok(found.into_iter().flatten().reduce(|one, other| format!("{one}. Also, {other}")))
 }
 

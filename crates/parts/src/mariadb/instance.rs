@@ -54,6 +54,8 @@ pub(super) enum Mark {
     Promoted,
     /// The promotion is complete.
     Writable,
+    /// Holds the counts of changed rows at their last reading.
+    Counters,
     /// The server was told to exit.
     Ending,
     /// The primary is read-only until it has a replica. This mark outlasts a launch.
@@ -94,6 +96,7 @@ impl Instance {
             Mark::Upstream => "upstream",
             Mark::Promoted => "promoted",
             Mark::Writable => "writable",
+            Mark::Counters => "counters",
             Mark::Ending => "ending",
             Mark::AwaitsClone => return files::sibling(&self.directory, "", ".awaits-clone"),
         })

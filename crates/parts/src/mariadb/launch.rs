@@ -1,5 +1,7 @@
 //! Takes a data directory over, and launches its server as a standby.
 
+pub(super) mod upgrade;
+
 use std::fs;
 use std::os::unix::fs::lchown;
 use std::path::Path;
@@ -59,6 +61,9 @@ pub(super) fn check(line: &Line) -> Result<Settings, String> {
     }
     if record.is_none() {
         check_movable(line)?;
+        if unit::serves(line, &settings) {
+            unit::check_socket()?;
+        }
     }
     if record.is_none() && process.is_some() {
         let mut session = line.log_in(settings.socket(), TIMEOUT)?;
@@ -231,6 +236,7 @@ fn record_launch(
     if record.stage == Stage::Logged && (end.is_finished || instance.has(Mark::LogClosed)) {
         record.gap.get_or_insert(if was_promoted { Gap::OwnWrites } else { Gap::Replicated });
     }
+    record.has_crashed |= has_crashed && record.stage == Stage::Logged;
     if was_promoted {
         (record.recovery_began, record.has_undone_change) = (has_crashed.then(time_of_day), false);
     }

@@ -59,6 +59,8 @@ pub(super) struct Order {
     pub(super) proof: Option<Proof>,
     /// A planned move waits for the confirmation of a test commit.
     pub(super) is_moving: bool,
+    /// The primary answers requests for definitions and partitions. 1.0.0-rc.1 would read the whole table.
+    pub(super) compares_definitions: bool,
 }
 
 /// The latest message of one side, and its time.

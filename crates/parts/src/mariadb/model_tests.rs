@@ -71,6 +71,7 @@ fn no_step_discards_an_acknowledged_commit_or_attaches_a_diverged_copy() {
         let order = Order { admitted: ["a".to_owned()].into(), ..Order::default() };
         let silent_for = Duration::ZERO;
         let answer = Answer {
+            awaits_comparison: false,
             seen: &seen,
             is_prepared: true,
             is_replayed: true,

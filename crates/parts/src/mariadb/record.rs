@@ -94,6 +94,10 @@ pub(super) struct Record {
     pub(super) may_lack_commits: bool,
     /// The tables whose structure last changed before this time, in microseconds since 1970, need no comparison.
     pub(super) compared_until: Option<u64>,
+    /// The last entry of the journal that a standby has compared with this copy.
+    pub(super) journal_compared: u64,
+    /// Set from a launch after a crash until all that is not in InnoDB was found equal to the primary's.
+    pub(super) has_crashed: bool,
 }
 
 impl Damage {

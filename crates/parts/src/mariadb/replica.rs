@@ -382,6 +382,8 @@ impl MariadbReplica {
                 .age(["Slave_received_heartbeats", "Read_Master_Log_Pos"].map(|name| seen.status.number(name))),
             is_lagging: now() >= received_at + MAX_LAG,
             damage: damage.as_ref(),
+            awaits_comparison: record.is_some_and(|record| record.has_crashed)
+                && !running.uplink.as_ref().is_some_and(|(_, verifier)| verifier.is_failing()),
         };
         let mut report = self.act(goal, record, Server::Answering(answer));
         let is_busy = was_busy || self.actions.is_busy();

@@ -14,7 +14,7 @@ use super::client::{Error, Row, Session};
 /// The one guarded setting that is also an option of the `mariadb` line.
 pub(super) const SYNC_RELAY_LOG: &str = "sync_relay_log";
 /// The settings on which the promise rests. They are also restored if somebody changes them at run time.
-pub(super) const GUARDED: [(&str, &str); 10] = [
+pub(super) const GUARDED: [(&str, &str); 11] = [
     ("sync_binlog", "1"),
     (SYNC_RELAY_LOG, "1"),
     ("innodb_flush_log_at_trx_commit", "1"),
@@ -22,6 +22,8 @@ pub(super) const GUARDED: [(&str, &str); 10] = [
     ("binlog_format", "'ROW'"),
     // With a smaller image, `REPLACE` leaves the columns that it omits unchanged on a replica.
     ("binlog_row_image", "'FULL'"),
+    // Its counts of changed rows reveal a session that bypasses the binary log.
+    ("userstat", "1"),
     ("slave_exec_mode", "'STRICT'"),
     ("rpl_semi_sync_master_wait_point", "'AFTER_SYNC'"),
     ("rpl_semi_sync_master_wait_no_slave", "1"),

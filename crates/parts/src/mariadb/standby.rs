@@ -7,15 +7,16 @@ use hastmon_sys::poll;
 use hastmon_sys::program::{last_lines, now, sleep};
 
 use super::client::{Error, Session, quote};
-use super::compare::changed;
+use super::compare::catalog::Catalog;
+use super::compare::{changed, journal};
 use super::gtid::{Gtid, History};
 use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
 use super::observe::{Observation, Receiver};
 use super::proof::commit::time_of_day;
-use super::record::{Damage, Gap, Record, Stage, new_server_id};
+use super::record::{Damage, Gap, Record, Repair, Stage, new_server_id};
 use super::relay::{Backlog, find_backlog};
 use super::seal::Stamp;
-use super::{accounts, log_end, risks};
+use super::{accounts, launch, log_end, risks};
 use crate::shared::replica::ReplicaSetup;
 
 /// The time that readers may keep a standby without a primary from applying its relay log.
@@ -54,6 +55,7 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
             instance.line.act(|data| Ok(rustix::fs::syncfs(std::fs::File::open(data)?)?))?;
             drop_orphan(instance, session, "notes", "hastmon/notes.ibd")?;
             drop_orphan(instance, session, "proof", "hastmon/proof.ibd")?;
+            drop_orphan(instance, session, "changes", "hastmon/changes.ibd")?;
             if !is_overlaid && let Err(why) = apply_relay_log(instance, session) {
                 eprintln!("the relay log does not fit the data from outside hastmon: {why}");
             }
@@ -79,8 +81,14 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
     }
     let applied = Observation::read(session, false)?.applied;
     record.standbys.retain(|server| *server == record.server || applied.has_writer(*server));
-    record.compared_until.get_or_insert_with(time_of_day);
+    if record.compared_until.is_none() {
+        record.compared_until = Some(time_of_day());
+        Catalog::create(instance, journal::last(instance, session)?)?;
+    } else if record.has_crashed {
+        Catalog::note_crash(instance)?;
+    }
     instance.save(&record)?;
+    launch::upgrade::run_if_needed(instance, session)?;
     session.run(accounts::CREATE_NOTES)?;
     accounts::create_check_user(session, setup)?;
     if let Some(stamp) = Stamp::read(session)? {
@@ -190,8 +198,8 @@ fn note_failure(instance: &Instance, session: &mut Session, record: Record, why:
     if databases.is_empty() {
         return Ok(record);
     }
-    let tables = instance.line.act(|data| changed::tables(data, &databases, since))?;
-    let repair = changed::repair(instance, tables.first().map_or(since, |(changed_by, _)| *changed_by));
+    let first = instance.line.act(|data| changed::first_change(data, &databases, since))?.unwrap_or(since);
+    let repair = if changed::precedes_launch(instance, first) { Repair::KeepingData } else { Repair::Clone };
     Ok(record.damaged(Damage { why: format!("after a change of a table's structure, {why}"), repair: Some(repair) }))
 }
 

@@ -32,6 +32,8 @@ pub(super) struct Tables {
     lossy: Vec<Row>,
     /// MariaDB logs the changes of a table that is versioned by transaction IDs as statements, and some not at all.
     unlogged: Vec<String>,
+    /// The tables of all other engines than InnoDB and Aria.
+    foreign: Vec<String>,
     keyless: Vec<Row>,
     unreadable: Vec<String>,
 }
@@ -86,7 +88,8 @@ impl Tables {
                 "NULL" => found.unreadable.push(full_name(&table)),
                 "InnoDB" | "Aria" if !keyed.contains(&full_name(&table)) => found.keyless.push(table),
                 engine if UNSAFE_ENGINES.contains(&engine) => found.lossy.push(table),
-                _ => {}
+                "InnoDB" | "Aria" => {}
+                engine => found.foreign.push(format!("{} ({engine})", full_name(&table))),
             }
         }
         Ok(found)
@@ -105,6 +108,13 @@ impl Tables {
         let convert = |table| format!("ALTER TABLE {} ENGINE=InnoDB ROW_FORMAT=DYNAMIC", full_name(table));
         let statements: Vec<String> = self.lossy.iter().map(convert).collect();
         Some(format!("{engines} tables can lose rows in a failover. Run on the primary: {}", list(&statements)?))
+    }
+
+    /// Describes the tables about whose engine nothing is known. They may be wanted, so they do not prevent an adoption.
+    pub(super) fn other_engines(&self) -> Option<String> {
+        list(&self.foreign).map(|names| {
+            format!("tables of other engines than InnoDB and Aria may differ after a failover. Convert them to InnoDB: {names}")
+        })
     }
 
     /// Describes the tables that have grown too large to do without a key. A replica also uses a selective index.
@@ -188,7 +198,8 @@ impl TableWatch {
         report.audit.is_pending |= self.found.is_none() && unknown.is_none();
         let (loss, delay) =
             self.found.as_ref().map(|found| (found.tables.loss(), found.delay.clone())).unwrap_or_default();
-        for (subject, text) in [("tables", loss), ("keys", delay), ("search", unknown)] {
+        let engines = self.found.as_ref().and_then(|found| found.tables.other_engines());
+        for (subject, text) in [("tables", loss), ("engines", engines), ("keys", delay), ("search", unknown)] {
             if let Some(text) = text {
                 report.add_warning(Warning { kind: WarningKind::Setting, subject: subject.to_owned(), text });
             }

@@ -26,6 +26,16 @@ pub(super) fn serves(line: &Line, settings: &Settings) -> bool {
     }
 }
 
+/// Fails if systemd listens on the server's port, so that no other server could start.
+pub(super) fn check_socket() -> Result<(), String> {
+    if systemctl(&["is-active", "--quiet", "mariadb.socket"]).is_ok() {
+        return Err(
+            "mariadb.socket would keep the server's port. Run: systemctl disable --now mariadb.socket".to_owned()
+        );
+    }
+    Ok(())
+}
+
 fn systemctl(arguments: &[&str]) -> Result<(), String> {
     match hastmon_sys::systemctl::run(arguments, Some(PRINT_TIMEOUT)) {
         Ok(ran) if ran.succeeded() => Ok(()),

@@ -1,6 +1,6 @@
 //! A copy that counts as in sync has the primary's rows.
 
-use hastmon_replica::{Act, CopyState, WarningKind};
+use hastmon_replica::{Act, CopyState, Refusal, WarningKind};
 
 use crate::cluster::{Cluster, Node};
 use crate::{A, B, ORDER, orders};
@@ -19,8 +19,193 @@ fn await_clone(cluster: &mut Cluster, replica: usize) {
     cluster.join(replica);
 }
 
+/// The rows that a server has read through indexes.
+fn rows_read(node: &Node) -> u64 {
+    node.sql("SHOW GLOBAL STATUS LIKE 'Handler_read_next'").split('\t').nth(1).unwrap().parse().unwrap()
+}
+
+/// A cluster with the table `history`, which is larger than a sample, and was found equal.
+fn with_history(rows: u64) -> Option<Cluster> {
+    let mut cluster = Cluster::running(2)?;
+    cluster.nodes[A].sql(&format!(
+        "USE shop; CREATE TABLE history (n INT PRIMARY KEY, v INT) PARTITION BY RANGE (n) \
+         (PARTITION early VALUES LESS THAN (20000), PARTITION late VALUES LESS THAN (9000000)); \
+         INSERT history SELECT seq, seq FROM seq_1_to_{rows}"
+    ));
+    settle(&mut cluster);
+    Some(cluster)
+}
+
+/// Waits until the replica has compared all that has changed.
+fn settle(cluster: &mut Cluster) {
+    cluster.prove();
+    cluster.until(B, |node| node.shell("cat data/hastmon-tables.json").contains(r#""pending":{}"#));
+    cluster.prove();
+}
+
+/// Makes changes without the binary log on the primary, one after the other. Each must cause a clone for this reason.
+fn assert_cloned_after(cluster: &mut Cluster, changes: &[(&str, &str)]) {
+    for (change, reason) in changes {
+        settle(cluster);
+        cluster.nodes[A].sql(&format!("SET sql_log_bin = 0; USE shop; {change}"));
+        cluster.nodes[A].begin("app", ORDER).wait().unwrap();
+        cluster.until(B, |node| node.says(reason));
+        cluster.set_waiting(&[]);
+        cluster.until(B, |node| node.acts.contains(&Act::Clone));
+        cluster.nodes[B].acts.clear();
+        cluster.join(B);
+    }
+}
+
 mod slow {
     use super::*;
+
+    #[test]
+    fn unlogged_rows_on_the_primary_cause_a_clone() {
+        let Some(mut cluster) = with_history(30_000) else { return };
+        assert_cloned_after(
+            &mut cluster,
+            &[
+                ("BEGIN; UPDATE history SET v = 0 WHERE n = 29000; DO SLEEP(4); COMMIT", "`history` differs"),
+                ("CREATE PROCEDURE tidy() DO 1", "accounts and routines differs"),
+            ],
+        );
+        assert_eq!(rows(&cluster.nodes[B], "history"), rows(&cluster.nodes[A], "history"));
+    }
+
+    #[test]
+    fn unlogged_definitions_on_the_primary_cause_a_clone() {
+        let Some(mut cluster) = with_history(30_000) else { return };
+        assert_cloned_after(
+            &mut cluster,
+            &[
+                ("CREATE DATABASE other", "the database `other` differs"),
+                ("ALTER TABLE history TRUNCATE PARTITION late", "`history` differs"),
+                ("DROP TABLE history", "`history` differs"),
+            ],
+        );
+    }
+
+    #[test]
+    fn unlogged_change_reaches_a_replica_that_was_away() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        settle(&mut cluster);
+        cluster.nodes[B].lose_power();
+        cluster.set_waiting(&[]);
+        cluster.nodes[A].sql("SET sql_log_bin = 0; INSERT shop.orders () VALUES ()");
+        cluster.until(A, |node| node.shell("cat data/hastmon-tables.json").contains("AllRows"));
+        cluster.nodes[A].replica = None;
+        cluster.nodes[B].is_on = true;
+        cluster.until(B, |node| node.acts.contains(&Act::Clone));
+        cluster.join(B);
+        assert_eq!(orders(&cluster.nodes[B]).len(), 1);
+    }
+
+    #[test]
+    fn unlogged_rows_on_a_replica_wait_for_an_operator() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        settle(&mut cluster);
+        cluster.nodes[B].sql("SET sql_log_bin = 0; INSERT shop.orders () VALUES ()");
+        cluster.until(B, |node| node.report.refused == Some(Refusal::OwnWrites(None)));
+        assert!(["`orders` differs", "sql_log_bin=0", "replica rebuild"].iter().all(|it| cluster.nodes[B].says(it)));
+    }
+
+    #[test]
+    fn changes_that_keep_the_rows_read_only_a_sample() {
+        const ROWS: u64 = 200_000;
+        let Some(mut cluster) = with_history(ROWS) else { return };
+        let member = cluster.nodes[B].member();
+        for (change, is_read) in [
+            ("ALTER TABLE history ADD PARTITION (PARTITION next VALUES LESS THAN (9900000))", false),
+            ("CREATE INDEX by_value ON history (v)", false),
+            ("ALTER TABLE history FORCE", false),
+            ("ALTER TABLE history ADD note INT DEFAULT 7", false),
+            ("RENAME TABLE history TO past", false),
+            ("ALTER TABLE past ADD more INT DEFAULT 7, FORCE", true),
+        ] {
+            cluster.nodes[A].sql(&format!("USE shop; {change}"));
+            let before = rows_read(&cluster.nodes[A]);
+            settle(&mut cluster);
+            let read = rows_read(&cluster.nodes[A]) - before;
+            assert_eq!(read >= ROWS / 2, is_read, "{change}: {read} rows");
+        }
+        assert_eq!(cluster.nodes[B].member(), member);
+    }
+
+    #[test]
+    fn planned_move_leaves_the_rest_of_a_large_table_to_the_former_primary() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        // Such numbers are slow to turn into text.
+        let columns = (0..100).map(|n| format!(", 1e-300 * seq AS v{n}")).collect::<Vec<_>>().concat();
+        cluster.nodes[A]
+            .sql(&format!("USE shop; CREATE TABLE wide (PRIMARY KEY (seq)) SELECT seq {columns} FROM seq_1_to_60000"));
+        cluster.catch_up(B);
+        cluster.prove();
+        assert!(cluster.nodes[B].shell("cat data/hastmon-tables.json").contains("AllRows"));
+        cluster.switch_over(B);
+        cluster.until(A, |node| node.says("`wide` has changed, and is being compared"));
+    }
+
+    /// The edits stand for changes that a crash has separated from the binary log. hastmon's own account is not watched.
+    #[test]
+    fn crashed_copy_is_cloned_only_if_aria_has_lost_a_change() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[A].sql("USE shop; CREATE TABLE visits (n INT PRIMARY KEY) ENGINE=Aria; INSERT visits VALUES (1)");
+        for (edit, acts) in
+            [("DO 1", &[][..]), ("DELETE FROM shop.visits", &[Act::Clone]), ("DROP USER app@localhost", &[Act::Clone])]
+        {
+            settle(&mut cluster);
+            cluster.nodes[B].shell(&format!(
+                "runuser -u mysql -- mariadb --no-defaults -S socket -e 'SET sql_log_bin = 0; {edit}'"
+            ));
+            cluster.nodes[B].lose_power();
+            cluster.set_waiting(&[]);
+            cluster.nodes[B].acts.clear();
+            cluster.nodes[B].is_on = true;
+            cluster.join(B);
+            assert_eq!(cluster.nodes[B].acts, acts, "{edit}");
+        }
+        assert_eq!(
+            cluster.nodes[B].begin("app", "SELECT n FROM shop.visits").wait_with_output().unwrap().stdout,
+            b"1\n"
+        );
+    }
+
+    #[test]
+    fn commit_that_only_the_log_of_a_crashed_primary_has_is_not_lost() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[A].sql("CREATE TABLE shop.copy (n INT) ENGINE=Aria");
+        settle(&mut cluster);
+        cluster.nodes.iter_mut().for_each(Node::end_helper);
+        cluster.nodes[B].sql("STOP SLAVE IO_THREAD; SET GLOBAL rpl_semi_sync_slave_enabled = 0; START SLAVE IO_THREAD");
+        let mut client = cluster.nodes[A].begin("app", "INSERT shop.copy SET n = 2");
+        cluster.until(B, has_changed_copy);
+        cluster.nodes[A].lose_power();
+        assert!(!client.wait().unwrap().success());
+        cluster.promote(B);
+        cluster.nodes[A].is_on = true;
+        cluster.until(A, |node| node.report.state == CopyState::Streaming && has_changed_copy(node));
+    }
+
+    #[test]
+    fn tables_of_an_earlier_series_are_named_and_upgraded_at_the_next_launch() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[B].shell("printf 10.6.1-MariaDB >data/mysql_upgrade_info; chown mysql data/mysql_upgrade_info");
+        cluster.until(B, |node| node.says("mariadb-upgrade --skip-write-binlog"));
+        cluster.nodes[B].acts.clear();
+        cluster.nodes[B].sql("SHUTDOWN");
+        cluster.until(B, |node| node.report.state != CopyState::Streaming);
+        cluster.catch_up(B);
+        settle(&mut cluster);
+        assert!(!cluster.nodes[B].says("mariadb-upgrade") && cluster.nodes[B].acts.is_empty());
+    }
+
+    #[test]
+    fn unknown_engine_is_named() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[A].sql("CREATE TABLE shop.merged (n INT) ENGINE=MRG_MyISAM");
+        cluster.until(A, |node| node.says("`shop`.`merged` (MRG_MyISAM)"));
+    }
 
     #[test]
     fn change_that_a_differing_table_cannot_take_causes_a_clone() {
@@ -42,8 +227,9 @@ mod slow {
         cluster.nodes[A].sql("ALTER TABLE shop.orders ADD token UUID DEFAULT UUID()");
         cluster.nodes[A].lose_power();
         cluster.promote(B);
+        cluster.nodes[A].is_on = true;
+        cluster.until(A, |node| node.acts.contains(&Act::Clone));
         cluster.join(A);
-        await_clone(&mut cluster, A);
         assert_eq!(rows(&cluster.nodes[A], "orders"), rows(&cluster.nodes[B], "orders"));
         assert!(cluster.nodes[A].approved_loss);
     }

@@ -81,6 +81,16 @@ fn read(node: &Machine) -> io::Result<Contents> {
         // These columns are the event, the table, the statement and the timing.
         contents.insert(format!("trigger {}", trigger[0]), trigger[1..5].join(" "));
     }
+    for routine in session.rows(
+        "SELECT routine_name, routine_definition FROM information_schema.routines WHERE routine_schema = DATABASE()",
+    )? {
+        contents.insert(format!("routine {}", routine[0]), routine[1].clone());
+    }
+    let query = "SELECT User, Db FROM mysql.global_priv LEFT JOIN mysql.db USING (User, Host) WHERE User LIKE 'guest%' ORDER BY 1";
+    match node.run(&["mariadb", "-NBe", query], READ_TIMEOUT) {
+        (Some(0), accounts) => contents.insert("list of accounts".to_owned(), accounts),
+        (_, error) => return Err(io::Error::other(error)),
+    };
     Ok(contents)
 }
 

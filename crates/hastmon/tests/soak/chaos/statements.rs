@@ -23,6 +23,7 @@ const SCHEMA: &str =
     CREATE TABLE remarks (id int PRIMARY KEY, cart bigint unsigned,
         CONSTRAINT subject FOREIGN KEY (cart) REFERENCES carts (id) ON DELETE SET NULL);
     CREATE TABLE journal (customer int, what varchar(40), at datetime(6) DEFAULT now(6));
+    CREATE TABLE views (id int PRIMARY KEY, total int DEFAULT 1) ENGINE=Aria;
     CREATE TRIGGER count_visit BEFORE UPDATE ON customers FOR EACH ROW SET NEW.visits = OLD.visits + 1";
 
 pub(super) const DDL: &[Script] = &[
@@ -47,6 +48,8 @@ pub(super) const DDL: &[Script] = &[
     (1, "CREATE OR REPLACE VIEW large AS SELECT id FROM model WHERE amount > $n"),
     (1, "ALTER TABLE carts FORCE"),
     (1, "TRUNCATE journal"),
+    // Routines are rows of an Aria table, and so are the rights that their creator gets.
+    (3, "CREATE OR REPLACE PROCEDURE tidy() DELETE FROM journal WHERE customer = $n"),
     (
         1,
         "DROP TRIGGER IF EXISTS note_cart;
@@ -64,6 +67,7 @@ pub(super) const DML: &[Script] = &[
     (2, "UPDATE $t SET amount = rand() * 100, token = DEFAULT WHERE id > $n LIMIT 10"),
     (2, "UPDATE $t JOIN $u USING (id) SET $t.amount = $u.amount + 1, $u.note = $t.token WHERE id % 10 = $n % 10"),
     (1, "DELETE FROM $t WHERE id > $n LIMIT 5"),
+    (4, "INSERT INTO views (id) VALUES ($n) ON DUPLICATE KEY UPDATE total = total + 1"),
     (1, "DELETE $t FROM $t JOIN $u USING (id) WHERE $u.amount = $n"),
     (3, "INSERT IGNORE INTO customers (id) VALUES ($n); REPLACE INTO carts (customer, slot) VALUES ($n, $n % 50)"),
     (2, "REPLACE INTO remarks SELECT $n, max(id) FROM carts"),

@@ -1,14 +1,13 @@
-//! Finds the tables whose structure has changed. Every such statement replaces or renames the table's `.frm` file, so
-//! no SQL needs to be understood.
+//! Tells from the times of files whether a table's structure has changed. Every such statement replaces or renames the
+//! table's `.frm` file, so no SQL needs to be understood.
 
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use super::digest::TableFile;
 use crate::mariadb::instance::{Instance, Mark, data_entries, names};
-use crate::mariadb::record::{Record, Repair};
+use crate::mariadb::record::Record;
 use crate::mariadb::risks::SYSTEM_DATABASES;
 
 const MICROSECONDS_PER_SECOND: u64 = 1_000_000;
@@ -33,33 +32,37 @@ pub(in crate::mariadb) fn databases(data: &Path, since: u64) -> io::Result<Vec<S
     Ok(data_entries(data)?.into_iter().filter(is_changed).collect())
 }
 
-/// The tables of these databases that have changed since this time, each with its time, oldest first.
-pub(in crate::mariadb) fn tables(data: &Path, databases: &[String], since: u64) -> io::Result<Vec<(u64, TableFile)>> {
-    let mut found = Vec::new();
+/// The time of the first change of a table's structure since this time, in these databases.
+pub(in crate::mariadb) fn first_change(data: &Path, databases: &[String], since: u64) -> io::Result<Option<u64>> {
+    let mut times = Vec::new();
     for database in databases {
         for name in names(&data.join(database))? {
             // A running statement gives its temporary files names with `#`.
-            let Some(table) = name.strip_suffix(".frm").filter(|table| !table.starts_with('#')) else { continue };
-            let Ok(file) = data.join(database).join(&name).metadata() else { continue };
-            if changed_by(&file) > since {
-                found.push((changed_by(&file), TableFile { database: database.clone(), table: table.to_owned() }));
+            let is_table = name.strip_suffix(".frm").is_some_and(|table| !table.starts_with('#'));
+            if is_table && let Ok(file) = data.join(database).join(&name).metadata() {
+                times.push(changed_by(&file));
             }
         }
     }
-    found.sort_by_key(|(time, _)| *time);
-    Ok(found)
+    Ok(times.into_iter().filter(|time| *time > since).min())
 }
 
-/// Records that the tables that had changed by this time need no further comparison.
-pub(in crate::mariadb) fn set_compared(instance: &Instance, copy: u64, until: u64) -> Result<(), String> {
+/// Changes the record of a copy, unless a clone has replaced that copy meanwhile.
+pub(in crate::mariadb) fn update_record(
+    instance: &Instance,
+    copy: u64,
+    update: impl FnOnce(&mut Record),
+) -> Result<(), String> {
     let _lock = instance.lock()?;
-    let record = instance.record()?;
-    // A clone may have replaced the data meanwhile.
-    if record.id == copy { instance.save(&Record { compared_until: Some(until), ..record }) } else { Ok(()) }
+    let mut record = instance.record()?;
+    if record.id != copy {
+        return Ok(());
+    }
+    update(&mut record);
+    instance.save(&record)
 }
 
-/// How a copy is replaced whose table has differed since this time. Before the latest launch, it may have been the primary.
-pub(in crate::mariadb) fn repair(instance: &Instance, changed: u64) -> Repair {
-    let launched = instance.path(Mark::Process).metadata().map_or(u64::MAX, |mark| changed_by(&mark));
-    if changed > launched { Repair::Clone } else { Repair::KeepingData }
+/// Whether a change at this time is from before the latest launch. The copy may have been the primary then.
+pub(in crate::mariadb) fn precedes_launch(instance: &Instance, changed: u64) -> bool {
+    changed <= instance.path(Mark::Process).metadata().map_or(u64::MAX, |mark| changed_by(&mark))
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use hastmon_sys::program::now;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::ACCOUNTS;
+use super::definition;
 use crate::mariadb::client::{Error, Row, Session, identifier, quote};
 use crate::mariadb::gtid::History;
 use crate::mariadb::instance::{Instance, LONG_TIMEOUT};
@@ -17,23 +19,78 @@ const TEXT_KEYS: &str =
     "tinyint smallint mediumint int bigint decimal char varchar date datetime timestamp time uuid inet4 inet6";
 
 /// The names of a table's directory and file, in MariaDB's encoding for file names.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::mariadb) struct TableFile {
     pub(in crate::mariadb) database: String,
     pub(in crate::mariadb) table: String,
 }
 
+impl TableFile {
+    /// `name` is one of the catalog.
+    pub(super) fn named(name: &str) -> Self {
+        let (database, table) = name.split_once('/').unwrap_or((name, ""));
+        Self { database: database.to_owned(), table: table.to_owned() }
+    }
+
+    pub(super) fn is_accounts(&self) -> bool {
+        ACCOUNTS.strip_suffix('/') == Some(&self.database)
+    }
+}
+
+/// The names of a table and its database in SQL.
+pub(super) struct Names {
+    pub(super) database: String,
+    pub(super) table: String,
+}
+
+fn decode(name: &str) -> String {
+    // The server appends `@@@` to the names that Windows reserves, such as `aux`.
+    format!("CONVERT(CONVERT(BINARY {} USING filename) USING utf8mb4)", quote(name.trim_end_matches("@@@")))
+}
+
+impl Names {
+    pub(super) fn read(session: &mut Session, file: &TableFile) -> Result<Self, Error> {
+        let row = session.row(&format!("SELECT {} AS db, {} AS name", decode(&file.database), decode(&file.table)))?;
+        Ok(Self { database: row.text("db").to_owned(), table: row.text("name").to_owned() })
+    }
+
+    /// Selects the table in `information_schema`, so that the server opens no other.
+    pub(super) fn condition(&self) -> String {
+        format!("table_schema = {} AND table_name = {}", quote(&self.database), quote(&self.table))
+    }
+
+    pub(super) fn quoted(&self) -> String {
+        format!("{}.{}", identifier(&self.database), identifier(&self.table))
+    }
+}
+
 /// The values of a key's columns as text, in hexadecimal digits.
 type Key = Vec<String>;
 
+/// The place at which the reading of a table goes on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Cursor {
+    /// The [`Table::key`] to which `after` belongs.
+    pub(super) key: Vec<(String, String)>,
+    pub(super) after: Key,
+    /// The size of the next range.
+    pub(super) rows: u64,
+}
+
 /// The rows whose key is above `after`, and at most `until`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::mariadb) struct Range {
     pub(super) file: TableFile,
     pub(super) after: Option<Key>,
     pub(super) until: Option<Key>,
     /// The rows are divided into this many groups by their checksum.
     pub(super) groups: u32,
+    /// The next two are only for a primary with `Order::compares_definitions`. The name is encoded like that of a file.
+    #[serde(default)]
+    pub(super) partition: Option<String>,
+    /// The request is for the definition, in place of rows.
+    #[serde(default)]
+    pub(super) is_definition: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -45,6 +102,8 @@ pub(in crate::mariadb) struct Digest {
     pub(super) position: History,
     /// The time of the query that has read the rows.
     pub(super) took: Duration,
+    #[serde(default)]
+    pub(super) version: String,
 }
 
 /// A session whose results do not depend on the server's defaults.
@@ -54,9 +113,20 @@ pub(in crate::mariadb) fn connect(instance: &Instance) -> Result<Session, Error>
     Ok(session)
 }
 
-/// `None` if there is no such table.
+/// `None` for the rows of a table that does not exist, and for the definition of one that is locked or damaged.
 pub(super) fn read(session: &mut Session, range: &Range) -> Result<Option<Digest>, Error> {
-    Table::read(session, &range.file)?.map(|table| sum_up(session, &table, range)).transpose()
+    if !range.is_definition {
+        return Table::read(session, range)?.map(|table| sum_up(session, &table, range)).transpose();
+    }
+    // Without further test commits, no difference becomes certain.
+    let proof = if definition::is_dropping(session)? { 0 } else { read_row(session)? };
+    let Some(sums) = definition::read(session, &range.file)? else { return Ok(None) };
+    finish(session, Digest { sums: sums.into_iter().collect(), proof, ..Digest::default() }).map(Some)
+}
+
+fn finish(session: &mut Session, digest: Digest) -> Result<Digest, Error> {
+    let row = session.row("SELECT @@gtid_binlog_pos AS position, @@version AS version")?;
+    Ok(Digest { position: History::parse(row.text("position"))?, version: row.text("version").to_owned(), ..digest })
 }
 
 pub(super) fn sum_up(session: &mut Session, table: &Table, range: &Range) -> Result<Digest, Error> {
@@ -72,9 +142,7 @@ pub(super) fn sum_up(session: &mut Session, table: &Table, range: &Range) -> Res
     );
     let (proof, began) = (read_row(session)?, now());
     let sums = select(session, &query)?.iter().map(|row| (row.number("part"), row.number("total"))).collect();
-    let took = now() - began;
-    let position = History::parse(session.row("SELECT @@gtid_binlog_pos AS position")?.text("position"))?;
-    Ok(Digest { sums, proof, position, took })
+    finish(session, Digest { sums, proof, took: now() - began, ..Digest::default() })
 }
 
 /// The client does not understand every identifier, so it gets the statement as a string.
@@ -91,26 +159,19 @@ pub(super) struct Table {
     columns: Vec<String>,
     /// The columns that divide the table into ranges, each with the character set of its text. A table without such an
     /// index is one range.
-    key: Vec<(String, String)>,
+    pub(super) key: Vec<(String, String)>,
 }
 
 impl Table {
-    /// `None` also for a view, and for an engine whose tables are outside the promise.
-    pub(super) fn read(session: &mut Session, file: &TableFile) -> Result<Option<Self>, Error> {
-        // The server appends `@@@` to the names that Windows reserves, such as `aux`.
-        let decode = |name: &str| {
-            format!("CONVERT(CONVERT(BINARY {} USING filename) USING utf8mb4)", quote(name.trim_end_matches("@@@")))
-        };
-        let names =
-            session.row(&format!("SELECT {} AS db, {} AS name", decode(&file.database), decode(&file.table)))?;
-        let (database, table) = (names.text("db"), names.text("name"));
-        let name = format!("{}.{}", identifier(database), identifier(table));
-        let this = format!("table_schema = {} AND table_name = {}", quote(database), quote(table));
+    /// `None` also for a view, and for an engine that keeps no rows in the data directory.
+    pub(super) fn read(session: &mut Session, range: &Range) -> Result<Option<Self>, Error> {
+        let names = Names::read(session, &range.file)?;
+        let (name, this) = (names.quoted(), names.condition());
         let found = session.row(&format!(
             "SELECT engine FROM information_schema.tables WHERE {this} AND table_type NOT IN ('VIEW', 'SEQUENCE')"
         ))?;
         match found.text("engine") {
-            "InnoDB" | "Aria" => {}
+            "InnoDB" | "Aria" | "MyISAM" | "CSV" | "ARCHIVE" => {}
             "NULL" => return Err(format!("{name} is locked or damaged").into()),
             _ => return Ok(None),
         }
@@ -124,6 +185,15 @@ impl Table {
              ORDER BY index_name <> 'PRIMARY', non_unique, index_name, seq_in_index"
         ))?;
         let (mut source, mut key) = (name.clone(), Vec::new());
+        if let Some(partition) = &range.partition {
+            let wanted = decode(partition);
+            let found = session.column(&format!(
+                "SELECT {wanted} FROM information_schema.partitions WHERE {this} \
+                 AND BINARY {wanted} IN (partition_name, subpartition_name)"
+            ))?;
+            let Some(partition) = found.first() else { return Ok(None) };
+            source += &format!(" PARTITION ({})", identifier(partition));
+        }
         for index in indexes.chunk_by(|one, other| one.text("name") == other.text("name")) {
             key = index.iter().map_while(|part| key_column(part, &columns)).collect();
             if let Some(first) = index.first().filter(|_| !key.is_empty()) {
@@ -133,6 +203,10 @@ impl Table {
         }
         let columns = columns.iter().map(|column| identifier(column.text("name"))).collect();
         Ok(Some(Self { name, source, columns, key }))
+    }
+
+    pub(super) fn has_more_rows_than(&self, session: &mut Session, rows: u64) -> Result<bool, Error> {
+        Ok(!select(session, &format!("SELECT 1 FROM {} LIMIT 1 OFFSET {rows}", self.source))?.is_empty())
     }
 
     /// The key that ends the next range of about this many rows. `None` if that range is the last.

@@ -35,8 +35,8 @@ struct Suspect {
 }
 
 impl Suspect {
-    fn verdict(&self) -> Verdict {
-        if self.sightings >= CERTAIN_SIGHTINGS && self.proofs.len() >= CERTAIN_PROOFS {
+    fn verdict(&self, is_doubt_enough: bool) -> Verdict {
+        if self.sightings >= CERTAIN_SIGHTINGS && (is_doubt_enough || self.proofs.len() >= CERTAIN_PROOFS) {
             Verdict::Different
         } else if self.sightings >= LIKELY_SIGHTINGS {
             Verdict::Likely
@@ -48,6 +48,8 @@ impl Suspect {
 
 #[derive(Default)]
 pub(super) struct Suspects {
+    /// No test commits are needed. A primary makes none while its only standby is kept from joining.
+    is_doubt_enough: bool,
     readings: u32,
     /// The groups that were equal in any reading.
     cleared: BTreeSet<u64>,
@@ -56,6 +58,10 @@ pub(super) struct Suspects {
 }
 
 impl Suspects {
+    pub(super) fn new(is_doubt_enough: bool) -> Self {
+        Self { is_doubt_enough, ..Self::default() }
+    }
+
     pub(super) fn add(&mut self, primary: &Digest, own: &Digest) -> Verdict {
         let sum = |digest: &Digest, group| digest.sums.get(&group).copied().unwrap_or_default();
         let amount = |group| sum(primary, group).wrapping_sub(sum(own, group));
@@ -78,7 +84,7 @@ impl Suspects {
             }
             amount(group) != 0 && suspect.misses < MAX_MISSES
         });
-        self.open.values().map(Suspect::verdict).max().unwrap_or(Verdict::Equal)
+        self.open.values().map(|suspect| suspect.verdict(self.is_doubt_enough)).max().unwrap_or(Verdict::Equal)
     }
 }
 

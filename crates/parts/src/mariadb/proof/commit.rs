@@ -4,6 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use super::{Attempt, Outcome, Proof};
 use crate::mariadb::client::{Error, LOCK_TIMEOUT, NO_SUCH_TABLE, Session, tolerating};
+use crate::mariadb::compare::journal;
+use crate::mariadb::compare::round::Rounds;
 use crate::mariadb::gtid::History;
 use crate::mariadb::instance::Instance;
 
@@ -31,15 +33,25 @@ pub(in crate::mariadb) fn read_row(session: &mut Session) -> Result<u64, Error> 
 /// Commits once, and returns the session for the next attempt. `may_log` waits until a replica can receive the commit.
 /// Without one, a logged commit would be a write that only this copy has, and could make a rejoining copy need a clone.
 pub(in crate::mariadb) fn commit(
-    instance: &Instance,
+    (instance, rounds): (&Instance, &Rounds),
     session: Option<Session>,
     attempt: Attempt,
     may_log: impl FnOnce() -> bool,
 ) -> (Option<Session>, Outcome) {
     let opened = session.map_or_else(|| open(instance), |session| Ok((session, true)));
     let Ok((mut session, may_stay)) = opened else { return (None, Outcome::NoSession) };
-    let result = if may_log() { commit_logged(&mut session, attempt) } else { commit_local(&mut session) };
-    match result {
+    let is_logged = may_log();
+    let mut run = || {
+        session.run(&format!("SET sql_log_bin = {}", u8::from(is_logged)))?;
+        if is_logged && attempt.creates_row {
+            session.run(&format!("{CREATE}; {}", journal::CREATE))?;
+        }
+        if !rounds.name_changes(instance, &mut session, is_logged)? {
+            return Ok(locked());
+        }
+        if is_logged { commit_logged(&mut session, attempt.after) } else { commit_local(&mut session) }
+    };
+    match run() {
         Ok(outcome) => (may_stay.then_some(session), outcome),
         Err(error) if UNUSABLE.contains(&error.code) => (None, Outcome::Missing),
         Err(error) if error.is_answer() => (None, Outcome::Failed(error)),
@@ -61,11 +73,7 @@ fn locked() -> Outcome {
     Outcome::Failed(Error { code: LOCK_TIMEOUT, text: String::new() })
 }
 
-fn commit_logged(session: &mut Session, Attempt { after, creates_row }: Attempt) -> Result<Outcome, Error> {
-    session.run("SET sql_log_bin = 1")?;
-    if creates_row {
-        session.run(CREATE)?;
-    }
+fn commit_logged(session: &mut Session, after: u64) -> Result<Outcome, Error> {
     let time = time_of_day().max(after + 1);
     let row = session.row(&format!(
         "SET @earlier = @@last_gtid; {}; SELECT @has_failed AS is_locked, @earlier AS earlier, @@last_gtid AS gtid",
@@ -84,7 +92,7 @@ fn commit_logged(session: &mut Session, Attempt { after, creates_row }: Attempt)
 
 /// Commits a transaction that leaves no change behind.
 fn commit_local(session: &mut Session) -> Result<Outcome, Error> {
-    session.run("SET sql_log_bin = 0; BEGIN")?;
+    session.run("BEGIN")?;
     for statement in
         ["INSERT INTO hastmon.notes (id) VALUES ('test')", "DELETE FROM hastmon.notes WHERE id = 'test'", "COMMIT"]
     {

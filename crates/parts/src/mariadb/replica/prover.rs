@@ -7,7 +7,8 @@ use hastmon_sys::program::now;
 
 use crate::mariadb::client::Session;
 use crate::mariadb::compare::changed;
-use crate::mariadb::instance::{Instance, Mark};
+use crate::mariadb::compare::round::Rounds;
+use crate::mariadb::instance::{Instance, Mark, TIMEOUT};
 use crate::mariadb::link::{Downlinks, Statuses};
 use crate::mariadb::logs;
 use crate::mariadb::observe::Observation;
@@ -22,6 +23,9 @@ pub(super) struct Prover {
     is_single: bool,
     pub(super) proofs: Proofs,
     session: Option<Session>,
+    rounds: Rounds,
+    /// Until then, a confirmation may have been given for a planned move.
+    unsure_until: Duration,
     job: Option<Job<(Option<Session>, Outcome)>>,
     /// While a commit is overdue: the newest file of the binary log, and its size.
     log: Option<(String, u64)>,
@@ -29,7 +33,16 @@ pub(super) struct Prover {
 
 impl Prover {
     pub(super) fn new(instance: Instance, is_single: bool) -> Self {
-        Self { instance, is_single, proofs: Proofs::default(), session: None, job: None, log: None }
+        Self {
+            instance,
+            is_single,
+            proofs: Proofs::default(),
+            session: None,
+            rounds: Rounds::default(),
+            unsure_until: Duration::ZERO,
+            job: None,
+            log: None,
+        }
     }
 
     /// Takes the result of a commit that has ended.
@@ -51,6 +64,9 @@ impl Prover {
         (links, chosen): (&Downlinks, Option<&String>),
         is_moving: bool,
     ) {
+        if is_moving {
+            self.unsure_until = now() + TIMEOUT;
+        }
         let log =
             if self.proofs.is_overdue(now()) { self.instance.line.act(logs::newest).ok().flatten() } else { None };
         let has_grown = std::mem::replace(&mut self.log, log) != self.log;
@@ -58,9 +74,9 @@ impl Prover {
         let Some(attempt) = self.proofs.step(facts) else { return };
         let has_receiver = !seen.waits || seen.counter("clients") > 0;
         let (is_single, next_contact) = (self.is_single, links.next_contact(chosen.filter(|_| seen.waits).cloned()));
-        let (instance, session) = (self.instance.clone(), self.session.take());
+        let (instance, session, rounds) = (self.instance.clone(), self.session.take(), self.rounds.clone());
         let may_log = move || has_receiver && (is_single || next_contact());
-        self.job = Some(Job::start(move || Ok(commit(&instance, session, attempt, may_log))));
+        self.job = Some(Job::start(move || Ok(commit((&instance, &rounds), session, attempt, may_log))));
     }
 
     /// Takes the confirmation of the in-sync replica. It has compared the tables that had changed here by that commit, so
@@ -78,9 +94,16 @@ impl Prover {
             }
             None => true,
         };
-        if has_changes {
+        // For a planned move, the standby confirms a commit before it has read all of a large table.
+        let compared = if now() < self.unsure_until { 0 } else { self.rounds.last_named().min(proof.time) };
+        if has_changes || compared > record.journal_compared {
             // A failure only causes a further comparison.
-            let _ = changed::set_compared(&self.instance, record.id, proof.time);
+            let _ = changed::update_record(&self.instance, record.id, |record| {
+                record.journal_compared = record.journal_compared.max(compared);
+                if has_changes {
+                    record.compared_until = Some(proof.time);
+                }
+            });
         }
     }
 }

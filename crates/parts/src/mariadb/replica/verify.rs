@@ -1,18 +1,19 @@
 //! A standby's side of the test commits. It confirms one when it has read the row, and has compared every table that had
-//! changed by then.
+//! changed by then. A planned move does not wait for the end of a large table.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_sys::program::now;
 
 use crate::mariadb::client::Session;
-use crate::mariadb::compare::{self, Comparison, Progress, changed, digest};
+use crate::mariadb::compare::round::{Compared, Peer, Rounds};
+use crate::mariadb::compare::{Progress, digest};
 use crate::mariadb::instance::Instance;
 use crate::mariadb::link::{Order, locked};
 use crate::mariadb::observe::Observation;
 use crate::mariadb::proof::Proof;
-use crate::mariadb::proof::commit::{read_row, time_of_day};
+use crate::mariadb::proof::commit::read_row;
 use crate::mariadb::record::{Damage, Repair};
 use crate::shared::channel::Channel;
 use crate::shared::job::Job;
@@ -24,10 +25,15 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 /// The row must be outdated after this many test commits in a row. A restored dump sets it back once.
 const MAX_MISSES: u8 = 3;
 
+/// A planned move waits this long for the reading of large tables. The former primary then compares them, and keeps its data
+/// if they differ.
+const MOVE_WAIT: Duration = Duration::from_secs(4);
+/// The time between two checks that fail.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
 enum Checked {
-    Confirmed,
     OutdatedRow,
-    Different(Damage),
+    Compared(Compared),
 }
 
 /// The checks against one primary. A running comparison ends with this.
@@ -39,12 +45,19 @@ pub(super) struct Verifier {
     job: Option<Job<(Option<Session>, Checked)>>,
     began: Duration,
     progress: Arc<Mutex<Progress>>,
+    rounds: Rounds,
+    is_unfinished: bool,
+    /// `Record::has_crashed`, once it is known.
+    has_crashed: Option<bool>,
+    moving_since: Option<Duration>,
     /// The commit that is checked next or now, and the last one for which a check has begun.
     awaited: Option<Proof>,
     last_begun: Option<Proof>,
     unconfirmed_since: Option<Duration>,
     error: Option<String>,
+    /// The test commits in a row whose row was outdated, and the time of the last.
     misses: u8,
+    missed: Option<u64>,
     /// The [`Proof::time`] of the last confirmed commit.
     pub(super) confirmed: u64,
     pub(super) damage: Option<Damage>,
@@ -59,39 +72,57 @@ impl Verifier {
             job: None,
             began: Duration::ZERO,
             progress: Arc::default(),
+            rounds: Rounds::default(),
+            is_unfinished: false,
+            moving_since: None,
+            has_crashed: None,
             awaited: None,
             last_begun: None,
             unconfirmed_since: None,
             error: None,
             misses: 0,
+            missed: None,
             confirmed: 0,
             damage: None,
         }
     }
 
     pub(super) fn step(&mut self, instance: &Instance, order: Option<&Order>, seen: &Observation) {
+        let is_moving = order.is_some_and(|order| order.is_moving);
+        self.moving_since = is_moving.then(|| self.moving_since.unwrap_or_else(now));
         self.collect(Duration::ZERO);
-        locked(&self.progress).is_hurried = order.is_some_and(|order| order.is_moving);
+        if self.has_crashed != Some(false) {
+            self.has_crashed = instance.record().ok().map(|record| record.has_crashed);
+        }
+        // After a crash, the checks do not wait for a test commit.
+        let has_crashed = self.has_crashed == Some(true);
+        locked(&self.progress).is_hurried = is_moving || has_crashed;
+        let Some(order) = order else { return };
         if self.job.is_some() || self.damage.is_some() {
             return;
         }
         let is_applied = |proof: &Proof| seen.applied.end() >= proof.number;
-        let latest = order.and_then(|order| order.proof).filter(|proof| Some(*proof) != self.last_begun);
+        let latest = order.proof.filter(|proof| Some(*proof) != self.last_begun);
         // A replica that is always behind never has the latest commit.
         self.awaited = latest.filter(is_applied).or(self.awaited).or(latest);
-        let Some(proof) = self.awaited.take_if(|proof| is_applied(proof)) else { return };
-        (self.last_begun, self.began) = (Some(proof), now());
+        let proof = self.awaited.take_if(|proof| is_applied(proof));
+        let may_repeat = self.error.is_none() || now() >= self.began + RETRY_AFTER;
+        if proof.is_none() && !(may_repeat && (self.is_unfinished || has_crashed)) {
+            return;
+        }
+        (self.last_begun, self.began) = (proof.or(self.last_begun), now());
         self.unconfirmed_since.get_or_insert_with(now);
         let (instance, session, progress) = (instance.clone(), self.session.take(), Arc::downgrade(&self.progress));
-        let (channel, primary) = (self.channel.clone(), self.primary.clone());
+        let (rounds, row) = (self.rounds.clone(), self.last_begun.map(|proof| proof.time));
+        let (channel, node) = (self.channel.clone(), self.primary.clone());
+        let primary = Peer { channel, node, compares_definitions: order.compares_definitions };
         self.job = Some(Job::start(move || {
             let is_new = session.is_none();
             let mut session = session.map_or_else(|| digest::connect(&instance), Ok)?;
             let may_stay = !is_new || !session.is_beyond_limit()?;
-            let checked = if read_row(&mut session)? < proof.time {
-                Checked::OutdatedRow
-            } else {
-                compare_changed_tables(&instance, &mut session, (&channel, &primary), &progress)?
+            let checked = match row {
+                Some(time) if read_row(&mut session)? < time => Checked::OutdatedRow,
+                _ => Checked::Compared(rounds.compare(&instance, &mut session, &primary, &progress)?),
             };
             Ok((may_stay.then_some(session), checked))
         }));
@@ -105,19 +136,34 @@ impl Verifier {
             Some(Ok(result)) => result,
         };
         (self.session, self.error) = (session, None);
+        self.is_unfinished = matches!(checked, Checked::Compared(Compared::Unfinished));
         // Further tables may have changed during a long check, so its warning lasts until the next has ended.
-        if now() < self.began + WARN_AFTER {
+        if now() < self.began + WARN_AFTER && !self.is_unfinished {
             (self.unconfirmed_since, *locked(&self.progress)) = (None, Progress::default());
         }
+        let time = self.last_begun.map_or(0, |proof| proof.time);
         match checked {
-            Checked::Confirmed => (self.confirmed, self.misses) = (self.last_begun.map_or(0, |proof| proof.time), 0),
+            Checked::Compared(Compared::Equal) => (self.confirmed, self.misses) = (time, 0),
+            Checked::Compared(Compared::Unfinished) => {
+                self.misses = 0;
+                if self.moving_since.is_some_and(|since| now() >= since + MOVE_WAIT) {
+                    self.confirmed = time;
+                }
+            }
+            Checked::Compared(Compared::Different(damage)) => self.damage = Some(damage),
+            // Only a new test commit counts as a miss.
+            Checked::OutdatedRow if self.missed.replace(time) == Some(time) => {}
             Checked::OutdatedRow if self.misses + 1 < MAX_MISSES => self.misses += 1,
             Checked::OutdatedRow => {
                 let why = "the primary's test commits do not change its data".to_owned();
                 self.damage = Some(Damage { why, repair: Some(Repair::KeepingData) });
             }
-            Checked::Different(damage) => self.damage = Some(damage),
         }
+    }
+
+    /// Whether the checks have failed for a while. A commit that waits for this very standby can hold a lock that they need.
+    pub(super) fn is_failing(&self) -> bool {
+        self.error.is_some() && self.unconfirmed_since.is_some_and(|since| now() >= since + WARN_AFTER)
     }
 
     pub(super) fn warning(&self) -> Option<String> {
@@ -125,44 +171,10 @@ impl Verifier {
         self.unconfirmed_since.filter(|since| progress.is_suspect || now() >= *since + WARN_AFTER)?;
         Some(match (&self.error, &progress.table) {
             (Some(why), _) => format!("its tables cannot be compared with the primary's: {why}"),
-            (None, Some(table)) => format!(
-                "{table} has changed, and is being compared with the primary's; until then, a failover may serve other values"
+            (None, Some((table, why))) => format!(
+                "{table} {why}, and is being compared with the primary's; until then, a move or failover may serve other values"
             ),
             (None, None) => "its server has not answered a check of the primary's test commit".to_owned(),
         })
     }
-}
-
-fn compare_changed_tables(
-    instance: &Instance,
-    session: &mut Session,
-    (channel, primary): (&Channel, &str),
-    progress: &Weak<Mutex<Progress>>,
-) -> Result<Checked, String> {
-    let (record, began) = (instance.record()?, time_of_day());
-    let Some(since) = record.compared_until.filter(|since| *since <= began) else {
-        // The copy is from 1.0.0-beta.4, or the clock was set back.
-        return changed::set_compared(instance, record.id, began).map(|()| Checked::Confirmed);
-    };
-    let databases = instance.line.act(|data| changed::databases(data, since))?;
-    if databases.is_empty() {
-        return Ok(Checked::Confirmed);
-    }
-    let tables = instance.line.act(|data| changed::tables(data, &databases, since))?;
-    if !tables.is_empty() {
-        let stream = channel.connect(primary, compare::SERVICE).map_err(|error| error.to_string())?;
-        let (mut comparison, mut saved_at) = (Comparison::new(session, &stream.socket, progress)?, now());
-        for (changed_by, file) in &tables {
-            // After an error, a long list continues here.
-            if now() >= saved_at + WARN_AFTER {
-                changed::set_compared(instance, record.id, began.min(changed_by - 1))?;
-                saved_at = now();
-            }
-            if let Some(table) = comparison.find_difference(file)? {
-                let why = format!("{table} differs from the primary's after a change of its structure");
-                return Ok(Checked::Different(Damage { why, repair: Some(changed::repair(instance, *changed_by)) }));
-            }
-        }
-    }
-    changed::set_compared(instance, record.id, began).map(|()| Checked::Confirmed)
 }

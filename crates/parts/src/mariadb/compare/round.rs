@@ -1,0 +1,219 @@
+//! The work on the catalog that goes with each test commit. The primary names its changed tables before the commit. A
+//! standby compares them and its own before it confirms the commit.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use hastmon_sys::program::now;
+
+use super::catalog::Catalog;
+use super::change::{Cause, Change, Extent, Place};
+use super::digest::TableFile;
+use super::{Comparison, Progress, Reading, SERVICE, changed, definition, journal, unlogged};
+use crate::mariadb::client::{Error, Session};
+use crate::mariadb::instance::Instance;
+use crate::mariadb::link::locked;
+use crate::mariadb::proof::commit::time_of_day;
+use crate::mariadb::record::Damage;
+use crate::shared::channel::Channel;
+use crate::shared::job::Job;
+
+/// How long a test commit waits for the scan of the files. A longer wait would count as a commit that hangs.
+const SCAN_WAIT: Duration = Duration::from_secs(1);
+/// A standby reads large tables for this long, and then looks for further changes.
+const READ_TIME: Duration = Duration::from_secs(1);
+/// The time in each round for the checksums of columns. With many tables, they take several rounds.
+const COLUMNS_TIME: Duration = Duration::from_millis(100);
+
+/// The catalog, once it is loaded.
+#[derive(Clone, Default)]
+pub(in crate::mariadb) struct Rounds(Arc<Mutex<Option<Catalog>>>);
+
+/// The node with which a standby compares.
+pub(in crate::mariadb) struct Peer {
+    pub(in crate::mariadb) channel: Channel,
+    pub(in crate::mariadb) node: String,
+    pub(in crate::mariadb) compares_definitions: bool,
+}
+
+pub(in crate::mariadb) enum Compared {
+    Equal,
+    /// All definitions and first rows are equal, but large tables are still being read.
+    Unfinished,
+    Different(Damage),
+}
+
+impl Rounds {
+    fn with<T>(&self, instance: &Instance, work: impl FnOnce(&mut Catalog) -> Result<T, String>) -> Result<T, String> {
+        let mut slot = locked(&self.0);
+        let catalog = match &mut *slot {
+            Some(catalog) => catalog,
+            none => none.insert(Catalog::load(instance)?),
+        };
+        let result = work(catalog);
+        catalog.save(instance).and(result)
+    }
+
+    /// The last entry that this primary has written into the journal. Zero while the catalog is in use.
+    pub(in crate::mariadb) fn last_named(&self) -> u64 {
+        self.0.try_lock().map_or(0, |slot| slot.as_ref().map_or(0, |catalog| catalog.journal_written))
+    }
+
+    /// Finds the primary's changed tables, and writes them into the journal if the session `is_logged`. Returns false if a
+    /// lock has prevented that.
+    pub(in crate::mariadb) fn name_changes(
+        &self,
+        instance: &Instance,
+        session: &mut Session,
+        is_logged: bool,
+    ) -> Result<bool, Error> {
+        // A slow scan is left running. Its result is written in a later round, before the next scan can delay it again.
+        let Ok(mut slot) = self.0.try_lock() else { return Ok(true) };
+        if is_logged
+            && let Some(catalog) = slot.as_mut()
+            && !journal::write(instance, session, catalog)?
+        {
+            return Ok(false);
+        }
+        drop(slot);
+        let (rounds, owned) = (self.clone(), instance.clone());
+        let scan = Job::start(move || rounds.with(&owned, |catalog| catalog.scan(&owned)));
+        match scan.result(SCAN_WAIT) {
+            None => return Ok(true),
+            // The server may still commit, as on a full disk, and the next round tries again.
+            Some(Err(why)) => eprintln!("cannot update the list of tables: {why}"),
+            Some(Ok(())) => {}
+        }
+        let mut slot = locked(&self.0);
+        let Some(catalog) = slot.as_mut() else { return Ok(true) };
+        unlogged::note(instance, session, catalog, Place::FormerPrimary)?;
+        if is_logged { journal::write(instance, session, catalog) } else { Ok(true) }
+    }
+
+    /// Compares a standby's pending tables with the primary's.
+    pub(in crate::mariadb) fn compare(
+        &self,
+        instance: &Instance,
+        session: &mut Session,
+        primary: &Peer,
+        progress: &Weak<Mutex<Progress>>,
+    ) -> Result<Compared, String> {
+        self.with(instance, |catalog| {
+            let (record, began) = (instance.record()?, time_of_day());
+            journal::read(instance, session, catalog)?;
+            unlogged::note(instance, session, catalog, Place::Standby)?;
+            catalog.scan(instance)?;
+            catalog.save(instance)?;
+            let had_work = !catalog.pending.is_empty();
+            if had_work {
+                let stream = primary.channel.connect(&primary.node, SERVICE).map_err(|error| error.to_string())?;
+                let mut comparison = Comparison::new(session, &stream.socket, progress)?;
+                comparison.is_doubt_enough = record.has_crashed;
+                let mut damage = sample_all(&mut comparison, catalog, primary.compares_definitions)?;
+                if damage.is_none() {
+                    damage = read_some(&mut comparison, catalog)?;
+                }
+                if let Some(damage) = damage {
+                    return Ok(Compared::Different(damage));
+                }
+            }
+            let is_finished = catalog.pending.is_empty();
+            if record.has_crashed && !catalog.has_doubt_after_crash() {
+                changed::update_record(instance, record.id, |record| record.has_crashed = false)?;
+            }
+            if is_finished && (had_work || record.compared_until.is_none()) {
+                changed::update_record(instance, record.id, |record| record.compared_until = Some(began))?;
+            }
+            note_columns(instance, session, catalog)?;
+            Ok(if is_finished { Compared::Equal } else { Compared::Unfinished })
+        })
+    }
+}
+
+const fn reason(change: &Change) -> &'static str {
+    match change.cause {
+        Cause::Structure => "has changed",
+        Cause::Unlogged | Cause::PartlyLogged => "may have been changed without the binary log",
+        Cause::Crash => "may have lost a change in a crash",
+    }
+}
+
+/// Compares the definition and the first rows of each pending table. Only those whose further rows may differ stay pending.
+fn sample_all(
+    comparison: &mut Comparison<'_>,
+    catalog: &mut Catalog,
+    compares_definitions: bool,
+) -> Result<Option<Damage>, String> {
+    let names: Vec<String> = catalog.pending.keys().cloned().collect();
+    for name in names {
+        let Some(change) = catalog.pending.get_mut(&name).filter(|change| !change.is_sampled) else { continue };
+        let file = TableFile::named(&name);
+        let shown = comparison.begin(&file, reason(change))?;
+        let mut differs = compares_definitions && comparison.definition_differs(&file, &shown)?;
+        let has_rows = !file.table.is_empty();
+        differs = differs || (has_rows && comparison.first_rows_differ(&file, None)?);
+        if compares_definitions {
+            for partition in &change.partitions {
+                differs = differs || comparison.first_rows_differ(&file, Some(partition))?;
+            }
+        }
+        if differs {
+            return Ok(Some(change.damage(&shown)));
+        }
+        if has_rows && change.extent == Extent::Rebuilt {
+            let known = catalog.tables.get(&name).and_then(|entry| entry.columns);
+            let has_same_columns = known == Some(definition::of_columns(comparison.session, &file)?);
+            change.extent = if has_same_columns { Extent::FirstRows } else { Extent::AllRows };
+        }
+        change.is_sampled = true;
+        if !has_rows || change.extent == Extent::FirstRows {
+            catalog.settle(&name);
+        }
+    }
+    Ok(None)
+}
+
+/// Goes on with the tables that are read whole. Those that keep a crashed copy from joining come first.
+fn read_some(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<Option<Damage>, String> {
+    let deadline = now() + READ_TIME;
+    let mut names: Vec<String> = catalog.pending.keys().cloned().collect();
+    names.sort_by_key(|name| catalog.pending.get(name).map(|change| std::cmp::Reverse(change.cause)));
+    for name in names {
+        let Some(change) = catalog.pending.get_mut(&name) else { continue };
+        let file = TableFile::named(&name);
+        let shown = comparison.begin(&file, reason(change))?;
+        match comparison.read_on(&file, change.cursor.clone(), deadline)? {
+            Reading::Different => return Ok(Some(change.damage(&shown))),
+            Reading::Paused(cursor) => change.cursor = Some(cursor),
+            Reading::Equal if change.needs_second_pass => (change.cursor, change.needs_second_pass) = (None, false),
+            Reading::Equal => catalog.settle(&name),
+        }
+        if now() >= deadline {
+            break;
+        }
+    }
+    Ok(None)
+}
+
+/// Records the columns of tables that need no comparison, so that a later rebuild with the same columns needs none either.
+fn note_columns(instance: &Instance, session: &mut Session, catalog: &mut Catalog) -> Result<(), Error> {
+    let deadline = now() + COLUMNS_TIME;
+    let is_table = |name: &str| !name.ends_with('/');
+    let unknown = catalog.tables.iter().filter(|(name, entry)| entry.columns.is_none() && is_table(name));
+    let names: Vec<String> = unknown.map(|(name, _)| name.clone()).collect();
+    for name in names {
+        if catalog.pending.contains_key(&name) {
+            continue;
+        }
+        let columns = definition::of_columns(session, &TableFile::named(&name))?;
+        if catalog.is_current(instance, &name)
+            && let Some(entry) = catalog.tables.get_mut(&name)
+        {
+            (entry.columns, catalog.is_unsaved) = (Some(columns), true);
+        }
+        if now() >= deadline {
+            break;
+        }
+    }
+    Ok(())
+}
