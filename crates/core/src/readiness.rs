@@ -193,6 +193,8 @@ pub enum Cause {
     Replication,
     /// Its server has other settings or access rules than the primary's.
     Settings,
+    /// Its server sorts differently from the primary's, so it would misread the indexes.
+    Sorting,
     /// It has another version of a container image than the primary runs.
     Image,
     /// Its server would fail some clients.

@@ -136,7 +136,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
             Shell::Fish => include_str!("completion/hastmonctl.fish"),
         }),
         CtlCommand::CompleteNames { of } => complete_names(args, *of),
-        CtlCommand::Switchover { resource, to } => operate::switchover(&control_in_use(args)?, resource, to.as_deref()),
+        CtlCommand::Switchover { yes, resource, to } => switchover(args, resource, to.as_deref(), *yes),
         CtlCommand::Alert { from, .. } => crate::alert::test(&control_in_use(args)?, from.as_deref()),
         CtlCommand::Import(import) => crate::import::import(import),
         CtlCommand::Cluster { probe: true, .. } => probe_cluster(args),
@@ -400,6 +400,10 @@ fn show_history(args: &CtlArgs, history: &cli::HistoryArgs) -> Result<u8, Contro
     let what = ShowOptions { filter, last, json: history.json, follow: history.follow };
     show(&path, what, io::stdout().lock()).map_err(|source| ControlError::History { path, source })?;
     Ok(sysexits::OK)
+}
+
+fn switchover(args: &CtlArgs, resource: &str, to: Option<&str>, yes: bool) -> Result<u8, ControlError> {
+    operate::switchover(&control_in_use(args)?, resource, to, yes)
 }
 
 fn watch(args: &CtlArgs, names: &[String], statedir: Option<&PathBuf>) -> Result<u8, ControlError> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_core::readiness::Cause;
 use hastmon_core::restriction::Scope;
 use hastmon_core::rollout::Failure;
 use hastmon_core::rollout::detach::guards_data;
@@ -17,6 +18,7 @@ use hastmon_core::wire::request::{Request, Via};
 use hastmon_host::cluster::call::CallError;
 use hastmon_host::cluster::view::ClusterView;
 use hastmon_host::os::{clock, sysexits};
+use hastmon_host::script::printable;
 use hastmon_parts::detached::DetachMark;
 
 use crate::client::{ControlError, call, confirm, done, operator, print, status};
@@ -118,7 +120,26 @@ pub(super) fn restart(control: &Path, name: &str, part: Option<String>) -> Resul
     show_pause_reply(&request(control, detail.as_ref().and_then(remote_holder), &[name.into()], operation)?)
 }
 
-pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>) -> Result<u8, ControlError> {
+/// The warnings about the possible targets whose server would misread the primary's indexes.
+fn other_sorting(control: &Path, name: &str, to: Option<&str>) -> String {
+    let mut text = String::new();
+    for verdict in detail_of(control, name).iter().flat_map(|detail| &detail.standbys) {
+        for (cause, why) in &verdict.causes {
+            if *cause == Cause::Sorting && to.is_none_or(|to| to == verdict.node) {
+                text += &(printable::line(&format!("{}: {why}", verdict.node)) + "\n");
+            }
+        }
+    }
+    text
+}
+
+pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>, yes: bool) -> Result<u8, ControlError> {
+    let warning = other_sorting(control, name, to);
+    if yes {
+        eprint!("{warning}");
+    } else if !warning.is_empty() && !confirm(&warning, "you will rebuild the indexes", &format!("move {name}"))? {
+        return Ok(sysexits::USAGE);
+    }
     let before = verdict::before(control, name);
     let reply = forward::switchover(control, name, to)?;
     print(&steps_text(&reply.steps))?;

@@ -108,6 +108,10 @@ pub struct Audit {
 impl Audit {
     /// The digest of a setting that may have any value on other nodes.
     pub const ANY: u64 = 0;
+    /// The entries of `settings` that decide the order of an index: the processor, and the versions of the collations in use.
+    pub const ARCHITECTURE: &str = "architecture";
+    /// See [`ARCHITECTURE`](Self::ARCHITECTURE).
+    pub const COLLATIONS: [&str; 2] = ["libc_collations", "icu_collations"];
     /// The most settings that a node sends with each heartbeat. A tuned server has a few dozen.
     pub const MAX_SETTINGS: usize = 100;
     /// The most findings that a node reports. One cause can fail a thousand databases.

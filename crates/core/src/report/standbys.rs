@@ -6,6 +6,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::Audit;
+
 use super::{brief, findings};
 use crate::cause::CauseName;
 use crate::config::{Part, Program};
@@ -103,6 +105,7 @@ fn causes(now: Instant, supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<
         causes.extend(findings::of_clients(node.name, false, &copy.audit.findings).map(|text| (Cause::Clients, text)));
         let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
         causes.extend(difference.map(|text| (Cause::Settings, text)));
+        causes.extend(primary.and_then(|primary| other_sorting(copy, primary)).map(|text| (Cause::Sorting, text)));
         if let Some((name, why)) = primary.and_then(|(name, theirs)| Some((name, theirs.audit.error.as_ref()?))) {
             let head = public!("its settings cannot be compared, because a test session on {name} fails: ");
             causes.push((Cause::Unknown, head + sanitize(why)));
@@ -173,8 +176,25 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
     all.into_iter().filter_map(|(cause, text)| Some((cause, text?)))
 }
 
+fn decides_sorting(setting: &str) -> bool {
+    setting == Audit::ARCHITECTURE || Audit::COLLATIONS.contains(&setting)
+}
+
+fn other_sorting(copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Message> {
+    let names: Vec<&str> = copy.audit.differences(&theirs.audit).into_iter().filter(|it| decides_sorting(it)).collect();
+    if names.is_empty() {
+        return None;
+    }
+    Some(
+        public!("its server may sort differently from that on {primary} (other {})", names.join(" and "))
+            + ", so its indexes would miss rows: use the same operating system on both, or after a move run \
+               reindexdb --all before clients write",
+    )
+}
+
 fn difference(program: &Program, copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Message> {
     let mut names = Vec::from_iter(copy.audit.differences(&theirs.audit));
+    names.retain(|name| !decides_sorting(name));
     // A load balancer can use a port for each node. Clients of a floating address cannot.
     let has_address = matches!(program, Program::Parts(parts) if parts.iter().any(Part::is_address));
     if has_address && copy.port.zip(theirs.port).is_some_and(|(here, there)| here != there) {
@@ -247,6 +267,7 @@ fn describe_briefly(cause: Cause, name: &str, nodes: &[Node<'_>]) -> Message {
         }
         Cause::Image => "it lacks the primary's container images".into(),
         Cause::Settings => "its server's settings differ from the primary's".into(),
+        Cause::Sorting => "its server may sort differently from the primary's".into(),
         Cause::Clients => copy
             .and_then(|copy| findings::brief_of_clients(name, &copy.audit.findings))
             .unwrap_or_else(|| "its server would fail clients".into()),
@@ -264,7 +285,9 @@ const fn name_of(cause: Cause) -> CauseName {
         Cause::Image => CauseName::StackCannotStart,
         Cause::Clients => CauseName::ServerCheckFails,
         Cause::Route => CauseName::RouteFails,
-        Cause::Takeover | Cause::Port | Cause::Replay | Cause::Settings | Cause::Unknown => CauseName::StandbyNotReady,
+        Cause::Takeover | Cause::Port | Cause::Replay | Cause::Settings | Cause::Sorting | Cause::Unknown => {
+            CauseName::StandbyNotReady
+        }
     }
 }
 

@@ -55,6 +55,9 @@ pub enum CtlCommand {
     /// Hand a resource to another node
     #[command(after_help = help::SWITCHOVER_HELP, override_usage = help::SWITCHOVER_USAGE)]
     Switchover {
+        /// Do not ask if the target sorts differently
+        #[arg(short, long)]
+        yes: bool,
         /// The resource
         resource: String,
         /// The target node

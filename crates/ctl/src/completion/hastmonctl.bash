@@ -35,7 +35,7 @@ _hastmonctl() {
             case $command in
             '') choice+=' -V --version' ;;
             role) choice+=' --force -y --yes' ;;
-            takeover|start) choice+=' -y --yes' ;;
+            takeover|start|switchover) choice+=' -y --yes' ;;
             alert) choice+=' --test' ;;
             cluster) choice+=' --json --probe' ;;
             explain) choice+=' --verbose --json' ;;

@@ -5,6 +5,7 @@ mod archiver;
 mod clients;
 mod hazards;
 mod next_start;
+mod sorting;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +17,7 @@ use hastmon_sys::program::now;
 
 use super::access::HBA_MARK;
 use super::cluster::Cluster;
-use super::connection::{Connection, Home, Row};
+use super::connection::{Connection, DatabaseLock, Home, Row};
 use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
@@ -80,11 +81,21 @@ pub(super) fn sample(
     if is_new {
         [memory.reloaded_at] = connection.row(RELOADED_AT)?;
     }
+    let locks = connection.database_locks()?;
+    let login_locks = locks.iter().filter(|lock| lock.is_shared()).map(|lock| lock.oid.clone()).collect();
+    let is_overdue = !memory.login_lock.overdue(login_locks, now(), clients::busy_timeout(instance)).is_empty();
+    if locks.iter().any(DatabaseLock::is_shared) {
+        // Any other query could wait for that lock, and no new session could replace this one.
+        Home::keep(postmaster.pid, connection);
+        let text = "nobody can log in, because a shared catalog such as pg_authid is locked: end the session that holds the lock";
+        let findings = Vec::from_iter(is_overdue.then(|| Finding::new(Check::Login, "", text)));
+        return Ok(with_settings(Sample { findings, is_pending: !is_overdue, ..Sample::default() }, memory));
+    }
     // The test of the next start watches the same files.
     let are_settings_due = is_new || now() >= memory.settings_due || memory.next_start.is_due();
     let mut sample = compared_state(instance, &mut connection, &mut memory)?;
     sample.is_pending =
-        clients::test((instance, &postmaster), cluster, &mut connection, &mut memory, &mut sample.findings)?;
+        clients::test((instance, &postmaster), cluster, (&mut connection, &locks), &mut memory, &mut sample.findings)?;
     hazards::test((instance, &postmaster), cluster, &mut connection, &mut memory.hazards)?;
     sample.is_pending |= archiver::test(instance, &mut connection, &mut sample.findings)?;
     sample.findings.extend(next_start::test(instance, &mut connection, &mut memory.next_start)?);
@@ -92,7 +103,6 @@ pub(super) fn sample(
         memory.settings = compared_settings(instance, &mut connection, hosts)?;
         memory.settings_due = now() + SETTINGS_INTERVAL;
     }
-    sample.settings.clone_from(&memory.settings);
     // After a failed check, a new login shows whether the server admits anybody. A full server needs the connection.
     let has_failed = std::mem::take(&mut memory.has_failed_login) || !sample.findings.is_empty();
     if has_failed || memory.is_full {
@@ -100,7 +110,15 @@ pub(super) fn sample(
     } else {
         Home::keep(postmaster.pid, connection);
     }
-    Ok(Sample { memory, ..sample })
+    Ok(with_settings(sample, memory))
+}
+
+fn with_settings(sample: Sample, memory: Memory) -> Sample {
+    let mut settings = memory.settings.clone();
+    sorting::add(&memory, &mut settings);
+    // Until the settings have been read, they are not compared.
+    let scheme = if memory.settings.is_empty() { "" } else { "3" };
+    Sample { scheme: scheme.to_owned(), settings, memory, ..sample }
 }
 
 /// The session of the last round, unless it has ended. A reload also calls for a new login, because it may prevent one.
@@ -147,7 +165,7 @@ fn compared_state(instance: &Instance, connection: &mut Connection, memory: &mut
         _ => None,
     };
     let space = space(instance, max_wal.parse().unwrap_or_default());
-    Ok(Sample { scheme: "2".to_owned(), space, replay, ..Sample::default() })
+    Ok(Sample { space, replay, ..Sample::default() })
 }
 
 /// The administrator's rules as they are in the files. A promotion includes a reload, so the files decide.

@@ -19,6 +19,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::abandoned::PendingLogin;
 pub(super) use self::home::Home;
+pub(super) use self::locks::DatabaseLock;
 use self::overrides::Purpose;
 use super::instance::Instance;
 use super::password::Password;

@@ -103,7 +103,12 @@ impl Session {
         let connection = self.connection.as_mut()?;
         self.home.move_to(connection.database());
         // A failure of this query shows in the next step.
-        let locked: Vec<String> = connection.database_locks().ok()?.into_iter().map(|lock| lock.oid).collect();
+        let locks = connection.database_locks().ok()?;
+        // No other database would admit a session either.
+        if locks.iter().any(|lock| lock.is_shared()) {
+            return None;
+        }
+        let locked: Vec<String> = locks.into_iter().map(|lock| lock.oid).collect();
         if connection.database() == USUAL_DATABASE && locked.is_empty() {
             return None;
         }

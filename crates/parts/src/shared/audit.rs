@@ -77,6 +77,8 @@ pub(crate) struct Memory {
     pub(crate) has_failed_login: bool,
     /// The libraries that databases have needed.
     pub(crate) libraries: BTreeSet<String>,
+    /// For each database, the provider and the version of each collation that it uses.
+    pub(crate) collations: BTreeMap<String, BTreeSet<(String, String)>>,
     /// The server's state at the last successful login through each address, and the time of that login.
     pub(crate) logins: BTreeMap<String, (String, Duration)>,
     /// The commits that wait for a standby.
@@ -89,6 +91,8 @@ pub(crate) struct Memory {
     pub(crate) evictions: Option<u64>,
     /// The databases that are missing, or have a locked catalog.
     pub(crate) unusable: Waits,
+    /// The lock on a catalog that every login reads.
+    pub(crate) login_lock: Waits,
 }
 
 /// Work that is repeated in a thread. A round that hangs holds up the later ones.

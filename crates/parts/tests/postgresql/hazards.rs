@@ -1,9 +1,9 @@
 //! The warnings about certificates, replaced libraries and unlogged rows.
 
-use hastmon_replica::WarningKind;
+use hastmon_replica::{Audit, WarningKind};
 
 use crate::detail;
-use crate::node::{Node, until};
+use crate::node::{Node, finish, until};
 
 const ISSUE: &str =
     "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db -keyout db.key -out db.crt";
@@ -42,4 +42,18 @@ fn hazards_are_reported_until_they_are_removed() {
     a.sql("SELECT pg_reload_conf(), pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
     assert!(crate::fails(session));
     until(&mut [&mut a], |a| shown(a) == [false; 3]);
+}
+
+#[test]
+fn version_of_icu_is_compared_only_while_a_collation_is_in_use() {
+    let mut a = Node::with_database("a");
+    let icu = |a: &Node| a.report.audit.settings.get("icu_collations").copied();
+    a.lead_alone();
+    until(&mut [&mut a], |a| icu(a) == Some(Audit::ANY));
+    assert_ne!(a.report.audit.settings[Audit::ARCHITECTURE], Audit::ANY);
+    a.sql("CREATE DATABASE shop ENCODING 'UTF8' TEMPLATE template0");
+    finish(a.begin_in("shop", "CREATE TABLE names (name text COLLATE \"und-x-icu\" PRIMARY KEY)"));
+    until(&mut [&mut a], |a| icu(a) > Some(Audit::ANY));
+    finish(a.begin_in("shop", "DROP TABLE names"));
+    until(&mut [&mut a], |a| icu(a) == Some(Audit::ANY));
 }

@@ -172,6 +172,18 @@ mod slow {
     use super::*;
 
     #[test]
+    fn lock_that_prevents_all_logins_is_reported_after_busy_timeout() {
+        let mut a = Node::with_database("a");
+        a.set_options(&[("busy_timeout", "2s")]);
+        a.lead_alone();
+        until(&mut [&mut a], passes_checks);
+        let lock = a.begin("BEGIN; LOCK pg_authid; SELECT pg_sleep(300)");
+        until(&mut [&mut a], |a| a.report.audit.findings.iter().any(|it| it.text.contains("nobody can log in")));
+        a.part.kill(LIMIT).unwrap();
+        assert!(fails(lock));
+    }
+
+    #[test]
     fn primary_with_a_locked_shared_catalog_fails_only_after_busy_timeout() {
         let mut a = Node::with_database("a");
         a.set_options(&[("busy_timeout", "15s")]);

@@ -10,8 +10,11 @@ use std::time::Duration;
 use hastmon_replica::{Check, Finding};
 use hastmon_sys::program::now;
 
+use super::sorting;
 use crate::postgresql::cluster::{Cluster, ROLE};
-use crate::postgresql::connection::{Connection, QueryError, TOO_MANY_CONNECTIONS, USUAL_DATABASE, may_try};
+use crate::postgresql::connection::{
+    Connection, DatabaseLock, QueryError, TOO_MANY_CONNECTIONS, USUAL_DATABASE, may_try,
+};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::leader::WAITS_FOR_WAL;
 use crate::postgresql::processes::Postmaster;
@@ -78,19 +81,18 @@ struct Database {
     is_busy: bool,
 }
 
-fn busy_timeout(instance: &Instance) -> Duration {
+pub(super) fn busy_timeout(instance: &Instance) -> Duration {
     instance.busy_timeout().unwrap_or(BUSY_TIMEOUT)
 }
 
 /// Lists the databases by name, and reports the lack of the one that other nodes log in to.
 fn list_databases(
     instance: &Instance,
-    connection: &mut Connection,
+    (connection, locks): (&mut Connection, &[DatabaseLock]),
     memory: &mut Memory,
     findings: &mut Vec<Finding>,
 ) -> Result<BTreeMap<String, Database>, String> {
     let rows = connection.query(DATABASES)?;
-    let locks = connection.database_locks()?;
     if !locks.is_empty() {
         end_waiting_logins(connection)?;
     }
@@ -142,13 +144,14 @@ fn state_of_files(
 pub(super) fn test(
     (instance, postmaster): (&Instance, &Postmaster),
     cluster: &Cluster,
-    connection: &mut Connection,
+    (connection, locks): (&mut Connection, &[DatabaseLock]),
     memory: &mut Memory,
     findings: &mut Vec<Finding>,
 ) -> Result<bool, String> {
     let [is_standby, library_directory, library_path, commits, lacks_ids, state, is_full] = connection.row(STATE)?;
     let (is_primary, port) = (is_standby == "f", postmaster.port.unwrap_or_default());
-    let databases = list_databases(instance, connection, memory, findings)?;
+    let databases = list_databases(instance, (connection, locks), memory, findings)?;
+    memory.collations.retain(|name, _| databases.contains_key(name));
     let libraries = Libraries { directory: &library_directory, path: &library_path, data: &instance.data };
     if !libraries.has(WAL_RECEIVER) {
         let text = format!("a standby needs the library {WAL_RECEIVER}: add $libdir to dynamic_library_path");
@@ -168,7 +171,7 @@ pub(super) fn test(
                 name,
                 writes,
                 &libraries,
-                &mut memory.libraries,
+                (&mut memory.libraries, memory.collations.entry(name.to_owned()).or_default()),
                 &mut memory.has_failed_login,
             )
         }
@@ -222,13 +225,13 @@ fn stuck_wal(connection: &mut Connection, waits: &mut Waits, limit: Duration) ->
     }))
 }
 
-/// Adds the database's libraries to `needed`. Sets `has_failed` after any error, also one that is no finding.
+/// Adds the database's libraries to `needed`, and reads its `collations`. Sets `has_failed` after any error, also one that is no finding.
 fn try_database(
     server: (&Instance, &Postmaster),
     name: &str,
     writes: bool,
     libraries: &Libraries<'_>,
-    needed: &mut BTreeSet<String>,
+    (needed, collations): (&mut BTreeSet<String>, &mut BTreeSet<(String, String)>),
     has_failed: &mut bool,
 ) -> Tried {
     let Ok(connection) = Connection::open_as_client(server.0, server.1, name) else {
@@ -237,6 +240,10 @@ fn try_database(
     };
     let mut connection = connection.with_timeout(TRY_TIMEOUT);
     let result = connection.query(&if writes { format!("{LIBRARIES}; {WRITE}") } else { LIBRARIES.to_owned() });
+    let result = result.and_then(|rows| {
+        *collations = sorting::read(server.0, &mut connection)?;
+        Ok(rows)
+    });
     *has_failed |= result.is_err();
     let failed = |check, subject, why: QueryError| {
         vec![Finding::new(check, subject, format!("database {name}: {}", String::from(why)))]

@@ -7,12 +7,13 @@ use hastmon_sys::program::now;
 use super::{Connection, QueryError};
 
 /// The query reads no table, so no lock delays it. 1262 is `pg_database`. The excluded relations hold large objects, which
-/// no session of hastmon needs. In the select list, the function's result needs no temporary file.
+/// no session of hastmon needs. The listed shared ones are read by each login: `pg_authid`, `pg_database`,
+/// `pg_db_role_setting` and their indexes. In the select list, the function's result needs no temporary file.
 const LOCKS: &str = "SELECT DISTINCT coalesce(objid, database), relation IS NOT NULL
     FROM (SELECT (one).* FROM (SELECT pg_lock_status() AS one) listed) locks
     WHERE (locktype = 'object' AND classid = 1262 AND mode IN ('ShareLock', 'AccessExclusiveLock'))
         OR (locktype = 'relation' AND relation < 16384 AND relation NOT IN (2613, 2683, 2995, 2996)
-            AND database <> 0 AND mode = 'AccessExclusiveLock')";
+            AND (database <> 0 OR relation IN (1260, 2676, 2677, 1262, 2671, 2672, 2964, 2965)) AND mode = 'AccessExclusiveLock')";
 const DATABASE_STATEMENTS: &str = r"SELECT pid FROM pg_stat_get_activity(NULL)
     WHERE state = 'active' AND query ~* '(create|alter|drop)\s+database'";
 /// A reading takes longer than this with tens of thousands of locks, as during a large dump.
@@ -24,6 +25,13 @@ pub(in crate::postgresql) struct DatabaseLock {
     pub(in crate::postgresql) oid: String,
     /// The lock is on one of the database's catalogs, and not on the database itself.
     pub(in crate::postgresql) is_catalog: bool,
+}
+
+impl DatabaseLock {
+    /// Whether the lock is on a catalog of all databases.
+    pub(in crate::postgresql) fn is_shared(&self) -> bool {
+        self.oid == "0"
+    }
 }
 
 impl Connection {
