@@ -2,6 +2,7 @@
 //! their own time limits and search orders. This crate knows nothing of hastmon's configuration or cluster.
 
 pub mod account;
+pub mod confinement;
 #[cfg(target_os = "linux")]
 pub mod control_group;
 pub mod files;

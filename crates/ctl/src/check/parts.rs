@@ -10,6 +10,7 @@ use hastmon_host::helper::parts;
 use hastmon_host::helper::parts::server_lines_fault;
 use hastmon_parts::sequence::Named;
 use hastmon_parts::{lockout, plugin_of};
+use hastmon_sys::confinement::{self, Module};
 
 use super::{ErrorKind, Findings, files, prefix};
 
@@ -79,7 +80,25 @@ pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations
     check_advice(resource, &named, locations, found);
     for plugin in parts.iter().filter_map(plugin_of) {
         found.notes.extend(plugin.planned_changes().iter().map(|change| format!("{name}: hastmon will {change}")));
+        found.notes.extend(plugin.hints().iter().map(|hint| format!("{name}: {hint}")));
+        if let Some(risk) = confinement_risk(plugin.server_programs()) {
+            found.warning(format!("{name}: {risk}"));
+        }
     }
+}
+
+fn confinement_risk(programs: &[&str]) -> Option<String> {
+    let server = programs.first()?;
+    Some(match confinement::of(programs)? {
+        Module::SeLinux => format!(
+            "SELinux is enforcing, with which hastmon is not tested. It launches {server} outside its usual domain, so \
+             confined clients such as Apache may be denied its socket: test the application, and see: ausearch -m avc"
+        ),
+        Module::AppArmor => format!(
+            "AppArmor confines {server}, with which hastmon is not tested. Its profile may deny it hastmon's files, as in \
+             /var/log/hastmon: test a switchover, and see: journalctl -k -g DENIED"
+        ),
+    })
 }
 
 /// Reports the lines that would lock the operator out or let others in, and returns them.

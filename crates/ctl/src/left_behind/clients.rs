@@ -79,6 +79,15 @@ pub(super) fn ports(own: &[Pid]) -> Vec<u16> {
     listing.lines().filter_map(Socket::parse).filter(is_own).filter_map(|it| port(it.local)?.parse().ok()).collect()
 }
 
+fn is_own_program(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("hastmon"))
+}
+
+fn parent_of(process: i32) -> Option<i32> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
+}
+
 /// `own` are the processes that move with the database.
 pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Option<String> {
     let database = parts.iter().find(|part| part.properties().start_only_promotes)?;
@@ -108,7 +117,9 @@ pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Optio
     for pid in clients.into_iter().filter(|pid| Pid::from_raw(*pid).is_some_and(|pid| !own.contains(&pid))) {
         let Some(program) = link(pid, "exe") else { continue };
         let program = program.to_string_lossy().trim_end_matches(" (deleted)").to_owned();
-        let is_hastmon = program.rsplit('/').next().is_some_and(|name| name.starts_with("hastmon"));
+        // hastmon uses MariaDB's own client program.
+        let parent = parent_of(pid).and_then(|parent| link(parent, "exe")).unwrap_or_default();
+        let is_hastmon = is_own_program(Path::new(&program)) || is_own_program(&parent);
         if !is_hastmon && !resource.local_paths.iter().any(|path| Path::new(&program).starts_with(path)) {
             programs.insert(program);
         }

@@ -49,6 +49,15 @@ struct Shared {
     tokens: BTreeMap<String, Zeroizing<String>>,
 }
 
+/// How far a plan was carried out. The lists include a host on which the step has failed.
+#[derive(Default)]
+struct Reached {
+    prepared: Vec<String>,
+    starting: Vec<String>,
+    /// The number of daemons that run.
+    started: usize,
+}
+
 /// Another host, on which hastmonctl can be run as root.
 pub(crate) struct Remote(Login<'static>);
 
@@ -105,10 +114,16 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
     if let Some(code) = ask_consent(&plan, &hosts, &wanted)? {
         return Ok(code);
     }
-    let outcome = match carry_out(&plan, &hosts, &mut logins, &shared, &wanted.deploy) {
+    let mut reached = Reached::default();
+    let outcome = match carry_out(&plan, &hosts, &mut logins, &shared, (&wanted.deploy, &mut reached)) {
         Ok(outcome) => outcome,
         Err(why) => {
-            log_sink::report(&format!("{why}\nCorrect this, and run the same command again."));
+            let undone = if plan::needs_undo(&hosts, reached.started) {
+                undo(&hosts, &logins, &shared.files, &reached)
+            } else {
+                String::new()
+            };
+            log_sink::report(&format!("{why}\n{undone}Correct this, and run the same command again."));
             return Ok(sysexits::REFUSED);
         }
     };
@@ -257,7 +272,7 @@ fn carry_out(
     hosts: &[Host],
     logins: &mut [Login<'_>],
     Shared { files, key, tokens }: &Shared,
-    options: &DeployArgs,
+    (options, reached): (&DeployArgs, &mut Reached),
 ) -> Result<Outcome, String> {
     let mut on = |name: &str, what: &str, work: &dyn Fn(&Host, &mut Login<'_>) -> Result<(), String>| {
         // A closed standard output must not leave the cluster half started.
@@ -274,6 +289,7 @@ fn carry_out(
         })?;
     }
     for name in &plan.start {
+        reached.prepared.push(name.clone());
         on(name, "preparing", &|Host { member, facts }, login| {
             login.package.take_if(|_| facts.is_installed);
             login.install()?;
@@ -290,9 +306,11 @@ fn carry_out(
         on(name, "giving way with its files", &|_, login| login.ask(Step::YieldFiles(plan.yielded_by(name))))?;
     }
     for name in &plan.start {
+        reached.starting.push(name.clone());
         on(name, "starting", &|host, login| {
             login.ask(Step::Start { files: files.clone(), stop: host.facts.active.clone() })
         })?;
+        reached.started += 1;
         if !plan.yielded_by(name).is_empty() {
             on(name, "giving way with its files", &|_, login| login.ask(Step::YieldFiles(plan.yielded_by(name))))?;
         }
@@ -305,4 +323,34 @@ fn carry_out(
     let _ = print("Waiting until the standbys are ready.\n");
     let first = logins.first().ok_or("there is no host")?;
     first.ask(Step::Await(options.wait.unwrap_or(DEFAULT_WAIT))).map_err(|why| format!("{}: {why}", first.node))
+}
+
+/// Stops the daemons of a first deployment that has failed, and gives the units back. Returns the lines for the user.
+fn undo(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) -> String {
+    let among = |names: &[String]| -> Vec<_> {
+        hosts.iter().zip(logins).filter(|(host, _)| names.iter().any(|name| name == host.name())).collect()
+    };
+    let (mut lines, mut left) = (Vec::new(), Vec::new());
+    for (host, login) in among(&reached.starting) {
+        if let Err(why) = login.ask::<()>(Step::Withdraw(files.clone())) {
+            lines.push(format!("{}: hastmon may still run: {why}\n", host.name()));
+            left.push(host.name());
+        }
+    }
+    // Those daemons could start a second instance.
+    if left.len() * 2 >= hosts.len() {
+        return lines.concat() + "The services were NOT started again.\n";
+    }
+    for (host, login) in among(&reached.prepared) {
+        let (name, Facts { enabled, active, .. }) = (host.name(), &host.facts);
+        if left.contains(&name) || (enabled.is_empty() && active.is_empty()) {
+            continue;
+        }
+        let step = Step::Restore { files: files.clone(), enable: enabled.clone(), start: active.clone() };
+        lines.push(match login.ask::<()>(step) {
+            Ok(()) => format!("{name}: its units run as before, without hastmon.\n"),
+            Err(why) => format!("{name}: its units may be STOPPED or disabled: {why}\n"),
+        });
+    }
+    lines.concat()
 }

@@ -5,13 +5,15 @@ use std::path::Path;
 use hastmon_replica::Replica;
 
 use super::hooks::Mariadb;
-use super::instance::{Instance, read_record};
+use super::instance::{Instance, TIMEOUT, process_in, read_record};
+use super::record::{Stage, random};
 use super::replica::MariadbReplica;
-use super::settings::{Line, is_same_directory};
+use super::risks;
+use super::settings::{Line, Settings, is_same_directory};
 use crate::Part;
 use crate::process::Launcher;
 use crate::shared::disk::DiskWatch;
-use crate::shared::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::shared::plugin::{Advice, Contents, Plugin, Supervision, Survey};
 use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct MariadbPlugin<'a> {
@@ -65,6 +67,22 @@ impl Plugin for MariadbPlugin<'_> {
         changes
     }
 
+    fn hints(&self) -> Vec<String> {
+        let line = self.line();
+        if !line.syncs_relay_log() || line.act(read_record) != Ok(None) {
+            return Vec::new();
+        }
+        vec![
+            "sync_relay_log=0 on the mariadb line allows more commits per second, but after a power loss of both hosts \
+             the service then waits for the old primary"
+                .to_owned(),
+        ]
+    }
+
+    fn server_programs(&self) -> &'static [&'static str] {
+        &["mariadbd", "mysqld"]
+    }
+
     fn exposure(&self) -> Option<&'static str> {
         let advice = "is not encrypted: set ssl_cert and ssl_key in MariaDB's option files on each data node";
         (!self.line().load().ok()?.has_tls()).then_some(advice)
@@ -79,13 +97,39 @@ impl Plugin for MariadbPlugin<'_> {
     }
 
     fn advice(&self) -> Advice {
-        let preparation =
-            "Install mariadb-server and mariadb-backup on each data node, and keep the database on one of them";
+        let preparation = "Install mariadb-server and mariadb-backup on each data node, and keep the database on one of them. \
+            For more commits per second, see sync_relay_log=0 in hastmon.conf(5)";
         Advice { is_storage: false, preparation, needs_init: false }
     }
 
-    /// The first start itself tells a used database from an unused one.
     fn survey(&self, _: bool) -> Result<Survey, String> {
-        Ok(Survey { port: self.line().load().ok().map(|settings| settings.port()), obstacle: None, contents: None })
+        let line = self.line();
+        // `check` reports a server that cannot be used.
+        let Ok(settings) = line.load() else { return Ok(Survey { port: None, obstacle: None, contents: None }) };
+        Ok(Survey { port: Some(settings.port()), obstacle: None, contents: contents(&line, &settings).ok() })
     }
+}
+
+fn contents(line: &Line, settings: &Settings) -> Result<Contents, String> {
+    let [major, minor, _] = settings.version;
+    let mut contents = Contents {
+        is_replaced_if_unused: true,
+        series: Some(format!("MariaDB {major}.{minor}")),
+        ..Contents::default()
+    };
+    let (record, process) = line.act(|data| Ok((read_record(data)?, process_in(data))))?;
+    match record.map(|record| record.stage) {
+        Some(Stage::Unused | Stage::Leaving | Stage::Cloning) => return Ok(contents),
+        Some(Stage::Outside) | None => {}
+        Some(_) => return Ok(Contents { use_sign: Some("hastmon has managed it".to_owned()), ..contents }),
+    }
+    contents.use_sign = if process.is_some() {
+        risks::sign_of_use(&mut line.log_in(settings.socket(), TIMEOUT)?)?
+    } else {
+        line.act(risks::sign_of_use_in_files)?
+    };
+    if contents.use_sign.is_some() {
+        contents.database = Some(random()?);
+    }
+    Ok(contents)
 }

@@ -1,6 +1,10 @@
 //! Finds the accounts and connections that would break the promise, each with the statement that fixes it.
 
+use std::io;
+use std::path::Path;
+
 use super::client::{Error, Session, quote};
+use super::instance::{data_entries, names};
 
 /// The most statements in one message.
 const MAX_NAMED: usize = 3;
@@ -50,4 +54,18 @@ pub(super) fn sign_of_use(session: &mut Session) -> Result<Option<String>, Error
          AND User NOT IN ('', 'root', 'PUBLIC', 'mariadb.sys', 'debian-sys-maint', SUBSTRING_INDEX(CURRENT_USER(), '@', 1))"
     ))?;
     Ok(signs.into_iter().next())
+}
+
+/// The same for a server that does not run. Its accounts are unknown.
+pub(super) fn sign_of_use_in_files(data: &Path) -> io::Result<Option<String>> {
+    for name in data_entries(data)? {
+        let directory = data.join(&name);
+        if !directory.is_dir() || name.starts_with('#') || SYSTEM_DATABASES.contains(&format!("'{name}'")) {
+            continue;
+        }
+        if name != "test" || names(&directory)?.iter().any(|file| file != "db.opt") {
+            return Ok(Some(format!("it has the database {name}")));
+        }
+    }
+    Ok(None)
 }

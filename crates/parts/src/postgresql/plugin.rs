@@ -62,6 +62,10 @@ impl Plugin for PostgresqlPlugin<'_> {
         Some(format!("the data is in {from}, and the new directory {to} {why}"))
     }
 
+    fn server_programs(&self) -> &'static [&'static str] {
+        &["postgres"]
+    }
+
     fn exposure(&self) -> Option<&'static str> {
         self.server().act(|instance| Ok(super::tls::exposure(instance))).ok()?
     }

@@ -54,6 +54,7 @@ impl Postgresql {
                 programs: instance.installed_majors(),
                 outer_config: Some(instance.config_file())
                     .filter(|path| path.is_file() && !path.starts_with(&instance.data)),
+                ..Contents::default()
             };
             Ok(Survey { port: port.and_then(|port| port.parse().ok()), obstacle: None, contents: Some(contents) })
         })

@@ -2,11 +2,12 @@
 
 use hastmon_replica::Replica;
 
+use super::storage::Storage;
 use super::{Redis, RedisLine, RedisReplica};
 use crate::Part;
 use crate::process::Launcher;
 use crate::shared::disk::DiskWatch;
-use crate::shared::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::shared::plugin::{Advice, Contents, Plugin, Supervision, Survey};
 use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct RedisPlugin<'a> {
@@ -39,6 +40,10 @@ impl Plugin for RedisPlugin<'_> {
         None
     }
 
+    fn server_programs(&self) -> &'static [&'static str] {
+        &["redis-server", "valkey-server"]
+    }
+
     fn exposure(&self) -> Option<&'static str> {
         let (settings, _) = self.line().ok()?.load().ok()?;
         super::tls::exposure(&settings)
@@ -49,12 +54,21 @@ impl Plugin for RedisPlugin<'_> {
         Advice { is_storage: false, preparation, needs_init: false }
     }
 
-    fn survey(&self, _: bool) -> Result<Survey, String> {
+    fn survey(&self, daemon_runs: bool) -> Result<Survey, String> {
         // `check` reports a configuration that cannot be read.
-        let Ok((settings, _)) = self.line().and_then(|line| line.load()) else {
+        let Ok((settings, account)) = self.line().and_then(|line| line.load()) else {
             return Ok(Survey { port: None, obstacle: None, contents: None });
         };
         let obstacle = settings.why_unreachable().map(|why| format!("{why} in {}", self.path));
-        Ok(Survey { port: Some(settings.port()), obstacle, contents: None })
+        let storage = Storage::new(&settings, account);
+        let database = if daemon_runs { None } else { storage.unshared_keys() };
+        let contents = database.map(|_| Contents {
+            database,
+            use_sign: Some("it has keys".to_owned()),
+            is_replaced_if_unused: true,
+            place: Some(storage.snapshot.display().to_string()),
+            ..Contents::default()
+        });
+        Ok(Survey { port: Some(settings.port()), obstacle, contents })
     }
 }

@@ -26,18 +26,28 @@ pub(super) struct Header {
 
 impl Header {
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
-        let (mut rest, mut fields) = (bytes.get(MAGIC_BYTES..)?, BTreeMap::new());
-        while let Some(field) = rest.strip_prefix(&[FIELD]) {
-            rest = field;
-            fields.insert(string(&mut rest)?, string(&mut rest)?);
-        }
-        rest = rest.strip_prefix(&[DATABASE])?;
-        let database = length(&mut rest)?;
-        let keys = length(&mut rest.strip_prefix(&[DATABASE_SIZE])?)?;
+        let (fields, database, keys) = read_start(bytes)?;
         let number = |name: &str| fields.get(name)?.parse::<u64>().ok();
         let id = u64::from_str_radix(fields.get("repl-id")?.get(..16)?, 16).ok()?;
         Some(Self { place: id.wrapping_add(number("repl-offset")?), created: number("ctime")?, database, keys })
     }
+}
+
+/// Returns the fields, the first database that has keys, and the number of its keys.
+fn read_start(bytes: &[u8]) -> Option<(BTreeMap<String, String>, u64, u64)> {
+    let (mut rest, mut fields) = (bytes.get(MAGIC_BYTES..)?, BTreeMap::new());
+    while let Some(field) = rest.strip_prefix(&[FIELD]) {
+        rest = field;
+        fields.insert(string(&mut rest)?, string(&mut rest)?);
+    }
+    rest = rest.strip_prefix(&[DATABASE])?;
+    let database = length(&mut rest)?;
+    Some((fields, database, length(&mut rest.strip_prefix(&[DATABASE_SIZE])?)?))
+}
+
+/// Whether a snapshot has keys, and is from a server that has never replicated.
+pub(super) fn has_unshared_keys(bytes: &[u8]) -> bool {
+    read_start(bytes).is_some_and(|(fields, ..)| !fields.contains_key("repl-id"))
 }
 
 fn number<'a>(high: u8, lower: impl Iterator<Item = &'a u8>) -> u64 {
@@ -77,6 +87,8 @@ mod tests {
             assert_eq!(Header::parse(&whole), Some(expected));
             assert!((0..whole.len()).all(|length| Header::parse(&whole[..length]).is_none()));
             assert_eq!(Header::parse(&[time, end, size].concat()), None);
+            assert!(has_unshared_keys(&[time, end, size].concat()));
+            assert!(!has_unshared_keys(&whole) && !has_unshared_keys(&[time, b"\xff"].concat()));
         }
     }
 }

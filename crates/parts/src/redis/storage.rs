@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use super::client::Info;
 use super::logs::listed_logs;
 use super::settings::Settings;
-use super::snapshot::{HEADER_BYTES, Header};
+use super::snapshot::{HEADER_BYTES, Header, has_unshared_keys};
 
 /// The bytes at each end of a file that identify it. A snapshot begins with its time, and ends with a checksum.
 const SAMPLE_BYTES: usize = 256;
@@ -213,6 +213,20 @@ impl Storage {
         let name = listed_logs(&files::read_text(&self.manifest()).ok()?)?.pop()?;
         let file = name.rsplit('.').nth(2)?.parse().ok()?;
         Some(LogEnd { file, bytes: Stamp::of(&self.log_directory.join(name))?.bytes })
+    }
+
+    /// A number for keys that no other server has received, if the server would load them from its snapshot. Only a copy of
+    /// that file has the same number.
+    pub(super) fn unshared_keys(&self) -> Option<u64> {
+        let read = || {
+            let (file, mut bytes) = (files::open(&self.snapshot, OFlags::RDONLY).ok()?, [0; HEADER_BYTES]);
+            file.read_at(&mut bytes, 0).ok()?;
+            if self.has_log || !has_unshared_keys(&bytes) {
+                return None;
+            }
+            Sha256::digest(bytes).first_chunk().copied().map(u64::from_be_bytes)
+        };
+        self.act(|| Ok(read())).ok()?
     }
 
     /// The [`Header::place`] of the append-only files that the server has loaded. It is known if a snapshot with as many

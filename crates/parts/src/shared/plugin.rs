@@ -44,6 +44,16 @@ pub trait Plugin {
         Vec::new()
     }
 
+    /// For `check`: options that are worth knowing before the first start.
+    fn hints(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// For `check`: the names of the server that hastmon launches outside its usual unit.
+    fn server_programs(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     /// For `check`: why others on the network could read the replicated data, as a phrase that follows "replication",
     /// with the remedy. `None` also if the line is unusable, which [`Part::check`] reports.
     fn exposure(&self) -> Option<&'static str>;
@@ -118,4 +128,11 @@ pub struct Contents {
     pub programs: Vec<u32>,
     /// The configuration file if it is outside the data directory, so that a clone does not bring it.
     pub outer_config: Option<PathBuf>,
+    /// The first start replaces unused data, so nothing is set aside before. `database` is then a number of this host's own
+    /// for data that is in use and that hastmon has never managed, and otherwise `None`.
+    pub is_replaced_if_unused: bool,
+    /// The name and the series of a server that can be cloned only within its series.
+    pub series: Option<String>,
+    /// The place of the data, if that is not the path of the part's line.
+    pub place: Option<String>,
 }

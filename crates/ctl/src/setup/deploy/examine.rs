@@ -172,12 +172,14 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
             let Some(found) = survey.contents else { return Ok(()) };
             facts.databases.push(Database {
                 resource: resource.name.clone(),
-                directory: path.clone(),
+                directory: found.place.unwrap_or_else(|| path.clone()),
                 id: found.database,
                 use_sign: found.use_sign,
                 major: found.major,
                 programs: found.programs,
                 outer_config: found.outer_config,
+                is_replaced_if_unused: found.is_replaced_if_unused,
+                series: found.series,
             });
         }
         Part::Optional(part) => examine_part(resource, part, facts)?,
@@ -187,11 +189,13 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
         }
         Part::Unit(name) => {
             let answers = |verb, state| systemctl::run(&[verb, "--", name], None).is_ok_and(|ran| ran.output == state);
-            // Where hastmon has run before, the unit may belong to a paused resource.
-            if facts.voters.is_none() && answers("is-active", "active\n") {
+            let is_enabled = answers("is-enabled", "enabled\n");
+            // Where hastmon has run before, the unit may belong to a paused resource. Such a unit is not enabled.
+            let is_outside = facts.voters.is_none() || (is_enabled && facts.daemon.is_none());
+            if is_outside && answers("is-active", "active\n") {
                 facts.active.push(name.clone());
             }
-            if answers("is-enabled", "enabled\n") {
+            if is_enabled {
                 facts.enabled.push(name.clone());
             }
         }

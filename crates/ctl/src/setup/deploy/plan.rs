@@ -139,6 +139,9 @@ fn databases(hosts: &[Host]) -> impl Iterator<Item = (&Host, &Database)> {
 /// Keeps the one database that may be in use, or else the first. Every other one must be a copy of it, or unused.
 fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<(), String> {
     let all = || databases(hosts).filter(|(_, database)| database.resource == resource);
+    if all().any(|(_, database)| database.is_replaced_if_unused) {
+        return find_used_database(&all().collect::<Vec<_>>(), plan);
+    }
     let is_used = |(host, database): &(&Host, &Database)| host.runs() || database.use_sign.is_some();
     let (keeper, kept) = all().filter(|(_, it)| it.id.is_some()).min_by_key(|it| !is_used(it)).ok_or_else(|| {
         format!("{resource}: no node has a database in its data directory: correct the path, or create one")
@@ -171,6 +174,42 @@ fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<()
     }
     plan.keep.push((keeper.name().to_string(), kept.directory.clone()));
     Ok(())
+}
+
+/// For a server whose first start chooses the data itself: refuses whatever that start would refuse, because the service
+/// is stopped by then.
+fn find_used_database(all: &[(&Host, &Database)], plan: &mut Plan) -> Result<(), String> {
+    let Some((keeper, kept)) = all.iter().min_by_key(|(_, database)| database.use_sign.is_none()) else {
+        return Ok(());
+    };
+    for (host, database) in all {
+        let (first, name) = (keeper.name(), host.name());
+        if let (Some(ours), Some(theirs)) = (&kept.use_sign, &database.use_sign) {
+            if database.id != kept.id {
+                return Err(format!(
+                    "{first} and {name} have different databases in {}, and both may be in use ({first}: {ours}; {name}: \
+                     {theirs}). Stop the unwanted server, and move its data away",
+                    database.directory
+                ));
+            }
+        } else if let (Some(needed), Some(found)) = (&kept.series, &database.series)
+            && needed != found
+        {
+            return Err(format!("{name} has {found}, but {first} has {needed}: install the same series on both"));
+        }
+    }
+    if kept.id.is_some() {
+        plan.keep.push((keeper.name().to_string(), kept.directory.clone()));
+    }
+    Ok(())
+}
+
+/// Whether the services stay down or disabled if a deployment fails after it has started this many daemons. The first start
+/// of replicated data needs all of them, and any other a majority.
+pub(super) fn needs_undo(hosts: &[Host], started: usize) -> bool {
+    let replicates = hosts.iter().any(|host| host.facts.replicates);
+    let needed = if replicates { hosts.len() } else { hosts.len() / 2 + 1 };
+    !hosts.iter().any(Host::runs) && started < needed
 }
 
 /// The first start of replicated data waits for all nodes, so the node with the data starts last, which keeps its

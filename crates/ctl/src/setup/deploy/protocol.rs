@@ -31,6 +31,10 @@ pub(super) enum Step {
     Prepare { files: Files, key: Option<Zeroizing<String>>, disable: Vec<String>, set_aside: Vec<String> },
     /// Stops these units, and starts the daemon.
     Start { files: Files, stop: Vec<String> },
+    /// Stops and disables the daemon of a first deployment that has failed.
+    Withdraw(Files),
+    /// Enables and starts these units again after that.
+    Restore { files: Files, enable: Vec<String>, start: Vec<String> },
     /// Lets the primary's files replace those in the directories of these resources.
     YieldFiles(BTreeSet<String>),
     /// Writes the files, and runs `hastmonctl apply` with the statement that these hosts are off.
@@ -50,6 +54,8 @@ impl Step {
             Self::WriteTokens(_) => Some("written the token files"),
             Self::Prepare { .. } => Some("installed and checked the configuration"),
             Self::Start { .. } => Some("started hastmon"),
+            Self::Withdraw(_) => Some("stopped hastmon"),
+            Self::Restore { .. } => Some("started its services again"),
             Self::YieldFiles(_) => Some("set its files aside"),
             Self::Run(_) => Some("finished the command"),
             Self::Apply { .. } | Self::Await(_) => None,
@@ -132,6 +138,9 @@ pub(super) struct Database {
     #[serde(default)]
     pub(super) programs: Vec<u32>,
     pub(super) outer_config: Option<std::path::PathBuf>,
+    #[serde(default)]
+    pub(super) is_replaced_if_unused: bool,
+    pub(super) series: Option<String>,
 }
 
 /// The contents of a `directory` part.

@@ -15,6 +15,7 @@ use hastmon_host::cluster::view::{ClusterView, Health, ResourceView, Severity};
 use hastmon_host::config_file::install::{self, Installation};
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError, secret_file, text_file};
+use hastmon_host::helper::parts::named;
 use hastmon_host::os::{clock, sysexits};
 use hastmon_parts::plugin_of;
 use hastmon_sys::files::{Replace, replace_file};
@@ -57,6 +58,8 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
             json!(Target::new(&node, &files)?.prepare(key.as_deref(), &disable, &set_aside)?)
         }
         Step::Start { files, stop } => json!(Target::new(&node, &files)?.start(&stop)?),
+        Step::Withdraw(files) => json!(systemctl(&["disable", "--now", &Target::new(&node, &files)?.unit()])?),
+        Step::Restore { files, enable, start } => json!(Target::new(&node, &files)?.restore(&enable, &start)?),
         Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
         Step::YieldFiles(names) => json!(names.iter().try_for_each(|name| yield_files(&node, name))?),
         Step::Run(arguments) => json!(run(&node, &arguments)?),
@@ -140,11 +143,36 @@ impl Target {
         if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
     }
 
+    /// The daemon's unit.
+    fn unit(&self) -> String {
+        let instance = self.config.witness_instance.as_ref();
+        instance.map_or_else(|| "hastmon".to_string(), |name| format!("hastmon-witness@{name}"))
+    }
+
     fn start(&self, stop: &[String]) -> Result<(), String> {
         stop.iter().try_for_each(|unit| systemctl(&["stop", "--", unit]))?;
-        let instance = self.config.witness_instance.as_ref();
-        let unit = instance.map_or_else(|| "hastmon".to_string(), |name| format!("hastmon-witness@{name}"));
+        let unit = self.unit();
         systemctl(&["enable", "--now", &unit]).map_err(|why| format!("{why}\nFor the reason: journalctl -u {unit}"))
+    }
+
+    fn restore(&self, enable: &[String], start: &[String]) -> Result<(), String> {
+        for resource in &self.config.resources {
+            let node = resource.own_name(&self.config.node);
+            for part in parts(resource) {
+                let Part::Unit(unit) = part.plain() else { continue };
+                if !enable.contains(unit) && !start.contains(unit) {
+                    continue;
+                }
+                // This removes the daemon's guard, and enables the unit.
+                for named in named(std::slice::from_ref(part), node, std::slice::from_ref(&resource.name))? {
+                    named.part.give_back()?;
+                }
+                if !enable.contains(unit) {
+                    systemctl(&["disable", "--", unit])?;
+                }
+            }
+        }
+        start.iter().try_for_each(|unit| systemctl(&["start", "--", unit]))
     }
 
     fn apply(&self, off: &[String]) -> Result<(), String> {

@@ -31,7 +31,7 @@ fn with_data(mut hosts: Vec<Host>, data: &[(u64, bool)]) -> Vec<Host> {
             use_sign,
             major: Some(15),
             programs: vec![15, 16],
-            outer_config: None,
+            ..Database::default()
         }];
     }
     hosts
@@ -61,6 +61,33 @@ fn only_an_unused_database_that_is_no_copy_is_set_aside() {
         let plan = plan(&with_data(fresh("a b w"), &data)).unwrap();
         assert_eq!((plan.keep[0].0.as_str(), plan.set_aside.into_keys().collect::<String>()), (keeper, aside.into()));
     }
+}
+
+#[test]
+fn server_that_chooses_its_data_itself_is_refused_what_its_first_start_would_refuse() {
+    let hosts = |data: [(u64, bool); 2], series: [&str; 2]| {
+        let mut hosts = with_data(fresh("a b w"), &data);
+        for (database, series) in hosts.iter_mut().flat_map(|host| &mut host.facts.databases).zip(series) {
+            (database.is_replaced_if_unused, database.series) = (true, Some(series.into()));
+        }
+        hosts
+    };
+    let (same, other, unused, managed) = (["11.8"; 2], ["10.11", "11.8"], (0, false), (0, true));
+    assert!(refusal(&hosts([(1, true), (2, true)], same)).contains("both may be in use"));
+    assert!(refusal(&hosts([managed, (2, true)], same)).contains("both may be in use"));
+    assert!(refusal(&hosts([(1, true), unused], other)).contains("b has 11.8, but a has 10.11"));
+    let chosen = plan(&hosts([unused, (2, true)], same)).unwrap();
+    assert_eq!((chosen.start.concat().as_str(), chosen.set_aside.len()), ("wab", 0));
+    assert_eq!(plan(&hosts([unused; 2], same)).unwrap().keep, []);
+    assert_eq!(plan(&hosts([managed; 2], other)).unwrap().keep, []);
+}
+
+#[test]
+fn failed_deployment_is_undone_unless_its_daemons_can_run_the_service() {
+    let undone = |hosts: Vec<Host>| [0, 1, 2, 3].map(|started| needs_undo(&hosts, started));
+    assert_eq!(undone(fresh("a b w")), [true, true, false, false]);
+    assert_eq!(undone(with_data(fresh("a b w"), &[(1, true), (0, false)])), [true, true, true, false]);
+    assert_eq!(undone(cluster("a b w", "a b w", "b w")), [false; 4]);
 }
 
 #[test]
