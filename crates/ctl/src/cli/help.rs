@@ -8,7 +8,7 @@ hastmonctl role [-d] [-c config] [-n node] ROLE all|name...
        hastmonctl role --force [-dy] [-c config] [-n node] primary name...
 where ROLE is init, primary, secondary (or standby), or watchdog (or witness)";
 
-pub(super) const SWITCHOVER_USAGE: &str = "hastmonctl switchover [-d] [-c config] [-n node] RESOURCE [NODE]";
+pub(super) const SWITCHOVER_USAGE: &str = "hastmonctl switchover [-dy] [-c config] [-n node] RESOURCE [NODE]";
 
 pub(super) const SWITCHOVER_HELP: &str = "\
 Run this on any node (without a secret: on the primary).
