@@ -151,7 +151,9 @@ fn check_other_nodes(name: &str, detail: &StatusDetail) -> Result<(), String> {
 pub fn why_no_data(detail: &StatusDetail) -> Option<String> {
     let (me, data) = (&detail.node, detail.replication.as_ref()?);
     let own = || data.copies.iter().chain(&data.files).filter(|copy| copy.node == *me);
-    match own().find(|copy| copy.state == Some(CopyState::Failed) && copy.needs_operator) {
+    // A disputed Redis reports the same state as a damaged copy.
+    let is_damaged = |copy: &&CopyDetail| copy.state == Some(CopyState::Failed) && copy.needs_operator;
+    match own().find(|copy| is_damaged(copy) && (copy.has_files || !data.is_disputed)) {
         Some(copy) => {
             Some(format!("{me} cannot serve its data: {}", copy.summary().map_or("it is damaged", |why| why)))
         }

@@ -75,7 +75,8 @@ fn force_requires_primary_role_and_explicit_names() {
 
 #[test]
 fn switchover_takes_one_resource_and_an_optional_node() {
-    let switchover = |to: Option<&str>| CtlCommand::Switchover { resource: "web".into(), to: to.map(Into::into) };
+    let switchover =
+        |to: Option<&str>| CtlCommand::Switchover { resource: "web".into(), to: to.map(Into::into), yes: false };
     assert_eq!(ctl("hastmonctl switchover web").unwrap().command, switchover(None));
     let args = ctl("hastmonctl switchover -n a web -d nodeB -c /etc/x").unwrap();
     assert_eq!(args.command, switchover(Some("nodeB")));
@@ -123,7 +124,7 @@ fn every_command_that_asks_takes_y() {
             count += 1;
         }
     }
-    assert_eq!(count, 10);
+    assert_eq!(count, 11);
 }
 
 #[test]

@@ -128,7 +128,12 @@ impl Replicas {
         if !facts.has_files_beside() || !facts.keeps_whole_copy() {
             return Some(false);
         }
-        let relation = self.files.beside.report()?.relation_to(self.files_of_primary(facts)?);
+        let own = self.files.beside.report()?;
+        // The first scan can still find changes that had caused no notification.
+        if own.state == CopyState::Preparing {
+            return None;
+        }
+        let relation = own.relation_to(self.files_of_primary(facts)?);
         Some(matches!(relation, Relation::Ahead(_) | Relation::Diverged(_)))
     }
 

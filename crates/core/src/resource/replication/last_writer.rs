@@ -35,7 +35,8 @@ impl NodeFiles<'_> {
 impl ReplicaStatus {
     /// Whether the database or a directory of this node has vanished, or has never arrived.
     pub(crate) fn lacks_data(&self) -> bool {
-        let is_damaged = |copy: &Self| copy.state() == Some(CopyState::Failed) && copy.needs_operator;
+        let is_damaged =
+            |copy: &Self| copy.state() == Some(CopyState::Failed) && copy.needs_operator && !copy.is_disputed;
         // The directories beside a new database may be empty.
         let needs_files = self.files.is_none() || self.set.as_ref().is_some_and(|set| set.files_floor.generation > 0);
         let is_blank = |files: &Self| {

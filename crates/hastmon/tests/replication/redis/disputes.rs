@@ -49,3 +49,20 @@ fn dispute_shows_the_changes_on_each_side() {
     order(cluster, old, &["replica", "rebuild", "--yes"]);
     assert_eq!(wait_in_sync(cluster), new);
 }
+
+#[test]
+fn advised_takeover_serves_the_kept_copy() {
+    let Some(cluster) = &redis::create(PAIR, "", LEASE) else { return };
+    let (old, new) = take_over_behind(cluster, "MSET x 1 y 2");
+    let await_advice = |advice: String| {
+        let text = || cluster.ctl("w", &["cluster"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        wait_for(&advice, || text().contains(&advice));
+    };
+    await_advice(format!("run on {old}: hastmonctl takeover"));
+    order(cluster, old, &["takeover", "--yes"]);
+    await_advice(format!("run on {new}: hastmonctl replica rebuild"));
+    assert!(call(cluster, new, "EXISTS later").contains(":1"));
+    order(cluster, new, &["replica", "rebuild", "--yes"]);
+    assert_eq!(wait_in_sync(cluster), old);
+    assert!(call(cluster, new, "EXISTS x y later").contains(":2"));
+}
