@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 
 use hastmon_core::hosts::{self, HostRecords};
 use hastmon_core::images::{self, LastStart};
+use hastmon_core::lease::in_sync::OwnFloor;
 use hastmon_core::lease::record::{MAX_TEXT_LEN, RecordError, VoteRecord};
 use hastmon_core::pause::{self, PauseRecord};
 use hastmon_core::transport::dns_cache::{self, DnsCache};
@@ -34,6 +35,9 @@ use crate::store::file_name::file_name;
 const DIRECTORY_MODE: u32 = 0o700;
 /// The mode bits that let other users write, which the directory must not have.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
+/// This mode bit of a vote record stands for the mark [`OwnFloor::ALONE`], which a full disk has kept out of its text.
+/// Changing a mode needs no space, and the next record is a new file without the bit.
+const UNWRITTEN_MARK: u32 = 0o100;
 /// The name of the directory's lock file. No vote record has this name.
 const LOCK: &str = "lock";
 /// The prefix of a vote record's file name.
@@ -196,7 +200,14 @@ impl Store {
         let path = self.path(resource);
         let Some(text) = read_file(&path, MAX_TEXT_LEN)? else { return Ok(None) };
         let record = str::from_utf8(&text).map_err(|_| RecordError::Damaged).and_then(VoteRecord::from_text);
-        record.map(Some).map_err(|source| StoreError::Damaged { path, source })
+        let mode = fs::metadata(&path).map_err(|source| failed("examine", &path, source))?.permissions().mode();
+        let mut record = record.map_err(|source| StoreError::Damaged { path, source })?;
+        if mode & UNWRITTEN_MARK != 0
+            && let Some(floor) = record.in_sync.as_mut().and_then(|set| set.own_floor.as_mut())
+        {
+            floor.epoch |= OwnFloor::ALONE;
+        }
+        Ok(Some(record))
     }
 
     /// Durably records the vote of a resource. After an error, either the old or the new record may be on disk.
@@ -204,7 +215,14 @@ impl Store {
     /// # Errors
     /// Fails if any step fails. The vote must then not be given.
     pub fn write(&self, resource: &str, record: &VoteRecord) -> Result<(), StoreError> {
-        self.replace(&self.path(resource), &record.to_text(), MAX_TEXT_LEN)
+        let path = self.path(resource);
+        let result = self.replace(&path, &record.to_text(), MAX_TEXT_LEN);
+        let floor = record.in_sync.as_ref().and_then(|set| set.own_floor);
+        if result.is_err() && floor.is_some_and(|floor| floor.epoch & OwnFloor::ALONE != 0) {
+            // The caller gets the first error. A disk that has failed altogether cannot keep the mark either.
+            let _ = set_unwritten_mark(&path);
+        }
+        result
     }
 
     /// Checks whether a record could be written now. If the file system's statistics say no, a test write decides,
@@ -381,6 +399,12 @@ fn create(directory: &Path) -> Result<(), StoreError> {
 
 fn failed(step: &'static str, path: &Path, source: io::Error) -> StoreError {
     StoreError::Io { step, path: path.to_owned(), source }
+}
+
+fn set_unwritten_mark(path: &Path) -> io::Result<()> {
+    let file = File::open(path)?;
+    file.set_permissions(fs::Permissions::from_mode(file.metadata()?.permissions().mode() | UNWRITTEN_MARK))?;
+    file.sync_all()
 }
 
 #[cfg(test)]

@@ -166,7 +166,7 @@ fn add_takeover(
     match detail.files.iter().find(|copy| copy.node == me) {
         Some(files) if !files.is_in_sync => {
             detail.force_warning +=
-                &format!(" The files on {me} are NOT up to date. Other nodes set newer files aside when they rejoin.");
+                &format!(" The files on {me} are NOT up to date. Newer files stay on the other nodes.");
         }
         Some(_) if primary.is_none() => detail.force_warning += " The last changes of files may be missing too.",
         _ => {}

@@ -63,6 +63,28 @@ fn a_vote_is_found_by_the_next_daemon() {
 }
 
 #[test]
+fn mark_of_a_primary_that_writes_alone_is_kept_although_the_write_fails() {
+    use hastmon_core::lease::in_sync::InSyncSet;
+    use hastmon_core::replication::{CopyId, Member, Position};
+
+    let with_floor = |epoch| {
+        let own_floor = Some(OwnFloor { copy: CopyId(1), epoch, until: Position::default() });
+        let members = vec![Member { node: "node-a".into(), copy: CopyId(1) }];
+        VoteRecord { in_sync: Some(InSyncSet { epoch: 1, members, own_floor, ..InSyncSet::default() }), ..record(1) }
+    };
+    let (plain, marked) = (with_floor(1), with_floor(1 | OwnFloor::ALONE));
+    let (_directory, path) = directory();
+    let store = Store::open(&path).unwrap();
+    store.write("web", &plain).unwrap();
+    for record in [&plain, &marked] {
+        assert!(store.write("web", &VoteRecord { holder: "a".repeat(MAX_TEXT_LEN), ..record.clone() }).is_err());
+        assert_eq!(store.read("web").unwrap().as_ref(), Some(record));
+    }
+    store.write("web", &plain).unwrap();
+    assert_eq!(store.read("web").unwrap(), Some(plain));
+}
+
+#[test]
 fn the_directory_and_its_files_are_private() {
     let (_directory, path) = directory();
     let store = Store::open(&path).unwrap();
