@@ -143,7 +143,7 @@ impl Chunk {
 
 /// Gives `to` the content that `from` has in `range`. For `old_size`, see [`Chunk::write`].
 pub(super) fn copy(from: &File, to: &File, range: Range<u64>, old_size: u64) -> io::Result<()> {
-    /// Few system calls, and little memory.
+    /// The bytes of one read and write: enough for few system calls, and little memory.
     const STEP: u64 = 1 << 20;
     let (mut chunk, mut at) = (Chunk::default(), range.start);
     while at < range.end {

@@ -23,7 +23,7 @@ pub(super) struct Identity {
     pub(super) mount_depth: usize,
 }
 
-/// The time of one writer.
+/// The period in which one node was the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Term {
     pub(super) branch: Branch,
@@ -42,9 +42,11 @@ pub(super) struct Record {
     pub(super) first_checksum: Option<u64>,
     pub(super) terms: Vec<Term>,
     pub(super) offset: u64,
-    /// Like `offset`, but it also waits for a tree that the primary has lost, and for any file that was not read whole.
+    /// The offset up to which the copy has every change. It stays behind `offset` while the primary has lost a tree, or
+    /// has sent only the ends of a log.
     pub(super) whole: u64,
-    /// The last offset at which a writer adopted changes that it had not watched. They may be those of a restored disk.
+    /// The last offset at which a writer gave versions to changes that were made while it was not recording. Such changes
+    /// may come from a restored disk.
     pub(super) adopted: u64,
     /// The ID of the newest branch from which the copy may have files.
     pub(super) source: Option<u64>,
@@ -82,7 +84,7 @@ pub(super) enum Likeness {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Joining {
     pub(super) approval: Approval,
-    /// The primary may never have had the versions after this offset.
+    /// The end of the common history. The primary may never have had this copy's versions after that offset.
     shared: u64,
     likeness: Likeness,
 }
@@ -108,7 +110,7 @@ impl Record {
         (self.is_writer, self.epoch, self.source, self.whole) = (true, epoch, Some(id), self.offset);
     }
 
-    /// The trees hold no moment until the next one has been installed.
+    /// Marks all trees as partial: they hold no moment until the next one has been installed.
     pub(super) fn mark_partial(&mut self) {
         self.partial.extend(self.identities.keys().cloned());
     }
@@ -122,7 +124,7 @@ impl Record {
     fn shared_with(&self, primary: &Self) -> u64 {
         let (mut end, mut later) = (u64::MAX, self.whole);
         let own = self.terms.iter().rev().map(|term| (term.branch.id, term.whole));
-        // The source may be newer than the position.
+        // `source` comes first, because the copy may have files of a branch in which it has no position yet.
         for (id, whole) in [(self.source, self.whole)].into_iter().chain(own) {
             if let Some(at) = primary.terms.iter().position(|term| term.branch.id == id) {
                 return primary
@@ -210,7 +212,7 @@ impl Record {
 }
 
 impl Joining {
-    /// The entry with which a file begins to follow.
+    /// The entry that a file gets when its copy begins to follow. Its state says whether the primary may lack the content.
     pub(super) fn classify(&self, entry: Entry) -> Entry {
         let state = match entry.state {
             State::Missing => State::Missing,

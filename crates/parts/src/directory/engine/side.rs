@@ -251,11 +251,11 @@ pub(super) fn has_files(parent: &Dir, folder: &str) -> bool {
     Amount::of(parent, folder.as_bytes(), 0, 1).files > 0
 }
 
-/// The kept files of all trees.
+/// The sizes and places of the files that are kept outside the trees, in any [`KeptCategory`].
 #[derive(Clone, Default)]
 pub(super) struct Inventory {
     pub(super) kept: Vec<Kept>,
-    /// The set-aside files of all trees, and their folder or folders.
+    /// The files of the category `set-aside` alone, which cause a warning, and their folder or folders.
     pub(super) set_aside: Amount,
     pub(super) incidents: Vec<PathBuf>,
     /// The content of each folder, and when to measure it again.

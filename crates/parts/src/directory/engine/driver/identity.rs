@@ -13,7 +13,7 @@ use crate::directory::engine::index::{Kind, State};
 use crate::directory::engine::roots::{Root, open_path};
 use crate::directory::engine::store::{Store, observe};
 
-/// A refused tree is compared with the index again after this multiple of the time that it took.
+/// While a tree is unmounted or replaced, the check of the trees is repeated after this multiple of its own duration.
 const PAUSE_FACTOR: u32 = 20;
 
 /// The problem, if most files of a tree were deleted while the service did not run here.

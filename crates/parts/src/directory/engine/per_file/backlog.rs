@@ -9,7 +9,7 @@ use crate::directory::engine::notify::SETTLE_TIME;
 use crate::directory::engine::trouble::{PATIENCE, Trouble};
 use crate::directory::engine::wire::Lane;
 
-/// The newest offset that a piece of work does not hold back. `None` holds back every offset.
+/// The highest offset that the standby may report while a fetch or a removal is unfinished. With `None`, it may report none.
 type Since = Option<u64>;
 
 /// The end of one attempt to fetch a file.
@@ -61,7 +61,7 @@ pub(super) struct Backlog {
     removals: BTreeMap<Key, Since>,
     /// The primary's offset in its last list of changes.
     heard: Since,
-    /// Set while all names are being compared.
+    /// While all names are being compared: the offset that was heard when that began.
     listing: Option<Since>,
     is_serving: bool,
     /// The last quick file that was taken. The search continues there, so that no name waits for ever.
@@ -83,7 +83,7 @@ impl Backlog {
 
     /// Call this after the changes up to `offset` have been entered.
     pub(super) fn hear(&mut self, offset: u64, is_serving: bool) {
-        // Clients wait during the last round.
+        // The service has stopped and its clients are waiting, so all files are due at once.
         if !is_serving && (self.is_serving || self.heard != Some(offset)) {
             self.wants.values_mut().for_each(|want| want.not_before = Duration::ZERO);
         }

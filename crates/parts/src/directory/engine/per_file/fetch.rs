@@ -116,7 +116,7 @@ impl Fetcher {
     }
 }
 
-/// A file that rsync has written. It stays for the next attempt unless it is valid.
+/// A file that rsync has written. If it cannot be confirmed, it stays, and the next attempt begins with it.
 struct Partial {
     dir: Dir,
     name: Vec<u8>,

@@ -28,7 +28,7 @@ use crate::shared::job::Job;
 
 /// The time limit for a reply that involves no large file.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The transfers that run at once. Busy files mostly wait, and large ones compete for the disk.
+/// The number of transfers that run at once in each lane. Busy files mostly wait, and large ones compete for the disk.
 const LANES: [(Lane, usize); 2] = [(Lane::Busy, 6), (Lane::Large, 3)];
 /// The listing waits while this many files are wanted. That bounds the memory.
 const MAX_WANTED: usize = 20_000;

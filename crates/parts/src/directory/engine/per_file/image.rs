@@ -31,8 +31,9 @@ const COUNTER_AT: u64 = 24;
 const SHARED_BYTE: u64 = 0x4000_0002;
 /// After this time, a further write is certain to alter a file's change time.
 const CLOCK_TICK: Duration = Duration::from_millis(20);
-/// A gap between two commits is awaited for this long, and the attempts end after the second time.
+/// A gap between two commits is awaited for this long.
 const GAP_WAIT: Duration = Duration::from_millis(500);
+/// The attempts to copy a database end after this time.
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// A larger database could not be copied within a pause.
@@ -98,7 +99,8 @@ impl Database<'_> {
         if is_copied { scratch.recover().map(|()| Some(scratch)) } else { Ok(None) }
     }
 
-    /// The log has every page that a checkpoint writes meanwhile, unless the log restarts.
+    /// Copies a database in WAL mode. A checkpoint meanwhile does no harm, because the log has every page that it
+    /// writes, unless the log restarts.
     fn copy_wal(&self, scratch: &Scratch) -> io::Result<bool> {
         let mut until = None;
         while until.is_none_or(|until| now() < until) {
@@ -161,7 +163,8 @@ impl Database<'_> {
         let journal = self.journal()?;
         let is_held = || pause.is_some_and(|(writer, pause)| committer == Some(*writer) && pause.lasts());
         if let Some(journal) = &journal {
-            // Such an ending names the journal of a transaction over several databases, which is not copied.
+            // A journal that ends with these bytes belongs to a transaction over several databases. Its recovery needs a
+            // further journal, which is not copied.
             if field(journal, Stat::of(journal)?.size().saturating_sub(8)) == Some(JOURNAL_MAGIC) {
                 return Ok(false);
             }

@@ -44,7 +44,8 @@ struct Opened {
 }
 
 impl Opened {
-    /// Call this after reading. It first waits for a writer to continue, if there may be one.
+    /// Whether the file is as it was when it was opened. Call this after reading. If a program may be in the middle of
+    /// writing, it first waits for that program's next write.
     fn is_unchanged(&self) -> io::Result<bool> {
         if self.is_in_flux {
             sleep(SETTLE_TIME.saturating_sub(self.before.age()));
@@ -54,7 +55,7 @@ impl Opened {
 
     /// A lock file is truncated all the time. Unlike a file that is being rewritten, it never gets any content.
     fn stays_empty(&self) -> bool {
-        /// One look every two milliseconds.
+        /// The number of times that the size is checked, two milliseconds apart.
         const LOOKS: u32 = 100;
         self.before.size() == 0
             && (0..LOOKS).all(|_| {
@@ -79,8 +80,9 @@ pub(super) struct Source<'a> {
     /// The request has too many files to sync them one by one.
     is_bulk: bool,
     synced_trees: BTreeSet<Vec<u8>>,
-    /// The data or the file that belongs to the present answer.
+    /// The content of the file that was read last, which is sent right after its [`Answer`].
     data: Vec<u8>,
+    /// In place of `data`: a large file for the standby to fetch with rsync, and the ticket with which it asks for that.
     offered: Option<(u64, Opened)>,
 }
 
@@ -209,7 +211,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Returns whether the data is valid.
+    /// Reads a file into `data`. Returns whether that is a state which the file has really had.
     fn read_whole(&mut self, opened: &Opened, layout: &Layout) -> io::Result<bool> {
         let read = || {
             let mut data = Vec::with_capacity(usize::try_from(layout.bytes()).unwrap_or_default());
