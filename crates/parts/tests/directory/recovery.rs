@@ -305,3 +305,47 @@ fn recovery_returns_no_file_that_a_later_primary_has_deleted() {
     assert!(pair.recover(A, false).unwrap_err().contains("no answer from b"));
     assert_eq!(sh("ls a/log; find a.state/trees/app/set-aside -type f | wc -l"), "4\n5");
 }
+
+#[test]
+fn recovery_returns_a_new_file_whose_name_was_deleted_in_an_earlier_term() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/job; touch a/job/old a/report a/segment");
+    let mut pair = Pair::running();
+    pair.hand_over(A);
+    pair.follow(A, Rebuild::Forbidden);
+    sh("rm -r b/job b/report; touch b/lock; rm b/lock");
+    pair.converge();
+    pair.hand_over(B);
+    pair.follow(B, Rebuild::Forbidden);
+    pair.fail_over(A, "cd a; mkdir job; echo new | tee job/result report lock", "touch b/lock; rm b/lock");
+    let message = pair.recover(A, false).unwrap();
+    assert_eq!(sh("cd b; find . -type f | sort"), "./job/result\n./report\n./segment", "{message}");
+}
+
+#[test]
+fn recovery_returns_no_file_that_a_starting_service_has_created_and_removed() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; touch a/f");
+    let mut pair = Pair::running();
+    pair.converge();
+    pair.goals[B] = Goal::Lead { epoch: 2, wait_for: None };
+    pair.reach(B, CopyState::Standby);
+    sh("cd a; touch brief longer renamed upload");
+    pair.copies[A] = None;
+    pair.demote(A);
+    // The service's line precedes that of the directory, so the changes get no versions yet.
+    sh("touch b/brief b/longer temporary; mv temporary b/renamed; rm b/brief b/renamed");
+    pair.wait(|_| sh("grep longer b.state/index | wc -l") != "0");
+    sh("rm b/longer; touch b/later");
+    pair.wait(|_| sh("grep later b.state/index | wc -l") != "0");
+    pair.promote(B);
+    pair.boot(A);
+    pair.follow(A, Rebuild::IfNeeded);
+    pair.reach(A, CopyState::Streaming);
+    pair.converge();
+    assert!(pair.recover(A, false).unwrap().contains("brought back: 1 (upload)"), "{}", sh("ls b"));
+}

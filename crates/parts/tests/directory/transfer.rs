@@ -1,6 +1,9 @@
 //! Content that is not sent, and the report about a transfer that takes long.
 
+use std::mem::MaybeUninit;
 use std::process::Command;
+
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
 use crate::moments::written;
 use crate::pair::{A, B, Pair, is_isolated, sh};
@@ -33,6 +36,33 @@ fn content_is_not_sent_again_whatever_has_changed_in_its_metadata() {
     }
 }
 
+#[test]
+fn edit_that_keeps_size_and_time_arrives_without_a_notified_write() {
+    if !is_isolated() {
+        return;
+    }
+    // The sparse files are too large to be compared after a mere change of attributes.
+    sh("mkdir a; head -c 5k /dev/urandom | tee a/small a/renamed >a/moved; head -c 1M /dev/urandom >a/large
+        truncate -s 257M a/renamed a/moved; touch -d @1700000000 a/*");
+    let mut pair = Pair::running();
+    let edit = "edit() { printf edited | dd of=$1 conv=notrunc status=none; touch -d @1700000000 $1; }";
+    // One process makes these steps, so that the primary usually reads their notifications together.
+    let quickly = |name: &str, other: &str| {
+        format!(
+            "python3 -c \"import os; f = os.open('a/{name}', os.O_WRONLY); os.rename('a/{name}', '{other}'); \
+             os.write(f, b'edited'); os.utime(f, (1700000000, 1700000000)); os.close(f); os.rename('{other}', 'a/{name}')\""
+        )
+    };
+    sh(&format!("{edit}; for name in small large; do ln a/$name link; edit link; rm link; chmod 600 a/$name; done"));
+    sh(&quickly("renamed", "a/other"));
+    sh(&quickly("moved", "outside"));
+    sh("echo 1 >a/last");
+    pair.wait(|[a, b]| a.position == b.position && sh("ls b").contains("last"));
+    pair.hand_over(A);
+    let stale = "for name in small large renamed moved; do cmp -sn 5000 a/$name b/$name || echo $name; done";
+    assert_eq!(sh(stale), "");
+}
+
 /// Blocks all writes to the file system at `b` until it is dropped.
 struct Frozen;
 
@@ -63,4 +93,29 @@ fn slow_transfer_is_reported_and_ends_when_its_file_is_gone() {
         pair.wait(|[_, b]| b.detail.is_none() && b.warnings.is_empty());
         pair.wait(|_| sh("ls b/.hastmon/app/staging").is_empty());
     }
+}
+
+#[test]
+fn large_file_that_is_replaced_during_its_transfer_is_sent_once() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a b; truncate -s 200M /run/b; mkfs.ext4 -q /run/b; mount -o loop /run/b b; rmdir b/lost+found
+        echo 4s >max_lag; echo 1 >a/note");
+    let mut pair = Pair::running();
+    let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).unwrap();
+    inotify::add_watch(&events, "b/.hastmon/app/staging", WatchFlags::CREATE).unwrap();
+    sh("head -c 40M /dev/urandom >first; cp first second; echo more >>second; fsfreeze -f b");
+    let (frozen, before) = (Frozen, written());
+    sh("mv first a/dump");
+    pair.says(B, "b/dump, with up to");
+    sh("mv second a/dump");
+    drop(frozen);
+    pair.converge();
+    let mut buffer = [MaybeUninit::uninit(); 4096];
+    let (mut reader, mut transfers) = (inotify::Reader::new(&events, &mut buffer), 0);
+    while let Ok(event) = reader.next() {
+        transfers += u32::from(event.file_name().unwrap().to_bytes().starts_with(b"part-"));
+    }
+    assert_eq!(transfers, 1, "{} bytes were written", written() - before);
 }

@@ -78,7 +78,7 @@ impl<'a> Keeper<'a> {
                 // A Maildir needs its empty directories.
                 let folder = self.store.incident();
                 self.place(self.category(), &folder, key)?;
-                self.store.log.deletions.cancel(key);
+                self.store.note_set_aside(key);
             }
             return Ok(());
         }
@@ -185,7 +185,7 @@ impl<'a> Keeper<'a> {
                 self.store.local.add(key, None);
             }
             if category != KeptCategory::Deleted {
-                self.store.log.deletions.cancel(key);
+                self.store.note_set_aside(key);
             }
             self.kept.insert(key.clone());
         }

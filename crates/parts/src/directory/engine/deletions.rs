@@ -1,8 +1,9 @@
 //! Remembers the names that this node has deleted as the primary, so that `replica recover` does not bring them back.
 //!
-//! The file is a sequence of 64-bit hashes of names. The lowest bit of each is set if it cancels an earlier deletion.
+//! The file is a sequence of records of two 64-bit numbers: the hash of a name, and the generation of a term. The lowest
+//! bit of the hash is set if the record cancels an earlier deletion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,8 @@ use super::dir::if_present;
 use super::key::Key;
 
 /// A full file, which has a million names, replaces the previous one. At least that many are therefore remembered.
-const MAX_BYTES: u64 = 8 << 20;
+const MAX_BYTES: u64 = 16 << 20;
+const RECORD_BYTES: u64 = 16;
 /// A name is written only once among this many, because journals and lock files are deleted all the time.
 const MAX_RECENT: usize = 4096;
 const CANCELS: u64 = 1;
@@ -24,41 +26,56 @@ fn hash_of(key: &Key) -> u64 {
     xxh3_64(key.bytes()) & !CANCELS
 }
 
+/// The last record of a name, with its generation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    Deleted(u64),
+    /// The name had a file in this term, which was then set aside. The generation is 0 if the term is not known.
+    Cancelled(u64),
+}
+
+impl Event {
+    pub(super) const fn deleted_in(self) -> Option<u64> {
+        if let Self::Deleted(generation) = self { Some(generation) } else { None }
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Deletions {
     path: PathBuf,
     unsaved: Vec<u8>,
-    recent: BTreeSet<u64>,
+    /// The hashes of the last deleted names, each with its generation.
+    recent: BTreeMap<u64, u64>,
 }
 
 impl Deletions {
     pub(super) fn new(state_dir: &Path) -> Self {
-        Self { path: state_dir.join("deletions"), unsaved: Vec::new(), recent: BTreeSet::new() }
+        Self { path: state_dir.join("deletions"), unsaved: Vec::new(), recent: BTreeMap::new() }
     }
 
     fn previous(&self) -> PathBuf {
         self.path.with_extension("previous")
     }
 
-    fn push(&mut self, number: u64) {
+    fn push(&mut self, hash: u64, generation: u64) {
         if (self.unsaved.len() as u64) < MAX_BYTES {
-            self.unsaved.extend(number.to_le_bytes());
+            self.unsaved.extend([hash, generation].map(u64::to_le_bytes).as_flattened());
         }
     }
 
-    pub(super) fn add(&mut self, key: &Key) {
+    pub(super) fn add(&mut self, key: &Key, generation: u64) {
         if self.recent.len() >= MAX_RECENT {
             self.recent.clear();
         }
-        if self.recent.insert(hash_of(key)) {
-            self.push(hash_of(key));
+        if self.recent.insert(hash_of(key), generation) != Some(generation) {
+            self.push(hash_of(key), generation);
         }
     }
 
     /// Forgets the earlier deletions of a name, because they say nothing about the file that has it now.
-    pub(super) fn cancel(&mut self, key: &Key) {
+    pub(super) fn cancel(&mut self, key: &Key, generation: u64) {
         self.recent.remove(&hash_of(key));
-        self.push(hash_of(key) | CANCELS);
+        self.push(hash_of(key) | CANCELS, generation);
     }
 
     /// Makes the new names durable. After an error, the next call tries again.
@@ -68,8 +85,8 @@ impl Deletions {
         }
         let mut file = files::open(&self.path, OFlags::WRONLY | OFlags::CREATE | OFlags::APPEND)?;
         let length = file.metadata()?.len();
-        // A power loss or a full disk may have left a part of a number.
-        let torn = length % size_of::<u64>() as u64;
+        // A power loss or a full disk may have left a part of a record.
+        let torn = length % RECORD_BYTES;
         if torn > 0 {
             file.set_len(length - torn)?;
         }
@@ -82,8 +99,8 @@ impl Deletions {
         if length == 0 { files::sync_directory(&self.path.with_file_name(".")) } else { Ok(()) }
     }
 
-    /// Whether each of these names was deleted.
-    pub(super) fn find(&self, keys: &[Key]) -> io::Result<Vec<bool>> {
+    /// The last record of each of these names.
+    pub(super) fn find(&self, keys: &[Key]) -> io::Result<Vec<Option<Event>>> {
         let read = |path: &Path| {
             let mut bytes = Vec::new();
             if_present(files::open(path, OFlags::RDONLY).and_then(|mut file| file.read_to_end(&mut bytes)))
@@ -91,13 +108,15 @@ impl Deletions {
         };
         // The newer file is read first, so that it is not missed if it replaces the previous one meanwhile.
         let (newer, previous) = (read(&self.path)?, read(&self.previous())?);
-        let mut found: BTreeMap<u64, bool> = keys.iter().map(|key| (hash_of(key), false)).collect();
+        let mut found: BTreeMap<u64, Option<Event>> = keys.iter().map(|key| (hash_of(key), None)).collect();
         for bytes in [&previous, &newer, &self.unsaved] {
-            for number in bytes.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes)) {
-                found.entry(number & !CANCELS).and_modify(|is_deleted| *is_deleted = number & CANCELS == 0);
+            for record in bytes.as_chunks::<8>().0.as_chunks::<2>().0 {
+                let [hash, generation] = record.map(u64::from_le_bytes);
+                let event = if hash & CANCELS == 0 { Event::Deleted(generation) } else { Event::Cancelled(generation) };
+                found.entry(hash & !CANCELS).and_modify(|last| *last = Some(event));
             }
         }
-        Ok(keys.iter().map(|key| found.get(&hash_of(key)) == Some(&true)).collect())
+        Ok(keys.iter().map(|key| found.get(&hash_of(key)).copied().flatten()).collect())
     }
 
     pub(super) fn remove(&mut self) -> io::Result<()> {
@@ -117,15 +136,15 @@ mod tests {
         let (mut deletions, found) = (Deletions::new(top.path()), || Deletions::new(top.path()).find(&keys).unwrap());
         let mut add_after = |length: u64, key: &Key| {
             files::open(&deletions.path, OFlags::WRONLY | OFlags::CREATE).unwrap().set_len(length).unwrap();
-            deletions.add(key);
+            deletions.add(key, 1);
             deletions.save().unwrap();
         };
         add_after(MAX_BYTES, &keys[0]);
         add_after(3, &keys[1]);
-        deletions.add(&keys[2]);
-        deletions.cancel(&keys[2]);
+        deletions.add(&keys[2], 1);
+        deletions.cancel(&keys[2], 2);
         deletions.save().unwrap();
-        assert_eq!(found(), [true, true, false, false]);
-        assert_eq!(fs::metadata(&deletions.path).unwrap().len(), 24);
+        assert_eq!(found(), [Some(Event::Deleted(1)), Some(Event::Deleted(1)), Some(Event::Cancelled(2)), None]);
+        assert_eq!(fs::metadata(&deletions.path).unwrap().len(), 3 * RECORD_BYTES);
     }
 }

@@ -233,6 +233,7 @@ impl Driver {
         if self.was_leading != was_leading {
             self.leads_intact = self.was_leading && self.has_passed && identity::emptied(&store).is_none();
         }
+        store.lease_epoch = if let Goal::Lead { epoch, .. } = order.goal { Some(epoch) } else { None };
         self.check_trees(&mut store, order);
         if order.is_serving && (store.record.is_writer || !order.evidence.files.awaits_service) {
             self.promote(&mut store, &order.goal);

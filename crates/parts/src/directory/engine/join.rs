@@ -140,6 +140,7 @@ impl Pull {
         // The marks must be on disk first. The new record no longer shows that this copy has diverged, so a restart
         // could not make them again.
         store.commit();
+        store.former_generation = if is_related { store.generation() } else { 0 };
         store.record.join(theirs, &joining, random());
         (store.is_recording, store.local) = (false, Changed::default());
         store.feeds.clear();

@@ -201,10 +201,14 @@ impl Notifier {
         if flags.contains(ReadFlags::MOVED_FROM) {
             let below = self.pending.range(key.with_suffix("/")..).take_while(|(other, _)| other.is_within(key));
             let mut waiting = below.map(|(_, it)| it).chain(self.pending.get(key));
-            let is_changed = waiting.any(|it| it.cause.is_written || it.cause.was_open);
+            let is_changed = waiting.any(|it| it.cause.is_written || it.cause.was_open || it.cause.is_suspect);
             self.moved = (!is_changed).then(|| (cookie, key.clone()));
         } else if let Some((_, from)) = self.moved.take_if(|(first, _)| *first == cookie) {
             self.renames.push((from, key.clone()));
+        } else if arrives && !flags.contains(ReadFlags::ISDIR) {
+            // The file may have had this name before, and have been edited under another one since.
+            self.note(key.clone(), ReadFlags::empty(), time);
+            self.pending.entry(key.clone()).and_modify(|pending| pending.cause.is_suspect = true);
         }
     }
 

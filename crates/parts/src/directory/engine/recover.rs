@@ -1,10 +1,10 @@
 //! Brings set-aside files back to the primary. A database and its journals come back together or not at all.
 //!
-//! A file stays if the primary has its name, or if a primary has deleted that name or a directory above it. Such a file
-//! is an outdated part of a store, such as an old log segment, and would damage it. Neither rule applies if an operator
-//! has chosen to replace the primary's files.
+//! A file stays if the primary has its name, or if a primary has deleted that name or a directory above it since
+//! the file's term began. Such a file is an outdated part of a store, such as an old log segment, and would damage it.
+//! Neither rule applies if an operator has chosen to replace the primary's files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::PathBuf;
@@ -15,6 +15,7 @@ use rustix::io::Errno;
 
 use super::compare::Examples;
 use super::content::Layout;
+use super::deletions::Event;
 use super::dir::{Dir, Stat, if_present};
 use super::key::{Key, SHARED_MEMORY};
 use super::meta::{Meta, Owners};
@@ -161,7 +162,11 @@ fn record(store: &mut Store, names: &[Key]) {
 }
 
 /// The reply to [`Request::Deletions`].
-pub(super) fn own_deletions(shared: &Shared, keys: &[Key]) -> io::Result<Vec<bool>> {
+pub(super) fn own_deletions(shared: &Shared, keys: &[Key]) -> io::Result<Vec<Option<u64>>> {
+    Ok(own_events(shared, keys)?.into_iter().map(|event| event?.deleted_in()).collect())
+}
+
+fn own_events(shared: &Shared, keys: &[Key]) -> io::Result<Vec<Option<Event>>> {
     if let Ok(mut store) = shared.writer() {
         shared.scanner().catch_up(&mut store);
     }
@@ -188,8 +193,10 @@ fn list(dir: &Dir, key: &Key, all: &mut BTreeSet<Key>) -> io::Result<()> {
 struct History {
     /// The present primary has these names.
     present: BTreeSet<Key>,
-    /// Some primary has deleted these names.
-    deleted: BTreeSet<Key>,
+    /// For each name that some primary has deleted, the generation of the last term in which one has.
+    deleted: BTreeMap<Key, u64>,
+    /// For each set-aside file, the generation of the last term in which the tree had it, if that is known.
+    generations: BTreeMap<Key, u64>,
     /// The nodes that could not say which names they have deleted.
     unknown: Vec<String>,
 }
@@ -209,7 +216,13 @@ impl History {
             let (_, found): (u64, Vec<Option<u64>>) = primary.call(&Request::Compare { files, is_exact: false })?;
             history.add_present(page, &found);
         }
-        history.add_deleted(&keys, &own_deletions(shared, &keys)?);
+        for (key, event) in keys.iter().zip(own_events(shared, &keys)?) {
+            match event {
+                Some(Event::Deleted(generation)) => _ = history.deleted.insert(key.clone(), generation),
+                Some(Event::Cancelled(generation)) => _ = history.generations.insert(key.clone(), generation),
+                None => {}
+            }
+        }
         let mut silent = 0;
         for (node, _) in &shared.setup.peers {
             let answered = history.ask_node(shared, node, &keys);
@@ -232,7 +245,9 @@ impl History {
     fn ask_node(&mut self, shared: &Shared, node: &str, keys: &[Key]) -> io::Result<bool> {
         let mut link = Peer::new(&shared.setup.channel, node).connect()?;
         for page in keys.chunks(MAX_CHANGED) {
-            let Some(found) = link.try_call::<Vec<bool>>(&Request::Deletions(page.to_vec()))? else { return Ok(false) };
+            let Some(found) = link.try_call::<Vec<Option<u64>>>(&Request::Deletions(page.to_vec()))? else {
+                return Ok(false);
+            };
             self.add_deleted(page, &found);
         }
         Ok(true)
@@ -242,8 +257,11 @@ impl History {
         self.present.extend(keys.iter().zip(found).filter(|(_, found)| found.is_some()).map(|(key, _)| key.clone()));
     }
 
-    fn add_deleted(&mut self, keys: &[Key], found: &[bool]) {
-        self.deleted.extend(keys.iter().zip(found).filter(|(_, found)| **found).map(|(key, _)| key.clone()));
+    fn add_deleted(&mut self, keys: &[Key], found: &[Option<u64>]) {
+        for (key, generation) in keys.iter().zip(found).filter_map(|(key, found)| Some((key, (*found)?))) {
+            let last = self.deleted.entry(key.clone()).or_default();
+            *last = generation.max(*last);
+        }
     }
 
     /// Whether the primary has this name, or that of a database or journal that belongs with it.
@@ -251,10 +269,12 @@ impl History {
         related(key).iter().any(|name| self.present.contains(name))
     }
 
-    /// Whether this name or a directory above it was deleted, and does not exist again.
+    /// Whether this name or a directory above it was deleted in the file's term or later, and does not exist again.
     fn is_deleted(&self, key: &Key) -> bool {
         let mut names = std::iter::successors(Some(key.clone()), |key| (!key.is_root()).then(|| key.parent()));
-        !self.is_taken(key) && names.any(|name| self.deleted.contains(&name) && !self.present.contains(&name))
+        let since = self.generations.get(key).copied().unwrap_or(0);
+        let was_deleted = |name: &Key| self.deleted.get(name).is_some_and(|generation| *generation >= since);
+        !self.is_taken(key) && names.any(|name| was_deleted(&name) && !self.present.contains(&name))
     }
 
     /// The end of a message, if some node's deletions are not known.

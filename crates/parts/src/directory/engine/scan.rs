@@ -131,7 +131,7 @@ fn watch_linked_files(store: &mut Store, notifier: &mut Notifier) {
 pub(super) struct Scanner {
     pub(super) notifier: Notifier,
     pub(super) open_files: OpenFiles,
-    /// When the files of [`Store::polled`] are examined next, unless a moment needs that earlier.
+    /// When the files of [`Store::polled`] are examined next. Each round of a moment also examines them.
     next_poll: Duration,
     /// The walk through the directories that have appeared since the last full pass.
     arrivals: Walk,
@@ -212,7 +212,9 @@ impl Scanner {
                 store.rename(&Rename { from, to, digest });
             }
         }
+        let is_primary = store.is_recording || store.lease_epoch.is_some();
         for (key, cause) in self.notifier.take_due(due) {
+            let is_unknown = store.index.get(&key).is_none();
             // The store has recorded any error.
             let found = store.examine(&mut access, &key, Cause { is_complete: self.is_complete, ..cause });
             match found {
@@ -220,7 +222,12 @@ impl Scanner {
                     self.open_files.note_created(key);
                 }
                 // A lock file can come and go before the index has it.
-                Ok(None) if cause.is_created && store.is_recording && store.roots.includes(&key, false) => {
+                Ok(None)
+                    if is_primary
+                        && is_unknown
+                        && (cause.is_created || cause.is_closed)
+                        && store.roots.includes(&key, false) =>
+                {
                     store.note_deletion(&key);
                 }
                 _ => {}

@@ -246,12 +246,16 @@ impl Stage {
     }
 
     /// Chooses the content to which the primary's changes for a file will apply, and returns its hashes. The choice is
-    /// a staged file, the tree's file of that name, or the rest of an interrupted transfer.
+    /// its staged file, the tree's file of that name, the staged file that it has replaced, or the rest of an interrupted
+    /// transfer.
     fn hash(&mut self, cx: &mut Context<'_>, key: &Key, id: u64, block: u64) -> io::Result<Hashes> {
         let mut hashes = Hashes::new(self.seed, block)?;
         let mut content = self.contents.remove(&id).filter(|it| it.base.is_none()).unwrap_or_default();
         if content.data.is_none() {
             content.base = Self::base(cx, key)?;
+        }
+        if content.data.is_none() && content.base.is_none() {
+            content.data = self.take_staged_file(key);
         }
         if content.data.is_none()
             && content.base.is_none()
@@ -274,6 +278,17 @@ impl Stage {
         }
         self.contents.insert(id, content);
         Ok(hashes)
+    }
+
+    /// Takes the whole file that is staged for this name, unless another name needs it too.
+    fn take_staged_file(&mut self, key: &Key) -> Option<Staged> {
+        let id = self.names.get(key)?.content()?;
+        let is_shared = self.names.iter().any(|(other, name)| other != key && name.content() == Some(id));
+        if is_shared || self.contents.get(&id)?.base.is_some() {
+            return None;
+        }
+        self.hashes.take(id);
+        self.contents.remove(&id)?.data
     }
 
     /// The content that a header names, with its hashes if those are known. `None` if this node does not have it.

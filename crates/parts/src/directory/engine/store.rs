@@ -12,6 +12,7 @@ use hastmon_sys::place::create_directories;
 use hastmon_sys::program::now;
 use rustix::fs::{Mode, syncfs};
 
+use self::examine::ComparisonBudget;
 pub(super) use self::examine::{Cause, is_on_tmpfs, observe};
 use super::decide::{Record, intact_until};
 use super::index::{Entry, Index, State, Version, mix};
@@ -78,6 +79,10 @@ pub(super) struct Store {
     pub(super) log: Log,
     /// Changes on the disk become new versions. Otherwise they are only marked in the index.
     pub(super) is_recording: bool,
+    /// The epoch under which this node is ordered to lead. Its service can change files before the recording begins.
+    pub(super) lease_epoch: Option<u64>,
+    /// The generation that the copy had before a rebuild took its position, or 0 if that is not known.
+    pub(super) former_generation: u64,
     /// The index has all files, so other nodes may rely on it.
     pub(super) is_ready: bool,
     /// New directories are still being read, and may have the files that have vanished elsewhere.
@@ -123,6 +128,7 @@ pub(super) struct Store {
     saved: Option<Record>,
     /// Makes the versions of the next batch unique.
     salt: u64,
+    comparison_budget: ComparisonBudget,
 }
 
 impl Store {
@@ -133,6 +139,8 @@ impl Store {
             index: Index::default(),
             log,
             is_recording: false,
+            lease_epoch: None,
+            former_generation: 0,
             is_ready: false,
             is_scanning: false,
             new_roots: Vec::new(),
@@ -156,6 +164,7 @@ impl Store {
             last_pause: None,
             saved: None,
             salt: random(),
+            comparison_budget: ComparisonBudget::default(),
         }
     }
 
@@ -236,8 +245,18 @@ impl Store {
 
     /// Remembers that the primary has had a file of this name, and no longer has it.
     pub(super) fn note_deletion(&mut self, key: &Key) {
-        self.log.deletions.add(key);
+        self.log.deletions.add(key, self.generation().max(self.lease_epoch.unwrap_or(0)));
         self.saved = None;
+    }
+
+    /// Remembers that a file of this name is being set aside. The deletions of earlier terms do not concern that file.
+    pub(super) fn note_set_aside(&mut self, key: &Key) {
+        self.log.deletions.cancel(key, self.generation());
+    }
+
+    /// The generation of the last term in which this copy had a position.
+    pub(super) fn generation(&self) -> u64 {
+        if self.record.terms.is_empty() { self.former_generation } else { self.record.position().generation }
     }
 
     /// Hard links that are examined in the same batch get the same version.
@@ -272,7 +291,7 @@ impl Store {
                     store.publish(key, None);
                     // The file may have been lost before the promotion, and not deleted by the service. It may come back.
                     if entry.offset > intact {
-                        store.log.deletions.cancel(key);
+                        store.log.deletions.cancel(key, 0);
                     }
                 }
                 State::Clean | State::Unsent => store.publish(key, Some(entry)),

@@ -48,8 +48,8 @@ pub(super) enum Request {
     Put(Key, Meta, Body),
     /// The same for files that belong together. With `replaces`, the names need not be free.
     Restore { files: Vec<(Key, Meta, Body)>, replaces: bool },
-    /// For each name, whether this node has deleted it as the primary. Every node answers, except those of 63f291f3 and
-    /// earlier releases, which refuse.
+    /// For each name, the generation of the last term in which this node has deleted it as the primary, if any. Every
+    /// node answers, except those of 63f291f3 and earlier releases, which refuse.
     Deletions(Vec<Key>),
 
     // The rest is used only with a release that copies file by file.

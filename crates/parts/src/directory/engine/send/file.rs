@@ -101,6 +101,8 @@ pub(super) struct Files {
     holders: BTreeMap<(u64, Option<u32>), Key>,
     /// The names of `installed`, each after the inode that it had on the primary.
     former_inodes: BTreeSet<(u32, Key)>,
+    /// The names under which a large file was sent since the last moment. The standby has staged that file.
+    staged: BTreeSet<Key>,
     /// The names that the standby has asked for. `known` is not trusted for them, because the standby may have lost
     /// that content.
     doubted: BTreeSet<Key>,
@@ -131,9 +133,10 @@ fn id_of(key: &Key, stat: &Stat) -> u64 {
 
 /// Whether the rest of a file of this `size` is no longer worth sending: it has left the tree, or lost most of its content.
 /// A file that was renamed within the tree is still sent, because its new name needs the same content.
-fn is_gone(access: &mut Access, key: &Key, file: &File, size: u64, round: Round) -> bool {
-    // A file that is replaced faster than it can be sent must arrive once, so that only its changes follow.
-    if round == Round::Piece && matches!(access.stat(key), Ok(Some(_))) {
+fn is_gone(access: &mut Access, key: &Key, file: &File, size: u64, round: Round, is_new: bool) -> bool {
+    // A new file that is replaced faster than it can be sent must arrive once, so that only its changes follow. A much
+    // smaller successor has little use for it.
+    if matches!(access.stat(key), Ok(Some(stat)) if round == Round::Piece || (is_new && stat.size() >= size / 2)) {
         return false;
     }
     let top = access.directory(&Key::default().join(key.in_tree().0));
@@ -176,6 +179,7 @@ impl Files {
 
     /// Forgets which version the standby has under this name, as after a piece that has replaced it.
     pub(super) fn forget(&mut self, key: &Key) {
+        self.staged.remove(key);
         if let Some(Some(version)) = self.installed.remove(key) {
             self.holders.remove(&(version.0, None));
         }
@@ -210,6 +214,7 @@ impl Files {
     pub(super) fn end_moment(&mut self) {
         self.close();
         self.installed.clear();
+        self.staged.clear();
         self.holders.clear();
         self.former_inodes.clear();
     }
@@ -348,8 +353,8 @@ impl Files {
         if stat.age() < WRITEBACK_TIME {
             self.sync(output, &header, &file)?;
         }
-        let round = self.round;
-        let mut is_gone = || is_gone(access, key, &file, stat.size(), round);
+        let (round, is_new) = (self.round, !self.is_installed(key));
+        let mut is_gone = || is_gone(access, key, &file, stat.size(), round, is_new);
         self.send_content(output, header, entry, &file, known, &mut is_gone)?;
         Ok(Stat::of(&file)?.stamp() == entry.stamp)
     }
@@ -388,7 +393,7 @@ impl Files {
             return Ok((hashes, pattern));
         }
         let mut hashes = Hashes::new(self.seed, header.block)?;
-        if is_large && let Some(counterpart) = self.counterpart(&header.key, inode) {
+        if is_large && let Some(counterpart) = self.counterpart(&header.key, inode).or(self.staged.get(&header.key)) {
             output.ask(vec![(counterpart, header.id, &mut hashes)])?;
             header.origin = Origin::Hashed;
         }
@@ -430,6 +435,9 @@ impl Files {
         let (key, sent) = (header.key.clone(), std::mem::replace(&mut header.label.version, version));
         if header.size <= SMALL_BYTES && matches!(header.origin, Origin::Hashed) {
             self.matches = (self.matches + if changes.is_empty() { 1 } else { -1 }).clamp(-MAX_MATCHES, MAX_MATCHES);
+        }
+        if header.size > SMALL_BYTES {
+            self.staged.insert(key.clone());
         }
         // A small file is remembered only so that its other names need no content.
         if (header.size > SMALL_BYTES || header.label.is_linked) && self.round != Round::Piece {

@@ -1,7 +1,9 @@
 //! Compares one name on the disk with its entry in the index.
 
 use std::io;
+use std::time::Duration;
 
+use hastmon_sys::program::now;
 use rustix::fs::{FileType, fstatfs};
 
 use super::{MAX_PROBLEMS, PAGE, Store};
@@ -20,6 +22,32 @@ const TMPFS: i128 = 0x0102_1994;
 /// Examining this many files takes a tenth of a millisecond, so the last round of a moment stays short.
 const MAX_UNNOTIFIED: usize = 32;
 
+/// Files whose attributes have changed are compared with the standby's up to this total size in each interval. More
+/// would keep a standby behind after a `chown -R` of a large tree.
+const MAX_COMPARED_BYTES: u64 = 256 << 20;
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(60);
+/// A smaller file counts as this size, because opening it takes about as long as reading so much.
+const MIN_COMPARED_BYTES: u64 = 32 << 10;
+
+/// The unused part of [`MAX_COMPARED_BYTES`] in the present interval.
+#[derive(Default)]
+pub(super) struct ComparisonBudget {
+    bytes: u64,
+    until: Duration,
+}
+
+impl ComparisonBudget {
+    /// Returns whether a file of this size may be compared, and if so counts it.
+    fn take(&mut self, size: u64) -> bool {
+        if now() >= self.until {
+            *self = Self { bytes: MAX_COMPARED_BYTES, until: now() + COMPARISON_INTERVAL };
+        }
+        let left = self.bytes.checked_sub(size.max(MIN_COMPARED_BYTES));
+        self.bytes = left.unwrap_or(self.bytes);
+        left.is_some()
+    }
+}
+
 /// The changes that notifications have reported for a name. The default, for a scan, has none.
 #[derive(Clone, Copy, Default)]
 pub(in crate::directory::engine) struct Cause {
@@ -32,8 +60,19 @@ pub(in crate::directory::engine) struct Cause {
     pub(crate) is_closed: bool,
     /// The file was open for writing, so it may have been changed through a memory mapping.
     pub(crate) was_open: bool,
-    /// No event was lost. If the file was neither written nor open for writing, its content is therefore unchanged.
+    /// The events show all that has happened to the file.
     pub(crate) is_complete: bool,
+}
+
+impl Cause {
+    /// Whether the events and the two entries show no other change than one of attributes.
+    const fn shows_only_attributes(self, old: Entry, seen: Entry) -> bool {
+        self.is_complete
+            && !(self.is_written || self.was_open || self.is_suspect)
+            && old.inode == seen.inode
+            && old.shape == seen.shape
+            && !(old.is_linked || seen.is_linked)
+    }
 }
 
 /// The file as it is now, as an entry without a version. `None` if it is absent, excluded or a socket.
@@ -104,7 +143,12 @@ impl Store {
         if is == Some(Kind::Database) && is != was {
             self.forget(&key.with_suffix(SHARED_MEMORY));
         }
-        self.change(key, seen, cause);
+        // An edit through a short-lived name outside the tree causes no event, and can restore the file's time.
+        let is_compared = self.is_recording
+            && matches!(is, Some(Kind::File | Kind::Database))
+            && old.zip(seen).is_some_and(|(old, seen)| cause.shows_only_attributes(old, seen))
+            && matches!(access.stat(key), Ok(Some(stat)) if self.comparison_budget.take(stat.size()));
+        self.change(key, seen, Cause { is_complete: cause.is_complete && !is_compared, ..cause });
         Ok(self.index.present(key))
     }
 
@@ -168,6 +212,10 @@ impl Store {
             (Some(old), None) if !self.roots.includes(key, old.kind == Kind::Directory) => None,
             _ => after_local_change(old, seen),
         };
+        if seen.is_none() && new.is_none() && self.lease_epoch.is_some() && self.roots.includes(key, false) {
+            // The starting service has removed a file that never got a version.
+            self.note_deletion(key);
+        }
         self.set(key, new);
         self.local.add(key, None);
         self.local_count += 1;
@@ -186,15 +234,11 @@ impl Store {
         }
     }
 
-    /// The entry for a changed file. It keeps the content bits of the old version if the notifications prove that only
-    /// attributes have changed.
+    /// The entry for a changed file. It keeps the content bits of the old version if only attributes have changed.
+    /// Otherwise both nodes read the file, and compare the hashes of its blocks.
     fn with_new_version(&self, old: Option<Entry>, seen: Entry, cause: Cause) -> Entry {
         let (mut version, same_file) = (self.new_version(&seen), old.filter(|old| old.inode == seen.inode));
-        // A `chown -R` or a rename must not send all content again.
-        if let Some(old) = same_file.filter(|old| old.shape == seen.shape && !old.is_linked && !seen.is_linked)
-            && cause.is_complete
-            && !(cause.is_written || cause.was_open)
-        {
+        if let Some(old) = old.filter(|old| cause.shows_only_attributes(*old, seen)) {
             version = version.with_content_of(old.version);
         }
         let stays_closed = same_file.is_some_and(|old| old.is_closed && old.shape == seen.shape)
