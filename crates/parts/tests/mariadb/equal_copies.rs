@@ -87,6 +87,70 @@ mod slow {
     }
 
     #[test]
+    fn unlogged_options_of_a_database_cause_a_clone() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        assert_cloned_after(
+            &mut cluster,
+            &[("ALTER DATABASE shop COLLATE utf8mb4_bin", "the database `shop` differs")],
+        );
+    }
+
+    #[test]
+    fn unlogged_rows_are_found_beside_an_open_transaction() {
+        let Some(mut cluster) = with_history(30_000) else { return };
+        let mut open = cluster.nodes[A].begin("root", "BEGIN; INSERT shop.orders () VALUES (); DO SLEEP(900)");
+        cluster.until(A, |node| node.sql("SHOW PROCESSLIST").contains("SLEEP(900)"));
+        settle(&mut cluster);
+        cluster.nodes[A].sql("SET sql_log_bin = 0; UPDATE shop.history SET v = 0 WHERE n = 29000");
+        cluster.until(B, |node| node.says("`history` differs"));
+        open.kill().unwrap();
+        open.wait().unwrap();
+    }
+
+    #[test]
+    fn unlogged_rows_of_a_locked_table_are_found() {
+        let Some(mut cluster) = with_history(30_000) else { return };
+        let mut client = cluster.nodes[A].begin(
+            "root",
+            "SET sql_log_bin = 0; USE shop; LOCK TABLES history WRITE; UPDATE history SET v = 0 WHERE n = 29000; DO SLEEP(8)",
+        );
+        cluster.until(B, |node| node.says("`history` differs"));
+        assert!(client.wait().unwrap().success());
+    }
+
+    #[test]
+    fn writes_that_change_no_table_cause_no_reading_of_a_busy_one() {
+        const ROWS: u64 = 60_000;
+        const TEMPORARY: &str = "CREATE TEMPORARY TABLE shop.report SELECT 1 AS n";
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[A].sql(&format!(
+            "USE shop; CREATE TABLE busy (n INT PRIMARY KEY, v INT); INSERT busy SELECT seq, 0 FROM seq_1_to_{ROWS}"
+        ));
+        settle(&mut cluster);
+        // The setup's own void writes are forgotten after that many readings.
+        (0..20).for_each(|_| cluster.prove());
+        for (node, change, is_read) in [
+            (B, TEMPORARY, false),
+            (A, TEMPORARY, false),
+            (A, "INSERT IGNORE shop.busy VALUES (1, 0)", false),
+            (A, &format!("{TEMPORARY}; SET sql_log_bin = 0; UPDATE shop.busy SET v = 1 WHERE n = 59000"), true),
+        ] {
+            cluster.prove();
+            let before = rows_read(&cluster.nodes[A]);
+            let update = cluster.nodes[A].begin("app", "UPDATE shop.busy SET v = v + 1 WHERE n = 7");
+            assert!(update.wait_with_output().unwrap().status.success());
+            cluster.nodes[node].sql(change);
+            if is_read {
+                cluster.until(B, |node| node.says("`busy` differs"));
+            } else {
+                settle(&mut cluster);
+            }
+            let read = rows_read(&cluster.nodes[A]) - before;
+            assert_eq!(read >= ROWS / 2, is_read, "{change} on {node}: {read} rows");
+        }
+    }
+
+    #[test]
     fn unlogged_change_reaches_a_replica_that_was_away() {
         let Some(mut cluster) = Cluster::running(2) else { return };
         settle(&mut cluster);
@@ -108,6 +172,28 @@ mod slow {
         cluster.nodes[B].sql("SET sql_log_bin = 0; INSERT shop.orders () VALUES ()");
         cluster.until(B, |node| node.report.refused == Some(Refusal::OwnWrites(None)));
         assert!(["`orders` differs", "sql_log_bin=0", "replica rebuild"].iter().all(|it| cluster.nodes[B].says(it)));
+    }
+
+    #[test]
+    fn unlogged_database_with_rows_on_a_replica_waits_for_an_operator() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        settle(&mut cluster);
+        cluster.nodes[B]
+            .sql("SET sql_log_bin = 0; CREATE DATABASE own; CREATE TABLE own.t (n INT); INSERT own.t SET n = 1");
+        cluster.until(B, |node| node.says("differs"));
+        assert!(cluster.nodes[B].says("on this replica"));
+        cluster.until(B, |node| node.report.refused == Some(Refusal::OwnWrites(None)));
+    }
+
+    #[test]
+    fn routine_for_another_definer_causes_no_clone() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        cluster.nodes[A].sql("CREATE USER reader@localhost");
+        settle(&mut cluster);
+        let member = cluster.nodes[B].member();
+        cluster.nodes[A].sql("CREATE DEFINER = reader@localhost PROCEDURE shop.tidy() DO 1");
+        settle(&mut cluster);
+        assert_eq!(cluster.nodes[B].member(), member);
     }
 
     #[test]

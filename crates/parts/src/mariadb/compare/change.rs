@@ -74,6 +74,10 @@ impl Change {
         self.is_sampled = false;
     }
 
+    pub(super) fn may_have_own_rows(&self) -> bool {
+        self.place == Place::Standby && self.cause >= Cause::Unlogged
+    }
+
     /// The consequence of a difference in the table with this name.
     pub(super) fn damage(&self, name: &str) -> Damage {
         let when = match (self.cause, self.place) {

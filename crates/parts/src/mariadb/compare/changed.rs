@@ -22,12 +22,15 @@ pub(in crate::mariadb) fn changed_by(file: &Metadata) -> u64 {
     seconds.saturating_mul(MICROSECONDS_PER_SECOND).saturating_add(fraction + TICK_MICROSECONDS)
 }
 
-/// The directories of users' databases that have gained or lost a file since this time.
+/// The directories of users' databases that have gained or lost a file since this time, or whose options have changed.
 pub(in crate::mariadb) fn databases(data: &Path, since: u64) -> io::Result<Vec<String>> {
+    let is_newer = |path: &Path| path.metadata().is_ok_and(|found| changed_by(&found) > since);
     let is_changed = |name: &String| {
         !name.starts_with('#')
             && !SYSTEM_DATABASES.contains(&format!("'{name}'"))
-            && data.join(name).metadata().is_ok_and(|found| found.is_dir() && changed_by(&found) > since)
+            && data.join(name).is_dir()
+            // `ALTER DATABASE` rewrites its file in place.
+            && (is_newer(&data.join(name)) || is_newer(&data.join(name).join("db.opt")))
     };
     Ok(data_entries(data)?.into_iter().filter(is_changed).collect())
 }

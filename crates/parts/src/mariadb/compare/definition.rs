@@ -104,7 +104,10 @@ fn of_accounts() -> (Vec<String>, Vec<String>) {
         accounts("*", "db"),
         accounts("User, Host, Db, Table_name, Table_priv", "tables_priv"),
         accounts("User, Host, Db, Table_name, Column_name, Column_priv", "columns_priv"),
-        accounts("User, Host, Db, Routine_name, Routine_type, Proc_priv", "procs_priv"),
+        // A replica grants a new routine to its definer, even if the primary has not.
+        accounts("User, Host, Db, Routine_name, Routine_type, Proc_priv", "procs_priv AS granted")
+            + " AND NOT EXISTS (SELECT 1 FROM mysql.proc WHERE proc.db = granted.Db AND proc.name = granted.Routine_name \
+               AND BINARY proc.definer = BINARY CONCAT(granted.User, '@', granted.Host))",
         accounts("User, Host, Role, Admin_option", "roles_mapping"),
         programs("type, MD5(param_list), MD5(returns), definer, security_type", "proc"),
         programs("interval_value, interval_field", "event"),

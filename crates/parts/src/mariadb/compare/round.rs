@@ -43,6 +43,9 @@ pub(in crate::mariadb) enum Compared {
     Different(Damage),
 }
 
+/// The name of a table that differs, and the reason for its comparison.
+type Difference = (String, Change);
+
 impl Rounds {
     fn with<T>(&self, instance: &Instance, work: impl FnOnce(&mut Catalog) -> Result<T, String>) -> Result<T, String> {
         let mut slot = locked(&self.0);
@@ -109,12 +112,17 @@ impl Rounds {
                 let stream = primary.channel.connect(&primary.node, SERVICE).map_err(|error| error.to_string())?;
                 let mut comparison = Comparison::new(session, &stream.socket, progress)?;
                 comparison.is_doubt_enough = record.has_crashed;
-                let mut damage = sample_all(&mut comparison, catalog, primary.compares_definitions)?;
-                if damage.is_none() {
-                    damage = read_some(&mut comparison, catalog)?;
+                let mut difference = sample_all(&mut comparison, catalog, primary.compares_definitions)?;
+                if difference.is_none() {
+                    difference = read_some(&mut comparison, catalog)?;
                 }
-                if let Some(damage) = damage {
-                    return Ok(Compared::Different(damage));
+                if let Some((name, mut change)) = difference {
+                    // A clone would also replace the rows that an administrator has written to any other table here.
+                    unlogged::note(instance, session, catalog, Place::Standby)?;
+                    if catalog.pending.values().any(Change::may_have_own_rows) {
+                        change.place = Place::Standby;
+                    }
+                    return Ok(Compared::Different(change.damage(&name)));
                 }
             }
             let is_finished = catalog.pending.is_empty();
@@ -143,7 +151,7 @@ fn sample_all(
     comparison: &mut Comparison<'_>,
     catalog: &mut Catalog,
     compares_definitions: bool,
-) -> Result<Option<Damage>, String> {
+) -> Result<Option<Difference>, String> {
     let names: Vec<String> = catalog.pending.keys().cloned().collect();
     for name in names {
         let Some(change) = catalog.pending.get_mut(&name).filter(|change| !change.is_sampled) else { continue };
@@ -158,7 +166,7 @@ fn sample_all(
             }
         }
         if differs {
-            return Ok(Some(change.damage(&shown)));
+            return Ok(Some((shown, change.clone())));
         }
         if has_rows && change.extent == Extent::Rebuilt {
             let known = catalog.tables.get(&name).and_then(|entry| entry.columns);
@@ -174,7 +182,7 @@ fn sample_all(
 }
 
 /// Goes on with the tables that are read whole. Those that keep a crashed copy from joining come first.
-fn read_some(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<Option<Damage>, String> {
+fn read_some(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<Option<Difference>, String> {
     let deadline = now() + READ_TIME;
     let mut names: Vec<String> = catalog.pending.keys().cloned().collect();
     names.sort_by_key(|name| catalog.pending.get(name).map(|change| std::cmp::Reverse(change.cause)));
@@ -183,7 +191,7 @@ fn read_some(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<O
         let file = TableFile::named(&name);
         let shown = comparison.begin(&file, reason(change))?;
         match comparison.read_on(&file, change.cursor.clone(), deadline)? {
-            Reading::Different => return Ok(Some(change.damage(&shown))),
+            Reading::Different => return Ok(Some((shown, change.clone()))),
             Reading::Paused(cursor) => change.cursor = Some(cursor),
             Reading::Equal if change.needs_second_pass => (change.cursor, change.needs_second_pass) = (None, false),
             Reading::Equal => catalog.settle(&name),

@@ -2,27 +2,42 @@
 //!
 //! With `userstat`, the server counts the changed rows of each table, and for each account its changed rows and the bytes
 //! that it has logged. Only an administrator can turn the log off. If one has changed rows and has logged nothing, then any
-//! table that has changed meanwhile may be affected. A rollback or a temporary table looks the same, so a comparison decides.
+//! table that has changed meanwhile may be affected. A rollback looks the same, so a comparison decides.
+//!
+//! An account's rows are counted at the end of each statement, its bytes at the commit, and a table's rows when the session
+//! releases the table. An account's rows also include *void* writes: those to temporary tables, and those that fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use hastmon_sys::program::sleep;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{ACCOUNTS, Catalog};
 use super::change::{Cause, Change, Extent, Place};
 use crate::mariadb::accounts::CHECK_USER;
-use crate::mariadb::client::{Error, Session, quote};
+use crate::mariadb::client::{Error, LOCK_TIMEOUT, Session, identifier, quote};
 use crate::mariadb::instance::{Instance, Mark};
 
 /// The bits of `SUPER` and `BINLOG ADMIN` in `mysql.global_priv`.
 const MAY_SKIP_LOG: u64 = 1 << 15 | 1 << 36;
 /// An administrator that has written in this many readings in a row is an application. Its tables are not sampled each time.
 const STEADY_READINGS: u8 = 5;
+/// Void writes can only be counted between the writes of clients. A reading tries that this often, with this pause.
+const VOID_ATTEMPTS: u32 = 8;
+const VOID_PAUSE: Duration = Duration::from_millis(5);
+/// A few void writes of other clients could match an administrator's rows by chance. After up to this many, the number
+/// is not used for that many readings, which is a minute.
+const FEW_VOID_WRITES: u64 = 1000;
+const DISTRUSTED_READINGS: u8 = 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 struct Account {
     rows: u64,
     bytes: u64,
+    /// The part of `rows` in open transactions. They are not logged yet, and a comparison would not see them.
+    open: u64,
 }
 
 /// The counters at the last reading. They begin at zero with each launch.
@@ -31,6 +46,12 @@ struct Account {
 struct Counters {
     accounts: BTreeMap<String, Account>,
     tables: BTreeMap<String, u64>,
+    /// The tables that the open transactions of administrators may have changed.
+    uncommitted: BTreeSet<String>,
+    /// The void writes of all sessions, unless the server was too busy.
+    void: Option<u64>,
+    /// The further readings in which `void` tells nothing about administrators.
+    distrust: u8,
     /// The readings in a row in which an administrator has written.
     streak: u8,
 }
@@ -41,32 +62,66 @@ const fn growth(before: u64, now: u64) -> u64 {
 }
 
 impl Counters {
-    fn work_since(&self, before: &Self, user: &str) -> Account {
-        let [old, new] = [before, self].map(|counters| counters.accounts.get(user).copied().unwrap_or_default());
-        Account { rows: growth(old.rows, new.rows), bytes: growth(old.bytes, new.bytes) }
+    fn account(&self, user: &str) -> Account {
+        self.accounts.get(user).copied().unwrap_or_default()
     }
 
-    /// The tables to compare, if these administrators have changed rows since `before`.
-    fn suspects(&self, before: &Self, administrators: &[String]) -> BTreeMap<&str, Extent> {
-        let work = administrators.iter().map(|user| self.work_since(before, user));
-        let unlogged = work.filter(|work| work.bytes == 0).map(|work| work.rows).fold(0, u64::saturating_add);
-        if administrators.is_empty() || (unlogged == 0 && before.streak >= STEADY_READINGS) {
-            return BTreeMap::new();
-        }
-        let (mut changed, mut system_rows) = (Vec::new(), 0_u64);
-        for (name, count) in &self.tables {
-            let rows = growth(before.tables.get(name).copied().unwrap_or_default(), *count);
-            if rows > 0 && name.starts_with(ACCOUNTS) {
-                system_rows = system_rows.saturating_add(rows);
-                changed.push(ACCOUNTS);
-            } else if rows > 0 {
-                changed.push(name);
-            }
-        }
-        // Logged work can hide an unlogged change of the same account. Reading every table for that would cost too much.
-        let extent = if unlogged > system_rows { Extent::AllRows } else { Extent::FirstRows };
-        changed.into_iter().map(|name| (name, extent)).collect()
+    /// Its `rows` are those of the transactions that have ended.
+    fn work_since(&self, before: &Self, user: &str) -> Account {
+        let (old, new) = (before.account(user), self.account(user));
+        let rows = growth(old.rows, new.rows).saturating_add(old.open).saturating_sub(new.open);
+        Account { rows, bytes: growth(old.bytes, new.bytes), open: new.open }
     }
+
+    fn unlogged_rows(&self, before: &Self, administrators: &[String]) -> u64 {
+        let work = administrators.iter().map(|user| self.work_since(before, user));
+        work.filter(|work| work.bytes == 0).map(|work| work.rows).fold(0, u64::saturating_add)
+    }
+
+    fn void_since(&self, before: &Self) -> Option<u64> {
+        Some(self.void?.wrapping_sub(before.void?))
+    }
+
+    fn distrust_after(&self, before: &Self, unlogged: u64) -> u8 {
+        match self.void_since(before).map(|void| void.saturating_sub(unlogged)) {
+            None => before.distrust,
+            Some(1..=FEW_VOID_WRITES) => DISTRUSTED_READINGS,
+            Some(_) => before.distrust.saturating_sub(1),
+        }
+    }
+
+    /// How much of the changed tables must be compared, if these administrators have changed rows since `before`.
+    fn extent(&self, before: &Self, administrators: &[String], changed: &BTreeMap<String, u64>) -> Option<Extent> {
+        let has_ended_work = administrators.iter().any(|user| self.work_since(before, user).rows > 0);
+        let unlogged = self.unlogged_rows(before, administrators);
+        if !has_ended_work || (unlogged == 0 && before.streak >= STEADY_READINGS) {
+            return None;
+        }
+        let system_rows = changed.get(ACCOUNTS).copied().unwrap_or_default();
+        let is_void =
+            self.void_since(before) == Some(unlogged) && before.distrust == 0 && before.uncommitted.is_empty();
+        // Logged work can hide an unlogged change of the same account. Reading every table for that would cost too much.
+        Some(if unlogged > system_rows && !is_void { Extent::AllRows } else { Extent::FirstRows })
+    }
+}
+
+/// The changed rows by the catalog's names.
+fn changed_rows(before: &BTreeMap<String, u64>, now: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+    let mut changed = BTreeMap::new();
+    for (name, count) in now {
+        let rows = growth(before.get(name).copied().unwrap_or_default(), *count);
+        if rows > 0 {
+            let name = if name.starts_with(ACCOUNTS) { ACCOUNTS } else { name };
+            let sum: &mut u64 = changed.entry(name.to_owned()).or_default();
+            *sum = sum.saturating_add(rows);
+        }
+    }
+    changed
+}
+
+/// An expression for a table's name in the catalog.
+fn catalog_name(database: &str, table: &str) -> String {
+    format!("CONCAT(BINARY CONVERT({database} USING filename), '/', BINARY CONVERT({table} USING filename))")
 }
 
 fn read_accounts(instance: &Instance, session: &mut Session) -> Result<BTreeMap<String, Account>, Error> {
@@ -77,18 +132,18 @@ fn read_accounts(instance: &Instance, session: &mut Session) -> Result<BTreeMap<
     ))?;
     let mut accounts = BTreeMap::new();
     for row in rows {
-        accounts
-            .insert(row.text("user").to_owned(), Account { rows: row.number("changed"), bytes: row.number("bytes") });
+        let account = Account { rows: row.number("changed"), bytes: row.number("bytes"), open: 0 };
+        accounts.insert(row.text("user").to_owned(), account);
     }
     Ok(accounts)
 }
 
 fn read_tables(session: &mut Session) -> Result<BTreeMap<String, u64>, Error> {
-    let rows = session.rows(
-        "SELECT CONCAT(BINARY CONVERT(table_schema USING filename), '/', BINARY CONVERT(table_name USING filename)) AS name, \
-         rows_changed FROM information_schema.table_statistics WHERE rows_changed > 0 AND table_schema NOT IN ('hastmon', 'sys') \
-         AND (table_schema, table_name) <> ('mysql', 'gtid_slave_pos')",
-    )?;
+    let rows = session.rows(&format!(
+        "SELECT {} AS name, rows_changed FROM information_schema.table_statistics WHERE rows_changed > 0 \
+         AND table_schema NOT IN ('hastmon', 'sys') AND (table_schema, table_name) <> ('mysql', 'gtid_slave_pos')",
+        catalog_name("table_schema", "table_name")
+    ))?;
     Ok(rows.iter().map(|row| (row.text("name").to_owned(), row.number("rows_changed"))).collect())
 }
 
@@ -100,6 +155,68 @@ fn read_administrators(session: &mut Session) -> Result<Vec<String>, Error> {
     ))
 }
 
+/// Completes the accounts of these administrators with their open transactions.
+fn read_open(
+    instance: &Instance,
+    session: &mut Session,
+    (before, now): (&Counters, &mut Counters),
+    administrators: &[String],
+) -> Result<(), Error> {
+    let open = session.rows(
+        "SELECT user, SUM(trx_rows_modified) AS changed FROM information_schema.innodb_trx \
+         JOIN information_schema.processlist ON id = trx_mysql_thread_id GROUP BY user",
+    )?;
+    let later = read_accounts(instance, session)?;
+    for user in administrators {
+        let counted = now.work_since(before, user).rows;
+        let Some(account) = now.accounts.get_mut(user) else { continue };
+        // The account does not have the rows of a running statement yet.
+        account.open = open.iter().find(|row| row.text("user") == user).map_or(0, |row| row.number("changed"));
+        account.open = account.open.min(counted);
+        // A transaction may have ended since the first query.
+        if let Some(later) = later.get(user).filter(|later| later.rows == account.rows) {
+            account.bytes = later.bytes;
+        }
+    }
+    Ok(())
+}
+
+/// The tables that a session has locked for writing. Their counters lack its changes.
+fn read_locked(session: &mut Session) -> Result<Vec<String>, Error> {
+    let mut locked = Vec::new();
+    for row in session.rows("SHOW OPEN TABLES WHERE In_use > 0 AND `Database` NOT IN ('hastmon', 'sys', 'mysql')")? {
+        let (database, table) = (row.text("Database"), row.text("Table"));
+        let probe = format!("DO (SELECT 1 FROM {}.{} LIMIT 0)", identifier(database), identifier(table));
+        if session.fails_with(LOCK_TIMEOUT, &format!("SET STATEMENT lock_wait_timeout = 0 FOR {probe}"))? {
+            locked
+                .extend(session.column(&format!("SELECT {} AS name", catalog_name(&quote(database), &quote(table))))?);
+        }
+    }
+    Ok(locked)
+}
+
+/// The writes that sessions have attempted, less those that tables have received. Only its growth has a meaning.
+fn read_void(instance: &Instance, session: &mut Session) -> Result<Option<u64>, Error> {
+    const RECEIVED: &str = "(SELECT IFNULL(SUM(rows_changed), 0) FROM information_schema.table_statistics)";
+    let query = format!(
+        "SET @received = {RECEIVED}; \
+         SET @attempted = (SELECT SUM(CAST(variable_value AS UNSIGNED)) FROM information_schema.global_status \
+         WHERE variable_name IN ('HANDLER_WRITE', 'HANDLER_UPDATE', 'HANDLER_DELETE')); \
+         SET @writers = (SELECT COUNT(*) FROM information_schema.processlist WHERE command IN ('Query', 'Execute', 'Bulk_execute') \
+         AND user <> {} AND IFNULL(info, '') NOT LIKE 'SELECT%'); \
+         SELECT @received AS received, @attempted AS attempted, @writers = 0 AND @received = {RECEIVED} AS is_exact",
+        quote(instance.line.user())
+    );
+    for _ in 0..VOID_ATTEMPTS {
+        let row = session.row(&query)?;
+        if row.is_on("is_exact") {
+            return Ok(Some(row.number("attempted").wrapping_sub(row.number("received"))));
+        }
+        sleep(VOID_PAUSE);
+    }
+    Ok(None)
+}
+
 /// Adds the suspected tables since the last call to the catalog's pending ones.
 pub(super) fn note(
     instance: &Instance,
@@ -108,7 +225,9 @@ pub(super) fn note(
     place: Place,
 ) -> Result<(), Error> {
     let before: Counters = serde_json::from_str(&instance.read(Mark::Counters)).unwrap_or_default();
-    let mut now = Counters { accounts: read_accounts(instance, session)?, tables: read_tables(session)?, streak: 0 };
+    // The tables are read before and after the accounts, so that a statement that ends meanwhile cannot hide its table.
+    let mut now = Counters { tables: read_tables(session)?, ..Counters::default() };
+    now.accounts = read_accounts(instance, session)?;
     let mut writers: Vec<String> = now.accounts.keys().cloned().collect();
     writers.retain(|user| now.work_since(&before, user).rows > 0);
     if !writers.is_empty() {
@@ -116,28 +235,32 @@ pub(super) fn note(
         writers.retain(|user| administrators.contains(user));
     }
     if !writers.is_empty() {
-        // A transaction is logged at its end, and a comparison would not see its rows before.
-        let open = session.column(
-            "SELECT user FROM information_schema.innodb_trx JOIN information_schema.processlist ON id = trx_mysql_thread_id \
-             WHERE trx_rows_modified > 0",
-        )?;
-        if writers.iter().any(|user| open.contains(user)) {
-            return Ok(());
-        }
-        // One may have ended since the first query.
-        for (user, later) in read_accounts(instance, session)? {
-            if let Some(account) = now.accounts.get_mut(&user).filter(|account| account.rows == later.rows) {
-                account.bytes = later.bytes;
-            }
-        }
-        now.streak = before.streak.saturating_add(1);
+        read_open(instance, session, (&before, &mut now), &writers)?;
     }
-    for user in writers.iter().filter(|user| now.work_since(&before, user).bytes == 0) {
-        eprintln!("the account {user:?} may have changed rows without the binary log, so the copies are compared");
-    }
-    for (name, extent) in now.suspects(&before, &writers) {
-        let cause = if extent == Extent::AllRows { Cause::Unlogged } else { Cause::PartlyLogged };
-        catalog.note(name, &Change::new(extent, cause, place));
+    let unlogged = now.unlogged_rows(&before, &writers);
+    let has_open = writers.iter().any(|user| now.account(user).open > 0);
+    let locked = if unlogged > 0 { read_locked(session)? } else { Vec::new() };
+    now.void = read_void(instance, session)?;
+    now.distrust = now.distrust_after(&before, unlogged);
+    if !writers.is_empty() {
+        let changed = changed_rows(&before.tables, &read_tables(session)?);
+        let extent = now.extent(&before, &writers, &changed);
+        let names: BTreeSet<String> = changed.into_keys().chain(before.uncommitted.iter().cloned()).collect();
+        if extent == Some(Extent::AllRows) || !locked.is_empty() {
+            writers.retain(|user| now.work_since(&before, user).bytes == 0);
+            eprintln!(
+                "the accounts {writers:?} may have changed rows without the binary log, so the copies are compared"
+            );
+        }
+        let suspects = names.iter().filter_map(|name| Some((name, extent?)));
+        for (name, extent) in suspects.chain(locked.iter().map(|name| (name, Extent::AllRows))) {
+            let cause = if extent == Extent::AllRows { Cause::Unlogged } else { Cause::PartlyLogged };
+            catalog.note(name, &Change::new(extent, cause, place));
+        }
+        if has_open {
+            now.uncommitted = names;
+        }
+        now.streak = before.streak.saturating_add(u8::from(extent.is_some()));
     }
     if now != before {
         // With a full /run, the same tables are only compared again.
@@ -150,28 +273,46 @@ pub(super) fn note(
 mod tests {
     use super::*;
 
-    fn suspects(root: (u64, u64), tables: &[(&str, u64)], streak: u8) -> String {
-        let counters = |(rows, bytes), tables: &[(&str, u64)]| Counters {
-            accounts: [("root".to_owned(), Account { rows, bytes })].into(),
-            tables: tables.iter().map(|(name, rows)| ((*name).to_owned(), *rows)).collect(),
-            streak,
-        };
-        let before = counters((10, 500), &[("d/idle", 5), ("d/t", 5)]);
-        format!("{:?}", counters(root, tables).suspects(&before, &["root".to_owned()]))
+    fn root(rows: u64, bytes: u64, open: u64) -> Counters {
+        Counters { accounts: [("root".to_owned(), Account { rows, bytes, open })].into(), ..Counters::default() }
+    }
+
+    fn extent(before: &Counters, now: &Counters) -> Option<Extent> {
+        now.extent(before, &["root".to_owned()], &BTreeMap::new())
     }
 
     #[test]
     fn rows_without_logged_bytes_make_the_changed_tables_suspect() {
-        let tables = [("d/idle", 5), ("d/t", 6)];
-        assert_eq!(suspects((11, 500), &tables, STEADY_READINGS), r#"{"d/t": AllRows}"#);
-        assert_eq!(suspects((1, 0), &[("d/t", 1)], 0), r#"{"d/t": AllRows}"#);
-        assert_eq!(suspects((11, 700), &tables, 0), r#"{"d/t": FirstRows}"#);
-        assert_eq!(suspects((11, 700), &tables, STEADY_READINGS), "{}");
+        let (before, steady) = (root(10, 500, 0), Counters { streak: STEADY_READINGS, ..root(10, 500, 0) });
+        assert_eq!(extent(&steady, &root(11, 500, 0)), Some(Extent::AllRows));
+        assert_eq!(extent(&before, &root(1, 0, 0)), Some(Extent::AllRows));
+        assert_eq!(extent(&before, &root(11, 700, 0)), Some(Extent::FirstRows));
+        assert_eq!(extent(&steady, &root(11, 700, 0)), None);
+    }
+
+    #[test]
+    fn rows_count_when_their_transaction_ends() {
+        assert_eq!(extent(&root(10, 500, 0), &root(11, 500, 1)), None);
+        assert_eq!(extent(&root(11, 500, 1), &root(12, 500, 1)), Some(Extent::AllRows));
+        assert_eq!(extent(&root(11, 500, 1), &root(11, 500, 0)), Some(Extent::AllRows));
+    }
+
+    #[test]
+    fn void_writes_must_explain_exactly_the_unlogged_rows() {
+        let before = |distrust| Counters { void: Some(5), distrust, ..root(10, 500, 0) };
+        let now = |void| Counters { void, ..root(12, 500, 0) };
+        assert_eq!(extent(&before(0), &now(Some(7))), Some(Extent::FirstRows));
+        for (distrust, void) in [(1, Some(7)), (0, Some(6)), (0, Some(8)), (0, None)] {
+            assert_eq!(extent(&before(distrust), &now(void)), Some(Extent::AllRows));
+        }
+        let distrust = [Some(7), Some(8), None].map(|void| now(void).distrust_after(&before(3), 2));
+        assert_eq!(distrust, [2, DISTRUSTED_READINGS, 3]);
     }
 
     #[test]
     fn unlogged_account_does_not_cause_busy_tables_to_be_read() {
-        let tables = [("d/t", 900), ("mysql/global_priv", 1)];
-        assert_eq!(suspects((11, 500), &tables, 0), r#"{"d/t": FirstRows, "mysql/": FirstRows}"#);
+        let tables = [("d/t".to_owned(), 900), ("mysql/global_priv".to_owned(), 1)].into();
+        let changed = changed_rows(&BTreeMap::new(), &tables);
+        assert_eq!(root(11, 500, 0).extent(&root(10, 500, 0), &["root".to_owned()], &changed), Some(Extent::FirstRows));
     }
 }
