@@ -54,6 +54,11 @@ fn version_of_icu_is_compared_only_while_a_collation_is_in_use() {
     a.sql("CREATE DATABASE shop ENCODING 'UTF8' TEMPLATE template0");
     finish(a.begin_in("shop", "CREATE TABLE names (name text COLLATE \"und-x-icu\" PRIMARY KEY)"));
     until(&mut [&mut a], |a| icu(a) > Some(Audit::ANY));
+    let version = icu(&a);
     finish(a.begin_in("shop", "DROP TABLE names"));
     until(&mut [&mut a], |a| icu(a) == Some(Audit::ANY));
+    // Another node may not have seen a new collation yet.
+    finish(a.begin_in("shop", "CREATE TABLE names (name text COLLATE \"und-x-icu\", town text COLLATE \"sv-x-icu\")"));
+    until(&mut [&mut a], |a| icu(a) > Some(Audit::ANY));
+    assert_eq!(icu(&a), version);
 }

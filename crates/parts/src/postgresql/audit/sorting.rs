@@ -21,11 +21,19 @@ const DEFAULT: &str = "SELECT datlocprovider, pg_database_collation_actual_versi
 const DEFAULT_OF_14: &str = "(SELECT collprovider, pg_collation_actual_version(c.oid) FROM pg_collation c, pg_database
     WHERE datname = current_database() AND datcollate !~ '^(C|POSIX)($|[.])' AND collprovider = 'c'
         AND collcollate !~ '^(C|POSIX)($|[.])' LIMIT 1)";
+/// ICU has one version for the locales with rules of their own, and a shorter one for the others. The first stands for both,
+/// so that the result does not change with the collations in use, which the nodes read at different times.
+const ICU_VERSION: &str = "SELECT pg_collation_actual_version(oid) FROM pg_collation
+    WHERE collname = 'sv-x-icu' AND collnamespace = 'pg_catalog'::regnamespace";
 
 /// The provider and the version of each collation that the connection's database uses.
 pub(super) fn read(instance: &Instance, connection: &mut Connection) -> Result<BTreeSet<(String, String)>, QueryError> {
     let default = if instance.major() == Some(14) { DEFAULT_OF_14 } else { DEFAULT };
-    let rows = connection.query(&format!("{NAMED} UNION {default}"))?.into_iter().flat_map(<[String; 2]>::try_from);
+    let query = format!(
+        "SELECT provider, coalesce(CASE provider WHEN 'i' THEN ({ICU_VERSION}) END, version)
+        FROM ({NAMED} UNION {default}) AS used (provider, version)"
+    );
+    let rows = connection.query(&query)?.into_iter().flat_map(<[String; 2]>::try_from);
     Ok(rows.filter(|[_, version]| !version.is_empty()).map(Into::into).collect())
 }
 
