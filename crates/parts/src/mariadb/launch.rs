@@ -17,7 +17,7 @@ use super::instance::{
     Instance, Mark, TIMEOUT, data_entries, first_errors, has_closed_log, has_no_data, log_files, process_in,
     read_record, remove_files,
 };
-use super::proof::commit::time_of_day;
+use super::proof::row::time_of_day;
 use super::record::{Gap, Record, Stage, TRUNCATION_GIVEN_UP, new_server_id, random};
 use super::relay::RELAY_LOG;
 use super::seal::{is_sealed, seal};

@@ -4,6 +4,7 @@
 //! commit either. One that ends becomes a *proof* of replication when a replica has read it in its own copy.
 
 pub(super) mod commit;
+pub(super) mod row;
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use super::compare::{changed, journal};
 use super::gtid::{Gtid, History};
 use super::instance::{Instance, Mark, POLL_INTERVAL, TIMEOUT};
 use super::observe::{Observation, Receiver};
-use super::proof::commit::time_of_day;
+use super::proof::row::time_of_day;
 use super::record::{Damage, Gap, Record, Repair, Stage, new_server_id};
 use super::relay::{Backlog, find_backlog};
 use super::seal::Stamp;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::change::{Cause, Change, Extent, Place};
 use super::changed::{self, changed_by};
 use crate::mariadb::instance::{Instance, names};
-use crate::mariadb::proof::commit::time_of_day;
+use crate::mariadb::proof::row::time_of_day;
 
 /// The file in the data directory.
 const CATALOG: &str = "hastmon-tables.json";

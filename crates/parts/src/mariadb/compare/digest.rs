@@ -11,7 +11,7 @@ use super::definition;
 use crate::mariadb::client::{Error, Row, Session, identifier, quote};
 use crate::mariadb::gtid::History;
 use crate::mariadb::instance::{Instance, LONG_TIMEOUT};
-use crate::mariadb::proof::commit::read_row;
+use crate::mariadb::proof::row::read_row;
 
 /// The types whose text compares with a column in the order of its index. Those of the first list have no character set.
 const BINARY_KEYS: [&str; 2] = ["binary", "varbinary"];

@@ -5,7 +5,7 @@ use super::catalog::Catalog;
 use super::change::{Change, Extent, Place};
 use crate::mariadb::client::{Error, LOCK_TIMEOUT, Session, quote};
 use crate::mariadb::instance::Instance;
-use crate::mariadb::proof::commit::time_of_day;
+use crate::mariadb::proof::row::time_of_day;
 
 /// `noted_at` is a time in microseconds since 1970 that grows with each entry.
 pub(in crate::mariadb) const CREATE: &str = "CREATE TABLE IF NOT EXISTS hastmon.changes (noted_at BIGINT UNSIGNED PRIMARY KEY, \

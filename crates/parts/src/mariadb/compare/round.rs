@@ -13,7 +13,7 @@ use super::{Comparison, Progress, Reading, SERVICE, changed, definition, journal
 use crate::mariadb::client::{Error, Session};
 use crate::mariadb::instance::Instance;
 use crate::mariadb::link::locked;
-use crate::mariadb::proof::commit::time_of_day;
+use crate::mariadb::proof::row::time_of_day;
 use crate::mariadb::record::Damage;
 use crate::shared::channel::Channel;
 use crate::shared::job::Job;

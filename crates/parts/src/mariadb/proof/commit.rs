@@ -1,7 +1,8 @@
-//! Makes a test commit on the primary, and reads its row on any copy.
+//! Makes a test commit on the primary.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use super::row::{read_row, time_of_day};
 use super::{Attempt, Outcome, Proof};
 use crate::mariadb::client::{Error, LOCK_TIMEOUT, NO_SUCH_TABLE, Session, tolerating};
 use crate::mariadb::compare::journal;
@@ -18,17 +19,6 @@ const UNUSABLE: [u16; 3] = [NO_SUCH_TABLE, 1054, 1932];
 const CREATE: &str = "CREATE DATABASE IF NOT EXISTS hastmon; CREATE OR REPLACE TABLE hastmon.proof \
     (id CHAR(8) PRIMARY KEY, committed_at BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB CHARSET=ascii; \
     INSERT INTO hastmon.proof VALUES (LEFT(MD5(UUID()), 8), 0)";
-
-/// The time of day, in the unit of [`Proof::time`].
-pub(in crate::mariadb) fn time_of_day() -> u64 {
-    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The value of the row that this session sees.
-pub(in crate::mariadb) fn read_row(session: &mut Session) -> Result<u64, Error> {
-    Ok(session.row("SELECT SQL_NO_CACHE MAX(committed_at) AS latest FROM hastmon.proof")?.number("latest"))
-}
 
 /// Commits once, and returns the session for the next attempt. `may_log` waits until a replica can receive the commit.
 /// Without one, a logged commit would be a write that only this copy has, and could make a rejoining copy need a clone.

@@ -13,7 +13,7 @@ use crate::mariadb::instance::Instance;
 use crate::mariadb::link::{Order, locked};
 use crate::mariadb::observe::Observation;
 use crate::mariadb::proof::Proof;
-use crate::mariadb::proof::commit::read_row;
+use crate::mariadb::proof::row::read_row;
 use crate::mariadb::record::{Damage, Repair};
 use crate::shared::channel::Channel;
 use crate::shared::job::Job;
