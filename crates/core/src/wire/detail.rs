@@ -674,13 +674,16 @@ mod tests {
         fields.prop_map(|(name, flag, text)| StatusProblem::new(name, flag, text).briefly("short"))
     }
 
+    fn lost_path() -> impl Strategy<Value = LostPath> {
+        let fields = (text(), text(), span(), text());
+        fields.prop_map(|(node, address, lost_for, why)| LostPath { node, address, lost_for, why })
+    }
+
     fn detail() -> impl Strategy<Value = StatusDetail> {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
         let texts = (text(), select(&Protection::ALL[..]), many(option::of(text()), 4));
-        let path = (text(), text(), span(), text());
-        let path = path.prop_map(|(node, address, lost_for, why)| LostPath { node, address, lost_for, why });
-        let nodes = (many(node(), 0..4), many(path, 0..4));
+        let nodes = (many(node(), 0..4), many(lost_path(), 0..4));
         let lists = (many(problem(), 0..4), many(difference(), 0..4), option::of(span()), option::of(span()), nodes);
         let reset = option::of(prop_oneof![span().prop_map(Ok), text().prop_map(Err)]);
         let health = (

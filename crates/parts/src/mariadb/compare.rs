@@ -19,6 +19,7 @@ pub(super) mod digest;
 pub(super) mod journal;
 pub(super) mod round;
 mod suspects;
+pub(super) mod table_name;
 mod unlogged;
 
 use std::io::BufReader;
@@ -28,8 +29,9 @@ use std::time::Duration;
 
 use hastmon_sys::program::{now, sleep};
 
-use self::digest::{Cursor, Digest, Names, Range, Table, TableFile};
+use self::digest::{Cursor, Digest, Range, Table};
 use self::suspects::{Suspects, Verdict};
+use self::table_name::{Names, TableFile};
 use super::client::{Session, identifier, quote};
 use super::gtid::History;
 use super::instance::{Instance, LONG_TIMEOUT};

@@ -12,13 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use super::change::{Cause, Change, Extent, Place};
 use super::changed::{self, changed_by};
+use super::table_name::ACCOUNTS;
 use crate::mariadb::instance::{Instance, names};
 use crate::mariadb::proof::row::time_of_day;
 
 /// The file in the data directory.
 const CATALOG: &str = "hastmon-tables.json";
-/// The name that stands for all accounts, routines and events.
-pub(super) const ACCOUNTS: &str = "mysql/";
 /// The extensions of the files with rows: that of InnoDB, and those of Aria, MyISAM, CSV and ARCHIVE.
 const INNODB_ROWS: &str = "ibd";
 const OTHER_ROWS: [&str; 4] = ["MAD", "MYD", "CSV", "ARZ"];

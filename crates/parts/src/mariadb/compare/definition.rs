@@ -4,7 +4,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::digest::{Names, TableFile};
+use super::table_name::{Names, TableFile};
 use crate::mariadb::client::{Error, Row, Session, quote};
 use crate::mariadb::risks::SYSTEM_DATABASES;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use hastmon_sys::program::now;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::ACCOUNTS;
 use super::definition;
+use super::table_name::{Names, TableFile};
 use crate::mariadb::client::{Error, Row, Session, identifier, quote};
 use crate::mariadb::gtid::History;
 use crate::mariadb::instance::{Instance, LONG_TIMEOUT};
@@ -17,52 +17,6 @@ use crate::mariadb::proof::row::read_row;
 const BINARY_KEYS: [&str; 2] = ["binary", "varbinary"];
 const TEXT_KEYS: &str =
     "tinyint smallint mediumint int bigint decimal char varchar date datetime timestamp time uuid inet4 inet6";
-
-/// The names of a table's directory and file, in MariaDB's encoding for file names.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(in crate::mariadb) struct TableFile {
-    pub(in crate::mariadb) database: String,
-    pub(in crate::mariadb) table: String,
-}
-
-impl TableFile {
-    /// `name` is one of the catalog.
-    pub(super) fn named(name: &str) -> Self {
-        let (database, table) = name.split_once('/').unwrap_or((name, ""));
-        Self { database: database.to_owned(), table: table.to_owned() }
-    }
-
-    pub(super) fn is_accounts(&self) -> bool {
-        ACCOUNTS.strip_suffix('/') == Some(&self.database)
-    }
-}
-
-/// The names of a table and its database in SQL.
-pub(super) struct Names {
-    pub(super) database: String,
-    pub(super) table: String,
-}
-
-fn decode(name: &str) -> String {
-    // The server appends `@@@` to the names that Windows reserves, such as `aux`.
-    format!("CONVERT(CONVERT(BINARY {} USING filename) USING utf8mb4)", quote(name.trim_end_matches("@@@")))
-}
-
-impl Names {
-    pub(super) fn read(session: &mut Session, file: &TableFile) -> Result<Self, Error> {
-        let row = session.row(&format!("SELECT {} AS db, {} AS name", decode(&file.database), decode(&file.table)))?;
-        Ok(Self { database: row.text("db").to_owned(), table: row.text("name").to_owned() })
-    }
-
-    /// Selects the table in `information_schema`, so that the server opens no other.
-    pub(super) fn condition(&self) -> String {
-        format!("table_schema = {} AND table_name = {}", quote(&self.database), quote(&self.table))
-    }
-
-    pub(super) fn quoted(&self) -> String {
-        format!("{}.{}", identifier(&self.database), identifier(&self.table))
-    }
-}
 
 /// The values of a key's columns as text, in hexadecimal digits.
 type Key = Vec<String>;

@@ -8,7 +8,7 @@ use hastmon_sys::program::now;
 
 use super::catalog::Catalog;
 use super::change::{Cause, Change, Extent, Place};
-use super::digest::TableFile;
+use super::table_name::TableFile;
 use super::{Comparison, Progress, Reading, SERVICE, changed, definition, journal, unlogged};
 use crate::mariadb::client::{Error, Session};
 use crate::mariadb::instance::Instance;

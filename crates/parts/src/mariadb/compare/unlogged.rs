@@ -13,8 +13,9 @@ use std::time::Duration;
 use hastmon_sys::program::sleep;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{ACCOUNTS, Catalog};
+use super::catalog::Catalog;
 use super::change::{Cause, Change, Extent, Place};
+use super::table_name::ACCOUNTS;
 use crate::mariadb::accounts::CHECK_USER;
 use crate::mariadb::client::{Error, LOCK_TIMEOUT, Session, identifier, quote};
 use crate::mariadb::instance::{Instance, Mark};
