@@ -7,7 +7,7 @@ use hastmon_sys::program::now;
 use serde::{Deserialize, Serialize};
 
 use super::definition;
-use super::table_name::{Names, TableFile};
+use super::table_name::{Names, TableFile, decode};
 use crate::mariadb::client::{Error, Row, Session, identifier, quote};
 use crate::mariadb::gtid::History;
 use crate::mariadb::instance::{Instance, LONG_TIMEOUT};

@@ -32,7 +32,7 @@ pub(super) struct Names {
     pub(super) table: String,
 }
 
-fn decode(name: &str) -> String {
+pub(super) fn decode(name: &str) -> String {
     // The server appends `@@@` to the names that Windows reserves, such as `aux`.
     format!("CONVERT(CONVERT(BINARY {} USING filename) USING utf8mb4)", quote(name.trim_end_matches("@@@")))
 }
