@@ -69,7 +69,6 @@ fn no_step_discards_an_acknowledged_commit_or_attaches_a_diverged_copy() {
         let seen =
             Observation { applied: history(applied), received: history(&own), is_applying, ..Observation::default() };
         let order = Order { admitted: ["a".to_owned()].into(), ..Order::default() };
-        let silent_for = Duration::ZERO;
         let answer = Answer {
             awaits_comparison: false,
             seen: &seen,
@@ -77,7 +76,7 @@ fn no_step_discards_an_acknowledged_commit_or_attaches_a_diverged_copy() {
             is_replayed: true,
             upstream: None,
             order: Some(&order),
-            silent_for,
+            silent_for: Duration::ZERO,
             is_lagging: false,
             damage: None,
         };
