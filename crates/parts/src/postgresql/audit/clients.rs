@@ -212,10 +212,21 @@ pub(super) fn test(
 }
 
 /// Reports a WAL that does not grow although a process waits to write to it. An idle server needs no test commit for
-/// this, because its background writer takes the same locks every 15 s.
+/// this, because its background writer takes the same locks every 15 s. If only some of those locks are held for good,
+/// the WAL grows while other commits hang. The background writer then waits in every round, because it needs them all.
 fn stuck_wal(connection: &mut Connection, waits: &mut Waits, limit: Duration) -> Result<Option<Finding>, String> {
-    let [flushed, is_awaited] = connection.row(&format!("SELECT pg_current_wal_flush_lsn(), {WAITS_FOR_WAL}"))?;
-    Ok(waits.stands_still(parse_lsn(&flushed).filter(|_| is_awaited == "t"), now(), limit).then(|| {
+    const WRITER_WAITS: &str = "EXISTS (SELECT FROM pg_stat_get_activity(NULL)
+        WHERE backend_type = 'background writer' AND lower(wait_event) = 'walinsert')";
+    let [flushed, is_awaited, writer_waits] =
+        connection.row(&format!("SELECT pg_current_wal_flush_lsn(), {WAITS_FOR_WAL}, {WRITER_WAITS}"))?;
+    let mut present = Vec::new();
+    if is_awaited == "t" {
+        present.extend(parse_lsn(&flushed).map(|position| position.to_string()));
+    }
+    if writer_waits == "t" {
+        present.push("background writer".to_owned());
+    }
+    Ok((!waits.overdue(present, now(), limit).is_empty()).then(|| {
         let advice = "check its disk, and look for a stopped process of the server";
         Finding::new(
             Check::Write,
