@@ -5,6 +5,22 @@
 //! loss at that time could have left. It asks for the next moment, stages the changed blocks outside the trees, and
 //! installs all of them through a redo record. Standbys pull, so an old primary cannot send anything.
 //!
+//! # Terms
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | tree, key | The files of one `directory` line; a file's name in it, which is the same on all nodes |
+//! | offset, term | The number of batches of changes that the writers have recorded; the period in which one node was the writer |
+//! | record | A copy's own facts, such as its offset and terms. It is saved with the index. |
+//! | recording | The running primary gives versions to changes. On any other node, a change is *local*, and is only marked. |
+//! | full pass | A scan of all files, which finds the changes that caused no notification |
+//! | shape, stamp | A hash of a file's size and time of modification; one that also covers its inode and change time |
+//! | feed | The changed names that the primary has not sent to one standby yet |
+//! | search, round | The primary's attempt to find a moment; one reading of the changed files within it |
+//! | block, run, chunk | The unit that is hashed and compared; consecutive changed blocks; the blocks of one read |
+//! | log | A large file that is written in sequence, so that a round need only read its ends |
+//! | kept, incident | A file that was moved out of a standby's tree and not removed; the files set aside at one time |
+//!
 //! # The way of one changed file
 //!
 //! | Step | Where | After a crash or a power loss of that node |

@@ -21,7 +21,7 @@ use super::staged::Staged;
 use super::store::{Cause, Store};
 use super::trouble::{Failure, at};
 
-/// The thing that a name will hold after the batch.
+/// The replacement for a name once the batch is installed.
 pub(super) enum Successor<'a> {
     Nothing,
     Directory,
@@ -39,10 +39,10 @@ pub(super) struct Keeper<'a> {
     access: Access,
     /// The names whose files have been kept.
     kept: BTreeSet<Key>,
-    /// A second folder, for a file whose name the incident's folder has already.
+    /// A second folder for set-aside files. A file goes there if the incident's folder already has a file of its name.
     repeated: Option<String>,
-    /// The directories that hold newly kept files, and must be synced. A tree's own key stands for its whole file
-    /// system.
+    /// The directories that hold newly kept files, and must be synced. An entry under the key of a tree's top means
+    /// that the whole file system is synced.
     unsynced: BTreeMap<Key, Dir>,
     /// So many files were kept that one sync of each file system is quicker than a sync of each directory.
     is_bulk: bool,
@@ -75,7 +75,7 @@ impl<'a> Keeper<'a> {
         let old = self.examine(key)?;
         if let Some(old) = old.filter(|old| old.kind == Kind::Directory) {
             if may_be_unique(&old, None) && !matches!(successor, Successor::Directory) && !key.is_root() {
-                // A Maildir needs its empty directories.
+                // Even an empty directory is set aside, because some programs need theirs, as in a Maildir.
                 let folder = self.store.incident();
                 self.place(self.category(), &folder, key)?;
                 self.store.note_set_aside(key);
@@ -100,15 +100,17 @@ impl<'a> Keeper<'a> {
             if content::is_equal((&dir, name), (&staged.dir, &staged.name))? {
                 return Ok(());
             }
-            // A standby's file that is newer than its replacement suggests a restored disk, and is reported. An older
-            // one suggests an edit between `stop` and `start`, and only goes to the deleted files.
+            // If the standby's file is newer than its replacement, the primary's disk may have been restored from a
+            // backup, so the file is set aside and reported. If it is older, somebody has probably edited the primary's
+            // file between `stop` and `start`, so it only goes to the deleted files.
             let time = |stat: Option<Stat>| stat.map(|Stat(it)| (it.stx_mtime.tv_sec, it.stx_mtime.tv_nsec));
             is_reported |= time(dir.stat(name)?) > time(staged.dir.stat(&staged.name)?);
         }
         self.keep_family(if is_reported { self.category() } else { KeptCategory::Deleted }, &family, leaves_tree)
     }
 
-    /// The existing files, not kept yet, among this one and the SQLite database and journals that belong with it.
+    /// The files that must be kept together with `key`: that file, and the SQLite database or journals that belong with
+    /// it. Files that are absent or already kept are left out.
     fn family(&mut self, key: &Key) -> io::Result<Vec<(Key, Entry)>> {
         let mut family = Vec::new();
         for member in key.family() {

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::index::mix;
 
-/// The page of most databases and file systems.
+/// The smallest block has the size of a page in most databases and file systems.
 const MIN_BLOCK: u64 = 4096;
 /// A block must fit in memory. With [`MAX_BLOCKS`], this allows files of 64 TB.
 const MAX_BLOCK: u64 = 64 << 20;
@@ -20,11 +20,11 @@ const MAX_BLOCK: u64 = 64 << 20;
 const MAX_BLOCKS: u64 = 1 << 20;
 /// One read covers this much, or one block. It stays in the processor's cache while it is hashed.
 pub(super) const MIN_CHUNK: u64 = 64 << 10;
-/// A [`Cache`] holds between one and two times this much, and one more file.
+/// The size of one of the two halves of a [`Cache`]. The cache can exceed both by the hashes of one file.
 const CACHE_BYTES: usize = 16 << 20;
 
 type Hash = u128;
-/// Stands for a block that the standby does not have.
+/// The hash of a block that the standby does not have. No real block has it, so such a block is always sent.
 const ABSENT: Hash = 0;
 
 /// Converts a number of bytes into a length in memory.
@@ -52,7 +52,7 @@ pub(super) fn extents(file: &File, range: Range<u64>) -> io::Result<Vec<Range<u6
     Ok(all)
 }
 
-/// A part of a file that begins with a block.
+/// A piece of a file in memory: one or more consecutive blocks.
 #[derive(Default)]
 pub(super) struct Chunk {
     range: Range<u64>,
@@ -77,7 +77,7 @@ impl Chunk {
         self.extents.as_slice() != std::slice::from_ref(&self.range)
     }
 
-    /// The position of a place of the file in `bytes`.
+    /// Converts a range of the file into the matching range of `bytes`.
     fn within(&self, place: &Range<u64>) -> io::Result<Range<usize>> {
         Ok(length(place.start - self.range.start)?..length(place.end - self.range.start)?)
     }
@@ -106,7 +106,7 @@ impl Chunk {
         Ok(())
     }
 
-    /// The places within `run` that have data.
+    /// The ranges within `run` that have data, and are no holes.
     pub(super) fn extents_in(&self, run: &Range<u64>) -> Vec<Range<u64>> {
         let clipped = self.extents.iter().map(|place| place.start.max(run.start)..place.end.min(run.end));
         clipped.filter(|place| !place.is_empty()).collect()
@@ -127,7 +127,8 @@ impl Chunk {
         places.iter().try_for_each(|place| from.read_exact(self.bytes_at_mut(place)?))
     }
 
-    /// Writes the chunk to its place in `file`. Beyond `old_size`, the file has no data that a hole would replace.
+    /// Writes the chunk to its position in `file`, and punches its holes. `old_size` is the file's earlier size: beyond
+    /// it there is no old data, so no hole needs to be punched.
     pub(super) fn write(&self, file: &File, old_size: u64) -> io::Result<()> {
         if self.has_holes() && self.range.start < old_size {
             let (how, bytes) =
@@ -141,7 +142,8 @@ impl Chunk {
     }
 }
 
-/// Gives `to` the content that `from` has in `range`. For `old_size`, see [`Chunk::write`].
+/// Copies the bytes and holes in `range` from one file to the same range of another. `old_size` is the earlier size of
+/// `to`.
 pub(super) fn copy(from: &File, to: &File, range: Range<u64>, old_size: u64) -> io::Result<()> {
     /// The bytes of one read and write: enough for few system calls, and little memory.
     const STEP: u64 = 1 << 20;
@@ -167,13 +169,14 @@ pub(super) struct Hashes {
     of_hole: Option<Hash>,
 }
 
-/// A block's share of the digest. The digest is a sum, so that one changed block costs the same in a file of any size.
+/// The number that one block adds to the file's digest. The digest is the sum of these, so it can be updated for a
+/// changed block without reading the others.
 fn share(index: usize, hash: Hash) -> Hash {
     hash.wrapping_mul(Hash::from(mix(&[index as u64]) | 1))
 }
 
 impl Hashes {
-    /// The block size with which a file can double before it needs another one.
+    /// Chooses the block size for a file. The file can double in size before it has too many blocks.
     pub(super) fn block_for(size: u64) -> u64 {
         size.div_ceil(MAX_BLOCKS / 2).next_power_of_two().clamp(MIN_BLOCK, MAX_BLOCK)
     }
@@ -305,8 +308,8 @@ impl Hashes {
     }
 }
 
-/// The hashes of the most recently changed files, by each file's ID, with a value of the caller. When `recent` is full,
-/// it replaces `older`.
+/// The block hashes of the most recently changed files, by each file's ID, each with a value that the caller chooses.
+/// New entries go to `recent`. When that is full, it becomes `older`, whose entries are dropped.
 pub(super) struct Cache<T> {
     recent: BTreeMap<u64, (Hashes, T)>,
     recent_bytes: usize,
@@ -321,7 +324,7 @@ impl<T> Default for Cache<T> {
 
 impl<T> Cache<T> {
     fn bytes_of(hashes: &Hashes) -> usize {
-        /// The entry in the map, and a name.
+        /// The estimated memory of one entry besides its hashes: its node in the map, and its file name.
         const OVERHEAD: usize = 400;
         hashes.all.len() * size_of::<Hash>() + OVERHEAD
     }

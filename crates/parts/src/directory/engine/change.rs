@@ -36,8 +36,8 @@ pub(super) enum Change {
 pub(super) struct Reuse {
     /// The present name of that file.
     pub(super) base: Key,
-    /// The file's [`Entry::inode`](super::index::Entry::inode). It is checked again, because a user could put another
-    /// file under the name meanwhile.
+    /// The hash of the file's inode number. The installation checks it again, because a user could put another file
+    /// under the name meanwhile.
     pub(super) inode: u32,
     /// All present names of the file. A patch changes the content under each of them, so the batch must have a change
     /// for each.
@@ -59,7 +59,8 @@ impl HardLinks {
         Self(index.after(None, &|entry| entry.is_linked).map(|(key, entry)| (entry.version, key)).collect())
     }
 
-    /// Drops the versions that the index no longer has, once they could outnumber the files.
+    /// Drops the versions that no file has any more. To save time, that is done only when the map has more entries than
+    /// there are files.
     fn trim(&mut self, index: &Index) {
         if self.0.len() as u64 > index.files() + PAGE as u64 {
             self.0.retain(|version, key| index.get(key).is_some_and(|entry| entry.version == *version));
@@ -69,8 +70,8 @@ impl HardLinks {
 
 /// Installs a batch, and then moves the copy to the position `reached`, if one is given.
 ///
-/// The gate must have approved following this primary, the service must not run here, and no redo record may be
-/// unfinished. The caller holds the store's lock throughout, so that no promotion can intervene.
+/// Following this primary must have been approved, the service must not run here, and no redo record may be unfinished.
+/// The caller holds the store's lock throughout, so that no promotion can intervene.
 pub(super) fn install(
     store: &mut Store,
     state_dir: &Path,
@@ -201,8 +202,8 @@ fn keep_unique_files(store: &mut Store, state_dir: &Path, batch: &Batch) -> Resu
     Ok(kept)
 }
 
-/// For each version that the batch brings under a further name: a name in the tree that has this version and stays as
-/// it is.
+/// Finds the existing files to which the batch's new hard links can be linked. For each such version, it returns a name
+/// in the tree that has the version and that the batch does not change.
 fn find_link_sources(store: &mut Store, batch: &Batch, hard_links: &mut HardLinks) -> BTreeMap<Version, Source> {
     let (mut access, mut sources) = (store.access(), BTreeMap::new());
     for (key, change) in batch {
@@ -270,7 +271,7 @@ impl Plan<'_> {
         Ok(Action::Place(Placement { label, inode, staged: staged.map(|staged| self.hold(staged)), update }))
     }
 
-    /// Keeps a staged file from being removed while the steps are prepared, and returns its name.
+    /// Stores a staged file in the plan, because dropping it would delete it. Returns its name for the redo record.
     fn hold(&mut self, staged: Staged) -> Bytes {
         let name = Bytes(staged.name.clone());
         self.staged.push(staged);

@@ -21,7 +21,7 @@ use crate::shared::job::Job;
 
 /// Up to this total size, content is compared, which takes a few seconds. Above it, sizes and times are.
 const MAX_EXACT_BYTES: u64 = 512 << 20;
-/// The number of names in a message, and the length of each.
+/// A message lists at most this many file names, and shortens each to this many characters.
 const MAX_EXAMPLES: usize = 3;
 const MAX_EXAMPLE_CHARS: usize = 40;
 /// A comparison is repeated after this multiple of its duration, and no sooner than the minimum.
@@ -61,7 +61,8 @@ pub(super) struct Comparison {
     pub(super) peer: Option<String>,
     /// The compared trees, unless all were compared.
     pub(super) trees: BTreeSet<Key>,
-    /// The store's count of local changes when the comparison began.
+    /// The number of changes that had been made to this node's files when the comparison began. If the store's number
+    /// is higher, the result is outdated.
     pub(super) local_count: u64,
     files: u64,
     bytes: u64,
@@ -71,8 +72,9 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// `first_checksum` is that of the files with which the primary began. A node that has exactly those is alike, even
-    /// if the service has changed the primary's files since.
+    /// Whether this node's files count as the same as the primary's. `first_checksum` is the checksum of the files that
+    /// the primary had at its first start. A node with exactly those files is alike, even if the service has changed
+    /// the primary's files since.
     pub(super) fn likeness(&self, first_checksum: Option<u64>) -> Likeness {
         match self.only_here.count + self.different.count {
             1.. if first_checksum != Some(self.checksum) => Likeness::Different,
@@ -97,7 +99,7 @@ fn print(access: &mut Access, key: &Key, stat: &Stat, is_exact: bool) -> io::Res
         true => Ok(mix(&[stat.size(), stat.0.stx_mtime.tv_sec.cast_unsigned()])),
         false => fingerprint(&dir, name, stat),
     };
-    // Two databases may differ only in their logs.
+    // The write-ahead log counts too, because two SQLite databases may differ only there.
     let log = [name, b"-wal"].concat();
     let logged = dir.stat(&log).ok().flatten().filter(|it| it.size() > 0).map_or(Ok(0), |it| of(&log, &it))?;
     Ok(mix(&[of(name, stat)?, logged]))
@@ -151,7 +153,8 @@ fn compare(shared: &Shared, peer: Option<String>, trees: BTreeSet<Key>) -> io::R
     })?;
     let is_exact = found.bytes <= MAX_EXACT_BYTES;
     for_pages(shared, &trees, |access, page| {
-        // The checksum is of no use once the copy has a history, and would slow down the first copy.
+        // The checksum is needed only until the copy has been a primary or a standby. Computing it further would slow
+        // down the first copy.
         if link.is_none() && shared.store().record.family.is_some() {
             return Err(io::ErrorKind::Interrupted.into());
         }

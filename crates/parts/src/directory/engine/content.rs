@@ -26,7 +26,7 @@ fn buffer(length: u64) -> io::Result<Vec<u8>> {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Layout {
     pub(super) size: u64,
-    /// The start and the length of each place.
+    /// The start and the length of each range that has data.
     extents: Vec<(u64, u64)>,
 }
 
@@ -108,7 +108,7 @@ pub(super) fn digest(file: &File, length: u64) -> io::Result<Digest> {
     Ok(hash.finalize().into())
 }
 
-/// A stable hash of a name or a digest.
+/// Hashes a name or a digest to 64 bits. The result is the same on all hosts and in all releases.
 pub(super) fn number_of(bytes: &[u8]) -> u64 {
     Sha256::digest(bytes).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::index::{Count, Entry, Index, Kind, State, Version};
 use super::key::Key;
 
-/// Fewer missing files than this are no sign of an accident, unless none is left.
+/// A tree counts as emptied by accident only if at least this many files are missing, or if no file is left.
 const MANY_FILES: u64 = 10;
 
 /// Tells a tree's directory from another one at the same path. Device numbers change at a boot, so they are not used.
@@ -19,7 +19,8 @@ const MANY_FILES: u64 = 10;
 pub(super) struct Identity {
     /// A hash of its inode number and time of birth. `None` while the directory does not exist.
     pub(super) directory: Option<u64>,
-    /// The number of names in the path of its mount point. An unmount lowers it.
+    /// The number of components in the path of the mount point. After an unmount, the tree's path lies on a file system
+    /// that is mounted higher up, so the number falls.
     pub(super) mount_depth: usize,
 }
 
@@ -27,7 +28,7 @@ pub(super) struct Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Term {
     pub(super) branch: Branch,
-    /// The writer's [`Record::whole`] when it was promoted.
+    /// The offset up to which the writer had every change of its predecessor when it was promoted.
     pub(super) whole: u64,
 }
 
@@ -36,19 +37,19 @@ pub(super) struct Term {
 #[serde(default)]
 pub(super) struct Record {
     pub(super) copy: u64,
-    /// Shared by all copies of the same files. `None` until this one has led or followed.
+    /// A random ID that all copies with a common history share. `None` until this copy has been a primary or a standby.
     pub(super) family: Option<u64>,
-    /// The checksum of the files with which the family began.
+    /// The checksum of the files that the first primary had at its first start.
     pub(super) first_checksum: Option<u64>,
     pub(super) terms: Vec<Term>,
     pub(super) offset: u64,
-    /// The offset up to which the copy has every change. It stays behind `offset` while the primary has lost a tree, or
-    /// has sent only the ends of a log.
+    /// The offset up to which the copy has every change of the primary. This is below `offset` while one of the
+    /// primary's trees is unmounted or replaced, or while the middle of a large log has not been compared.
     pub(super) whole: u64,
-    /// The last offset at which a writer gave versions to changes that were made while it was not recording. Such changes
-    /// may come from a restored disk.
+    /// The last offset at which a primary published changes that were made while the service was stopped. Such changes
+    /// may come from a restored disk, so a standby keeps the files that they replace.
     pub(super) adopted: u64,
-    /// The ID of the newest branch from which the copy may have files.
+    /// The ID of the last term from whose primary the copy may have received files.
     pub(super) source: Option<u64>,
     pub(super) is_writer: bool,
     /// An operator has ordered the running rebuild, and so does not want the files that it replaces.
@@ -56,15 +57,15 @@ pub(super) struct Record {
     /// The epoch of the lease under which the copy became the writer.
     pub(super) epoch: u64,
     pub(super) identities: BTreeMap<Key, Identity>,
-    /// The trees that this copy or its primary has, and that have not been copied completely.
+    /// The trees that have not been copied completely. That includes trees which the primary has and this node lacks.
     pub(super) partial: BTreeSet<Key>,
     /// The trees whose line is new, and whose files here have not been compared with the primary's.
     pub(super) added: BTreeSet<Key>,
     /// The number of redo records that have been carried out.
     pub(super) installed: u64,
-    /// The files have last arrived as a moment, and not one by one.
+    /// The last update came from a primary that sends moments. Release 0014a6ba sends files one by one instead.
     pub(super) has_moment: bool,
-    /// The folder for files that are set aside.
+    /// The name of the folder into which files are set aside at present.
     pub(super) incident: Option<String>,
     /// A user or group that owns files on the primary, and that this host lacks.
     pub(super) unknown_owner: Option<String>,
@@ -99,7 +100,7 @@ impl Record {
         Ancestry { branches, origin: Origin::Cluster, ..Ancestry::default() }
     }
 
-    /// Makes the copy the writer of a new branch with the random `id`.
+    /// Makes the copy the writer, and begins a term with the random `id`.
     pub(super) fn promote(&mut self, epoch: u64, id: u64) {
         let branch = Branch { generation: epoch.max(self.position().generation), begin: self.offset, id: Some(id) };
         self.terms.push(Term { branch, whole: if self.partial.is_empty() { self.whole } else { 0 } });
@@ -115,16 +116,18 @@ impl Record {
         self.partial.extend(self.identities.keys().cloned());
     }
 
-    /// The added trees that `primary` has too.
+    /// The trees whose lines are new on this node, and which `primary` replicates too.
     pub(super) fn added_of(&self, primary: &Self) -> BTreeSet<Key> {
         self.added.iter().filter(|tree| primary.identities.contains_key(*tree)).cloned().collect()
     }
 
-    /// The offset up to which `primary` descends from every version that this copy has.
+    /// The end of the common history: `primary` has had every version that this copy got up to the returned offset.
+    /// Later versions may exist only here.
     fn shared_with(&self, primary: &Self) -> u64 {
         let (mut end, mut later) = (u64::MAX, self.whole);
         let own = self.terms.iter().rev().map(|term| (term.branch.id, term.whole));
-        // `source` comes first, because the copy may have files of a branch in which it has no position yet.
+        // `source` is tried first. A copy that has begun to follow a primary may have some of its files before it has a
+        // position in its term.
         for (id, whole) in [(self.source, self.whole)].into_iter().chain(own) {
             if let Some(at) = primary.terms.iter().position(|term| term.branch.id == id) {
                 return primary
@@ -140,7 +143,9 @@ impl Record {
         0
     }
 
-    /// Asks the gate whether this copy may follow `primary`. Within a family, `likeness` is that of the added trees.
+    /// Decides whether this copy may follow `primary`, by the rules that all kinds of data share ([`authorize`]).
+    /// `likeness` is the result of comparing the files. If the copies have a common history, only their newly added
+    /// trees were compared.
     pub(super) fn decide(
         &self,
         primary: &Self,
@@ -170,7 +175,7 @@ impl Record {
             origin: if is_related && !is_undecided { Origin::Cluster } else { Origin::OutsidePrimary },
             position: Some(self.position()),
             has_left_set: rebuild != Rebuild::Forbidden,
-            // Files are set aside by renaming them.
+            // Setting files aside needs no free space, because they are only renamed.
             has_room: true,
             is_ordered,
         };
@@ -178,7 +183,8 @@ impl Record {
         Ok(Joining { approval: authorize(act, &facts, evidence)?, shared, likeness })
     }
 
-    /// Makes the copy a follower. One that goes back in time becomes the copy `new_id`, without a position.
+    /// Makes the copy a standby of `primary`. A copy that is rewound or rebuilt gets the new ID `new_id` and loses its
+    /// position, so that nobody takes it for the old copy.
     pub(super) fn join(&mut self, primary: &Self, joining: &Joining, new_id: u64) {
         let is_rebuilt = joining.approval.act != Act::Follow;
         self.is_replacing |= joining.approval.act == Act::Clone;
@@ -197,7 +203,8 @@ impl Record {
         (self.is_writer, self.source, self.adopted) = (false, primary.source, primary.adopted);
     }
 
-    /// Whether a standby's file may be newer than the version that replaces it.
+    /// Whether the standby's file `local` may be newer than the version that replaces it. That can happen if the
+    /// primary's files were changed, or restored from a backup, while the service was stopped.
     pub(super) const fn may_roll_back(&self, local: &Entry) -> bool {
         self.whole < self.adopted && local.offset < self.adopted
     }
@@ -217,7 +224,7 @@ impl Joining {
         let state = match entry.state {
             State::Missing => State::Missing,
             _ if self.likeness == Likeness::Proven => State::Touched,
-            // An operator who orders a rebuild does not trust the versions.
+            // A rebuild by an operator compares the content of all files, because the versions may be wrong.
             _ if self.approval.act == Act::Clone => State::Changed,
             State::Clean if entry.offset > self.shared => State::Unsent,
             State::Touched if entry.offset > self.shared => State::Changed,
@@ -227,7 +234,8 @@ impl Joining {
     }
 }
 
-/// The entry of a file that was changed on a node that is not recording. `seen` is `None` if the file is gone.
+/// The new entry of a file that was changed on a standby or a stopped primary. Such a change gets no version, and only
+/// marks the entry. `seen` is the file as it is now, or `None` if it is gone.
 pub(super) fn after_local_change(old: Option<Entry>, seen: Option<Entry>) -> Option<Entry> {
     let Some(old) = old else { return seen };
     let Some(seen) = seen else {
@@ -254,7 +262,8 @@ pub(super) fn intact_until(index: &Index) -> u64 {
 pub(super) fn may_be_unique(local: &Entry, new: Option<Version>) -> bool {
     match local.state {
         State::Changed | State::Unsent => true,
-        // Two images of one database need not have the same bytes.
+        // Release 0014a6ba sends a SQLite database merged with its journal, so its bytes may differ from the primary's
+        // without any local change.
         State::Touched => new == Some(local.version) && local.kind != Kind::Database,
         State::Clean | State::Missing => false,
     }

@@ -15,10 +15,12 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::dir::if_present;
 use super::key::Key;
 
-/// A full file, which has a million names, replaces the previous one. At least that many are therefore remembered.
+/// At this size, which is a million names, the file is renamed to `deletions.previous` and a new one begins. At least
+/// that many names are therefore remembered.
 const MAX_BYTES: u64 = 16 << 20;
 const RECORD_BYTES: u64 = 16;
-/// A name is written only once among this many, because journals and lock files are deleted all the time.
+/// The last deleted names, up to this many, are not written a second time. Journals and lock files are deleted all the
+/// time, and would fill the file.
 const MAX_RECENT: usize = 4096;
 const CANCELS: u64 = 1;
 
@@ -26,7 +28,7 @@ fn hash_of(key: &Key) -> u64 {
     xxh3_64(key.bytes()) & !CANCELS
 }
 
-/// The last record of a name, with its generation.
+/// The last record about a name. The number is the generation of the term in which it happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     Deleted(u64),
@@ -72,7 +74,8 @@ impl Deletions {
         }
     }
 
-    /// Forgets the earlier deletions of a name, because they say nothing about the file that has it now.
+    /// Cancels the earlier deletions of a name. They concerned earlier files, and must not keep the present file of
+    /// that name from being recovered.
     pub(super) fn cancel(&mut self, key: &Key, generation: u64) {
         self.recent.remove(&hash_of(key));
         self.push(hash_of(key) | CANCELS, generation);

@@ -16,10 +16,12 @@ use rustix::io::Errno;
 use super::index::{mix, short_mix};
 use super::time_of_day;
 
-/// Copies leave a fiftieth of a disk free, but no more than this, for the state directory or a database on it.
+/// A standby leaves a fiftieth of its disk free, or this many bytes if that is less. The state directory or a database
+/// may be on the same disk.
 const MAX_RESERVE: u64 = 256 << 20;
 const RESERVE_DIVISOR: u64 = 50;
-/// The same for inodes, which the kept files of a cache can use up long before the space.
+/// A standby also leaves a fiftieth of the inodes free, or this many if that is less. The deleted files of a cache can
+/// use them up long before the space.
 const MAX_RESERVED_INODES: u64 = 10_000;
 
 /// The status of a file.
@@ -85,7 +87,7 @@ impl Stat {
         time_of_day().abs_diff(Duration::from_nanos(nanoseconds(self.0.stx_ctime)))
     }
 
-    /// A file can be renamed only between directories for which this is equal.
+    /// Identifies the mount that has the file. A file can be renamed only within one mount.
     pub(super) const fn mount(&self) -> (u64, u32, u32) {
         (self.0.stx_mnt_id, self.0.stx_dev_major, self.0.stx_dev_minor)
     }
@@ -125,8 +127,8 @@ impl Dir {
         Path::new(&format!("/proc/self/fd/{}", self.0.as_raw_fd())).join(OsStr::from_bytes(name))
     }
 
-    /// Whether an open file was deleted, or moved out of this directory and all below it. `name` is that by which it was
-    /// opened. In doubt, the answer is no.
+    /// Whether an open file was deleted, or moved to a place that is not below this directory. `name` is the name under
+    /// which it was opened. If /proc does not tell, the answer is no.
     pub(super) fn has_lost(&self, file: &File, name: &[u8]) -> bool {
         /// The kernel adds this to the path of a file whose name was removed.
         const DELETED: &[u8] = b" (deleted)";

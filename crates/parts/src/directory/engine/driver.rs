@@ -1,4 +1,5 @@
-//! The thread that keeps a copy at its goal. It may wait for a disk or a peer, which a step must not.
+//! The thread that carries out the daemon's goal for a copy, such as to lead or to follow. This thread may wait for a
+//! disk or a peer, so that the calls in `handle` need not.
 
 mod identity;
 mod report;
@@ -33,7 +34,8 @@ use crate::shared::job::Job;
 const TICK: Duration = Duration::from_secs(1);
 /// The pause after a turn, in which notifications gather and other threads get the store.
 const BREATH: Duration = Duration::from_millis(2);
-/// The same while no work is due. It limits the syncs that a busy service causes on its own disk.
+/// The pause after a turn while no work is due. It limits the syncs of the index that a busy service causes on its own
+/// disk.
 const LONG_BREATH: Duration = Duration::from_millis(20);
 /// The interval for polling a comparison or a recovery.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -52,7 +54,7 @@ pub(super) struct Order {
 #[derive(Default)]
 pub(super) struct Desk {
     pub(super) order: Option<Order>,
-    /// The order that the report answers.
+    /// The order that the driver was carrying out when it made `report`.
     pub(super) answered: Option<Order>,
     pub(super) report: Report,
     pub(super) reported_at: Duration,
@@ -82,9 +84,9 @@ pub(super) struct Driver {
     pull: Option<Pull>,
     comparer: Comparer,
     is_loaded: bool,
-    /// A full pass has ended since the trees were last accepted.
+    /// All files have been scanned once since copying began or resumed, so the index is complete.
     has_passed: bool,
-    /// Why a tree is not the one that the index describes.
+    /// The message if a tree was unmounted or replaced, or if the index cannot be read.
     fault: Option<String>,
     has_failed_disk: bool,
     /// The goal of the last turn was to lead.
@@ -92,7 +94,7 @@ pub(super) struct Driver {
     /// The trees were complete when this node was ordered to lead. Files that have vanished since were deleted by the
     /// starting service, and are no sign of an accident.
     leads_intact: bool,
-    /// An operator has accepted the trees as the running pass finds them.
+    /// An operator has run `replica confirm`. The files that the running pass does not find then count as deleted.
     is_confirmed: bool,
     pass: Option<PassRequest>,
     /// The answers to the daemon's requests for a full pass and for a recovery.
@@ -211,8 +213,8 @@ impl Driver {
                 self.fault = Some(format!("cannot read the index in {}: {error}", shared.setup.state_dir.display()));
                 return;
             }
-            // The previous helper may have sent only the ends of a log, and that is not stored. The last pass must
-            // assume so.
+            // The previous helper may have sent only the ends of a large log, and the index does not record that. The
+            // last pass before a move must therefore read such logs whole.
             (self.is_loaded, store.has_skipped) = (true, order.is_serving);
         }
         store.settled_paths = order.evidence.files.settled_paths.iter().map(PathBuf::from).collect();
@@ -224,8 +226,8 @@ impl Driver {
             }
             self.shared.scanner().restart();
         }
-        // Files that a standby has lost are counted when it is ordered to lead. Later changes are those of the starting
-        // service.
+        // When a standby is ordered to lead, it notes up to which offset its files are intact. Files that vanish later
+        // were deleted by the starting service, and do not count as lost.
         let was_leading = std::mem::replace(&mut self.was_leading, matches!(order.goal, Goal::Lead { .. }));
         if self.was_leading && !was_leading && !store.record.is_writer {
             store.record.whole = store.record.whole.min(intact_until(&store.index));
@@ -319,7 +321,8 @@ impl Driver {
             self.pull = None;
             return;
         };
-        // A new `Pull` only connects in its first turn. `Desk::pulls_from` is therefore set before a tree can change.
+        // In its first turn, a new `Pull` only connects. The driver therefore publishes `Desk::pulls_from`, which
+        // prevents a promotion, before any file can change.
         if let Some(approval) = pull.turn(&self.shared, rebuild, &order.evidence, self.comparer.last.as_ref()) {
             lock(&mailbox.desk).report.approved = Some((approval.act, approval.ground));
         }
@@ -336,7 +339,8 @@ impl Driver {
             self.comparer = Comparer::default();
         }
         self.recover(&order.evidence.files);
-        // The copy must not look healthy before the warning about set-aside files appears.
+        // After a file was set aside, this turn waits for the new inventory. Otherwise the copy would be reported as
+        // healthy before the warning appears.
         let has_set_aside = std::mem::take(&mut self.shared.store().has_set_aside);
         let owes_warning = has_set_aside && self.inventory.incidents.is_empty();
         if has_set_aside {
@@ -398,7 +402,7 @@ impl Driver {
         Job::start(move || {
             let (mut access, mut inventory) = (shared.store().access(), Inventory::default());
             for root in shared.roots.0.iter() {
-                // Whatever fails is tried again the next time.
+                // Errors are ignored, because the next upkeep tries again.
                 if let Ok(side) = Side::open(&mut access, &root.key, &shared.setup.state_dir, false) {
                     let _ = side.clear(if is_serving { STAGING } else { INCOMING });
                     let _ = inventory.add(&earlier, root, &side, is_full);

@@ -29,7 +29,8 @@ use crate::shared::job::Job;
 
 /// The pause before asking again for a moment that could not be found or used.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// After the standby itself has failed, it waits this long, and this multiple of the time that the attempt took.
+/// After the standby has failed to store a file, it waits this long, plus this multiple of the time that the attempt
+/// took.
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
 const FAILURE_PAUSE_FACTOR: u32 = 4;
 const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(60);
@@ -51,17 +52,17 @@ enum Listing {
     Due,
     /// The names up to this one have been compared.
     After(Key),
-    /// All names were compared. Since then, the primary has named each change by itself.
+    /// All names were compared. From now on, the primary sends its changes without being asked for their names.
     Done,
 }
 
-/// The part of a follower that works in the background, because a request lasts as long as its files take.
+/// Requests, stages and installs moments. Each request runs in a background thread, because large files can take long.
 struct Receiver {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
     link: Link,
     approval: Approval,
-    /// The primary's record, without the trees that it has lost.
+    /// The primary's record, without its trees that are unmounted or replaced.
     primary: Record,
     has_all_trees: bool,
     /// The names that both nodes replicate.
@@ -172,8 +173,9 @@ impl Receiver {
         }
     }
 
-    /// Drops the staged frames after too many changes, and compares all names again. A large directory that was renamed
-    /// is first renamed here too, so that its files are not sent again.
+    /// Starts over after the primary has had more changes than one moment can take: drops the staged data, and compares
+    /// all names again. A large directory that was renamed is first renamed here too, so that its files are not sent
+    /// again.
     fn list_again(&mut self, renames: &[Rename]) -> io::Result<Outcome> {
         (self.stage, self.listing) = (Stage::new(self.seed), Listing::Due);
         self.wants.clear();
@@ -219,7 +221,8 @@ impl Receiver {
         }
     }
 
-    /// Compares names with the primary's, until all are compared or a moment could take no more.
+    /// Compares this node's names and versions with the primary's, and notes those that differ. It stops at the last
+    /// name, or when more differ than one moment can take.
     fn list(&mut self) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         if self.listing == Listing::Due {
@@ -283,7 +286,7 @@ enum Work {
     Running {
         job: Job<(Box<Receiver>, Result<Outcome, Failure>)>,
         began: Duration,
-        /// The job closes the other end when it is done.
+        /// A socket whose other end the job closes when it is done. That wakes the driver.
         alive: UnixStream,
     },
     /// The standby could not store a file, and connects again when the pause is over.
@@ -300,7 +303,8 @@ pub(super) struct Follower {
     due: Duration,
     /// No request begins before this time, even if the primary signals a change.
     not_before: Duration,
-    /// The file and the trouble for which the primary has found no moment, and the time from which they are reported.
+    /// Why the primary has found no moment: the file, its trouble, and the time from which the operator is warned of
+    /// it.
     lack: Option<(Key, Trouble, Duration)>,
     /// The primary has paused a writer for the last moment.
     has_paused: bool,

@@ -1,4 +1,5 @@
-//! The steps of a copy. They pass the goal to the driver and return its report, and never wait for a disk or a peer.
+//! The interface of a copy for the helper's loop. Each step passes the goal to the driver's thread and returns its last
+//! report, and never waits for a disk or a peer.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -65,8 +66,8 @@ impl Handle {
 impl Replica for Handle {
     fn step(&mut self, goal: &Goal) -> Report {
         if *goal == Goal::Stop && self.evidence.is_removed {
-            // No hook stops a service that was detached, so its mark is removed here. The mark would make this node a
-            // writer if the line is added again.
+            // A detached service keeps running, so no `stop` removes the mark which says that it runs here. The mark is
+            // removed now, or it would make this node the writer if the line is added again.
             let _ = crate::Part::stop(&self.shared.mark, Duration::ZERO);
         }
         let order = Order { goal: goal.clone(), evidence: self.evidence.clone(), is_serving: self.shared.is_serving() };
@@ -77,7 +78,8 @@ impl Replica for Handle {
         match (&desk.pulls_from, goal) {
             (Some(peer), Goal::Follow { primary, .. }) if primary.member.node == peer.node => {}
             (None, _) | (_, Goal::Observe) => {}
-            // The driver may be waiting for a primary that is gone.
+            // The goal is no longer to follow this peer. Closing the streams frees the driver, which may be waiting for
+            // a primary that is gone.
             (Some(peer), _) => peer.close(),
         }
         let earlier = desk.order.replace(order.clone());

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::key::Key;
 
-/// The bits of a version that change when only the owner, mode, times or attributes do.
+/// The low bits of a version change with every change of a file. The high bits stay if only the owner, mode, times or
+/// attributes have changed, and so identify the content.
 const ATTRIBUTE_BITS: u64 = 0xff_ffff;
 
 /// A hash of numbers (SplitMix64). Its results are stored, so it must not change.
@@ -63,11 +64,12 @@ pub(super) enum Kind {
 /// How the file on this node's disk relates to the version in its entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum State {
-    /// The file is that version.
+    /// The file has the content and attributes of that version.
     Clean,
-    /// The file is that version, which the present primary may never have had.
+    /// The file has that version, but the present primary may never have had it.
     Unsent,
-    /// The inode has changed, but its size and time have not.
+    /// The file's change time or inode number differs from that version's, but its size and time of modification are
+    /// the same.
     Touched,
     /// The file was created or changed here.
     Changed,
@@ -92,7 +94,7 @@ pub(super) struct Entry {
     pub(super) state: State,
     /// The file has several names.
     pub(super) is_linked: bool,
-    /// The last writer had closed the file when it got its version, so it is not half-written.
+    /// The program that wrote the file had closed it when it got its version, so it is not half-written.
     pub(super) is_closed: bool,
 }
 
@@ -103,7 +105,7 @@ impl Entry {
     }
 }
 
-/// The numbers of a tree's entries, without its directories.
+/// The numbers of a tree's files that exist, and that were deleted on this node. Directories are not counted.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Count {
     pub(super) present: u64,

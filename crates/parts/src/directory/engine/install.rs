@@ -1,4 +1,5 @@
-//! Changes a standby's trees. The steps of a redo record give the same result from wherever a crash has left them.
+//! Changes a standby's trees by the steps of a redo record. After a crash at any point, all steps can be run again with
+//! the same result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -52,7 +53,8 @@ impl<'a> Installer<'a> {
     /// Removals come first, from the deepest name upward, so that the names and the space are free for the other steps.
     pub(super) fn apply_all(store: &'a mut Store, state_dir: &'a Path, steps: &[(Key, Action)]) -> Result<(), Failure> {
         let mut installer = Self::new(store, state_dir);
-        // The directory's line may have changed since the record was written.
+        // The `directory` lines may have changed since the record was written, so steps for names that are no longer
+        // replicated are skipped.
         let roots = installer.store.roots.clone();
         let steps =
             || steps.iter().filter(|(key, action)| roots.includes(key, matches!(action, Action::Directory(..))));
@@ -177,10 +179,11 @@ impl<'a> Installer<'a> {
                 }
                 other => other,
             };
-            // The file is no longer staged if an earlier attempt has renamed it.
+            // A missing staged file is no error: an attempt before a crash has already renamed it.
             if_present(renamed)?;
             if placement.label.is_linked {
-                // Renaming does nothing if both names have the same file.
+                // If the tree's name is already a hard link to the staged file, rename(2) does nothing and leaves the
+                // staged name.
                 staging.unlink(&staged.0)?;
                 self.relinked.insert(short_mix(&[placement.inode]));
             }
@@ -246,7 +249,8 @@ impl<'a> Installer<'a> {
             self.clear_shared_memory(key)?;
             let (parent, name) = (self.touch(&key.parent())?, key.split().1);
             if stat.kind().is_dir() {
-                // Any names that are left are excluded, or were created a moment ago.
+                // The replicated files in this directory have been removed already. Any that are left are excluded or
+                // were created a moment ago, and go to the deleted files.
                 for inner in self.access.directory(key)?.names()? {
                     self.keep_deleted(&key.join(&inner?))?;
                 }
@@ -292,7 +296,8 @@ impl<'a> Installer<'a> {
         let mut disks = BTreeMap::new();
         for (key, meta) in std::mem::take(&mut self.touched) {
             let Some(dir) = if_present(self.access.directory(&key)).map_err(at(&key))? else { continue };
-            // A directory that refuses its time has refused its files too, and those are reported.
+            // The error is ignored. If the time cannot be set, the directory's files could not be changed either, and
+            // that is reported.
             let _ = meta.set_time(dir.file());
             self.store.index.present(&key).map_or(Ok(()), |entry| self.restamp(&key, entry)).map_err(at(&key))?;
             if is_few {
@@ -321,7 +326,8 @@ impl<'a> Installer<'a> {
         Ok(())
     }
 
-    /// Restamps the other names of the files that have gained or lost a name, because all names share one change time.
+    /// Updates the index for the other hard links of files that have gained or lost a name. All names of a file share
+    /// its change time, so they would otherwise look like local changes.
     fn restamp_links(&mut self) -> Result<(), Failure> {
         if self.relinked.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Connects a standby to its primary, asks the gate, and keeps the follower running.
+//! Connects a standby to its primary, decides whether it may follow, and keeps the follower running.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::{per_file, random};
 use crate::shared::backoff::Backoff;
 use crate::shared::job::Job;
 
-/// The pause between two connections. A new primary is ready within moments.
+/// The pause between two attempts to connect. It begins short, because a new primary is usually ready at once.
 const RETRY: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
 
 /// A standby's relation to one primary.
@@ -31,7 +31,7 @@ pub(super) struct Pull {
     pub(super) failure: Option<String>,
     /// The files must be compared with the primary's, because they have no common history.
     pub(super) needs_comparison: bool,
-    /// The trees to compare, if the others have a common history.
+    /// The newly added trees, if only those must be compared because the others have a common history.
     pub(super) added: BTreeSet<Key>,
     connecting: Option<Job<Connection>>,
     pause: Duration,
@@ -62,8 +62,8 @@ impl Pull {
         }
     }
 
-    /// Continues following, or takes the next step of connecting. Returns the gate's approval if a rebuild has just
-    /// begun.
+    /// Continues following, or takes the next step of connecting. If a rewind or rebuild has just begun, it returns the
+    /// approval for that, which the daemon logs.
     pub(super) fn turn(
         &mut self,
         shared: &Arc<Shared>,
@@ -97,10 +97,10 @@ impl Pull {
         (self.follower, self.failure, self.retry_at) = (None, failure, now() + self.pause);
     }
 
-    /// Asks the gate whether this copy may follow the primary. If so, it marks the files that the primary may never
-    /// have had, so that they are set aside later, and starts the follower.
+    /// Decides whether this copy may follow the primary. If so, it marks the files that the primary may never have had,
+    /// so that they are set aside later, and starts the follower.
     ///
-    /// Returns `None` while the copy waits for a comparison, or the gate refuses.
+    /// Returns `None` while the copy waits for a comparison, or if following could lose data.
     fn join(
         &mut self,
         shared: &Arc<Shared>,
@@ -113,8 +113,8 @@ impl Pull {
         if CopyId(theirs.copy) != self.primary.member.copy || theirs.position().generation < self.primary.generation {
             return Err("it does not have the copy of the present primary".to_owned());
         }
-        // An unfinished redo record leads to a moment that could still be promoted, so it is not given up within
-        // `max_lag`.
+        // Finishing the redo record would give the copy a moment with which it could take over. The record is therefore
+        // given up only when that moment is older than `max_lag`.
         let is_recent = store.redo.as_ref().is_some_and(|(_, began)| now() < *began + shared.roots.max_lag());
         if is_recent && !matches!(rebuild, Rebuild::Replace(_)) {
             return Err("the last changes have not been installed completely".to_owned());

@@ -97,14 +97,16 @@ impl Key {
         Self(Bytes([self.bytes(), suffix.as_bytes()].concat()))
     }
 
-    /// The file to which this one belongs, if that file is a SQLite database.
+    /// This name without its ending `-wal`, `-journal` or `-shm`, if it has one. The caller must check whether that
+    /// file is a SQLite database.
     pub(super) fn database(&self) -> Option<Self> {
         let mut suffixes = JOURNALS.iter().chain([&SHARED_MEMORY]);
         let base = suffixes.find_map(|suffix| self.bytes().strip_suffix(suffix.as_bytes()))?;
         Self::try_from(Bytes(base.to_vec())).ok().filter(|key| !key.is_root())
     }
 
-    /// The names of a database and its journals, if this name were one of them.
+    /// The three names that a SQLite database, its `-wal` and its `-journal` have if this name is one of them. The
+    /// files need not exist.
     pub(super) fn family(&self) -> Vec<Self> {
         let main = self.database().filter(|_| !self.bytes().ends_with(SHARED_MEMORY.as_bytes()));
         let main = main.unwrap_or_else(|| self.clone());

@@ -39,7 +39,8 @@ impl Line {
         }
     }
 
-    /// The newline comes first, so that it ends a torn line.
+    /// Writes the line with its newline in front. If a power loss has cut the previous line short, that newline keeps
+    /// the two apart.
     fn write(&self, to: &mut Vec<u8>) {
         to.push(b'\n');
         // These types always serialize, and a vector takes every write.
@@ -48,10 +49,12 @@ impl Line {
 }
 
 pub(super) struct Log {
-    /// Saved before the index, so that a name which has left the index is among them.
+    /// The deleted names. They are saved before the index, so that no crash can leave a deletion in the index that is
+    /// missing here.
     pub(super) deletions: Deletions,
     path: PathBuf,
-    /// `None` if the file lacks lines, and must be rewritten.
+    /// The open index file. `None` after a failed write, or if the file has entries of removed trees. The next save
+    /// then rewrites it.
     file: Option<File>,
     buffer: Vec<u8>,
     /// The size that the file would have without outdated lines, as last estimated.
@@ -137,7 +140,7 @@ impl Log {
     /// Makes the appended lines and `record` durable. It rewrites the file if that has grown too much, or if a write
     /// has failed.
     pub(super) fn save(&mut self, record: &Record, index: &Index) -> io::Result<()> {
-        // A disk that refuses these refuses the index too, and that is reported.
+        // The error is ignored. If the deletions cannot be written, the index cannot either, and that is reported.
         let _ = self.deletions.save();
         self.append(&Line::Record(Box::new(record.clone())));
         self.sync();

@@ -26,7 +26,8 @@ const ACL_HEADER: usize = 4;
 const ACL_ENTRY: usize = 8;
 const ACL_USER: u8 = 2;
 const ACL_GROUP: u8 = 8;
-/// The host's policy labels each new file, and may refuse another label.
+/// The attribute with the SELinux label. The standby's policy gives each new file a label and may refuse the primary's,
+/// so errors with this attribute are ignored.
 const LABEL: &[u8] = b"security.selinux";
 /// Missing users and groups are looked up this often. A look-up may ask a directory server.
 const LOOK_UP_INTERVAL: Duration = Duration::from_secs(4);
@@ -126,7 +127,7 @@ fn attribute_names(holder: Holder<'_>) -> io::Result<Vec<Vec<u8>>> {
 }
 
 impl Meta {
-    /// Without extended attributes and names.
+    /// The mode, owner and time of a file, without its extended attributes and the names of its owners.
     pub(super) fn basic(Stat(stat): &Stat) -> Self {
         let (owner, modified) = ((stat.stx_uid, stat.stx_gid), (stat.stx_mtime.tv_sec, stat.stx_mtime.tv_nsec));
         Self { mode: stat.stx_mode.into(), owner, modified, attributes: Vec::new(), names: Vec::new() }

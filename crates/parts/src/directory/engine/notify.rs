@@ -25,7 +25,7 @@ const MAX_PENDING: usize = 100_000;
 const MAX_EVENTS: usize = 16_384;
 /// All programs of root share one limit of watches. This limit divided by this number is left to the others.
 const SPARED_WATCHES_DIVISOR: usize = 4;
-/// Files with several names get at most this part of the allowed watches.
+/// Files with hard links get their own watches, but at most the allowed number of watches divided by this number.
 const FILE_WATCHES_DIVISOR: usize = 4;
 
 fn allowed_watches() -> usize {
@@ -39,7 +39,7 @@ struct Pending {
     due: Duration,
     /// When the file was created, if it has not been examined since.
     created: Option<Duration>,
-    /// [`Notifier::take_written`] has returned the name.
+    /// The index file has already marked this name as changed; see [`Notifier::take_written`].
     is_noted: bool,
 }
 
@@ -63,7 +63,8 @@ pub(super) struct Notifier {
     /// The last result of [`allowed_watches`].
     allowed: usize,
     pending: BTreeMap<Key, Pending>,
-    /// The first half of a rename, with its cookie.
+    /// The old name of a rename whose new name has not been notified yet, with the number by which the kernel pairs the
+    /// two events.
     moved: Option<(u32, Key)>,
     /// The renames of files and directories that had no other changes waiting.
     pub(super) renames: Vec<(Key, Key)>,
@@ -95,7 +96,8 @@ impl Notifier {
         if self.is_crowded || self.files >= self.allowed / FILE_WATCHES_DIVISOR {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        // A watched directory may have taken the name meanwhile, and must keep its events.
+        // If a directory has replaced the file meanwhile, `MASK_ADD` keeps this call from removing events from that
+        // directory's watch.
         let flags = WatchFlags::MODIFY | WatchFlags::CLOSE_WRITE | WatchFlags::DONT_FOLLOW | WatchFlags::MASK_ADD;
         self.add(key, &dir.path(key.split().1), flags, true)
     }
@@ -242,7 +244,8 @@ impl Notifier {
         due
     }
 
-    /// The names that were written to and are still waiting, each of them once.
+    /// The waiting names that were written to, so that the index file can mark them as changed. Each is returned only
+    /// once.
     pub(super) fn take_written(&mut self) -> Vec<Key> {
         let mut written = Vec::new();
         for (key, pending) in self.pending.iter_mut().filter(|(_, it)| it.cause.is_written && !it.is_noted) {

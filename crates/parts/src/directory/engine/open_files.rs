@@ -26,9 +26,9 @@ const MAX_SILENT: usize = 1000;
 /// A file of the trees that some process can write to.
 struct OpenFile {
     mode: WriteMode,
-    /// Its [`Entry::stamp`] at the last survey.
+    /// The file's [`Entry::stamp`] at the last survey, which shows whether it has changed since.
     stamp: Option<u32>,
-    /// The file was read again after a whole pause with that stamp.
+    /// The stamp was the same in the last two surveys, and the file has been sent once more since.
     is_settled: bool,
     /// The file is mapped on tmpfs, where a write need not change the stamp.
     is_untraceable: bool,
@@ -39,18 +39,21 @@ pub(super) struct OpenFiles {
     /// The running survey, which returns its processor time too. It has its own thread, because /proc can block.
     survey: Option<Job<(Writers, Duration)>>,
     began: Duration,
-    /// The result of the last survey, and when to list even the processes that seem not to have run.
+    /// The result of the last survey. The next one reuses it for processes that have not run since, until the time
+    /// `expires`.
     writers: Writers,
     expires: Duration,
     /// The pause before the next survey if files have changed, and if none has.
     short_pause: Duration,
     long_pause: Duration,
-    /// The copy's offset when `written` was looked up in the index.
+    /// The copy's offset when the names of the `written` files were last looked up. While both stay the same, the names
+    /// do too.
     offset: u64,
     written: Written,
     files: BTreeMap<Key, OpenFile>,
-    /// The new names that nobody has closed, since the last survey began and before it. Such a name can be a hard link
-    /// to a file that is still written under its removed first name, and closed before a survey sees it.
+    /// The new names for which no close was notified: those since the last survey began, and those from before. Some
+    /// programs give an open file a second name, remove the first, and go on writing. Those writes cause no
+    /// notification, so such names are examined again after a survey.
     created: BTreeSet<Key>,
     created_earlier: BTreeSet<Key>,
 }
@@ -127,7 +130,8 @@ impl OpenFiles {
         store.silent = self.silent().take(MAX_SILENT).map(|(key, _)| key.clone()).collect();
         earlier.append(&mut self.created_earlier);
         let mut access = store.access();
-        // The store records any error. A waiting name is examined anyway, and its change is not an unnotified one.
+        // Errors are ignored, because the store reports them. A name with a pending notification is skipped: it is
+        // examined soon anyway, and would here be mistaken for a file that changes without notifications.
         for key in earlier.iter().chain(self.files.keys()).filter(|key| !notifier.is_waiting(key)) {
             let _ = store.examine(&mut access, key, Cause::default());
         }

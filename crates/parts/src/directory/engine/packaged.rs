@@ -22,14 +22,16 @@ pub(super) enum Treatment {
     Keep,
 }
 
-/// The files of the package manager in each root directory, read once. `None` while it is installing.
+/// The configuration files of the installed packages, by the root directory into which they were installed. Each list
+/// is read once. `None` while packages are being installed.
 #[derive(Default)]
 pub(super) struct Packaged(BTreeMap<PathBuf, Option<BTreeSet<PathBuf>>>);
 
 impl Packaged {
     pub(super) fn treatment(&mut self, store: &Store, key: &Key) -> Treatment {
         let Ok(root) = store.roots.of(key) else { return Treatment::Undo };
-        // A first copy or a rebuild also removes the files of a package that were deleted on the primary.
+        // During a first copy or a rebuild, packages get no exception. Their files may have been deleted on the primary
+        // on purpose, and must then go here too.
         let Some(top) = packages::root_of(&root.tree.path).filter(|_| store.record.partial.is_empty()) else {
             return Treatment::Undo;
         };

@@ -22,7 +22,8 @@ pub(super) struct Progress {
     queued: u64,
     /// When the first file of the request began.
     began: Duration,
-    /// The bytes that have arrived, and the sizes of the earlier files. Unchanged blocks count only in the second.
+    /// The bytes that have arrived in this request, and the total size of its earlier files. The second includes
+    /// unchanged blocks, which are not sent.
     received: u64,
     passed: u64,
 }
@@ -44,7 +45,7 @@ impl Progress {
         now.saturating_sub(self.began)
     }
 
-    /// An upper bound, because the standby may have some of the remaining blocks.
+    /// The bytes that are left. This is an upper bound, because the standby may have some of the remaining blocks.
     const fn left(&self) -> u64 {
         self.size.saturating_sub(self.position).saturating_add(self.queued)
     }

@@ -75,7 +75,8 @@ pub(super) fn accept(
         return Err(ErrorKind::InvalidData.into());
     }
     let mut access = open_tree(shared, &first, replaces)?;
-    // A journal alone must not take the place of a database.
+    // The primary's database and journals are replaced only if the database itself arrives, and not for a journal
+    // alone.
     let may_replace = replaces && !is_directory && names.first() == Some(&first);
     let is_obstacle = |stat: Stat| !may_replace || stat.kind().is_dir();
     let is_free = files.iter().all(|(key, ..)| shared.roots.includes(key, is_directory))
@@ -151,7 +152,8 @@ fn create(dir: &Dir, name: &[u8], meta: &Meta, file: Option<&Staged>) -> io::Res
     }
 }
 
-/// Gives the files their versions now. Otherwise those of a stopped service would look like a disk that was rolled back.
+/// Gives the recovered files their versions at once. If a later scan found them while the service is stopped, the
+/// standbys would take them for a restored backup and keep their old files.
 fn record(store: &mut Store, names: &[Key]) {
     let (was_recording, mut access) = (std::mem::replace(&mut store.is_recording, true), store.access());
     for key in names {
@@ -188,7 +190,7 @@ fn list(dir: &Dir, key: &Key, all: &mut BTreeSet<Key>) -> io::Result<()> {
     Ok(())
 }
 
-/// The fate of the set-aside names on the primaries.
+/// Whether the present primary has the set-aside names, and whether any primary has deleted them.
 #[derive(Default)]
 struct History {
     /// The present primary has these names.
@@ -211,7 +213,8 @@ impl History {
         }
         let keys = Vec::from_iter(keys);
         for page in keys.chunks(PAGE) {
-            // No file has this size, so none is read.
+            // The request compares content only for files of the given size. With this impossible size, it only tells
+            // which names exist.
             let files = page.iter().map(|key| (key.clone(), u64::MAX)).collect();
             let (_, found): (u64, Vec<Option<u64>>) = primary.call(&Request::Compare { files, is_exact: false })?;
             history.add_present(page, &found);
@@ -337,7 +340,7 @@ impl Recovery<'_> {
             Mode::Add | Mode::Replace => self.put(dir, group)?,
         };
         if comes_back && self.mode == Mode::Preview {
-            // The same name in an older incident then conflicts.
+            // A file of the same name in an older incident could then not come back, and the preview must show that.
             self.history.present.insert(key.clone());
             self.previewed.extend(group.iter().map(|member| self.shared.roots.show(member)));
             self.previewed.truncate(MAX_PREVIEWED);
@@ -377,7 +380,8 @@ impl Recovery<'_> {
         if deleted.count + conflicts.count > 0 {
             text += &format!(". They stay in {places}. Take what you need from there, and then delete it");
         }
-        // Files that a store has dropped would damage it also while it is stopped.
+        // `--replace` is not suggested if the primary has deleted some of the files. They are probably outdated parts
+        // of a store, which they would damage.
         if conflicts.count > 0 && deleted.count == 0 {
             text += &format!(
                 ". Or use them in place of the primary's files, with three commands on {node}: first `hastmonctl stop \
@@ -415,7 +419,7 @@ impl Recovery<'_> {
         }
         let is_directory = matches!(files.first(), Some((_, _, Body::Directory)));
         let replaces = self.mode == Mode::Replace;
-        // The simple request is also known to 0014a6ba.
+        // A single file is sent with `Put`, because release 0014a6ba does not know `Restore`.
         let request = match files.as_slice() {
             [(key, meta, body)] if !replaces => Request::Put(key.clone(), meta.clone(), body.clone()),
             _ => Request::Restore { files, replaces },
@@ -448,7 +452,7 @@ fn folders(shared: &Shared, kind: KeptCategory) -> io::Result<Vec<Folder>> {
         let Some(side) = if_present(Side::open(&mut access, &root.key, &shared.setup.state_dir, false))? else {
             continue;
         };
-        // The operator may move a folder there.
+        // The directory `set-aside` is created, because a message tells the operator to move a folder into it.
         side.enter(KeptCategory::SetAside.name(), true)?;
         let Some(parent) = if_present(side.enter(kind.name(), false))? else { continue };
         for (name, age) in batches(&parent)?.into_iter().rev().filter(|(name, _)| has_files(&parent, name)) {

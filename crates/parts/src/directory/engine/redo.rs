@@ -20,7 +20,8 @@ use super::meta::Meta;
 use super::wire::Label;
 
 const FILE_NAME: &str = "redo";
-/// A shorter record is written over the last one, whose rest stays. Its sync then needs no change of the file's size.
+/// A new record overwrites the old one without truncating the file, which makes its sync quicker. The file is truncated
+/// only if more than this many bytes would be left over.
 const MAX_UNUSED_BYTES: u64 = 1 << 20;
 
 /// The step for one name.
@@ -75,7 +76,8 @@ impl Reached {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Redo {
-    /// The copy, and its [`Record::installed`] before the steps.
+    /// The ID of the copy, and the number of redo records that it had finished before this one. This record is
+    /// unfinished as long as both still match.
     follows: (u64, u64),
     /// In the order of the keys.
     pub(super) steps: Vec<(Key, Action)>,
@@ -115,7 +117,8 @@ impl Redo {
         }
         let written = file.write_all_at(&text, 0).and_then(|()| file.sync_data());
         let written = written.and_then(|()| if old_length == 0 { files::sync_directory(state_dir) } else { Ok(()) });
-        // The staged files are about to be removed, so a restart must not find the record.
+        // After an error, the caller removes the staged files. The record is emptied, so that a restart does not try to
+        // install them.
         written.inspect_err(|_| _ = file.set_len(0))
     }
 

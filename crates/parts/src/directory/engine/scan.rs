@@ -16,7 +16,7 @@ use super::roots::Access;
 use super::store::{Cause, Store, observe};
 use super::wire::Rename;
 
-/// The length of one slice.
+/// A walk reads directories for this long at a time, and then lets notified changes and other threads go first.
 const SLICE: Duration = Duration::from_millis(50);
 /// The pause after a full pass is this multiple of its processor time. Together with the surveys of open files, passes
 /// then take about 0.1 % of a processor.
@@ -35,7 +35,8 @@ struct Reading {
     found: u64,
 }
 
-/// A number for one name and its inode. The sum for a directory shows whether it has the names of the index.
+/// A hash of one name's length and its inode. If the sum for a directory on the disk equals that for its entries in the
+/// index, no name has vanished.
 fn weight(name: &[u8], inode: u32) -> u64 {
     mix(&[name.len() as u64, inode.into()])
 }
@@ -221,7 +222,8 @@ impl Scanner {
                 Ok(Some(entry)) if cause.is_created && !cause.was_open && entry.kind == Kind::File => {
                     self.open_files.note_created(key);
                 }
-                // A lock file can come and go before the index has it.
+                // The file was created and deleted before it was examined, like a lock file. Its deletion is still
+                // remembered, so that `replica recover` does not bring back a file of that name.
                 Ok(None)
                     if is_primary
                         && is_unknown

@@ -34,15 +34,15 @@ const PIECE_NAMES: usize = 5000;
 const PIECE_BYTES: u64 = 256 << 20;
 /// The interval for checking whether the service has stopped, or whether a full pass has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A later round that takes longer has waited for the network. Two of them end a search if it is time to suspend the
-/// writers.
+/// A round after the first counts as slow if it takes longer than this, which means that it has waited for the network.
+/// When a suspension of the writers is due, a search ends after two slow rounds, so that the suspension can begin.
 const SLOW_ROUND: Duration = Duration::from_millis(100);
 /// A round that has lasted this long counts the size of its remaining files, which the standby then shows.
 const LONG_ROUND: Duration = Duration::from_secs(1);
 /// Only the writers of this many files are suspended: of those that took longest to read again.
 const MAX_PAUSED_FILES: usize = 8;
 
-/// The result of taking the notifications.
+/// The state of the trees after the pending notifications have been handled.
 enum Drain {
     /// Nothing has changed since the last round, and the trees have this offset.
     Quiet(u64),
@@ -76,9 +76,11 @@ impl Search {
 /// The primary's state for one standby.
 pub(super) struct Sender {
     feed: u64,
-    /// The names to send, each with its entry. An entry is from before its file is read, so no content is older than its version.
+    /// The names to send, each with its entry in the index. The entry is taken before the file is read, so the content
+    /// that is sent is never older than its version.
     queue: VecDeque<(Key, Option<Entry>)>,
-    /// The number of names at the front of the queue that [`Files::ask_in_advance`] has covered.
+    /// For this many names at the front of the queue, the standby has already been asked for its hashes; see
+    /// [`Files::ask_in_advance`].
     prepared: usize,
     /// The names that did not match their entries, or could not be read.
     again: BTreeSet<Key>,
@@ -108,8 +110,8 @@ impl Sender {
         output.flush()
     }
 
-    /// Queues names in the order that costs the standby least. Renamed files come before the removal of their old
-    /// names, and removals before the files that may need the space.
+    /// Queues names in the order in which the standby can reuse most of its files. Directories and renamed files come
+    /// first, before their old names are removed. Removals follow, and free space for the changed and new files.
     fn enqueue(&mut self, mut names: Vec<(Option<Entry>, Key)>) {
         names.sort_by_cached_key(|(entry, key)| match entry {
             Some(entry)
@@ -145,7 +147,7 @@ impl Sender {
         self.begin_round(file::Round::Piece);
         for _ in 0..PIECE_NAMES {
             let Some((key, entry)) = self.next_name(&mut access, output)? else { break };
-            // The next moment reports a file that cannot be read.
+            // A file that cannot be read is skipped here. The next moment tries it again, and reports it.
             self.send(&mut access, output, &key, entry)?;
             self.files.forget(&key);
             if output.sent() >= PIECE_BYTES {
@@ -169,7 +171,8 @@ impl Sender {
             Ok(_) => None,
             // A mount hides the file. The primary warns of that.
             Err(error) if error.kind() == ErrorKind::CrossesDevices => return Ok(None),
-            // The standby connects again, and then gets the other trees.
+            // The tree was unmounted or replaced. The error ends the connection, and on the next one the standby gets
+            // only the other trees.
             Err(error) if access.is_lost(key) => return Err(error),
             Err(error) => {
                 output.flush()?;
@@ -272,7 +275,8 @@ impl Sender {
                 break;
             }
         }
-        // The standby gets the bulk of the changes anyway, so that a pause or a planned move has little left to send.
+        // No moment was found. The middle of the logs is sent anyway, so that a suspension or a planned move has little
+        // left to send.
         let began = output.busy_time();
         self.complete_readings(output, search)?;
         search.effort.add_round(output.busy_time().saturating_sub(began));
@@ -284,8 +288,8 @@ impl Sender {
     /// Brings the index up to date, and queues the names that have changed.
     fn drain(&mut self, shared: &Shared) -> io::Result<Drain> {
         let mut store = shared.writer()?;
-        // After the last pass of a planned move, which ends the recording, every log is read whole, so that nothing is
-        // lost.
+        // Once the service has stopped for a planned move, every log is read whole, so that an edit in its middle is
+        // not lost.
         self.files.confirms |= !store.is_recording;
         if self.files.confirms {
             self.again.append(&mut self.files.unconfirmed);
@@ -293,7 +297,8 @@ impl Sender {
         store.has_skipped |= !self.files.unconfirmed.is_empty();
         let (mut again, mut access) = (std::mem::take(&mut self.again), store.access());
         let is_sure = shared.scanner().catch_up(&mut store);
-        // The store records any error. A directory that is hidden by a mount never matches its entry.
+        // The names that did not match their entries are examined again, and the store reports any error. A directory
+        // that is hidden by a mount would never match, so it is dropped.
         again.retain(|key| {
             !store
                 .examine(&mut access, key, Cause::default())
@@ -374,7 +379,8 @@ impl Sender {
     }
 }
 
-/// The last resort: holds still the processes that write the most restless files.
+/// Suspends the processes that write to the files which have most delayed this search. This is the last resort for
+/// finding a moment.
 fn pause_writers(shared: &Shared, search: &Search) -> Option<Pause> {
     let store = shared.store();
     let restless = search.restless().into_iter().take(MAX_PAUSED_FILES);

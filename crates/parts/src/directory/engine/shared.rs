@@ -21,7 +21,8 @@ pub(super) struct Shared {
     pub(super) store: Mutex<Store>,
     /// A thread that needs both locks takes that of the store first.
     pub(super) scanner: Mutex<Scanner>,
-    /// Held while files are staged, because the thread of an earlier connection may not have ended yet.
+    /// Held while a standby stages files. The thread of an earlier connection may still be running, and the two must
+    /// not use the staging directories at once.
     pub(super) staging: Mutex<()>,
     /// The progress of the request that this standby is receiving.
     pub(super) progress: Mutex<Option<Progress>>,
@@ -38,7 +39,8 @@ impl Shared {
         lock(&self.scanner)
     }
 
-    /// The store, if other nodes may copy from it.
+    /// Locks the store. It fails unless this node is the writer and its index is complete, so that other nodes may copy
+    /// from it.
     pub(super) fn writer(&self) -> io::Result<MutexGuard<'_, Store>> {
         match self.store() {
             store if !store.record.is_writer => Err(superseded()),

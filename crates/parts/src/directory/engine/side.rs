@@ -35,9 +35,9 @@ pub(super) const OLDER: &str = ".hastmon-older-";
 const BATCHES: u32 = 8;
 /// Files that are changed on a standby within this time share a folder.
 const INCIDENT_TIME: Duration = Duration::from_secs(24 * 3600);
-/// Deleted files stay this long on a disk that is merely low, so that a mistake can still be undone.
+/// If a disk is low on space but not full, deleted files still stay this long, so that a mistake can be undone.
 const GRACE_TIME: Duration = Duration::from_secs(3600);
-/// A batch is measured again after this multiple of the time that measuring took.
+/// The size of a folder of kept files is measured again after this multiple of the time that measuring took.
 const MEASURE_PAUSE_FACTOR: u32 = 5000;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const REPEATED: &str = "-repeated";
@@ -139,7 +139,7 @@ impl Stagings {
         self.0.values().try_for_each(|dir| dir.file().sync_all())
     }
 
-    /// Makes their content durable too.
+    /// Syncs the file systems of the staging directories, which makes the content of the staged files durable.
     pub(super) fn sync_disks(&self) -> io::Result<()> {
         Ok(self.0.values().try_for_each(syncfs)?)
     }
@@ -148,7 +148,7 @@ impl Stagings {
 /// The private directory of one tree.
 pub(super) struct Side {
     dir: Dir,
-    /// Its path, which is only shown and never opened.
+    /// The path of the directory for messages. It is never opened.
     pub(super) path: PathBuf,
 }
 
@@ -294,7 +294,7 @@ impl Inventory {
             }
             if let Some((name, why)) = next_removal(category, &folders, disk, root.tree.options.keep, is_full) {
                 std::fs::remove_dir_all(dir.path(name.as_bytes()))?;
-                // This output is logged as a warning, and expiry is routine.
+                // The daemon logs this output as a warning. A folder that has merely expired needs none.
                 if why != Limit::Age {
                     let why = if why == Limit::Space { "the disk is almost full" } else { "too many are kept" };
                     let _ =

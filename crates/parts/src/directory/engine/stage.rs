@@ -48,7 +48,8 @@ struct Content {
     version: Version,
     size: u64,
     base: Option<Base>,
-    /// The received blocks, each at its own place. Without a base, this is the whole file.
+    /// A staged file with the received blocks, each at the offset that it has in the primary's file. Without a base,
+    /// this is the whole file.
     data: Option<Staged>,
     /// The size of a block in `changed`.
     block: u64,
@@ -84,7 +85,8 @@ pub(super) struct Stage {
     hashes: Cache<Version>,
     /// The names that must be sent again before a moment is complete.
     again: BTreeMap<Key, Option<Version>>,
-    /// The files of interrupted transfers, by the start of their names.
+    /// The staged files that interrupted transfers have left. The key is the start of each name, which identifies the
+    /// file in the tree; see [`resumed_name`].
     leftovers: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The staging directories have not been cleared since this connection began.
     has_leftovers: bool,
@@ -126,7 +128,8 @@ impl Stage {
         }
     }
 
-    /// Drops the contents that have no name any more, and returns the names to ask for again.
+    /// Ends a request: removes the staged contents that no name refers to any more, and returns the names to ask for
+    /// again.
     pub(super) fn end_request(&mut self) -> BTreeMap<Key, Option<Version>> {
         if self.again.is_empty() {
             let used: BTreeSet<u64> = self.names.values().filter_map(Name::content).collect();
@@ -134,7 +137,8 @@ impl Stage {
                 self.discard(id);
             }
         }
-        // An open directory would prevent an unmount. Staged files keep theirs open anyway, and share it with later ones.
+        // The staging directories are closed when nothing is staged, because an open directory would prevent an
+        // unmount.
         if self.names.is_empty() {
             (self.stagings, self.chunk) = Default::default();
         }
@@ -245,9 +249,9 @@ impl Stage {
         Ok(entry.map(|entry| Base { key: key.clone(), entry }))
     }
 
-    /// Chooses the content to which the primary's changes for a file will apply, and returns its hashes. The choice is
-    /// its staged file, the tree's file of that name, the staged file that it has replaced, or the rest of an interrupted
-    /// transfer.
+    /// Chooses the local content to which the primary's changes for a file will apply, and returns its hashes. The
+    /// first of these that exists is chosen: the file's own staged content, the tree's file of that name, an earlier
+    /// file that was staged under that name, or the rest of an interrupted transfer.
     fn hash(&mut self, cx: &mut Context<'_>, key: &Key, id: u64, block: u64) -> io::Result<Hashes> {
         let mut hashes = Hashes::new(self.seed, block)?;
         let mut content = self.contents.remove(&id).filter(|it| it.base.is_none()).unwrap_or_default();
@@ -316,7 +320,8 @@ impl Stage {
         let (Some(base), Some(stat)) = (Self::base(cx, key)?.filter(has_it), cx.access.stat(key)?) else {
             return Ok(None);
         };
-        // Without hashes, no digest confirms the file.
+        // Without cached hashes, the content cannot be checked against a digest, so at least the size and the time must
+        // match.
         if hashes.is_none() && !(stat.size() == header.size && header.meta.has_time_of(&stat)) {
             return Ok(None);
         }
@@ -474,7 +479,8 @@ impl<'a> Assembly<'a> {
             if Stat::of(&file)?.size() != header.size {
                 file.set_len(header.size)?;
             }
-            // For a file that is patched later, this shows beforehand whether the file system takes the attributes.
+            // A patch gets the attributes too, although only its blocks are used. If the file system refuses them, the
+            // error so comes before any tree has changed.
             header.meta.apply(&file)?;
         }
         (content.size, content.version) =

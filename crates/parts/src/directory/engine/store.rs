@@ -77,22 +77,26 @@ pub(super) struct Store {
     pub(super) record: Record,
     pub(super) index: Index,
     pub(super) log: Log,
-    /// Changes on the disk become new versions. Otherwise they are only marked in the index.
+    /// This node is the running primary, so each change on its disk gets a new version. Otherwise changes are only
+    /// marked in the index.
     pub(super) is_recording: bool,
-    /// The epoch under which this node is ordered to lead. Its service can change files before the recording begins.
+    /// The epoch of the lease, while this node is ordered to lead. It is set before `is_recording`, because a starting
+    /// service can already delete files.
     pub(super) lease_epoch: Option<u64>,
     /// The generation that the copy had before a rebuild took its position, or 0 if that is not known.
     pub(super) former_generation: u64,
     /// The index has all files, so other nodes may rely on it.
     pub(super) is_ready: bool,
-    /// New directories are still being read, and may have the files that have vanished elsewhere.
+    /// New directories are still being read. A file that has vanished elsewhere may have moved into one of them, so a
+    /// standby must not remove it yet.
     pub(super) is_scanning: bool,
     /// The trees that this standby has created, and that are not watched yet.
     pub(super) new_roots: Vec<Key>,
     pub(super) feeds: BTreeMap<u64, Feed>,
     /// The names that were changed while this node was not recording.
     pub(super) local: Changed,
-    /// The number of all such changes. A comparison with another node is outdated when it has risen.
+    /// Counts the changes that were added to `local`. A comparison with another node is outdated once this number has
+    /// risen.
     pub(super) local_count: u64,
     /// The names that cannot be examined, each with its warning.
     pub(super) problems: BTreeMap<Key, String>,
@@ -114,11 +118,13 @@ pub(super) struct Store {
     pub(super) linked: BTreeSet<u32>,
     /// The files that a process has mapped or opened in a way that causes no notifications.
     pub(super) silent: BTreeSet<Key>,
-    /// The last other files that have changed without a notification, as when hastmon cannot see their writer.
+    /// The last files in which only a scan or a survey has found a change, as when hastmon cannot see their writer.
+    /// Like the `silent` ones, they are examined for each moment.
     pub(super) unnotified: Vec<Key>,
-    /// The files with several names that were examined since the scanner has last watched such files.
+    /// The files with hard links that the scanner has yet to watch, so that writes through their other names are
+    /// notified.
     pub(super) to_watch: BTreeSet<Key>,
-    /// The steps that a standby has begun and not finished, and since when.
+    /// The redo record that a standby has begun and not finished, with the time when it began.
     pub(super) redo: Option<(Redo, Duration)>,
     /// The file that a standby could not store.
     pub(super) obstacle: Option<(Key, Trouble)>,
@@ -126,7 +132,8 @@ pub(super) struct Store {
     pub(super) last_pause: Option<(Key, Duration, Duration)>,
     /// The record as it was last saved. `None` if entries have changed since, so that the next commit must write.
     saved: Option<Record>,
-    /// Makes the versions of the next batch unique.
+    /// A number that goes into each new version, and changes after each batch. A file that changes twice within one
+    /// tick of the clock so still gets two versions.
     salt: u64,
     comparison_budget: ComparisonBudget,
 }
@@ -171,7 +178,8 @@ impl Store {
     pub(super) fn load(&mut self, state_dir: &Path) -> io::Result<()> {
         self.index = self.log.load(&self.record)?;
         self.redo = Redo::read(state_dir, &self.record)?.map(|redo| (redo, now()));
-        // The process may have ended between some entries and their commit.
+        // The previous process may have saved new entries, and ended before it saved the offset that covers them. The
+        // next commit then raises the offset.
         let is_uncommitted = |entry: &Entry| entry.offset > self.record.offset;
         self.has_news = self.record.is_writer && self.index.after(None, &is_uncommitted).next().is_some();
         Ok(())
@@ -259,7 +267,8 @@ impl Store {
         if self.record.terms.is_empty() { self.former_generation } else { self.record.position().generation }
     }
 
-    /// Hard links that are examined in the same batch get the same version.
+    /// The version for a changed file. It does not depend on the name, so hard links that are examined in the same
+    /// batch get the same version.
     fn new_version(&self, entry: &Entry) -> Version {
         Version(mix(&[self.salt, entry.inode.into(), entry.stamp.into(), entry.shape.into()]))
     }
@@ -281,7 +290,7 @@ impl Store {
         let (offset, intact) = (self.record.offset, self.record.terms.last().map_or(0, |term| term.whole));
         if intact_until(&self.index) != u64::MAX {
             self.record.adopted = offset + 1;
-            // The standbys get the record when they connect again.
+            // Dropping the feeds makes the standbys connect again, and so get the record with the new `adopted`.
             self.feeds.clear();
         }
         self.revise(
@@ -289,7 +298,8 @@ impl Store {
             &mut |store, key, entry| match entry.state {
                 State::Missing => {
                     store.publish(key, None);
-                    // The file may have been lost before the promotion, and not deleted by the service. It may come back.
+                    // This node may have lost the file while it was a standby. That is no deletion by the service, so
+                    // `replica recover` may bring the file back.
                     if entry.offset > intact {
                         store.log.deletions.cancel(key, 0);
                     }
@@ -355,7 +365,7 @@ impl Store {
 
     /// Signals to each standby that it should ask for a moment.
     pub(super) fn wake_standbys(&self) {
-        // A full socket has woken the standby already.
+        // Errors are ignored. If the socket is full, the standby has unread signals already.
         self.feeds.values().filter_map(|feed| feed.signal.as_ref()).for_each(|mut signal| _ = signal.write(&[0]));
     }
 }

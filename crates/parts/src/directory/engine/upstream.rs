@@ -76,13 +76,15 @@ impl Connection {
     }
 }
 
-/// The store, for changing the trees. Nothing is installed once the goal has changed or the service may run here.
+/// Locks the store before a standby changes its trees. It fails once this node no longer follows `peer`, or the service
+/// may run here.
 pub(super) fn store_to_install<'a>(shared: &'a Shared, peer: &Peer) -> io::Result<MutexGuard<'a, Store>> {
     let store = shared.store();
     if peer.is_open() && !shared.is_serving() { Ok(store) } else { Err(ErrorKind::ConnectionAborted.into()) }
 }
 
-/// The names that both nodes replicate. A file that the primary does not replicate has not been deleted.
+/// Tells which names both nodes replicate. A standby leaves other names alone: their absence on the primary does not
+/// mean that they were deleted.
 pub(super) struct Common {
     own: Roots,
     theirs: BTreeMap<Key, Excludes>,
@@ -103,7 +105,8 @@ impl Common {
     }
 }
 
-/// Adds to a page of the primary's names, without a version, those in the same range that only the standby has.
+/// Completes a page of the primary's names with those that only the standby has in the same range. These get no
+/// version, which marks them as deleted.
 pub(super) fn with_gone(index: &Index, cursor: Option<&Key>, page: Vec<Listed>) -> Vec<Listed> {
     let (mut theirs, mut all) = (page.iter().map(|name| name.0.split()).peekable(), Vec::new());
     for (key, _) in index.after(cursor, &|_| true) {

@@ -46,7 +46,8 @@ pub(super) enum Request {
     Compare { files: Vec<(Key, u64)>, is_exact: bool },
     /// Whether the name is free. If it is, the data follows, and the second reply says whether the file was created.
     Put(Key, Meta, Body),
-    /// The same for files that belong together. With `replaces`, the names need not be free.
+    /// Like `Put`, for a SQLite database and its journals. With `replaces`, the primary's files of these names are
+    /// replaced.
     Restore { files: Vec<(Key, Meta, Body)>, replaces: bool },
     /// For each name, the generation of the last term in which this node has deleted it as the primary, if any. Every
     /// node answers, except those of 63f291f3 and earlier releases, which refuse.
@@ -59,9 +60,10 @@ pub(super) enum Request {
     List(Option<Key>),
     /// One [`Answer`] for each file, from the writer of this branch.
     Fetch { source: Option<u64>, lane: Lane, asks: Vec<Ask> },
-    /// The rest of the stream is rsync's.
+    /// After this request, the stream carries rsync's own protocol.
     Rsync { ticket: u64, is_sparse: bool },
-    /// After rsync: `None` if the file has not changed, or else the digest of its first bytes.
+    /// Follows a transfer by rsync. The reply is `None` if the file has not changed meanwhile, and otherwise the digest
+    /// of its first `length` bytes.
     Verify { length: u64 },
 }
 
@@ -84,7 +86,7 @@ pub(super) struct Hello {
 /// A standby's request for the next moment.
 #[derive(Serialize, Deserialize)]
 pub(super) struct MomentRequest {
-    /// The primary must be the writer of this branch.
+    /// The ID of the term that the standby follows. A primary in any other term refuses the request.
     pub(super) source: Option<u64>,
     /// The seed of the hashes of blocks.
     pub(super) seed: u64,
@@ -109,7 +111,7 @@ pub(super) enum Frame {
     },
     /// A regular file. Its changed runs follow, and then `Done` or `Unreadable`.
     File(Header),
-    /// Some blocks, and their places that are no holes. The data of those follows.
+    /// A range of changed blocks, and the ranges within it that have data and are no holes. The bytes of those follow.
     Run(Range<u64>, Vec<Range<u64>>),
     /// The digest of the file, unless it was not read.
     Done(Option<u128>),
@@ -180,7 +182,8 @@ impl Listed {
     }
 }
 
-/// A standby whose `from` has this digest can rename it. Any other fetches the files again.
+/// A rename on the primary. `digest` covers the versions of the renamed files. A standby that has the same versions
+/// under `from` repeats the rename, and any other fetches the files again.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Rename {
     pub(super) from: Key,
@@ -294,7 +297,7 @@ impl Link {
         Ok(Self { socket: Arc::new(socket), input, output })
     }
 
-    /// The message leaves with the next read, at the latest.
+    /// Buffers a message. The buffer is sent when it is full, or before the next message is read.
     pub(super) fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
         self.output.write_all(&serde_json::to_vec(message)?)?;
         self.output.write_all(b"\n")

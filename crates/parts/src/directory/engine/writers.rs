@@ -36,7 +36,8 @@ pub(super) fn disks_of(access: &mut Access) -> Disks {
     roots.0.iter().filter_map(|root| Some(access.stat(&root.key).ok()??.device())).collect()
 }
 
-/// The files of each process. The hash of its line in /proc/PID/stat shows whether it has run since they were listed.
+/// The files that each process can write to, by its ID. The number beside them is a hash of /proc/PID/stat, which
+/// changes when the process has run.
 #[derive(Default)]
 pub(super) struct Writers(BTreeMap<i32, (u64, Written)>);
 
@@ -56,7 +57,7 @@ impl Writers {
         Self(all)
     }
 
-    /// The files of all processes, each with its least traceable mode.
+    /// The files of all processes. If a file is open in several ways, it gets the one that leaves the fewest traces.
     pub(super) fn files(&self) -> Written {
         let mut all = Written::new();
         for (inode, mode) in self.0.values().flat_map(|(_, files)| files) {
@@ -88,7 +89,8 @@ fn files_of(process: i32, disks: &Disks) -> Written {
         }
     }
     for (start, end, path) in text_of("maps").lines().filter_map(writable_mapping) {
-        // Only a process with CAP_SYS_ADMIN may follow the first link.
+        // Following a link in `map_files` needs CAP_SYS_ADMIN. Without that, the mapping's path is looked up below the
+        // process's root directory.
         let stat = Stat::cached(Path::new(&format!("/proc/{process}/map_files/{start:x}-{end:x}")))
             .or_else(|_| Stat::cached(Path::new(&format!("/proc/{process}/root{path}"))));
         files.extend(stat.ok().and_then(inode_of).map(|inode| (inode, WriteMode::Mapping)));

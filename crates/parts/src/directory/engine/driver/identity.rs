@@ -39,7 +39,8 @@ pub(super) fn accept_missing(store: &mut Store) {
     }
 }
 
-/// Whether another directory can take a tree's place without an operator.
+/// Whether the directory `found` may replace the `known` one without an operator's decision. No file can be lost if the
+/// tree had none, if a standby's new directory is empty, or if the new directory has all the files.
 fn is_harmless(store: &Store, root: &Root, known: Identity, found: Identity, follows: bool) -> bool {
     let (count, is_unmounted) = (store.index.count(&root.key), found.mount_depth < known.mount_depth);
     let is_empty = || match open_path(&root.tree.path).and_then(|dir| dir.names()) {
@@ -49,7 +50,8 @@ fn is_harmless(store: &Store, root: &Root, known: Identity, found: Identity, fol
     if count.present + count.missing == 0 || (follows && is_empty()) {
         return !is_unmounted;
     }
-    // The tree was moved to another disk, with all its files.
+    // The tree may have been moved to another disk. The new directory is accepted if it has every file, with the same
+    // size and time.
     let mut access = store.access();
     access.identities.insert(root.key.clone(), found);
     let mut files = store.index.below(&root.key).filter(|(_, entry)| entry.kind != Kind::Directory);
@@ -75,7 +77,7 @@ impl Driver {
                 .map(|what| format!("{} {what}", root.tree.path.display()))
         });
         let faults: Vec<String> = checked.flatten().collect();
-        // The service still writes to its other trees, so those are still sent.
+        // A primary with one faulty tree goes on sending the others, because the service still writes to them.
         let goes_on = self.has_passed
             && store.record.is_writer
             && faults.len() < roots.0.len()

@@ -19,7 +19,7 @@ use crate::directory::engine::trouble::{PATIENCE, Trouble};
 use crate::directory::engine::upstream::Follow;
 use crate::directory::engine::wire::Hello;
 
-/// The number of files that a report names, because each heartbeat carries it.
+/// A report names at most this many files for each kind of problem, because each heartbeat carries the report.
 const MAX_NAMED: usize = 4;
 /// The primary stops warning of a file that no standby has asked for in this time.
 const SKIP_MEMORY: Duration = Duration::from_secs(60);

@@ -59,12 +59,13 @@ impl Want {
 pub(super) struct Backlog {
     wants: BTreeMap<Key, Want>,
     removals: BTreeMap<Key, Since>,
-    /// The primary's offset in its last list of changes.
+    /// The offset that the primary has given with its last list of changes.
     heard: Since,
-    /// While all names are being compared: the offset that was heard when that began.
+    /// While all names are being compared with the primary's: the value of `heard` when that began.
     listing: Option<Since>,
     is_serving: bool,
-    /// The last quick file that was taken. The search continues there, so that no name waits for ever.
+    /// The last name that was fetched in the quick lane. The next batch begins after it, so that no name waits for
+    /// ever.
     cursor: Key,
 }
 
@@ -140,7 +141,8 @@ impl Backlog {
             (Outcome::Done, Some(since)) => *want = Want { has_waited: true, ..Want::new(since, false, now + rest) },
             (Outcome::Absent, None) => self.remove(key.clone()),
             (Outcome::Absent, Some(_)) => {}
-            // Most files have settled a moment later, and are then fetched in bulk.
+            // A file that was being written is usually finished a moment later. It is therefore tried once more in the
+            // quick lane, which fetches many files at once.
             (Outcome::Deferred(Lane::Busy), _) if !want.has_waited => {
                 (want.has_waited, want.not_before) = (true, now + SETTLE_TIME);
             }
@@ -180,8 +182,8 @@ impl Backlog {
         self.least(|_| true)
     }
 
-    /// The offset to report. A file that is reported as busy counts only once the service has stopped. Otherwise it
-    /// would prevent the switchover that can copy it.
+    /// The offset that the standby reports as its position. A file that never holds still delays it only once the
+    /// service has stopped. Otherwise that file would prevent the switchover which can copy it.
     pub(super) fn reached(&self, now: Duration) -> Since {
         self.least(|want| !(self.is_serving && want.reported(now).is_some_and(Trouble::is_busy)))
     }

@@ -110,7 +110,8 @@ impl Follower {
         }
     }
 
-    /// The transfers that have `ended` are installed after the newer small files, so that a database's rows find their uploads.
+    /// Asks for the primary's changes, and installs them. The large transfers that have `ended` are installed after the
+    /// newer small files, so that a database never names uploads that are missing.
     fn round(&mut self, shared: &Shared, mut ended: Vec<(Key, Fetched)>) -> io::Result<()> {
         let changes: Changes = self.connection.link.call(&Request::Changes)?;
         let may_remove = !changes.is_scanning;
@@ -231,7 +232,8 @@ impl Follower {
             self.backlog.finish_removal(&key);
             batch.insert(key, Change::Remove);
         }
-        // A journal would damage any database but its own.
+        // The old journals of a database that is replaced are removed, because SQLite would apply them to the new one
+        // and damage it.
         let stale: Vec<_> = batch.keys().flat_map(|key| journals(store, key)).collect();
         batch.extend(stale.into_iter().map(|key| (key, Change::Remove)));
         let reached = self.backlog.reached(now()).map(|offset| Reached {

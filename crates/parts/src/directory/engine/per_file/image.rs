@@ -47,7 +47,7 @@ const NOBODY: u32 = 65533;
 /// sqlite3 needs a path that any user can walk. Unlike /tmp, the first one is on a disk.
 const SCRATCH_PLACES: [&str; 2] = ["/var/tmp", "/tmp"];
 const SCRATCH_PREFIX: &str = "hastmon-sqlite-";
-/// Four standbys can request this many images at once.
+/// The most images that can exist at once: six for each of four standbys.
 const MAX_IMAGES: u64 = 24;
 
 /// Held while an image is made that needs much of the free space. Several would fill the disk, although each one fits.
@@ -228,7 +228,8 @@ impl Scratch {
         let mut command = Command::new("sqlite3");
         command.env_clear().env("PATH", PATH).env("HOME", "/").current_dir(self.dir.path(b"."));
         command.args(["-batch", "-init", "/dev/null"]);
-        // This fails only where hastmon is not the real root.
+        // Changing the owner fails only if hastmon is not the real root, as in a user namespace. sqlite3 then runs as
+        // hastmon's own user.
         if fchown(&self.dir, Some(NOBODY), Some(NOBODY)).is_ok() {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -252,7 +253,8 @@ impl Scratch {
         }
     }
 
-    /// Whether SQLite finds damage. A schema that needs a newer SQLite or the service's own functions is none.
+    /// Whether SQLite finds the image damaged. A schema that needs a newer SQLite, or functions of the service, does
+    /// not count as damage.
     pub(super) fn is_damaged(&self) -> io::Result<bool> {
         let ran = self.query(&[
             "PRAGMA ignore_check_constraints=ON",
@@ -267,7 +269,8 @@ impl Scratch {
     /// The image, which stays readable after this directory is gone.
     pub(super) fn file(&self) -> io::Result<File> {
         let file = self.dir.read(b"db")?;
-        // The directory's user could have linked another user's file here.
+        // The owner is checked, because the user that runs sqlite3 could have put a hard link to another user's file
+        // here.
         let is_own = [NOBODY, Stat::of(&self.dir)?.0.stx_uid].contains(&Stat::of(&file)?.0.stx_uid);
         if is_own { Ok(file) } else { Err(ErrorKind::PermissionDenied.into()) }
     }

@@ -14,10 +14,12 @@ use crate::directory::engine::dir::Dir;
 use crate::directory::engine::wire::Link;
 
 const SOURCE: &str = "/proc/self/fd/3";
-/// In place of ssh: sends the sender's command line, and then joins rsync to the stream.
+/// The remote shell for rsync, in place of ssh. It sends the command line for the other side over the stream, and then
+/// connects rsync's input and output to that stream.
 const REMOTE_SHELL: &str = r#"sh -c 'echo "$*" >&3; exec 4<&0 2>/dev/null; cat <&4 >&3 & exec cat <&3'"#;
 
-/// `start` has the redirections and the first options. rsync counts an option twice that comes before `--server`.
+/// Builds the command for rsync. `start` has the shell's redirections and the first options. The other options follow
+/// it, because rsync would count an option twice that comes before `--server`.
 fn command(start: &str, link: &Link, is_sparse: bool) -> io::Result<Command> {
     let mut command = Command::new("/bin/sh");
     command.env_clear().env("PATH", PATH).args(["-c", &format!(r#"exec rsync {start} "$@""#), "sh"]);
@@ -37,7 +39,8 @@ fn run(command: &mut Command) -> io::Result<()> {
     Err(io::Error::other(format!("rsync failed ({}): {}", ended.status, last_lines(&errors))))
 }
 
-/// Of the receiver's command line, only the letters that name its capabilities are used.
+/// Runs rsync's sending side for `file`. The standby's command line is not trusted: only the letters that name its
+/// rsync's capabilities are taken from it.
 pub(super) fn send(link: &mut Link, file: &File, is_sparse: bool) -> io::Result<()> {
     link.reply(&())?;
     io::Write::flush(&mut link.output)?;

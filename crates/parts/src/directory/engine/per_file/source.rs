@@ -25,7 +25,8 @@ use crate::directory::engine::{lock, random, sqlite};
 
 /// A new file up to this size is sent whole, which takes less time than starting rsync.
 const MAX_NEW_BYTES: u64 = 8 << 20;
-/// The same for a changed file, of which rsync would send only a part.
+/// A changed file up to this size is sent whole. The limit is lower than for a new file, because rsync would send only
+/// the changes.
 const MAX_CHANGED_BYTES: u64 = 1 << 20;
 /// One reply ends after this much data, so that the next upload does not wait long.
 const MAX_REPLY_BYTES: usize = 32 << 20;
@@ -64,7 +65,8 @@ impl Opened {
             })
     }
 
-    /// A log changes all the time, but a copy is valid if the file still begins with it.
+    /// Whether the file may only have been appended to. The copy of such a log is valid if the file still begins with
+    /// the copied bytes.
     const fn may_have_grown(&self) -> bool {
         !self.is_database && self.before.size() > 0
     }
@@ -181,13 +183,13 @@ impl<'a> Source<'a> {
         let limit = if ask.has.is_some() { MAX_CHANGED_BYTES } else { MAX_NEW_BYTES };
         let mut layout = Layout::of(&file, &before)?;
         if self.lane == Lane::Quick && (layout.bytes() > limit || needs_image || !is_settled) {
-            // A database must not wait behind a batch of videos.
+            // A database takes the lane of busy files whatever its size, so that it does not wait behind large uploads.
             return Ok(Answer::Deferred(if layout.bytes() > limit && !is_database { Lane::Large } else { Lane::Busy }));
         }
         let opened = if needs_image {
             let image = match database.image()? {
                 None => return Ok(Answer::Failed(Trouble::Locked)),
-                // A planned move takes the database as it is.
+                // A damaged database is held back only while the service runs. A planned move sends it as it is.
                 Some(image) if self.is_serving && image.is_damaged()? => return Ok(Answer::Failed(Trouble::Damaged)),
                 Some(image) => image.file()?,
             };

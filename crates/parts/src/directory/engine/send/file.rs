@@ -26,20 +26,23 @@ use crate::directory::engine::wire::{Frame, Header, Label, Origin, describe};
 const SMALL_BYTES: u64 = MIN_CHUNK;
 /// A file up to this size is sent whole, which costs no more than asking for its hashes.
 const TINY_BYTES: u64 = 512;
-/// One advance question has about this size at most. It then fits in a socket's buffer, so
-/// both nodes are never blocked in writing at once.
+/// A batch of requests for hashes has about this size at most. It then fits in a socket's buffer, so the two nodes are
+/// never both blocked in writing.
 const MAX_QUESTION_BYTES: usize = 24 << 10;
-/// The size of a question's frame besides its name. It also bounds the number of files that are examined in advance.
+/// The estimated size of one request for hashes, without its file name. Every queued name counts this much, which also
+/// limits how many are examined for one batch.
 const FRAME_BYTES: usize = 80;
-/// The last comparisons of small files, about this many, decide whether a later round makes more.
+/// The limit of [`Files::matches`] in both directions, so that only the recent comparisons count.
 const MAX_MATCHES: i8 = 8;
-/// Of a log with more chunks, a round reads only the ends.
+/// A log up to this many chunks is always read whole. Of a larger one, a round reads only the start and the end.
 const MAX_WHOLE_CHUNKS: u64 = 16;
 /// A transfer checks after this many chunks, which is a megabyte or more, whether its file still exists.
 const CHECKED_CHUNKS: u64 = 16;
-/// The rest of a log above this size, which has only ever grown, is not read for each moment.
+/// If a log above this size has only ever grown, its middle is assumed to be unchanged, and is compared only now and
+/// then.
 const MAX_CONFIRMED_BYTES: u64 = 16 << 20;
-/// The kernel has written a file to its disk this long after the last change.
+/// A file that has not changed for this long needs no sync before it is sent, because the kernel has written it to the
+/// disk by then.
 const WRITEBACK_TIME: Duration = Duration::from_secs(120);
 /// The names of owners are looked up again after this time.
 const OWNERS_TIME: Duration = Duration::from_secs(10);
@@ -58,7 +61,8 @@ pub(super) enum Round {
     Paused,
 }
 
-/// The content of one file as the standby has it, staged or installed. Its hashes are beside it in the cache.
+/// Describes the content that the standby has of one file, staged or installed. The cache stores it together with the
+/// hashes of that content.
 struct Known {
     key: Key,
     version: Version,
@@ -76,12 +80,13 @@ pub(super) struct Reading {
     read: BTreeSet<u64>,
 }
 
-/// The files that were sent without being synced first. After a sync, a power loss of the primary cannot leave other
-/// content under the same version, and the next write through a memory mapping changes the file's time again.
+/// The files that were sent without being synced, and that must be synced before the moment ends. Otherwise a power
+/// loss could leave the primary with other content than the standby under the same version. A sync also makes the next
+/// write through a mapping change the file's time, so that it is noticed.
 #[derive(Default)]
 struct Unsynced {
     files: BTreeMap<u64, File>,
-    /// With too many files, one for each tree. Its whole file system is synced.
+    /// Once `files` is full: one open file for each tree, through which the tree's whole file system is synced.
     trees: BTreeMap<Vec<u8>, File>,
 }
 
@@ -96,28 +101,31 @@ pub(super) struct Files {
     unsynced: Unsynced,
     /// The version that the standby has installed under each name that has changed since its last moment.
     installed: BTreeMap<Key, Option<Version>>,
-    /// The reverse of `installed`, to find a renamed file. The key is a whole version, or its content bits and the
-    /// inode, because those bits alone are too few to tell many files apart.
+    /// The standby's names by their content, so that a renamed file is not sent again. The key is a whole version, or
+    /// else the version's content bits and the inode. Those bits alone are too few to tell many files apart.
     holders: BTreeMap<(u64, Option<u32>), Key>,
-    /// The names of `installed`, each after the inode that it had on the primary.
+    /// The names of `installed`, sorted by the inode that each had on the primary before it changed. A file that was
+    /// renamed and changed finds its old name here.
     former_inodes: BTreeSet<(u32, Key)>,
     /// The names under which a large file was sent since the last moment. The standby has staged that file.
     staged: BTreeSet<Key>,
-    /// The names that the standby has asked for. `known` is not trusted for them, because the standby may have lost
-    /// that content.
+    /// The names that the standby has asked for by itself. The cache `known` is not used for them, because the standby
+    /// may have lost that content.
     doubted: BTreeSet<Key>,
-    /// See [`Store::polled`](crate::directory::engine::store::Store::polled). These files are synced before each reading.
+    /// The files whose writes cause no notification. Each is synced before it is read, so that the next write through a
+    /// mapping changes its time.
     pub(super) polled: BTreeSet<Key>,
     known: Cache<Known>,
     /// The hashes of the standby's content that were asked for in advance, by each file's ID.
     asked: BTreeMap<u64, Hashes>,
-    /// Rises for each small file that was compared in this request and found unchanged, and falls for each changed one.
+    /// Rises for each small file that a comparison has found unchanged in this request, and falls for each changed one.
+    /// Below zero, later rounds send small files without comparing them.
     matches: i8,
     readings: BTreeMap<Key, Reading>,
     /// The logs of which only the ends were read for a moment. They were sent under a version that no index has, so a
     /// standby that connects again asks for them.
     pub(super) unconfirmed: BTreeSet<Key>,
-    /// This search reads the middle of every log, however large.
+    /// The running search reads every log whole, however large it is.
     pub(super) confirms: bool,
     /// The size of the queued files, once it has been counted in this round.
     pub(super) queued: Option<u64>,
@@ -126,7 +134,7 @@ pub(super) struct Files {
     owners_until: Duration,
 }
 
-/// See [`Header::id`].
+/// The number by which both nodes identify a file during a connection: a hash of its tree and its inode.
 fn id_of(key: &Key, stat: &Stat) -> u64 {
     xxh3_64_with_seed(key.in_tree().0, stat.inode())
 }
@@ -134,8 +142,9 @@ fn id_of(key: &Key, stat: &Stat) -> u64 {
 /// Whether the rest of a file of this `size` is no longer worth sending: it has left the tree, or lost most of its content.
 /// A file that was renamed within the tree is still sent, because its new name needs the same content.
 fn is_gone(access: &mut Access, key: &Key, file: &File, size: u64, round: Round, is_new: bool) -> bool {
-    // A new file that is replaced faster than it can be sent must arrive once, so that only its changes follow. A much
-    // smaller successor has little use for it.
+    // The transfer goes on if the name has another file by now, and the standby has no file of that name yet. Otherwise
+    // a file that is replaced faster than it can be sent would never arrive. The replacement is then sent as its
+    // differences, which is pointless if it is less than half as large.
     if matches!(access.stat(key), Ok(Some(stat)) if round == Round::Piece || (is_new && stat.size() >= size / 2)) {
         return false;
     }
@@ -304,12 +313,14 @@ impl Files {
         let is_doubted = self.doubted.remove(key);
         let Some(entry) = entry.filter(|entry| entry.has_version() && entry.state != State::Missing) else {
             if !self.is_installed(key) {
-                // Temporary files must not add up while no moment is found.
+                // The standby never had this name, so it is forgotten. Temporary files would otherwise fill the memory
+                // while no moment is found.
                 self.forget(key);
             }
             return output.frame(&Frame::Gone(key.clone())).map(|()| true);
         };
-        // While the service is stopped, changes get no version. Their content must not pass for that of the old one.
+        // A file that was changed while the service is stopped still has its old version in the index. The new content
+        // is sent under a random version, so that the standby does not mistake it for the old one.
         let version = if entry.state == State::Clean { entry.version } else { Version(random()) };
         let label = Label { version, offset: entry.offset, is_linked: entry.is_linked };
         let (dir, name) = access.locate(key)?;
@@ -336,10 +347,12 @@ impl Files {
         };
         let known = self.known.take(header.id).filter(|_| !is_doubted);
         let holder = match &known {
-            Some((_, known)) => Some(&known.key).filter(|_| known.is_complete && known.version.has_content_of(version)),
+            Some((_, known)) if known.is_complete && known.version.has_content_of(version) => Some(&known.key),
+            Some(_) => None,
             None => self.holder_of(key, version, entry.inode),
         };
-        // The answer to a question has replaced whatever the standby had staged for this file.
+        // The standby has this content already, so only the header is sent. That does not hold if it has just been
+        // asked for the file's hashes, because it then dropped what it had staged.
         if let Some(holder) = holder.cloned()
             && stat.shape() == entry.shape
             && !self.asked.contains_key(&header.id)
@@ -389,7 +402,7 @@ impl Files {
         {
             (header.origin, header.block) = (Origin::Version(known.key, known.version), hashes.block());
             // A file that has become shorter may be written in another way from now on.
-            let pattern = Some(known.pattern).filter(|_| header.size >= hashes.size());
+            let pattern = if header.size < hashes.size() { None } else { Some(known.pattern) };
             return Ok((hashes, pattern));
         }
         let mut hashes = Hashes::new(self.seed, header.block)?;
@@ -439,7 +452,8 @@ impl Files {
         if header.size > SMALL_BYTES {
             self.staged.insert(key.clone());
         }
-        // A small file is remembered only so that its other names need no content.
+        // The hashes of large files are cached for their next change. A small file is cached only if it has hard links,
+        // so that its content is not sent again for each name.
         if (header.size > SMALL_BYTES || header.label.is_linked) && self.round != Round::Piece {
             self.known.put(
                 header.id,
@@ -465,7 +479,8 @@ impl Files {
         let is_current = |(hashes, known): &(Hashes, Known)| hashes.size() == header.size && known.version == sent;
         let (mut hashes, known) = self.known.take(header.id).filter(is_current).ok_or(ErrorKind::NotFound)?;
         header.origin = Origin::Version(known.key.clone(), sent);
-        // The chunks after the last change come first, before the writer gets there.
+        // The reading begins at the last change and wraps around, so that the chunks which the writer changes next are
+        // read before it gets there.
         let (chunks, first) = (hashes.chunks(), (known.pattern.tail / hashes.chunk_bytes()).min(hashes.chunks()));
         let mut transfer = Transfer::begin(output, &mut self.chunk, &file, &header, &mut hashes, header.size)?;
         let result = transfer.chunks((first..chunks).chain(0..first).filter(|number| !read.contains(number)));

@@ -12,7 +12,8 @@ use crate::directory::engine::wire::{Frame, Link};
 
 /// Small files share their system calls and their packets.
 const BATCH_BYTES: usize = 128 << 10;
-/// The last rounds keep this much in memory, so that the network does not lengthen them.
+/// The short rounds at the end of a search buffer this much before they send it, so that they do not wait for the
+/// network.
 const HELD_BYTES: usize = 16 << 20;
 
 pub(super) struct Output<'a> {

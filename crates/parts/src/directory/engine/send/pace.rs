@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
-/// Reading takes a fifth of the time at most, and a tenth while it finds no moment.
+/// A search is charged this multiple of the time that it has spent reading. The primary so reads for at most a fifth of
+/// the time, or a tenth while it finds no moment.
 const COST_FACTOR: u32 = 5;
 const FAILED_COST_FACTOR: u32 = 10;
 /// Searches may run this far ahead of their budget. After a quiet time, the checkpoint of a large database is then sent
 /// at once.
 const CREDIT: Duration = Duration::from_secs(5);
-/// Each moment costs the standby several syncs, so a file that changes all the time is sent four times a second.
+/// A moment that changes an existing file is charged at least this much, because it costs the standby several syncs. A
+/// file that changes all the time is so sent four times a second.
 const REWRITE_COST: Duration = Duration::from_millis(250);
-/// A search may take this long, and this multiple of its longest round, which lets a large file be read again.
+/// A search gives up when it has read for this long, plus this multiple of its longest round. The second part leaves
+/// time to read a large file again.
 const SEARCH_TIME: Duration = Duration::from_millis(250);
 const SEARCH_FACTOR: u32 = 4;
-/// The rest of large logs is read again after this multiple of the time that it took.
+/// The middle of large logs is compared again after this multiple of the time that the last comparison took.
 const CONFIRM_FACTOR: u32 = 200;
 
 /// The time that one search has spent reading. Waiting for the network or a sync does not count.
@@ -38,7 +41,7 @@ impl Effort {
 
 pub(super) struct Pace {
     max_lag: Duration,
-    /// The time until which the searches so far have used the budget.
+    /// Each search moves this time forward by its charge. The next search may begin [`CREDIT`] before it.
     spent_until: Duration,
     /// When a writer may be paused. `None` while moments are found.
     pause_at: Option<Duration>,
@@ -89,7 +92,8 @@ impl Pace {
             true => effort.total * COST_FACTOR,
             false => effort.total * FAILED_COST_FACTOR,
         };
-        // A longer rest would itself put the standby out of sync.
+        // The wait before the next search is limited to a quarter of `max_lag`, because waiting adds to the standby's
+        // lag too.
         let latest = now + CREDIT + self.max_lag / 4;
         self.spent_until = (self.spent_until.max(now.saturating_sub(effort.total)) + cost).min(latest);
         self.pause_at = self.pause_at.filter(|_| !has_found);

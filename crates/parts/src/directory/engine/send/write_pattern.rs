@@ -5,9 +5,11 @@
 
 use std::ops::Range;
 
-/// A writer is followed this many chunks beyond its last change. It may write into space that was reserved beforehand.
+/// A round reads this many chunks beyond the last change in a log. Some programs reserve space beforehand, and so
+/// append in the middle of the file.
 pub(super) const MARGIN_CHUNKS: u64 = 2;
-/// A file counts as a log after it has advanced this often, and after a change elsewhere only much later.
+/// A file counts as a log once its `trust` has reached the first value. A write out of sequence sets `trust` to the
+/// second, so that the file is read whole for a long time.
 const TRUSTED: i8 = 2;
 const DISTRUSTED: i8 = -20;
 /// A log changes at its start, at its last change, and at its end. More places need not be remembered.
@@ -48,7 +50,7 @@ impl Changes {
 /// The way in which a file has been written so far.
 #[derive(Clone, Copy, Default)]
 pub(super) struct WritePattern {
-    /// Where the next write is expected.
+    /// The offset at which the next write is expected.
     pub(super) tail: u64,
     /// Rises with each reading that has found the file advanced in sequence, and drops to [`DISTRUSTED`] at a change
     /// elsewhere.

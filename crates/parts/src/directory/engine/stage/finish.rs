@@ -60,7 +60,8 @@ impl Content {
         names: usize,
     ) -> io::Result<bool> {
         let (dir, name) = access.locate(&base.key)?;
-        // Another name of the file could be outside the tree.
+        // A file with more hard links than the batch knows of is not changed in place, because one of them could be
+        // outside the tree.
         let Some(stat) = dir.stat(name)?.filter(|stat| u64::from(stat.0.stx_nlink) == names as u64) else {
             return Ok(false);
         };
@@ -70,9 +71,10 @@ impl Content {
         Ok(self.changed_blocks() * 2 <= self.changed.len()
             && !may_be_unique(&base.entry, Some(label.version))
             && !store.record.may_roll_back(&base.entry)
-            // A user who has the file open must not get the content of another user.
+            // With another owner or mode, a new file is made. A user who has the old one open could otherwise read
+            // content that is not meant for that user.
             && meta.has_access_of(&stat)
-            // This fails for a program that is running.
+            // The executable of a running program cannot be opened for writing, and must be replaced instead.
             && dir.open(name, OFlags::WRONLY).is_ok())
     }
 
@@ -92,7 +94,7 @@ impl Content {
 }
 
 impl Stage {
-    /// The names of each content.
+    /// For each staged content, the names that will have it. There are several if the file has hard links.
     fn users(&self) -> BTreeMap<u64, Vec<Key>> {
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for (key, name) in &self.names {
