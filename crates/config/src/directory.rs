@@ -34,11 +34,19 @@ pub struct DirectoryOptions {
     pub keep: Duration,
     /// Owners keep their numbers, even if these have other names on the standby.
     pub numeric_owners: bool,
+    /// The data directories of database servers are accepted.
+    pub allows_databases: bool,
 }
 
 impl Default for DirectoryOptions {
     fn default() -> Self {
-        Self { excludes: Vec::new(), max_lag: DEFAULT_MAX_LAG, keep: DEFAULT_KEEP, numeric_owners: false }
+        Self {
+            excludes: Vec::new(),
+            max_lag: DEFAULT_MAX_LAG,
+            keep: DEFAULT_KEEP,
+            numeric_owners: false,
+            allows_databases: false,
+        }
     }
 }
 
@@ -64,7 +72,9 @@ impl DirectoryOptions {
             "keep" => self.keep = duration_within("keep", value, MIN_TIME, MAX_DURATION)?,
             "owners" if matches!(value, "names" | "numbers") => self.numeric_owners = value == "numbers",
             "owners" => return invalid("`owners` must be names or numbers"),
-            _ => return invalid("the options of `directory` are exclude, max_lag, keep and owners"),
+            "databases" if matches!(value, "allow" | "refuse") => self.allows_databases = value == "allow",
+            "databases" => return invalid("`databases` must be allow or refuse"),
+            _ => return invalid("the options of `directory` are exclude, max_lag, keep, owners and databases"),
         }
         Ok(())
     }
@@ -193,6 +203,8 @@ mod tests {
             ("directory /a exclude=", "needs a pattern"),
             ("directory /srv/a exclude=/srv/a/cache", "relative to"),
             ("directory /a delay=1", "the options of"),
+            ("directory /a databases=yes", "allow or refuse"),
+            ("directory /a databases=allow\npostgresql /a/db", "data of a database"),
             ("directory docker:../x", "name of a volume"),
             ("directory /a\nreplication sync", "only asynchronously"),
             ("directory /a\ndirectory /a/b", "lies inside"),

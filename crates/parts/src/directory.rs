@@ -14,7 +14,7 @@ use hastmon_config::directory::DirectoryOptions;
 use hastmon_replica::Replica;
 
 pub(crate) use self::plugin::DirectoryPlugin;
-pub use self::review::{Review, review};
+pub use self::review::{Review, first_database, review};
 use crate::Part;
 use crate::marker::Marker;
 use crate::shared::disk::DiskWatch;

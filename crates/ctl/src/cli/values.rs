@@ -136,6 +136,9 @@ pub struct SetupArgs {
     /// The hosts parsed from `words`.
     #[arg(skip)]
     pub nodes: Vec<HostSpec>,
+    /// The answer to the question whether a database may move as files.
+    #[arg(skip)]
+    pub allows_databases: Option<bool>,
     /// The options of `--deploy`.
     #[command(flatten)]
     pub deploy: DeployArgs,
@@ -157,7 +160,8 @@ impl SetupArgs {
                 let mut options = Vec::new();
                 while kind == ReplicatedKind::Directory
                     && let Some((rest, last)) = path.rsplit_once(' ')
-                    && let Some((name @ ("exclude" | "max_lag" | "keep" | "owners"), value)) = last.split_once('=')
+                    && let Some((name @ ("exclude" | "max_lag" | "keep" | "owners" | "databases"), value)) =
+                        last.split_once('=')
                 {
                     options.insert(0, (name.to_owned(), value.to_owned()));
                     path = rest;
@@ -189,7 +193,7 @@ pub struct DeployArgs {
     #[arg(long, requires = "deploy")]
     pub dry_run: bool,
     /// Do not ask
-    #[arg(short, long, requires = "deploy")]
+    #[arg(short, long)]
     pub yes: bool,
     /// Allow replacing the data of standbys
     #[arg(long, requires = "deploy")]

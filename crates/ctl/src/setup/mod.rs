@@ -3,6 +3,7 @@
 //! hosts up instead.
 
 mod compose;
+mod databases;
 pub(super) mod deploy;
 pub(super) mod key;
 mod questions;
@@ -73,7 +74,7 @@ fn is_unfenced_pair(wanted: &SetupArgs) -> bool {
     wanted.nodes.len() == 2 && wanted.witnesses.is_empty() && wanted.fence.is_none()
 }
 
-/// Asks the questions if no hosts are given, and finds the data of Compose stacks.
+/// Asks the questions if no hosts are given, finds the data of Compose stacks, and asks about databases.
 fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
     if wanted.nodes.is_empty() {
         if !io::stdin().is_terminal() {
@@ -83,7 +84,7 @@ fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
     }
     let lines = parts(wanted);
     compose::add_directories(wanted, &lines);
-    Ok(())
+    Ok(databases::allow_found(wanted)?)
 }
 
 fn own_host<'a>(wanted: &'a SetupArgs, here: &str) -> Option<&'a HostSpec> {

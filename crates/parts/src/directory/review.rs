@@ -125,11 +125,31 @@ pub(super) fn check(tree: &Tree) -> Result<(), String> {
 }
 
 fn check_contents(tree: &Tree) -> Result<(), String> {
-    let refusal = |name: &Path, is_directory: bool| {
-        let may_be_sign = !is_directory && name.file_name().is_some_and(|last| servers::may_be_sign(last.as_bytes()));
-        if may_be_sign { servers::refusal(&tree.path, &tree.path.join(name)) } else { None }
+    if tree.options.allows_databases {
+        return Ok(());
+    }
+    first_sign(tree).and_then(|file| servers::refusal(&tree.path, &file)).map_or(Ok(()), Err)
+}
+
+/// A sentence that names a data directory which this `directory` part would copy from this host.
+#[must_use]
+pub fn first_database(part: &Part) -> Option<String> {
+    let Part::Replicated { path, options, .. } = part else { return None };
+    let file = first_sign(&tree_of(path, DirectoryOptions::of(options)))?;
+    let (data, server) = servers::data_directory(&file)?;
+    Some(format!("{} is a data directory of {server}", data.display()))
+}
+
+/// The first file that shows a data directory within the tree.
+fn first_sign(tree: &Tree) -> Option<PathBuf> {
+    let sign = |name: &Path, is_directory: bool| {
+        if is_directory || !servers::may_be_sign(name.file_name()?.as_bytes()) {
+            return None;
+        }
+        let file = tree.path.join(name);
+        servers::data_directory(&file)?.0.starts_with(&tree.path).then(|| file.clone())
     };
-    search(&tree.path, &Excludes::new(&tree.options.excludes), refusal).map_or(Ok(()), Err)
+    search(&tree.path, &Excludes::new(&tree.options.excludes), sign)
 }
 
 /// The first result of `test`, which gets each relative name that is not excluded, and whether it is a directory.
@@ -287,6 +307,18 @@ mod tests {
         assert_eq!(check(&tree(top.path().join("on a,standby$"), &[])), Ok(()));
         fs::write(top.path().join("app.db"), "").unwrap();
         assert!(check(&tree(top.path().join("app.db"), &[])).unwrap_err().contains("is not a directory"));
+    }
+
+    #[test]
+    fn data_directory_needs_the_option() {
+        let top = tempfile::tempdir().unwrap();
+        fs::create_dir_all(top.path().join("18/docker")).unwrap();
+        fs::write(top.path().join("18/docker/PG_VERSION"), "18").unwrap();
+        let mut whole = tree(top.path(), &[]);
+        let refusal = check(&whole).unwrap_err();
+        assert!(refusal.contains("add databases=allow") && refusal.contains("exclude=/18/docker"), "{refusal}");
+        whole.options.allows_databases = true;
+        assert_eq!((check(&whole), check(&tree(top.path(), &["/18"]))), (Ok(()), Ok(())));
     }
 
     #[test]

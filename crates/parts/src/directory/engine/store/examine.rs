@@ -163,7 +163,8 @@ impl Store {
     fn note_server(&mut self, key: &Key, exists: bool) {
         self.problems.remove(key);
         if exists && servers::may_be_sign(key.split().1) && self.problems.len() < MAX_PROBLEMS {
-            let why = self.roots.of(key).ok().and_then(|root| servers::refusal(&root.tree.path, &root.path_of(key)));
+            let root = self.roots.of(key).ok().filter(|root| !root.tree.options.allows_databases);
+            let why = root.and_then(|root| servers::refusal(&root.tree.path, &root.path_of(key)));
             self.problems.extend(why.map(|why| (key.clone(), why.replace(char::is_control, "?"))));
         }
     }
