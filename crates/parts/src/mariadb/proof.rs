@@ -68,6 +68,8 @@ pub(super) struct Attempt {
     /// The row gets a higher value than this, even if the clock was set back.
     pub(super) after: u64,
     pub(super) creates_row: bool,
+    /// A planned move is being prepared.
+    pub(super) is_moving: bool,
 }
 
 #[derive(Debug, Default)]
@@ -105,7 +107,7 @@ impl Proofs {
         (self.began, self.is_running) = (Some(now), true);
         self.uncommitted_since.get_or_insert(now);
         let creates_row = is_first_miss || self.missing_since.is_some_and(|since| now >= since + RECREATE_AFTER);
-        Some(Attempt { after: self.latest().map_or(0, |proof| proof.time), creates_row })
+        Some(Attempt { after: self.latest().map_or(0, |proof| proof.time), creates_row, is_moving })
     }
 
     pub(super) fn finish(&mut self, outcome: Outcome) {
@@ -217,7 +219,7 @@ mod tests {
         proofs.confirm(|_| true).unwrap();
         assert_eq!((proofs.step(at(1)), proofs.doubt(at(1).now)), (None, None));
 
-        assert_eq!(proofs.step(moving(1)), Some(Attempt { after: 10, creates_row: false }));
+        assert_eq!(proofs.step(moving(1)), Some(Attempt { after: 10, creates_row: false, is_moving: true }));
         proofs.finish(Outcome::Logged(Proof { number: 2, time: 11 }));
         assert_eq!((proofs.confirm(|proof| proof.time == 10), proofs.allows_move()), (None, false));
         proofs.confirm(|proof| proof.time == 11).unwrap();

@@ -84,8 +84,8 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
     if record.compared_until.is_none() {
         record.compared_until = Some(time_of_day());
         Catalog::create(instance, journal::last(instance, session)?)?;
-    } else if record.has_crashed {
-        Catalog::note_crash(instance)?;
+    } else {
+        Catalog::note_launch(instance, record.has_crashed)?;
     }
     instance.save(&record)?;
     launch::upgrade::run_if_needed(instance, session)?;

@@ -174,6 +174,28 @@ mod slow {
         assert!(["`orders` differs", "sql_log_bin=0", "replica rebuild"].iter().all(|it| cluster.nodes[B].says(it)));
     }
 
+    /// No step reads the server's counts between the change and the end of the server.
+    #[test]
+    fn unlogged_rows_are_found_after_the_server_has_ended() {
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        settle(&mut cluster);
+        cluster.nodes[B].end_helper();
+        cluster.nodes[B].sql("SET sql_log_bin = 0; INSERT shop.orders () VALUES (); SHUTDOWN");
+        cluster.nodes[B].is_on = true;
+        cluster.until(B, |node| node.says("`orders` differs"));
+        cluster.set_waiting(&[]);
+        cluster.until(B, |node| node.acts.contains(&Act::Clone));
+        cluster.join(B);
+        settle(&mut cluster);
+
+        cluster.nodes[A].end_helper();
+        cluster.nodes[A].sql("SET sql_log_bin = 0; INSERT shop.orders () VALUES ()");
+        cluster.nodes[A].lose_power();
+        cluster.promote(B);
+        cluster.nodes[A].is_on = true;
+        cluster.until(A, |node| node.says("`orders` differs"));
+    }
+
     #[test]
     fn unlogged_database_with_rows_on_a_replica_waits_for_an_operator() {
         let Some(mut cluster) = Cluster::running(2) else { return };

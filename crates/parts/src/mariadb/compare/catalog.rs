@@ -21,6 +21,9 @@ const CATALOG: &str = "hastmon-tables.json";
 /// The extensions of the files with rows: that of InnoDB, and those of Aria, MyISAM, CSV and ARCHIVE.
 const INNODB_ROWS: &str = "ibd";
 const OTHER_ROWS: [&str; 4] = ["MAD", "MYD", "CSV", "ARZ"];
+/// The number of tables that are sampled after a restart, the most recently written first. Most applications have fewer, and
+/// this many take about two seconds.
+const SAMPLED_AFTER_RESTART: usize = 100;
 
 /// A file's inode, and the time of its creation in nanoseconds. The time is zero if the file system does not record it.
 type FileId = (u64, u64);
@@ -48,6 +51,10 @@ pub(in crate::mariadb) struct Catalog {
     pub(super) pending: BTreeMap<String, Change>,
     /// The last entry of the journal that was added to `pending`.
     pub(super) journal_read: u64,
+    /// The last round prepared a planned move, so it has read the server's counts of changed rows just before its end.
+    was_moving: bool,
+    /// A server has ended with counts that were never read. They were the only sign of unlogged changes in its last seconds.
+    has_lost_counts: bool,
     #[serde(skip)]
     pub(super) journal_written: u64,
     #[serde(skip)]
@@ -115,16 +122,50 @@ impl Catalog {
         self.is_unsaved = true;
     }
 
-    /// Lists all that a crash can leave ahead of the binary log or behind it. Call this with the lock.
-    pub(in crate::mariadb) fn note_crash(instance: &Instance) -> Result<(), String> {
+    /// Records how the previous server has ended. Call this with the lock.
+    pub(in crate::mariadb) fn note_launch(instance: &Instance, has_crashed: bool) -> Result<(), String> {
         let mut catalog = Self::load(instance)?;
-        catalog.scan(instance)?;
-        let tables = catalog.tables.iter().filter(|(_, entry)| entry.commits_alone);
-        let names: Vec<String> = tables.map(|(name, _)| name.clone()).chain([ACCOUNTS.to_owned()]).collect();
-        for name in names {
-            catalog.note(&name, &Change::new(Extent::AllRows, Cause::Crash, Place::Primary));
+        catalog.has_lost_counts |= has_crashed || !catalog.was_moving;
+        catalog.was_moving = false;
+        if has_crashed {
+            catalog.scan(instance)?;
+            // A crash can leave these ahead of the binary log, or behind it.
+            let tables = catalog.tables.iter().filter(|(_, entry)| entry.commits_alone);
+            let names: Vec<String> = tables.map(|(name, _)| name.clone()).chain([ACCOUNTS.to_owned()]).collect();
+            for name in names {
+                catalog.note(&name, &Change::new(Extent::AllRows, Cause::Crash, Place::Primary));
+            }
         }
         catalog.write(instance)
+    }
+
+    pub(super) const fn set_moving(&mut self, is_moving: bool) {
+        self.is_unsaved |= self.was_moving != is_moving;
+        self.was_moving = is_moving;
+    }
+
+    /// Lists the accounts and the recently written tables for a sample, if the previous server's last counts are lost.
+    pub(super) fn note_lost_counts(&mut self, instance: &Instance) -> Result<(), String> {
+        if !self.has_lost_counts {
+            return Ok(());
+        }
+        let mut names = Vec::new();
+        for (name, entry) in &self.tables {
+            if !entry.files.is_empty() {
+                names.push(name.clone());
+            }
+        }
+        if names.len() > SAMPLED_AFTER_RESTART {
+            let times = instance.line.act(last_writes)?;
+            names.sort_by_key(|name| std::cmp::Reverse(times.get(name)));
+            names.truncate(SAMPLED_AFTER_RESTART);
+        }
+        names.push(ACCOUNTS.to_owned());
+        for name in names {
+            self.note(&name, &Change::new(Extent::FirstRows, Cause::PartlyLogged, Place::FormerPrimary));
+        }
+        self.has_lost_counts = false;
+        Ok(())
     }
 
     pub(in crate::mariadb) fn has_doubt_after_crash(&self) -> bool {
@@ -239,6 +280,20 @@ fn read_entries(data: &Path, databases: &[String]) -> io::Result<BTreeMap<String
     // The files of a full-text index and those with the names of triggers belong to no table.
     entries.retain(|_, entry| entry.defined_at > 0);
     Ok(entries)
+}
+
+/// When any file of each table has last changed.
+fn last_writes(data: &Path) -> io::Result<BTreeMap<String, u64>> {
+    let mut times = BTreeMap::new();
+    for database in changed::databases(data, 0)? {
+        for file in names(&data.join(&database))? {
+            let Ok(metadata) = data.join(&database).join(&file).metadata() else { continue };
+            let table = file.split(['.', '#']).next().unwrap_or_default();
+            let time: &mut u64 = times.entry(format!("{database}/{table}")).or_default();
+            *time = changed_by(&metadata).max(*time);
+        }
+    }
+    Ok(times)
 }
 
 /// The standard library does not know this time with musl.

@@ -69,6 +69,7 @@ impl Rounds {
         instance: &Instance,
         session: &mut Session,
         is_logged: bool,
+        is_moving: bool,
     ) -> Result<bool, Error> {
         // A slow scan is left running. Its result is written in a later round, before the next scan can delay it again.
         let Ok(mut slot) = self.0.try_lock() else { return Ok(true) };
@@ -80,7 +81,13 @@ impl Rounds {
         }
         drop(slot);
         let (rounds, owned) = (self.clone(), instance.clone());
-        let scan = Job::start(move || rounds.with(&owned, |catalog| catalog.scan(&owned)));
+        let scan = Job::start(move || {
+            rounds.with(&owned, |catalog| {
+                catalog.set_moving(is_moving);
+                catalog.scan(&owned)?;
+                catalog.note_lost_counts(&owned)
+            })
+        });
         match scan.result(SCAN_WAIT) {
             None => return Ok(true),
             // The server may still commit, as on a full disk, and the next round tries again.
@@ -106,6 +113,10 @@ impl Rounds {
             journal::read(instance, session, catalog)?;
             unlogged::note(instance, session, catalog, Place::Standby)?;
             catalog.scan(instance)?;
+            // A crashed copy joins first. Only test commits can tell a difference in a busy table from a waiting commit.
+            if !record.has_crashed {
+                catalog.note_lost_counts(instance)?;
+            }
             catalog.save(instance)?;
             let had_work = !catalog.pending.is_empty();
             if had_work {
@@ -157,8 +168,10 @@ fn sample_all(
         let Some(change) = catalog.pending.get_mut(&name).filter(|change| !change.is_sampled) else { continue };
         let file = TableFile::named(&name);
         let shown = comparison.begin(&file, reason(change))?;
-        let mut differs = compares_definitions && comparison.definition_differs(&file, &shown)?;
         let has_rows = !file.table.is_empty();
+        // A table whose definition has changed has another cause.
+        let may_be_redefined = !has_rows || change.cause != Cause::PartlyLogged;
+        let mut differs = compares_definitions && may_be_redefined && comparison.definition_differs(&file, &shown)?;
         differs = differs || (has_rows && comparison.first_rows_differ(&file, None)?);
         if compares_definitions {
             for partition in &change.partitions {

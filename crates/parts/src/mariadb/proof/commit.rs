@@ -36,7 +36,7 @@ pub(in crate::mariadb) fn commit(
         if is_logged && attempt.creates_row {
             session.run(&format!("{CREATE}; {}", journal::CREATE))?;
         }
-        if !rounds.name_changes(instance, &mut session, is_logged)? {
+        if !rounds.name_changes(instance, &mut session, is_logged, attempt.is_moving)? {
             return Ok(locked());
         }
         if is_logged { commit_logged(&mut session, attempt.after) } else { commit_local(&mut session) }
