@@ -130,6 +130,13 @@ impl Audit {
         };
         self.settings.keys().chain(other.settings.keys()).filter(differs).map(String::as_str).collect()
     }
+
+    /// Those of the differences with which one server would misread the other's indexes.
+    pub fn sorting_differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
+        let mut names = self.differences(other);
+        names.retain(|name| *name == Self::ARCHITECTURE || Self::COLLATIONS.contains(name));
+        names
+    }
 }
 
 #[cfg(test)]

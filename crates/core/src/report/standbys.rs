@@ -6,8 +6,6 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use hastmon_replica::Audit;
-
 use super::{brief, findings};
 use crate::cause::CauseName;
 use crate::config::{Part, Program};
@@ -176,12 +174,8 @@ fn faults(copy: &Report, has_primary: bool) -> impl Iterator<Item = (Cause, Mess
     all.into_iter().filter_map(|(cause, text)| Some((cause, text?)))
 }
 
-fn decides_sorting(setting: &str) -> bool {
-    setting == Audit::ARCHITECTURE || Audit::COLLATIONS.contains(&setting)
-}
-
 fn other_sorting(copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Message> {
-    let names: Vec<&str> = copy.audit.differences(&theirs.audit).into_iter().filter(|it| decides_sorting(it)).collect();
+    let names = Vec::from_iter(copy.audit.sorting_differences(&theirs.audit));
     if names.is_empty() {
         return None;
     }
@@ -193,8 +187,8 @@ fn other_sorting(copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Me
 }
 
 fn difference(program: &Program, copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Message> {
-    let mut names = Vec::from_iter(copy.audit.differences(&theirs.audit));
-    names.retain(|name| !decides_sorting(name));
+    let (all, of_sorting) = (copy.audit.differences(&theirs.audit), copy.audit.sorting_differences(&theirs.audit));
+    let mut names = Vec::from_iter(all.difference(&of_sorting).copied());
     // A load balancer can use a port for each node. Clients of a floating address cannot.
     let has_address = matches!(program, Program::Parts(parts) if parts.iter().any(Part::is_address));
     if has_address && copy.port.zip(theirs.port).is_some_and(|(here, there)| here != there) {

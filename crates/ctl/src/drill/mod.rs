@@ -499,7 +499,7 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
             return show(&report, options);
         }
     };
-    if let Some(why) = detail.as_ref().and_then(|detail| other_image(detail, options.to.as_deref())) {
+    if let Some(why) = detail.as_ref().and_then(|detail| harmful_target(detail, options.to.as_deref())) {
         (report.from, report.runs_on, report.end) = (Some(before.node), before.runs_on, DrillOutcome::Refused(why));
         return show(&report, options);
     }
@@ -538,10 +538,12 @@ fn begin_search(args: &CtlArgs, name: &str) -> (Search, Vec<String>) {
     }
 }
 
-/// The verdict on a target with another version of an image. A drill would upgrade the data, and then go back.
-fn other_image(detail: &StatusDetail, to: Option<&str>) -> Option<String> {
+/// The verdict on a target whose stay would harm the data. With another version of an image, a drill would upgrade the data,
+/// and then go back. A server that sorts differently would damage the indexes.
+fn harmful_target(detail: &StatusDetail, to: Option<&str>) -> Option<String> {
     let mut targets = detail.standbys.iter().filter(|verdict| to.is_none_or(|to| to == verdict.node));
-    let verdict = targets.find(|verdict| verdict.causes.iter().any(|(cause, _)| *cause == Cause::Image))?;
+    let verdict = targets
+        .find(|verdict| verdict.causes.iter().any(|(cause, _)| matches!(cause, Cause::Image | Cause::Sorting)))?;
     Some(verdict.describe().to_string())
 }
 

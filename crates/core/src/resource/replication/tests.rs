@@ -620,6 +620,17 @@ fn switchover_stops_nothing_until_replication_is_proven() {
 }
 
 #[test]
+fn no_failback_goes_to_a_server_that_sorts_differently() {
+    for (icu_of_a, primary) in [(1, B), (2, A)] {
+        let mut cluster = Cluster::starting("witness", &format!("{DATABASE}\nnodes a b\nfailback on"), B);
+        cluster.stores[A].audit.settings.insert("icu_collations".into(), icu_of_a);
+        cluster.stores[B].audit.settings.insert("icu_collations".into(), 2);
+        assert!(cluster.run(60_000));
+        assert_eq!((cluster.primary(), cluster.members().len()), (Some(primary), 2));
+    }
+}
+
+#[test]
 fn primary_with_unlogged_writes_is_the_only_member_and_stays_despite_a_full_disk() {
     for mode in ["sync", "strict"] {
         let mut cluster = Cluster::running("witness", &format!("{DATABASE}\nreplication {mode}"));
