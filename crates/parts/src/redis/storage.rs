@@ -215,13 +215,15 @@ impl Storage {
         Some(LogEnd { file, bytes: Stamp::of(&self.log_directory.join(name))?.bytes })
     }
 
-    /// A number for keys that no other server has received, if the server would load them from its snapshot. Only a copy of
+    /// A number for keys that no other server has received, if the snapshot has all the server's data. Only a copy of
     /// that file has the same number.
     pub(super) fn unshared_keys(&self) -> Option<u64> {
         let read = || {
             let (file, mut bytes) = (files::open(&self.snapshot, OFlags::RDONLY).ok()?, [0; HEADER_BYTES]);
             file.read_at(&mut bytes, 0).ok()?;
-            if self.has_log || !has_unshared_keys(&bytes) {
+            let saved = file.metadata().ok()?.modified().ok();
+            let is_newer = |log: &PathBuf| log.metadata().is_ok_and(|log| log.modified().ok() > saved);
+            if (self.has_log && self.logs().iter().any(is_newer)) || !has_unshared_keys(&bytes) {
                 return None;
             }
             Sha256::digest(bytes).first_chunk().copied().map(u64::from_be_bytes)
@@ -275,4 +277,26 @@ fn sample(path: &Path) -> Option<(fs::Metadata, [[u8; SAMPLE_BYTES]; 2])> {
     file.read_at(&mut head, 0).ok()?;
     file.read_at(&mut tail, metadata.len().saturating_sub(SAMPLE_BYTES as u64)).ok()?;
     Some((metadata, [head, tail]))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::*;
+
+    #[test]
+    fn snapshot_shows_unshared_keys_unless_the_log_is_newer() {
+        let directory = tempfile::tempdir().unwrap();
+        let Account { name, uid, gid, groups, .. } = Account::owner_of(directory.path()).unwrap();
+        let [snapshot, log, log_directory] = ["dump.rdb", "log.aof", "logs"].map(|name| directory.path().join(name));
+        fs::write(&snapshot, b"REDIS0010\xfe\x00\xfb\x01\x00").unwrap();
+        let file = fs::File::create(&log).unwrap();
+        let user = (name, uid, gid, groups);
+        let storage = Storage { user, snapshot, log, log_directory, has_log: true, saves_at_exit: true };
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        assert!(storage.unshared_keys().is_some());
+        file.set_modified(SystemTime::now() + Duration::from_secs(60)).unwrap();
+        assert_eq!(storage.unshared_keys(), None);
+    }
 }
