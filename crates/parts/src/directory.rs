@@ -6,6 +6,8 @@ mod exclude;
 mod plugin;
 mod review;
 mod servers;
+#[cfg(target_os = "linux")]
+mod system_root;
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};

@@ -20,6 +20,7 @@ use super::side::{KeptCategory, STAGING, Side};
 use super::staged::Staged;
 use super::store::{Cause, Store};
 use super::trouble::{Failure, at};
+use crate::directory::system_root;
 
 /// The replacement for a name once the batch is installed.
 pub(super) enum Successor<'a> {
@@ -54,6 +55,10 @@ impl<'a> Keeper<'a> {
         Self { access: store.access(), store, state_dir, kept, repeated, unsynced, is_bulk: false }
     }
 
+    fn always_changes(&self, key: &Key) -> bool {
+        self.access.roots.of(key).is_ok_and(|root| system_root::always_changes(&root.tree.path, &root.path_of(key)))
+    }
+
     fn examine(&mut self, key: &Key) -> io::Result<Option<Entry>> {
         self.store.examine(&mut self.access, key, Cause::default())
     }
@@ -74,7 +79,11 @@ impl<'a> Keeper<'a> {
         }
         let old = self.examine(key)?;
         if let Some(old) = old.filter(|old| old.kind == Kind::Directory) {
-            if may_be_unique(&old, None) && !matches!(successor, Successor::Directory) && !key.is_root() {
+            if may_be_unique(&old, None)
+                && !matches!(successor, Successor::Directory)
+                && !key.is_root()
+                && !self.always_changes(key)
+            {
                 // Even an empty directory is set aside, because some programs need theirs, as in a Maildir.
                 let folder = self.store.incident();
                 self.place(self.category(), &folder, key)?;
@@ -106,6 +115,7 @@ impl<'a> Keeper<'a> {
             let time = |stat: Option<Stat>| stat.map(|Stat(it)| (it.stx_mtime.tv_sec, it.stx_mtime.tv_nsec));
             is_reported |= time(dir.stat(name)?) > time(staged.dir.stat(&staged.name)?);
         }
+        is_reported = is_reported && !self.always_changes(key);
         self.keep_family(if is_reported { self.category() } else { KeptCategory::Deleted }, &family, leaves_tree)
     }
 

@@ -10,7 +10,7 @@ use rustix::fs::readlinkat;
 
 use super::key::Key;
 use super::roots::Access;
-use crate::directory::NOT_ON_DISK;
+use crate::directory::{NOT_ON_DISK, system_root};
 
 /// The files below these are a host's programs, settings, logs and caches. Packages link to them from a service's data.
 const HOST_TREES: [&str; 19] = [
@@ -70,6 +70,10 @@ pub(super) fn stranded_target(access: &mut Access, key: &Key, settled: &[PathBuf
     let known = || access.roots.0.iter().map(|root| &root.tree.path).chain(settled);
     let is_of_host = |path: &Path| HOST_TREES.iter().any(|top| path.starts_with(top));
     if is_of_host(&target) || known().any(|top| target.starts_with(top)) || !is_on_disk(&target) {
+        return None;
+    }
+    // In the root of a system container, a link means a path in that root.
+    if access.roots.of(key).is_ok_and(|root| system_root::path_in(&root.tree.path, &root.path_of(key)).is_some()) {
         return None;
     }
     let (real, found) = (target.canonicalize().ok()?, target.metadata().ok()?);
