@@ -6,7 +6,7 @@ use std::env;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use hastmon_parts::{Part, PartState, unit};
+use hastmon_parts::{PartState, unit};
 
 fn main() -> ExitCode {
     let args: Vec<String> = env::args().skip(1).collect();
@@ -20,7 +20,7 @@ fn main() -> ExitCode {
         eprintln!("how many seconds it may take is a number");
         return ExitCode::from(2);
     };
-    let unit = unit::new(name.to_owned(), "web".to_owned(), Vec::new());
+    let unit = unit::new(name.to_owned(), "web".to_owned(), &[]);
     let done = match action {
         "check" => unit.check(),
         "doubt" => unit.warning().map_or(Ok(()), Err),

@@ -20,6 +20,8 @@ pub use many::ManyAddresses;
 use subnet::Subnet;
 
 pub mod connections;
+#[cfg(target_os = "linux")]
+pub(crate) mod guest;
 #[cfg(not(target_os = "linux"))]
 mod ifconfig;
 mod link;

@@ -4,11 +4,14 @@
 //! - `systemd`: the operations on a unit; `family`: the state that systemd reports
 //! - `drop_in`: prevents others from starting the unit
 //! - `containers`: the containers of a unit; `environment`: how their engine is called
+//! - `machine`: the system container of a unit
 //! - `dependencies`: other units that start it or that it starts
 //! - `keep_off`: prevents a unit from starting the server of a replicating part
 //! - `timers`: the times at which persistent timers last ran
 //! - `rc`: the operations on an rc.d service
 //! - `command`: runs the programs of both service managers
+
+use hastmon_config as config;
 
 use crate::Part;
 pub use keep_off::keep_off;
@@ -28,6 +31,7 @@ mod family;
 #[cfg(target_os = "linux")]
 mod footprint;
 mod keep_off;
+pub mod machine;
 // Also compiled for tests on Linux, which use a mock service(8).
 #[cfg(test)]
 mod mock_programs;
@@ -43,10 +47,19 @@ use rc::RcService as Manager;
 use systemd::Systemd as Manager;
 
 /// A unit of the service manager, as `systemctl` or `service` takes it: `nginx`, `nginx@1`, `web.target`. Whoever tries
-/// to start it otherwise than by this resource is led there. `siblings`: all units of the resource.
+/// to start it otherwise than by this resource is led there. `parts`: all parts of the resource.
 #[must_use]
-pub fn new(name: String, resource: String, siblings: Vec<String>) -> impl Part {
-    Manager::new(name, resource, siblings)
+pub fn new(name: String, resource: String, parts: &[config::Part]) -> Box<dyn Part> {
+    let unit_name =
+        |part: &config::Part| if let config::Part::Unit(name) = part.plain() { Some(name.clone()) } else { None };
+    let siblings = parts.iter().filter_map(unit_name).collect();
+    #[cfg(target_os = "linux")]
+    if let Some(machine) = machine::Machine::of_unit(&name) {
+        let directories = parts.iter().filter(|part| part.has_files()).cloned().collect();
+        let unit = Manager::new(name, resource.clone(), siblings);
+        return Box::new(machine::part::MachineUnit { unit, machine, resource, directories });
+    }
+    Box::new(Manager::new(name, resource, siblings))
 }
 
 /// The variables that a unit and its environment files set on this host. Empty if they cannot be read in time.

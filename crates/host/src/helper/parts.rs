@@ -197,8 +197,6 @@ pub fn named(parts: &[Part], node: &str, args: &[String]) -> Result<Vec<Named>, 
 
 fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions) -> Result<Vec<Named>, String> {
     let resource = args.first().cloned().unwrap_or_default();
-    let unit_name = |part: &Part| if let Part::Unit(name) = part.plain() { Some(name.clone()) } else { None };
-    let units: Vec<String> = parts.iter().filter_map(unit_name).collect();
     let (mut programs, mut agents) = (0, 0);
     let mut mount_points = Vec::new();
     let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
@@ -215,7 +213,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 let filesystem = Filesystem::new(device, directory, kind, options);
                 Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
             }
-            Part::Unit(name) => Box::new(hastmon_parts::unit::new(name, resource.clone(), units.clone())),
+            Part::Unit(name) => hastmon_parts::unit::new(name, resource.clone(), parts),
             Part::Compose(line) => hastmon_parts::compose::new(&line, &resource, parts, time_limit())?,
             Part::Ocf { agent, parameters, interval } => {
                 agents += 1;

@@ -88,6 +88,18 @@ fn index_of(name: &str) -> io::Result<Option<u32>> {
     }
 }
 
+/// Removes a virtual interface, if there is one of this name. The kernel refuses to remove any other kind.
+pub(crate) fn remove_link(name: &str) {
+    const REMOVE_LINK: u16 = 17;
+    /// `IFLA_ALT_IFNAME`, which also takes the main name.
+    const ANY_NAME: u16 = 53;
+    let Ok(length) = u16::try_from(name.len() + 5) else { return };
+    // An empty link message, and one attribute with its final zero.
+    let mut body = [&[0; 16][..], &length.to_ne_bytes(), &ANY_NAME.to_ne_bytes(), name.as_bytes(), &[0]].concat();
+    body.resize(body.len().next_multiple_of(4), 0);
+    let _ = netlink::exchange(None, REMOVE_LINK, netlink_packet_core::NLM_F_ACK, &body, &mut |_, _| {});
+}
+
 /// Finds an interface by any name that the kernel accepts, including alternative names.
 pub(super) fn find<'a>(links: &'a [Link], name: &str) -> Option<&'a Link> {
     links.iter().find(|link| link.name == name).or_else(|| {

@@ -167,8 +167,9 @@ impl UnitProperties {
     }
 
     /// Whether the unit is meant to exit now and then and be restarted by systemd, like a periodically recycled worker.
+    /// A container of systemd-nspawn reboots in that way.
     pub(super) fn may_exit(&self) -> bool {
-        matches!(self.get("Restart"), "always" | "on-success")
+        matches!(self.get("Restart"), "always" | "on-success") || self.id().starts_with("systemd-nspawn@")
     }
 
     /// Whether systemd ends and restarts the service regularly (`RuntimeMaxSec=`). It records that as a timeout.
