@@ -6,6 +6,7 @@ mod compose;
 mod databases;
 pub(super) mod deploy;
 pub(super) mod key;
+mod machine;
 mod questions;
 
 use std::fmt::Write as _;
@@ -74,7 +75,7 @@ fn is_unfenced_pair(wanted: &SetupArgs) -> bool {
     wanted.nodes.len() == 2 && wanted.witnesses.is_empty() && wanted.fence.is_none()
 }
 
-/// Asks the questions if no hosts are given, finds the data of Compose stacks, and asks about databases.
+/// Asks the questions if no hosts are given, finds the data of stacks and system containers, and asks about databases.
 fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
     if wanted.nodes.is_empty() {
         if !io::stdin().is_terminal() {
@@ -84,6 +85,7 @@ fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
     }
     let lines = parts(wanted);
     compose::add_directories(wanted, &lines);
+    machine::add_lines(wanted)?;
     Ok(databases::allow_found(wanted)?)
 }
 

@@ -55,6 +55,8 @@ const HOST_TREES: [&str; 14] = [
     "/var/lib/systemd",
     "/var/log/journal",
 ];
+/// The settings of system containers, which belong to those although they are among the [`HOST_TREES`].
+const CONTAINER_SETTINGS: &str = "/etc/systemd/nspawn";
 /// These mix the files of a host with those of its services.
 const SHARED_DIRECTORIES: [&str; 10] = [
     "/etc/ssh",
@@ -204,6 +206,8 @@ fn place_doubt(path: &Path) -> Option<String> {
     let real = without_links(path);
     let why = if is_below(&real, &VOLATILE_TREES) {
         "is emptied at each boot, and is meant for the files of one running host: keep the service's data on a disk"
+    } else if real.starts_with(CONTAINER_SETTINGS) {
+        return None;
     } else if is_below(&real, &HOST_TREES) || SHARED_DIRECTORIES.iter().any(|shared| real == Path::new(shared)) {
         "has files that belong to each host, and those of a standby would be replaced: name only the service's directory"
     } else {

@@ -6,6 +6,8 @@ mod keepalived;
 mod pair;
 mod parts;
 mod secrets;
+#[cfg(target_os = "linux")]
+mod system_containers;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
