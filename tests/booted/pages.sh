@@ -7,7 +7,7 @@
 #   - Dates, times, durations (2026-12-18, 18:02:33.485, 3.4 s, 480ms), versions and epochs may differ. Addresses may not.
 #   - A `lateness:` line may appear, because a busy machine causes one for a minute. So may the `waiting:` and `done:` lines of a slow command.
 #   - A read-only command is repeated until its output matches, for as long as a reader would wait.
-# A command that must fail has the line `(exit code 1)` after its output. If the output has the line `> yes`, that answer is typed at the question.
+# A command that must fail has the line `(exit code 1)` after its output. If the output has the line `> yes`, that answer is typed at a question.
 #
 # A `diff` block begins with a line such as `# /etc/hastmon/hastmon.conf, on a and b`. tests/lib/edit applies the rest to that file.
 #
@@ -104,14 +104,14 @@ let_in() { # NODE
 on_terminal() { # NODE COMMAND
     TERM=xterm timeout $((patience * 3)) $hosts on "$1" env NO_COLOR=1 PAGER=cat SHELL=/bin/bash script -qec "stty cols 100 rows 50; cd; $2" /dev/null
 }
-# Copies a terminal's output, and writes yes to descriptor 3 at the first question. An earlier answer would be echoed in the wrong place.
-answer_yes() {
-    local line prompt
+# Copies a terminal's output, and writes yes to descriptor 3 at each question. An earlier answer would be echoed in the wrong place.
+answer_yes() { # COUNT
+    local line prompt left=$1
     while IFS= read -r line || [ -n "$line" ]; do
         printf '%s\n' "$line"
         if [[ $line == *'Type yes to '* ]]; then
             IFS= read -r -N 2 prompt && printf %s "$prompt" && echo yes >&3
-            break
+            [ $((left -= 1)) -gt 0 ] || break
         fi
     done
     exec cat 3>&-
@@ -121,7 +121,7 @@ types() { # NODE COMMAND SHOWN
     local keys=$HASTMON_HOSTS/keys
     if [[ $3 == *$'\n> yes\n'* ]]; then
         [ -p "$keys" ] || mkfifo "$keys"
-        on_terminal "$1" "$2" <"$keys" | { exec 3>"$keys" && answer_yes; }
+        on_terminal "$1" "$2" <"$keys" | { exec 3>"$keys" && answer_yes "$(grep -cx '> yes' <<<"$3")"; }
     else
         on_terminal "$1" "$2" </dev/null
     fi | sed 's/\x1b\[[0-9;]*m//g; s/\r*$//; s/.*\r//'
