@@ -81,14 +81,17 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
     }
     let applied = Observation::read(session, false)?.applied;
     record.standbys.retain(|server| *server == record.server || applied.has_writer(*server));
+    let needs_upgrade = launch::upgrade::is_needed(instance, session)?;
     if record.compared_until.is_none() {
         record.compared_until = Some(time_of_day());
         Catalog::create(instance, journal::last(instance, session)?)?;
     } else {
-        Catalog::note_launch(instance, record.has_crashed)?;
+        Catalog::note_launch(instance, record.has_crashed, needs_upgrade)?;
     }
     instance.save(&record)?;
-    launch::upgrade::run_if_needed(instance, session)?;
+    if needs_upgrade {
+        launch::upgrade::upgrade_tables(instance);
+    }
     session.run(accounts::CREATE_NOTES)?;
     accounts::create_check_user(session, setup)?;
     if let Some(stamp) = Stamp::read(session)? {

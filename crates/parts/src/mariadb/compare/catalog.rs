@@ -123,9 +123,15 @@ impl Catalog {
     }
 
     /// Records how the previous server has ended. Call this with the lock.
-    pub(in crate::mariadb) fn note_launch(instance: &Instance, has_crashed: bool) -> Result<(), String> {
+    pub(in crate::mariadb) fn note_launch(
+        instance: &Instance,
+        has_crashed: bool,
+        needs_upgrade: bool,
+    ) -> Result<(), String> {
         let mut catalog = Self::load(instance)?;
         catalog.has_lost_counts |= has_crashed || !catalog.was_moving;
+        // Tables can look different until their upgrade has succeeded, and no clone could follow from the older series.
+        catalog.has_lost_counts &= !needs_upgrade;
         catalog.was_moving = false;
         if has_crashed {
             catalog.scan(instance)?;

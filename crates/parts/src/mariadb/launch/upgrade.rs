@@ -53,11 +53,12 @@ pub(in crate::mariadb) fn describe_need(instance: &Instance, version: &str) -> O
     })
 }
 
+pub(in crate::mariadb) fn is_needed(instance: &Instance, session: &mut Session) -> Result<bool, String> {
+    Ok(describe_need(instance, session.row("SELECT @@version AS version")?.text("version")).is_some())
+}
+
 /// Upgrades the tables of a server that does not replicate yet. A failure does not keep it from serving, as on one host.
-pub(in crate::mariadb) fn run_if_needed(instance: &Instance, session: &mut Session) -> Result<(), String> {
-    if describe_need(instance, session.row("SELECT @@version AS version")?.text("version")).is_none() {
-        return Ok(());
-    }
+pub(in crate::mariadb) fn upgrade_tables(instance: &Instance) {
     eprintln!("the tables are from an earlier series of MariaDB, so mariadb-upgrade is run");
     let upgrade = || {
         instance.line.act(note_series)?;
@@ -70,7 +71,6 @@ pub(in crate::mariadb) fn run_if_needed(instance: &Instance, session: &mut Sessi
     if let Err(why) = upgrade() {
         eprintln!("mariadb-upgrade has failed: {why}");
     }
-    Ok(())
 }
 
 #[cfg(test)]
