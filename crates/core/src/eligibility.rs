@@ -83,9 +83,10 @@ pub(crate) struct CopyFacts {
 }
 
 /// Why a standby would not get the last changes of files at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FilesDelay {
-    Lagging,
+    /// The standby is still receiving. Its own explanation is included for the operator, if it has given one.
+    Lagging(Option<String>),
     /// The standby receives nothing.
     Detached,
 }

@@ -50,4 +50,12 @@ pub struct FilesReport {
     /// becomes current soon after the service stops, so a planned move can choose it.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub awaits_moment: bool,
+    /// So much is left to send to this standby that a switchover must not stop the service yet.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_far_behind: bool,
+}
+
+impl FilesReport {
+    /// The subject of the warning about a transfer that keeps a standby behind.
+    pub const TRANSFER: &str = "transfer";
 }

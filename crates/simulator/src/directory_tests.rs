@@ -85,6 +85,8 @@ struct Run {
     is_stalled: bool,
     /// The files never hold still, so they arrive only after the service has stopped.
     is_restless: bool,
+    /// A standby reports that too much is left to send for a switchover.
+    is_far_behind: bool,
     /// The last host that ran the service, and its files then.
     served: (HostId, Vec<Time>),
     may_lose: bool,
@@ -107,6 +109,7 @@ impl Run {
             trees,
             is_stalled: false,
             is_restless: false,
+            is_far_behind: false,
             served,
             may_lose: false,
             seed,
@@ -183,6 +186,7 @@ impl Run {
         }
         let is_replaced = tree.replaced_at.is_some_and(|at| now >= at);
         let FilesEvidence { recover, recovery_replaces, .. } = order.evidence.files;
+        let is_far_behind = self.is_far_behind && state == CopyState::Streaming;
         let report = Report {
             state: match state {
                 _ if order.goal == Goal::Stop => CopyState::Down,
@@ -190,7 +194,11 @@ impl Run {
                 CopyState::Standby if now < tree.read_at => CopyState::Preparing,
                 state => state,
             },
-            detail: is_replaced.then(|| "/files was replaced by another directory. Some advice".to_string()),
+            detail: match (is_replaced, is_far_behind) {
+                (true, _) => Some("/files was replaced by another directory. Some advice".to_string()),
+                (_, true) => Some("receiving /files/dump".to_string()),
+                _ => None,
+            },
             copy: Some(CopyId(host.0 as u64 + 1 + 10 * tree.rebuilds)),
             position: Some(tree.position),
             ancestry: tree.ancestry(),
@@ -201,6 +209,7 @@ impl Run {
                 is_partial: tree.upstream.is_some() && tree.position.generation == 0,
                 is_writer: tree.is_last_writer,
                 awaits_moment: self.is_restless && state == CopyState::Streaming,
+                is_far_behind,
             }),
             ..Report::default()
         };
@@ -566,6 +575,22 @@ fn service_returns_if_the_standby_does_not_get_the_final_moment() {
         run.run_for(Duration::from_secs(10));
         run.require(moved.is_err() && run.world.runs_on(primary), &format!("{moved:?}"));
     }
+}
+
+#[test]
+fn switchover_to_a_standby_that_is_far_behind_names_the_file_and_stops_nothing() {
+    let mut run = Run::new(0);
+    let (primary, standby) = run.pair();
+    run.is_far_behind = true;
+    run.lose_moment();
+    for _ in 0..2 {
+        let refusal = run.switchover(standby, standby).unwrap_err();
+        assert!(refusal.contains("nothing was stopped") && refusal.contains("/files/dump"), "{refusal}");
+        run.require(run.world.runs_on(primary), "the service was stopped");
+    }
+    run.is_far_behind = false;
+    let moved = run.switchover(standby, standby);
+    run.require_success(&moved);
 }
 
 #[test]

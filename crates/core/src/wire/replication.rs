@@ -113,6 +113,7 @@ fn with_report(list: List, report: &Report) -> List {
         .with_flag("copy_partial", report.is_partial())
         .with_flag("copy_writer", report.is_writer())
         .with_flag("copy_awaits_moment", report.awaits_moment())
+        .with_flag("copy_far_behind", report.files.as_ref().is_some_and(|files| files.is_far_behind))
         .with_flag("copy_held", report.is_held)
         .with_flag("copy_busy", report.is_busy)
         .with_flag("copy_no_slots", report.has_no_slots)
@@ -146,6 +147,7 @@ fn report(list: &List) -> Option<Report> {
             is_partial: list.flag("copy_partial"),
             is_writer: list.flag("copy_writer"),
             awaits_moment: list.flag("copy_awaits_moment"),
+            is_far_behind: list.flag("copy_far_behind"),
             ..FilesReport::default()
         }),
         is_held: list.flag("copy_held"),

@@ -160,6 +160,24 @@ fn unfinished_installation_is_not_promoted_and_ends_without_the_primary() {
 }
 
 #[test]
+fn program_that_changes_a_file_during_its_installation_is_named() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/first a/last; echo old | tee a/first/f a/last/f");
+    let mut pair = Pair::running();
+    hold(&mut pair);
+    sh("chattr +i b/last; echo new | tee a/first/f a/last/f");
+    pair.follow(B, Rebuild::Forbidden);
+    pair.says(B, "b/last");
+    let output = fs::File::create("other").unwrap();
+    let mut program = Command::new("sleep").arg("200").stdout(output).spawn().unwrap();
+    sh("mv other b/first/f; chattr -i b/last");
+    pair.says(B, &format!("b/first/f: a program on the standby is changing it, probably sleep (pid {})", program.id()));
+    program.kill().and_then(|()| program.wait()).unwrap();
+}
+
+#[test]
 fn interrupted_installation_does_not_count_as_a_change_on_the_standby() {
     if !is_isolated() {
         return;

@@ -301,9 +301,27 @@ fn recovery_returns_no_file_that_a_later_primary_has_deleted() {
     pair.converge();
     assert_eq!(pair.preview(A).unwrap(), "");
     assert!(pair.recover(A, false).unwrap().contains("brought back: 0"));
-    pair.copies[B] = None;
-    assert!(pair.recover(A, false).unwrap_err().contains("no answer from b"));
     assert_eq!(sh("ls a/log; find a.state/trees/app/set-aside -type f | wc -l"), "4\n5");
+}
+
+#[test]
+fn recovery_works_without_the_other_node_and_leaves_out_what_that_had_deleted() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; touch a/f");
+    let mut pair = Pair::running();
+    pair.fail_over(A, "echo 1 | tee a/segment a/upload", "touch b/later");
+    pair.says(A, "replica recover app");
+    let remembered = || sh("stat -c %s a.state/deletions");
+    let before = remembered();
+    sh("touch b/segment; rm b/segment");
+    pair.wait(|_| remembered() != before);
+    pair.copies[B] = None;
+    pair.promote(A);
+    assert!(pair.preview(A).unwrap().contains("The latest deletions on b are not known"));
+    let message = pair.recover(A, false).unwrap();
+    assert_eq!(sh("ls a"), "f\nlater\nupload", "{message}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""unnotified.py mapped|asynchronous FILE: writes the first byte of each input line to the file, without a notification."""
+"""unnotified.py mapped|protected|asynchronous FILE: writes the first byte of each input line to the file, without a notification."""
 
 import ctypes
 import mmap
@@ -28,6 +28,20 @@ def mapped(path):
     return lambda byte: ctypes.memmove(address, byte, 1)
 
 
+def protected(path):
+    """The mapping is writable only during a write."""
+    descriptor, length = os.open(path, os.O_RDWR), ctypes.c_size_t(BLOCK)
+    address = ctypes.c_void_p(libc.mmap(None, length, mmap.PROT_READ, mmap.MAP_SHARED, descriptor, ctypes.c_long(0)))
+    os.close(descriptor)
+
+    def write(byte):
+        assert libc.mprotect(address, length, mmap.PROT_READ | mmap.PROT_WRITE) == 0
+        ctypes.memmove(address, byte, 1)
+        assert libc.mprotect(address, length, mmap.PROT_READ) == 0
+
+    return write
+
+
 def asynchronous(path):
     descriptor, context, page = os.open(path, os.O_RDWR | os.O_DIRECT), ctypes.c_long(), mmap.mmap(-1, BLOCK)
     address = ctypes.addressof(ctypes.c_char.from_buffer(page))
@@ -42,7 +56,7 @@ def asynchronous(path):
     return write
 
 
-store = {"mapped": mapped, "asynchronous": asynchronous}[sys.argv[1]](sys.argv[2])
+store = {"mapped": mapped, "protected": protected, "asynchronous": asynchronous}[sys.argv[1]](sys.argv[2])
 for line in sys.stdin.buffer:
     store(line[:1])
     print(flush=True)

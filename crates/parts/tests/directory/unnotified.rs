@@ -68,6 +68,29 @@ fn asynchronous_writes_belong_to_the_next_moment() {
 }
 
 #[test]
+fn writes_through_a_briefly_writable_mapping_arrive_without_a_scan() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; echo 4s >max_lag; head -c 1M /dev/zero >a/store");
+    let (mut pair, mut writer) = (Pair::running(), Writer::start("protected"));
+    // After a notified write, a file is no longer polled. One wait has time for four scans, and not for six.
+    let mut number = 0;
+    writer.write("0");
+    pair.wait(|_| {
+        if sh("cmp -s a/store b/store || echo differs").is_empty() {
+            if fs::metadata("a/store").unwrap().len() == (1 << 20) + number {
+                sh("echo >>a/store");
+            } else {
+                number += 1;
+                writer.write(&number.to_string());
+            }
+        }
+        number == 6
+    });
+}
+
+#[test]
 fn write_through_a_name_outside_the_tree_belongs_to_the_next_moment() {
     if !is_isolated() {
         return;

@@ -34,6 +34,17 @@ pub(super) enum Stage {
     Waits(String),
 }
 
+/// The refusal of a switchover to a node that is still receiving files.
+fn lag_refusal(to: &str, delay: Option<&FilesDelay>) -> String {
+    let why = match delay {
+        Some(FilesDelay::Lagging(Some(why))) => format!("It reports: {why}"),
+        _ => "hastmonctl status shows what is left".into(),
+    };
+    format!(
+        "{to} has not caught up with the files: nothing was stopped. {why}. Try again when the lag is a few seconds"
+    )
+}
+
 impl Preparation {
     /// The requester's time limit has room for a part of `stop_time`.
     pub(super) fn new(now: Instant, stop_time: Duration, has_files: bool) -> Self {
@@ -58,9 +69,9 @@ impl Preparation {
         if let Some(why) = &own.undecided_files {
             return Err(why.clone());
         }
-        let files = own.files_delays.iter().find(|(node, _)| node == to).map(|(_, delay)| *delay);
+        let files = own.files_delays.iter().find(|(node, _)| node == to).map(|(_, delay)| delay);
         let awaits_files = match files {
-            Some(FilesDelay::Lagging) => now < self.began + FILES_CATCH_UP_TIME,
+            Some(FilesDelay::Lagging(_)) => now < self.began + FILES_CATCH_UP_TIME,
             Some(FilesDelay::Detached) => now < self.began + CONNECT_TIME,
             None => false,
         };
@@ -71,13 +82,10 @@ impl Preparation {
                 self.deadline = now + self.database_time;
                 Ok(Stage::Waits(format!("{to} is not known to have the latest files")))
             }
-            _ if files == Some(FilesDelay::Detached) => {
+            _ if files == Some(&FilesDelay::Detached) => {
                 Err(format!("{to} does not receive the files: nothing was stopped. hastmonctl status shows why"))
             }
-            _ if files == Some(FilesDelay::Lagging) => Err(format!(
-                "{to} has not caught up with the files, and clients would wait for that: nothing was stopped. \
-                 hastmonctl status shows what is left. Try again when the lag is a few seconds"
-            )),
+            _ if files.is_some() => Err(lag_refusal(to, files)),
             _ if own.is_busy && now < self.deadline => {
                 Ok(Stage::Waits("the server is busy with a slow command".into()))
             }

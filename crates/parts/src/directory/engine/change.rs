@@ -12,7 +12,7 @@ use hastmon_replica::Approval;
 use super::aside::{Keeper, Successor};
 use super::dir::Stat;
 use super::index::{Entry, Index, Kind, State, Version, short_mix};
-use super::install::{Installer, changed_meanwhile};
+use super::install::Installer;
 use super::key::{Bytes, Key, SHARED_MEMORY};
 use super::meta::Meta;
 pub(super) use super::redo::Reached;
@@ -23,6 +23,7 @@ use super::staged::Staged;
 use super::store::{Cause, PAGE, Store};
 use super::trouble::{Failure, at};
 use super::wire::Label;
+use super::writers::changed_meanwhile;
 
 /// The change of one name. Its staged data, if any, is on disk already.
 pub(super) enum Change {
@@ -263,7 +264,7 @@ impl Plan<'_> {
         };
         let inode = stat.ok_or(ErrorKind::NotFound)?.inode();
         if base_inode.is_some_and(|base| base != short_mix(&[inode])) {
-            return Err(changed_meanwhile());
+            return Err(changed_meanwhile(&mut self.access, key));
         }
         if label.is_linked && staged.is_some() && update.is_none() {
             self.sources.entry(label.version).or_insert(Source::Staged(self.staged.len()));

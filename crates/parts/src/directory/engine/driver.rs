@@ -41,6 +41,11 @@ const LONG_BREATH: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Kept files and problems are checked this often.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(3);
+/// A standby with set-aside files asks for the primary's deletions after this multiple of the time that the last
+/// question took, and no sooner than [`UPKEEP_INTERVAL`].
+const DELETIONS_PAUSE_FACTOR: u32 = 200;
+/// The longest pause between those questions. One that has waited for a lost primary must not delay the next for hours.
+const MAX_DELETIONS_PAUSE: Duration = Duration::from_secs(60);
 
 /// The daemon's goal for the copy, with the facts that the driver needs for it.
 #[derive(Clone, PartialEq, Eq)]
@@ -101,6 +106,9 @@ pub(super) struct Driver {
     answers: FilesReport,
     /// The running recovery, with the number of its request.
     recovery: Option<(u64, Job<String>)>,
+    /// The running question for the primary's deletions, which returns the time that it took.
+    deletions: Option<Job<Duration>>,
+    next_deletions: Duration,
     inventory: Inventory,
     upkeep: Option<Job<Inventory>>,
     next_upkeep: Duration,
@@ -124,6 +132,8 @@ impl Driver {
             pass: None,
             answers: FilesReport::default(),
             recovery: None,
+            deletions: None,
+            next_deletions: Duration::ZERO,
             inventory: Inventory::default(),
             upkeep: None,
             next_upkeep: Duration::ZERO,
@@ -357,6 +367,24 @@ impl Driver {
         if let Some(Ok(inventory)) = Job::finish(&mut self.upkeep, if owes_warning { UPKEEP_INTERVAL } else { BREATH })
         {
             self.inventory = inventory;
+        }
+        self.learn_deletions();
+    }
+
+    /// Keeps asking the primary for its deletions while files are set aside here; see [`recover::learn_deletions`].
+    fn learn_deletions(&mut self) {
+        if let Some(took) = Job::finish(&mut self.deletions, Duration::ZERO) {
+            let pause = took.unwrap_or_default().saturating_mul(DELETIONS_PAUSE_FACTOR);
+            self.next_deletions = now() + pause.clamp(UPKEEP_INTERVAL, MAX_DELETIONS_PAUSE);
+        }
+        let Some(pull) = self.pull.as_ref().filter(|pull| pull.follower.is_some()) else { return };
+        if self.deletions.is_none() && !self.inventory.incidents.is_empty() && now() >= self.next_deletions {
+            let (shared, primary, began) = (Arc::clone(&self.shared), pull.peer.node.clone(), now());
+            self.deletions = Some(Job::start(move || {
+                // After an error, the next question makes up for this one.
+                let _ = recover::learn_deletions(&shared, &primary);
+                Ok(now().saturating_sub(began))
+            }));
         }
     }
 

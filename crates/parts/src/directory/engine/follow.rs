@@ -16,6 +16,7 @@ use super::index::{Entry, Kind, State, Version};
 use super::install::Installer;
 use super::key::Key;
 use super::packaged::{Packaged, Treatment};
+use super::progress::Transfers;
 use super::shared::Shared;
 use super::stage::Stage;
 use super::store::{MAX_CHANGED, Store};
@@ -107,7 +108,10 @@ impl Receiver {
             is_piece,
         }))?;
         let received = self.stage.receive(&shared, &self.peer, &mut self.link, &self.common, is_piece);
-        *lock(&shared.progress) = None;
+        match received {
+            Ok(End::NoMoment(..)) => lock(&shared.progress).request = None,
+            _ => *lock(&shared.progress) = Transfers::default(),
+        }
         let end = match received {
             Ok(end) => end,
             Err(failure) => return Err(self.make_room(failure)),
@@ -314,6 +318,7 @@ pub(super) struct Follower {
 impl Follower {
     pub(super) fn new(shared: &Arc<Shared>, peer: Arc<Peer>, connection: Connection, approval: Approval) -> Self {
         let (Connection { link, signal, hello }, seed) = (connection, random());
+        *lock(&shared.progress) = Transfers::default();
         let mut primary = hello.record.clone();
         primary.identities.retain(|tree, _| !hello.lost.contains(tree));
         let receiver = Receiver {

@@ -20,10 +20,7 @@ use super::side::{KeptCategory, Side, Stagings};
 use super::store::{Cause, Store, observe};
 use super::trouble::{Failure, at};
 use super::wire::{Label, Rename};
-
-pub(super) fn changed_meanwhile() -> io::Error {
-    io::Error::other("a program on the standby is changing it")
-}
+use super::writers::changed_meanwhile;
 
 /// Carries out the steps of one redo record. It removes and replaces files without further checks, so any file that may
 /// exist nowhere else must have been kept before.
@@ -195,11 +192,11 @@ impl<'a> Installer<'a> {
     /// content must be a version that the primary has had.
     fn update(&mut self, key: &Key, inode: u64, update: &Update) -> io::Result<()> {
         let (dir, name) = self.access.locate(key)?;
-        let old_size = dir.stat(name)?.ok_or_else(changed_meanwhile)?.size();
+        let old_size = dir.stat(name)?.ok_or_else(|| changed_meanwhile(&mut self.access, key))?.size();
         let is_written = update.patch.is_some() || old_size != update.size;
         let file = dir.open(name, if is_written { OFlags::RDWR } else { OFlags::RDONLY })?;
         if Stat::of(&file)?.inode() != inode {
-            return Err(changed_meanwhile());
+            return Err(changed_meanwhile(&mut self.access, key));
         }
         if let Some((patch, runs)) = &update.patch {
             let data = self.stagings.of(&mut self.access, key, self.state_dir)?.read(&patch.0)?;
@@ -320,7 +317,8 @@ impl<'a> Installer<'a> {
     /// Records the version of an installed name.
     fn enter(&mut self, key: &Key, label: Label, inode: Option<u64>) -> io::Result<()> {
         let is_installed = |seen: &Entry| inode.is_none_or(|inode| short_mix(&[inode]) == seen.inode);
-        let seen = observe(&mut self.access, key, None)?.filter(is_installed).ok_or_else(changed_meanwhile)?;
+        let seen = observe(&mut self.access, key, None)?.filter(is_installed);
+        let seen = seen.ok_or_else(|| changed_meanwhile(&mut self.access, key))?;
         self.store.set(key, Some(Entry { version: label.version, offset: label.offset, state: State::Clean, ..seen }));
         self.store.local.keys.remove(key);
         Ok(())

@@ -190,6 +190,40 @@ fn list(dir: &Dir, key: &Key, all: &mut BTreeSet<Key>) -> io::Result<()> {
     Ok(())
 }
 
+/// The keys of everything in these folders, and the names related to them.
+fn keys_of(folders: &[Folder]) -> io::Result<Vec<Key>> {
+    let mut keys = BTreeSet::new();
+    for folder in folders {
+        keys.insert(folder.tree.clone());
+        list(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree, &mut keys)?;
+    }
+    Ok(Vec::from_iter(keys))
+}
+
+/// Asks the primary which of the set-aside names it has deleted, and remembers them like this node's own deletions. A
+/// recovery then leaves them out even if that primary has failed by then.
+pub(super) fn learn_deletions(shared: &Shared, primary: &str) -> io::Result<()> {
+    let (mut history, keys) = (History::default(), keys_of(&folders(shared, KeptCategory::SetAside)?)?);
+    history.ask_node(shared, primary, &keys)?;
+    let (keys, generations): (Vec<Key>, Vec<u64>) = history.deleted.into_iter().unzip();
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let events = own_events(shared, &keys)?;
+    let deletions = &mut shared.store().log.deletions;
+    for ((key, generation), event) in keys.iter().zip(generations).zip(events) {
+        let is_news = match event {
+            Some(Event::Deleted(known)) => generation > known,
+            Some(Event::Cancelled(since)) => generation >= since,
+            None => true,
+        };
+        if is_news {
+            deletions.add(key, generation);
+        }
+    }
+    deletions.save()
+}
+
 /// Whether the present primary has the set-aside names, and whether any primary has deleted them.
 #[derive(Default)]
 struct History {
@@ -206,12 +240,7 @@ struct History {
 impl History {
     /// Asks every data node, because any of them may have been the primary since the files were set aside.
     fn ask(shared: &Shared, primary: &mut Link, folders: &[Folder]) -> io::Result<Self> {
-        let (mut history, mut keys) = (Self::default(), BTreeSet::new());
-        for folder in folders {
-            keys.insert(folder.tree.clone());
-            list(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree, &mut keys)?;
-        }
-        let keys = Vec::from_iter(keys);
+        let (mut history, keys) = (Self::default(), keys_of(folders)?);
         for page in keys.chunks(PAGE) {
             // The request compares content only for files of the given size. With this impossible size, it only tells
             // which names exist.
@@ -226,20 +255,10 @@ impl History {
                 None => {}
             }
         }
-        let mut silent = 0;
         for (node, _) in &shared.setup.peers {
-            let answered = history.ask_node(shared, node, &keys);
-            silent += usize::from(answered.is_err());
-            if !matches!(answered, Ok(true)) {
+            if !matches!(history.ask_node(shared, node, &keys), Ok(true)) {
                 history.unknown.push(node.clone());
             }
-        }
-        if silent > 0 && silent == shared.setup.peers.len() {
-            return Err(io::Error::other(format!(
-                "no answer from {}, which may have deleted some of them as the primary. Try again when it is back, or \
-                 copy the files by hand",
-                history.unknown.join(" and ")
-            )));
         }
         Ok(history)
     }
@@ -285,7 +304,8 @@ impl History {
         if self.unknown.is_empty() {
             return String::new();
         }
-        format!(". It is not known which files {} has deleted, so those are not left out", self.unknown.join(" or "))
+        let nodes = self.unknown.join(" and ");
+        format!(". The latest deletions on {nodes} are not known, so a file that was deleted there may be among them")
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::lock;
-use super::progress::Progress;
+use super::progress::Transfers;
 use super::roots::Roots;
 use super::scan::Scanner;
 use super::store::{Store, superseded};
@@ -24,8 +24,8 @@ pub(super) struct Shared {
     /// Held while a standby stages files. The thread of an earlier connection may still be running, and the two must
     /// not use the staging directories at once.
     pub(super) staging: Mutex<()>,
-    /// The progress of the request that this standby is receiving.
-    pub(super) progress: Mutex<Option<Progress>>,
+    /// The progress of the files that this standby is receiving.
+    pub(super) progress: Mutex<Transfers>,
     /// The open files that standbys are about to fetch with rsync, by ticket.
     pub(super) offers: Mutex<BTreeMap<u64, Arc<File>>>,
 }

@@ -16,7 +16,6 @@ use super::index::{Entry, Kind, State, Version};
 use super::key::Key;
 use super::lock;
 use super::meta::{Meta, Owners};
-use super::progress::Progress;
 use super::roots::Access;
 use super::shared::Shared;
 use super::side::Stagings;
@@ -105,10 +104,10 @@ impl Stage {
         !self.leftovers.is_empty() && self.leftovers.contains_key(&resumed_name(key))
     }
 
-    /// Notes the large files whose transfers can resume, and removes all other staged files. No redo record may be
-    /// unfinished, because it would need them.
+    /// Notes the large files whose transfers can resume, and removes all other staged files. It does nothing while a
+    /// request or a redo record still needs those.
     pub(super) fn find_leftovers(&mut self, shared: &Shared) {
-        if !self.names.is_empty() || !self.contents.is_empty() {
+        if !self.names.is_empty() || !self.contents.is_empty() || shared.store().may_repeat_redo() {
             return;
         }
         let (mut access, length) = (shared.store().access(), resumed_name(&Key::default()).len());
@@ -195,6 +194,7 @@ impl Stage {
     /// Stages the removal of a name, if this node has it and both nodes replicate it.
     fn remove(&mut self, cx: &Context<'_>, key: Key) {
         self.again.remove(&key);
+        lock(&cx.shared.progress).remove(&key);
         match cx.shared.store().index.get(&key) {
             Some(own) if cx.common.includes(&key, own.kind == Kind::Directory) => {
                 _ = self.names.insert(key, Name::Gone)
@@ -335,9 +335,7 @@ impl Stage {
         let (key, is_common) = (header.key.clone(), cx.common.includes(&header.key, false));
         self.names.remove(&key);
         self.again.remove(&key);
-        let mut progress = lock(&cx.shared.progress);
-        *progress = Some(Progress::next(progress.take(), &header, now()));
-        drop(progress);
+        lock(&cx.shared.progress).begin_file(&key, header.size, header.queued, now());
         let mut assembly = None;
         if is_common && let Some((content, hashes)) = self.origin(cx, &header).map_err(at(&key))? {
             header.label.localize(&mut header.meta, &mut self.owners).map_err(at(&key))?;
@@ -348,14 +346,14 @@ impl Stage {
             match cx.link.receive()? {
                 Frame::Run(run, places) => {
                     self.chunk.receive(run.clone(), &places, &mut cx.link.input)?;
-                    if let Some(progress) = lock(&cx.shared.progress).as_mut() {
-                        progress.add_run(run.end, places.iter().map(|place| place.end - place.start).sum());
-                    }
+                    let bytes = places.iter().map(|place| place.end - place.start).sum();
+                    lock(&cx.shared.progress).add_run(run.end, bytes);
                     assembly.iter_mut().try_for_each(|it| it.write(&self.chunk, &run)).map_err(at(&key))?;
                 }
                 Frame::Done(digest) => break digest,
                 // The primary sends the name again. The received part is removed, because its file may be gone for good.
                 Frame::Unreadable => {
+                    lock(&cx.shared.progress).end_file(false, now());
                     if let Some(mut data) = assembly.and_then(|it| it.content.data) {
                         data.stays = false;
                     }
@@ -364,6 +362,7 @@ impl Stage {
                 _ => return Err(io::Error::from(ErrorKind::InvalidData).into()),
             }
         };
+        lock(&cx.shared.progress).end_file(true, now());
         let finished = assembly.map(|it| it.finish(digest)).transpose().map_err(at(&key))?;
         let Some((content, hashes)) = finished else {
             self.doubt_origin(&header, is_common);

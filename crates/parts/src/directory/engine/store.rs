@@ -204,6 +204,12 @@ impl Store {
         self.redo = Some((redo, now()));
     }
 
+    /// Whether the steps of the last redo record may be run again, and so still need their staged patches. A restart
+    /// repeats them unless the record that counts them as finished is on disk.
+    pub(super) const fn may_repeat_redo(&self) -> bool {
+        self.redo.is_some() || self.unsaved.is_some()
+    }
+
     /// Gives up a redo record that cannot be finished. The trees then hold no moment, so the copy becomes partial.
     pub(super) fn abandon_redo(&mut self) {
         if self.redo.take().is_some() {

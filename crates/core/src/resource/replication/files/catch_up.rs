@@ -6,6 +6,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::FilesReport;
+
 use crate::eligibility::FilesDelay;
 use crate::replication::{CopyState, FILES_CATCH_UP_TIME, Position, ReplicaStatus, Report};
 use crate::resource::Context;
@@ -20,14 +22,23 @@ const SMALL_LAG: Duration = Duration::from_secs(2);
 /// longest rest between two moments with the default `max_lag`.
 const SMALL_LAG_TIME: Duration = Duration::from_secs(10);
 const LARGE_LAG: Duration = Duration::from_secs(20);
+/// A standby that gets no moment cannot reach the position after the pass. It has this long to notice that the pass has
+/// found much to send, and to report that.
+const REPORT_TIME: Duration = Duration::from_secs(3);
 
 /// The state of a switchover that has not stopped the service yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CatchUp {
     pub(super) full_pass: u64,
     began: Instant,
-    /// The position that the target must reach. `None` during the pass.
-    goal: Option<Position>,
+    /// The position that the target must reach, and the end of the pass. `None` during the pass.
+    goal: Option<(Position, Instant)>,
+}
+
+/// A standby's own words on why it is behind.
+fn why_behind(report: &Report) -> Option<String> {
+    let transfer = report.warnings.iter().find(|warning| warning.subject == FilesReport::TRANSFER);
+    transfer.map(|warning| &warning.text).or(report.summary()).cloned()
 }
 
 impl Replicas {
@@ -42,19 +53,24 @@ impl Replicas {
         let new = || CatchUp { full_pass: cx.new_id(), began: facts.now, goal: None };
         let catch_up = self.files.catch_up.get_or_insert_with(new);
         if ended == Some(catch_up.full_pass) || facts.now.since(catch_up.began) >= PASS_TIME {
-            catch_up.goal.get_or_insert(position);
+            catch_up.goal.get_or_insert((position, facts.now));
         }
     }
 
     /// Whether a standby that is streaming would get the rest of the files soon after a stop.
     fn has_caught_up(&self, facts: &Facts<'_>, files: &ReplicaStatus) -> bool {
-        match self.files.catch_up {
-            Some(CatchUp { goal: Some(goal), began, .. }) => {
+        let Some(CatchUp { goal: Some((goal, passed_at)), began, .. }) = self.files.catch_up else {
+            // Without a running service, no client waits for the last round.
+            return self.written_position().is_none();
+        };
+        match files.report.as_ref().and_then(|report| report.files.as_ref()) {
+            Some(FilesReport { is_far_behind: true, .. }) => false,
+            // Such a standby catches up only after the stop.
+            Some(FilesReport { awaits_moment: true, .. }) => facts.now.since(passed_at) >= REPORT_TIME,
+            _ => {
                 let accepted = if facts.now.since(began) < SMALL_LAG_TIME { SMALL_LAG } else { LARGE_LAG };
                 files.position() >= Some(goal) && files.lag_time <= Some(accepted)
             }
-            // Without a running service, no client waits for the last round.
-            _ => self.written_position().is_none(),
         }
     }
 
@@ -64,10 +80,9 @@ impl Replicas {
             return Vec::new();
         }
         let delay = |status: &ReplicaStatus| match status.of_files() {
-            // Such a standby catches up only after the stop.
-            Some(files) if files.report.as_ref().is_some_and(Report::awaits_moment) => None,
             Some(files) if files.state() == Some(CopyState::Streaming) => {
-                (!self.has_caught_up(facts, files)).then_some(FilesDelay::Lagging)
+                let lagging = || FilesDelay::Lagging(files.report.as_ref().and_then(why_behind));
+                (!self.has_caught_up(facts, files)).then(lagging)
             }
             _ => Some(FilesDelay::Detached),
         };

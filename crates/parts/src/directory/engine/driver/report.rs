@@ -68,15 +68,34 @@ fn last_resort(store: &Store) -> Option<String> {
 impl Driver {
     /// Describes a request that takes long, and says whether it has lasted for half of `max_lag`.
     fn long_transfer(&self) -> Option<(String, bool)> {
-        let progress = lock(&self.shared.progress).clone()?;
+        let transfers = lock(&self.shared.progress);
+        let progress = transfers.request.as_ref()?;
         let text = progress.describe(&self.shared.roots.show(&progress.key), now())?;
         Some((text, progress.age(now()) >= self.shared.roots.max_lag() / 2))
     }
 
-    /// See [`FilesReport::awaits_moment`]. A standby that is far from the end of a transfer lacks more than a moment.
+    /// Describes a file that changes faster than it can be sent, and takes too long even for a switchover.
+    fn too_slow_file(&self) -> Option<String> {
+        self.follower()?;
+        lock(&self.shared.progress).too_slow_file().map(|(key, file)| file.describe(&self.shared.roots.show(key)))
+    }
+
+    /// The warning about a transfer that keeps the standby behind.
+    fn transfer_warning(&self, store: &Store) -> Option<String> {
+        match (self.too_slow_file(), self.long_transfer()) {
+            (Some(text), _) => Some(format!("the standby falls behind, because {text}")),
+            (None, Some((text, true))) if store.record.partial.is_empty() => Some(format!(
+                "the standby falls behind, because it is still {text}. All other changes wait for that. Exclude large \
+                 files that need not move, or raise max_lag"
+            )),
+            _ => None,
+        }
+    }
+
+    /// Whether the primary finds no moment until its service stops.
     fn awaits_moment(&self) -> bool {
-        let is_far_behind = lock(&self.shared.progress).as_ref().is_some_and(|progress| progress.is_end_far(now()));
-        self.follower().is_some_and(Follow::awaits_moment) && !is_far_behind
+        let has_repeated_file = lock(&self.shared.progress).has_repeated_file();
+        self.follower().is_some_and(|follower| has_repeated_file || follower.awaits_moment())
     }
 
     fn follower(&self) -> Option<&dyn Follow> {
@@ -86,7 +105,12 @@ impl Driver {
     /// The files that this standby cannot get.
     pub(super) fn troubles(&self, store: &Store) -> Vec<(Key, Trouble)> {
         let obstacle = store.obstacle.iter().filter(|_| self.pull.is_some() || store.redo.is_some());
-        obstacle.cloned().chain(self.follower().map(Follow::troubles).unwrap_or_default()).collect()
+        let mut of_primary = self.follower().map(Follow::troubles).unwrap_or_default();
+        // The warning about a busy file promises that a switchover works.
+        if self.too_slow_file().is_some() {
+            of_primary.retain(|(_, trouble)| !trouble.is_busy());
+        }
+        obstacle.cloned().chain(of_primary).collect()
     }
 
     /// The report of the copy, once its trees have been examined.
@@ -99,7 +123,9 @@ impl Driver {
             report.ancestry = Ancestry { branches, origin: Origin::OutsidePrimary, checksum, ..Ancestry::default() };
             report.position = Some(Position { generation: 0, offset: 1 });
         }
+        let is_far_behind = self.follower().is_some() && lock(&self.shared.progress).is_far_behind(now());
         report.files = Some(FilesReport {
+            is_far_behind,
             is_partial: !store.record.partial.is_empty() || store.redo.is_some(),
             is_writer: store.record.is_writer,
             awaits_moment: self.awaits_moment(),
@@ -234,14 +260,8 @@ impl Driver {
                 warn(path, text);
             }
         }
-        if let Some((text, true)) = self.long_transfer()
-            && store.record.partial.is_empty()
-        {
-            let text = format!(
-                "the standby falls behind, because it is still {text}. All other changes wait for that. Exclude large \
-                 files that need not move, or raise max_lag"
-            );
-            warn("transfer".to_owned(), text);
+        if let Some(text) = self.transfer_warning(store) {
+            warn(FilesReport::TRANSFER.to_owned(), text);
         }
         let open_files = self.shared.scanner().open_files.warnings(store);
         open_files.into_iter().for_each(|(subject, text)| warn(subject, text));

@@ -13,7 +13,7 @@ use super::backlog::{Backlog, Outcome};
 use super::fetch::{Content, Fetched, Fetcher};
 use crate::directory::engine::change::{self, Batch, Change, HardLinks, Reached, Reuse};
 use crate::directory::engine::index::{Entry, Kind, State, Version};
-use crate::directory::engine::install::{Installer, changed_meanwhile};
+use crate::directory::engine::install::Installer;
 use crate::directory::engine::key::Key;
 use crate::directory::engine::lock;
 use crate::directory::engine::shared::Shared;
@@ -24,6 +24,7 @@ use crate::directory::engine::upstream::{
     Common, Connection, Follow, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone,
 };
 use crate::directory::engine::wire::{Ask, Changes, Hello, Label, Lane, Listed, Peer, Request};
+use crate::directory::engine::writers::changed_meanwhile;
 use crate::shared::job::Job;
 
 /// The time limit for a reply that involves no large file.
@@ -67,7 +68,7 @@ fn to_change(store: &mut Store, key: &Key, label: Label, content: Content) -> io
                 patch: None,
             },
         )),
-        _ => Err(changed_meanwhile()),
+        _ => Err(changed_meanwhile(&mut access, key)),
     }
 }
 

@@ -272,8 +272,9 @@ impl Stage {
         }
         let batch = self.take_batch(&users, &reused)?;
         change::install(&mut store, &shared.setup.state_dir, batch, hard_links, reached, approval)?;
+        let needs_patches = store.may_repeat_redo();
         drop(store);
-        if is_moment && std::mem::take(&mut self.has_leftovers) {
+        if is_moment && !needs_patches && std::mem::take(&mut self.has_leftovers) {
             self.contents.clear();
             self.leftovers.clear();
             Self::clear_leftovers(shared);
@@ -281,7 +282,7 @@ impl Stage {
         Ok(true)
     }
 
-    /// Empties the staging directories. A moment must just have been installed, so that nothing in them is needed.
+    /// Empties the staging directories. A moment must just have been installed and saved, so that nothing in them is needed.
     fn clear_leftovers(shared: &Shared) {
         let mut access = shared.store().access();
         for root in shared.roots.0.iter() {
