@@ -97,7 +97,7 @@ pub struct SetupArgs {
     #[arg(long, value_name = "DIR", requires = "drbd")]
     #[arg(help_heading = "Data")]
     pub mount: Option<String>,
-    /// Directory whose files move with the resource
+    /// Directory or single file that moves with the resource
     #[arg(long = "directory", value_name = "DIR")]
     #[arg(help_heading = "Data")]
     pub directories: Vec<String>,

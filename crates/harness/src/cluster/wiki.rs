@@ -104,9 +104,11 @@ fn numbers(node: &Machine, select: impl Fn(&str) -> io::Result<String>) -> io::R
     Ok(numbers)
 }
 
-/// The numbers of the uploads that are anywhere on a node's disk, including those that were set aside.
+/// The numbers of the uploads that are anywhere on a node's disk, including those that were set aside. A backup in
+/// /var/lib/snapshot does not count.
 pub fn uploads_anywhere(site: &Site) -> BTreeSet<u64> {
-    let find = |node: &Machine| node.run(&["find", "/var/lib", "-name", "upload-*"], WAIT_TIMEOUT).1;
+    let words = ["find", "/var/lib", "-path", "/var/lib/snapshot", "-prune", "-o", "-name", "upload-*", "-print"];
+    let find = |node: &Machine| node.run(&words, WAIT_TIMEOUT).1;
     let paths: String = site.nodes().filter(|node| node.is_on()).map(find).collect();
     paths.lines().filter_map(|path| path.rsplit_once("/upload-")?.1.parse().ok()).collect()
 }

@@ -143,6 +143,13 @@ pub(crate) const COMMANDS: &[Command] = &[
         heavy_work(order, scene, "wiki", format!("sh -ec '{script}'"));
     })
     .of(&["wiki"]),
+    command("snapshot-switchover", 2, 3000, |order, scene| {
+        let primary = scene.cluster.site.machine(scene.primary("wiki"));
+        // Files vanish while they are linked, so cp may fail.
+        primary.shell("cd /var/lib; rm -rf snapshot; cp -al wiki snapshot 2>/dev/null || test -e snapshot/name");
+        (order.resource, order.words) = ("wiki", "switchover wiki".to_owned());
+    })
+    .of(&["wiki"]),
     ALTER_TABLE,
 ];
 

@@ -43,7 +43,7 @@
 //! |---|---|
 //! | Decisions, without I/O | `decide`, `index`, `key`, `send/pace` |
 //! | The thread that carries them out | `handle`, `driver`, `join`, `shared` |
-//! | Access that cannot leave a tree | `dir`, `roots`, `content`, `blocks`, `meta` |
+//! | Access that cannot leave a tree | `dir`, `roots`, `single`, `content`, `blocks`, `meta` |
 //! | Finding and recording changes | `notify`, `scan`, `open_files`, `writers`, `store`, `log`, `sqlite`, `links` |
 //! | The writer finds a moment | `serve`, `send`, `pause` |
 //! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged`, `progress` |
@@ -85,6 +85,7 @@ mod send;
 mod serve;
 mod shared;
 mod side;
+mod single;
 mod sqlite;
 mod stage;
 mod staged;

@@ -13,7 +13,11 @@ struct Rule {
 
 /// The `exclude` patterns of one tree.
 #[derive(Clone)]
-pub(super) struct Excludes(Vec<Rule>);
+pub(super) struct Excludes {
+    rules: Vec<Rule>,
+    /// If this is set, everything is excluded but the files of these names at the top of the tree.
+    pub(super) only: Option<Vec<Vec<u8>>>,
+}
 
 impl Excludes {
     /// A text that is no valid pattern stands for itself.
@@ -24,7 +28,7 @@ impl Excludes {
             let pattern = compile(body).or_else(|| compile(&Pattern::escape(body)))?;
             Some(Rule { pattern, needs_directory: text.ends_with('/') })
         };
-        Self(patterns.iter().filter_map(rule).collect())
+        Self { rules: patterns.iter().filter_map(rule).collect(), only: None }
     }
 
     /// Whether a path within the tree, or a directory above it, is excluded.
@@ -33,14 +37,20 @@ impl Excludes {
         if top == PRIVATE_NAME.as_bytes() || top == b"lost+found" {
             return true;
         }
-        if self.0.is_empty() {
+        if let Some(names) = &self.only {
+            return !path.is_empty() && (is_directory || names.iter().all(|name| name != path));
+        }
+        if self.rules.is_empty() {
             return false;
         }
         let how = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
         let text = String::from_utf8_lossy(path);
         let mut rest = &*text;
         while !rest.is_empty() {
-            if self.0.iter().any(|rule| (is_directory || !rule.needs_directory) && rule.pattern.matches_with(rest, how))
+            if self
+                .rules
+                .iter()
+                .any(|rule| (is_directory || !rule.needs_directory) && rule.pattern.matches_with(rest, how))
             {
                 return true;
             }

@@ -57,6 +57,8 @@ const HOST_TREES: [&str; 14] = [
 ];
 /// The settings of system containers, which belong to those although they are among the [`HOST_TREES`].
 const CONTAINER_SETTINGS: &str = "/etc/systemd/nspawn";
+/// A single file below this is a service's unit or drop-in, and may be replicated.
+const UNITS: &str = "/etc/systemd/system";
 /// These mix the files of a host with those of its services.
 const SHARED_DIRECTORIES: [&str; 10] = [
     "/etc/ssh",
@@ -69,6 +71,18 @@ const SHARED_DIRECTORIES: [&str; 10] = [
     "/var/log",
     "/var/spool",
     "/var/tmp",
+];
+
+/// These single files hold the identity, the accounts or the disks of a host.
+const HOST_FILES: [&str; 8] = [
+    "/etc/crypttab",
+    "/etc/fstab",
+    "/etc/group",
+    "/etc/gshadow",
+    "/etc/hostname",
+    "/etc/machine-id",
+    "/etc/passwd",
+    "/etc/shadow",
 ];
 
 /// The findings about one `directory` line on this host, besides the faults that its part reports.
@@ -113,17 +127,30 @@ pub(super) fn check(tree: &Tree) -> Result<(), String> {
         let link = if real == tree.path { String::new() } else { format!(", to which {path} leads") };
         return Err(format!("each host needs its own files in {}{link}: name the service's directory", real.display()));
     }
+    if HOST_FILES.iter().any(|own| real == Path::new(own)) {
+        return Err(format!("each host needs its own {}: remove this line", real.display()));
+    }
     match Place::find(&tree.path).and_then(|place| place.open_directory()) {
         Ok(_) => check_contents(tree),
         Err(error) if error.kind() == io::ErrorKind::NotFound => match misspelling(&tree.name) {
             Some(why) => Err(format!("{path} does not exist, and {why}")),
             None => Ok(()),
         },
-        Err(_) if tree.path.metadata().is_ok_and(|found| !found.is_dir()) => {
-            Err(format!("{path} is not a directory: name the directory that contains it, and exclude the other files"))
-        }
+        Err(_) if tree.path.is_file() => check_file(tree),
+        Err(_) if tree.path.metadata().is_ok_and(|found| !found.is_dir()) => Err(format!(
+            "{path} is neither a directory nor a regular file, and has no data to replicate: remove this line"
+        )),
         Err(error) => Err(format!("cannot replicate {path}: {error}")),
     }
+}
+
+fn check_file(tree: &Tree) -> Result<(), String> {
+    let path = tree.path.display();
+    if !tree.options.excludes.is_empty() {
+        return Err(format!("{path} is a single file, so `exclude` has nothing to match: remove that option"));
+    }
+    let parent = Place::find(tree.path.parent().unwrap_or(&tree.path)).and_then(|place| place.open_directory());
+    parent.map(drop).map_err(|error| format!("cannot replicate {path}: {error}"))
 }
 
 fn check_contents(tree: &Tree) -> Result<(), String> {
@@ -206,8 +233,10 @@ fn place_doubt(path: &Path) -> Option<String> {
     let real = without_links(path);
     let why = if is_below(&real, &VOLATILE_TREES) {
         "is emptied at each boot, and is meant for the files of one running host: keep the service's data on a disk"
-    } else if real.starts_with(CONTAINER_SETTINGS) {
+    } else if real.starts_with(CONTAINER_SETTINGS) || (real.starts_with(UNITS) && !real.is_dir()) {
         return None;
+    } else if is_below(&real, &HOST_TREES) && real.is_file() {
+        "probably describes this host, and would replace the standby's own: name only the service's files"
     } else if is_below(&real, &HOST_TREES) || SHARED_DIRECTORIES.iter().any(|shared| real == Path::new(shared)) {
         "has files that belong to each host, and those of a standby would be replaced: name only the service's directory"
     } else {
@@ -310,7 +339,11 @@ mod tests {
         }
         assert_eq!(check(&tree(top.path().join("on a,standby$"), &[])), Ok(()));
         fs::write(top.path().join("app.db"), "").unwrap();
-        assert!(check(&tree(top.path().join("app.db"), &[])).unwrap_err().contains("is not a directory"));
+        assert_eq!(check(&tree(top.path().join("app.db"), &[])), Ok(()));
+        assert!(check(&tree(top.path().join("app.db"), &["*.tmp"])).unwrap_err().contains("is a single file"));
+        assert!(check(&tree("/etc/passwd", &[])).unwrap_err().contains("each host needs its own"));
+        let _socket = std::os::unix::net::UnixListener::bind(top.path().join("socket")).unwrap();
+        assert!(check(&tree(top.path().join("socket"), &[])).unwrap_err().contains("nor a regular file"));
     }
 
     #[test]

@@ -86,4 +86,8 @@ fn link_that_leads_to_data_outside_the_trees_is_reported() {
     pair.wait(|[a, _]| a.warnings.len() == 1);
     pair.evidence[A].files.settled_paths = vec!["/mnt/big".into()];
     pair.wait(|[a, _]| a.warnings.is_empty());
+    sh("mkdir a/disk.local; mv a/inner a/disk.local; ln -s disk.local/inner a/inner");
+    pair.says(A, "a/inner is a link to /mnt/a/disk.local/inner, which is not replicated");
+    pair.evidence[A].files.settled_paths.push("/mnt/a/disk.local".into());
+    pair.wait(|[a, _]| a.warnings.is_empty());
 }

@@ -7,6 +7,7 @@ mod model;
 mod moments;
 mod pair;
 mod recovery;
+mod single;
 mod system_root;
 mod transfer;
 mod unnotified;

@@ -55,7 +55,7 @@ pub(crate) struct Pair {
 
 impl Pair {
     /// The trees are `a` and `b` in the working directory, and also `a.more` and `b.more` if those exist. A file `max_lag`
-    /// there sets that option.
+    /// there sets that option. Each word of a file `lines` is a further line, for that path below `a.host` and `b.host`.
     pub(crate) fn new() -> Self {
         let evidence = [(); 2].map(|()| Evidence { coverage: Some(Coverage::default()), ..Evidence::default() });
         let (channels, goals) = (Channel::in_process(NAMES), [Goal::Standby, Goal::Standby]);
@@ -91,7 +91,10 @@ impl Pair {
         let max_lag = fs::read_to_string("max_lag").unwrap_or_else(|_| "60s".to_owned()).trim().to_owned();
         let options = DirectoryOptions::of(&[("exclude".into(), "*.local".into()), ("max_lag".into(), max_lag)]);
         let more = Tree { name: "/more".into(), path: path.with_extension("more"), options: options.clone() };
-        let mut trees = vec![Tree { name: "/app".into(), path, options }];
+        let (lines, host) = (fs::read_to_string("lines").unwrap_or_default(), path.with_extension("host"));
+        let line = |name: &str| Tree { name: format!("/{name}"), path: host.join(name), options: options.clone() };
+        let mut trees = Vec::from_iter(lines.split_whitespace().map(line));
+        trees.insert(0, Tree { name: "/app".into(), path, options });
         trees.extend(more.path.exists().then_some(more));
         self.copies[node] = Some(directory::replica(setup, trees, DiskWatch::default()).unwrap());
     }

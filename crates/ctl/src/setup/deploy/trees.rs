@@ -29,6 +29,10 @@ pub(super) struct Replacement {
 pub(super) fn survey(resource: &str, directory: &str) -> Tree {
     let mut tree = Tree { resource: resource.into(), directory: directory.into(), files: 0, bytes: 0, digest: Some(0) };
     let root = hastmon_parts::volume::resolve(directory);
+    if let Some(file) = fs::metadata(&root).ok().filter(fs::Metadata::is_file) {
+        let digest = if file.len() <= MAX_HASHED_BYTES { hash(&root, &root).ok() } else { None };
+        return Tree { files: 1, bytes: file.len(), digest, ..tree };
+    }
     let mut pending = vec![root.clone()];
     while let Some(path) = pending.pop() {
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
@@ -39,7 +43,7 @@ pub(super) fn survey(resource: &str, directory: &str) -> Tree {
                     tree.files += 1;
                     tree.bytes = tree.bytes.saturating_add(found.map_or(0, |found| found.len()));
                     let sum = tree.digest.filter(|_| tree.bytes <= MAX_HASHED_BYTES);
-                    tree.digest = sum.and_then(|sum| Some(sum.wrapping_add(hash(&root, &entry).ok()?)));
+                    tree.digest = sum.and_then(|sum| Some(sum.wrapping_add(hash(&root, &entry.path()).ok()?)));
                 }
             }
         }
@@ -47,13 +51,13 @@ pub(super) fn survey(resource: &str, directory: &str) -> Tree {
     tree
 }
 
-fn hash(root: &Path, entry: &fs::DirEntry) -> io::Result<u64> {
-    let (path, mut content, mut hasher) = (entry.path(), Vec::new(), DefaultHasher::new());
-    if entry.file_type()?.is_file() {
+fn hash(root: &Path, path: &Path) -> io::Result<u64> {
+    let (mut content, mut hasher) = (Vec::new(), DefaultHasher::new());
+    if path.symlink_metadata()?.is_file() {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        File::from(rustix::fs::open(&path, flags, Mode::empty())?).take(MAX_HASHED_BYTES).read_to_end(&mut content)?;
+        File::from(rustix::fs::open(path, flags, Mode::empty())?).take(MAX_HASHED_BYTES).read_to_end(&mut content)?;
     }
-    (path.strip_prefix(root).ok(), fs::read_link(&path).ok(), content).hash(&mut hasher);
+    (path.strip_prefix(root).ok(), fs::read_link(path).ok(), content).hash(&mut hasher);
     Ok(hasher.finish())
 }
 
@@ -88,7 +92,7 @@ pub(super) fn choose(hosts: &[(&str, &Facts)], databases: &[(String, String)]) -
                 let (directory, own) = (&tree.directory, amount(tree));
                 if wanted.files == 0 && !kept.has_served {
                     return Err(format!(
-                        "{resource} would start on {keeper}, where {directory} is empty, but {name} has files there \
+                        "{resource} would start on {keeper}, where {directory} is empty or missing, but {name} has files there \
                          ({own}). Copy them to {keeper}, or move them away"
                     ));
                 }
@@ -118,6 +122,17 @@ mod tests {
         };
         let others = [digest("a", "1"), digest("a", "2"), digest("b", "1")];
         assert_eq!(others.map(|other| other == digest("a", "1")), [true, false, false]);
+    }
+
+    #[test]
+    fn single_file_counts_as_one() {
+        let lab = tempfile::tempdir().unwrap();
+        let of = |text: &str| {
+            fs::write(lab.path().join("f"), text).unwrap();
+            survey("r", lab.path().join("f").to_str().unwrap())
+        };
+        assert_eq!((of("ab").files, of("ab").bytes), (1, 2));
+        assert!(of("ab").digest == of("ab").digest && of("ab").digest != of("ac").digest);
     }
 
     #[test]

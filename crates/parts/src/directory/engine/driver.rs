@@ -67,6 +67,8 @@ pub(super) struct Desk {
     /// be promoted.
     pub(super) pulls_from: Option<Arc<Peer>>,
     pub(super) is_closed: bool,
+    /// The driver has ended, because a line has changed between a directory and a single file. A new one must be started.
+    pub(super) has_outdated_roots: bool,
 }
 
 pub(super) struct Mailbox {
@@ -154,6 +156,11 @@ impl Driver {
                     self.examine(&order);
                     self.follow(&order, mailbox);
                     self.run_jobs(&order);
+                    if self.has_outdated_roots() {
+                        self.stop(false);
+                        lock(&mailbox.desk).has_outdated_roots = true;
+                        return;
+                    }
                     due = due.min(self.next_due());
                 }
                 let report = self.report(&order);
@@ -166,6 +173,13 @@ impl Driver {
             self.wait(mailbox, due);
         }
         self.stop(false);
+    }
+
+    /// Whether a line has changed between a directory and a single file. The next driver decides that from the record on
+    /// disk, so the record must have been saved.
+    fn has_outdated_roots(&self) -> bool {
+        let store = self.shared.store();
+        self.is_loaded && store.unsaved.is_none() && store.roots.are_outdated(&store.record)
     }
 
     /// Whether a tree was unmounted or replaced, and no tree is read until that is resolved.

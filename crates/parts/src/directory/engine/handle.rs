@@ -13,7 +13,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use super::decide::Record;
 use super::driver::{Desk, Driver, Mailbox, Order, summarize};
 use super::log::Log;
-use super::roots::{Root, Roots};
+use super::roots::Roots;
 use super::shared::Shared;
 use super::store::Store;
 use super::wire::SERVICE;
@@ -27,6 +27,7 @@ const ANSWER_WAIT: Duration = Duration::from_millis(500);
 const STUCK_TIME: Duration = Duration::from_secs(60);
 
 struct Handle {
+    trees: Vec<Tree>,
     shared: Arc<Shared>,
     mailbox: Arc<Mailbox>,
     driver: Option<JoinHandle<()>>,
@@ -34,11 +35,15 @@ struct Handle {
     last: Report,
 }
 
-/// Reads the copy's record, and starts the threads that drive the copy and answer other nodes.
 pub(in crate::directory) fn start(setup: ReplicaSetup, trees: &[Tree]) -> io::Result<Box<dyn Replica>> {
-    let roots = Roots(trees.iter().map(|tree| Root::new(tree, trees, &setup.state_dir)).collect());
+    Ok(Box::new(open(setup, trees)?))
+}
+
+/// Reads the copy's record, and starts the threads that drive the copy and answer other nodes.
+fn open(setup: ReplicaSetup, trees: &[Tree]) -> io::Result<Handle> {
     let log = Log::new(&setup.state_dir);
     let mut record = log.record()?.unwrap_or_else(|| Record { copy: random(), ..Record::default() });
+    let roots = Roots::new(trees, &record, &setup.state_dir);
     record.partial.retain(|tree| roots.of(tree).is_ok() || !record.identities.contains_key(tree));
     record.identities.retain(|tree, _| roots.of(tree).is_ok());
     record.added.retain(|tree| roots.of(tree).is_ok());
@@ -54,10 +59,22 @@ pub(in crate::directory) fn start(setup: ReplicaSetup, trees: &[Tree]) -> io::Re
         (Arc::downgrade(&shared), Driver::new(Arc::clone(&shared)), Arc::clone(&mailbox));
     thread::Builder::new().spawn(move || serve::accept(&streams, &for_streams))?;
     let driver = Some(thread::Builder::new().spawn(move || driver.run(&for_driver))?);
-    Ok(Box::new(Handle { shared, mailbox, driver, evidence: Evidence::default(), last: Report::default() }))
+    Ok(Handle {
+        trees: trees.to_vec(),
+        shared,
+        mailbox,
+        driver,
+        evidence: Evidence::default(),
+        last: Report::default(),
+    })
 }
 
 impl Handle {
+    /// Whether the driver has ended by itself, because a line has changed between a directory and a single file.
+    fn needs_restart(&self) -> bool {
+        lock(&self.mailbox.desk).has_outdated_roots
+    }
+
     fn wake(&self) {
         let _ = rustix::io::write(&self.mailbox.wake, &1_u64.to_ne_bytes());
     }
@@ -65,6 +82,13 @@ impl Handle {
 
 impl Replica for Handle {
     fn step(&mut self, goal: &Goal) -> Report {
+        // After an error, the next step tries again, and the copy is reported as stuck in the end.
+        if self.needs_restart()
+            && let Ok(mut new) = open(self.shared.setup.clone(), &self.trees)
+        {
+            new.set_evidence(&self.evidence);
+            *self = new;
+        }
         if *goal == Goal::Stop && self.evidence.is_removed {
             // A detached service keeps running, so no `stop` removes the mark which says that it runs here. The mark is
             // removed now, or it would make this node the writer if the line is added again.
@@ -113,7 +137,9 @@ impl Replica for Handle {
             Goal::Lead { .. } => self.shared.is_serving(),
             _ => false,
         };
-        desk.report == self.last && desk.answered.as_ref().is_some_and(|order| order.is_serving == is_serving(order))
+        !desk.has_outdated_roots
+            && desk.report == self.last
+            && desk.answered.as_ref().is_some_and(|order| order.is_serving == is_serving(order))
     }
 }
 

@@ -157,7 +157,11 @@ impl<'a> Installer<'a> {
 
     /// Creates a directory if necessary, and sets its attributes.
     fn directory(&mut self, key: &Key, meta: &Meta) -> io::Result<()> {
-        meta.apply(self.prepare(key)?.file())?;
+        let dir = self.prepare(key)?;
+        if self.store.roots.is_parent_of_single(key) {
+            return Ok(());
+        }
+        meta.apply(dir.file())?;
         self.touched.insert(key.clone(), meta.clone());
         Ok(())
     }
@@ -293,9 +297,11 @@ impl<'a> Installer<'a> {
         let mut disks = BTreeMap::new();
         for (key, meta) in std::mem::take(&mut self.touched) {
             let Some(dir) = if_present(self.access.directory(&key)).map_err(at(&key))? else { continue };
-            // The error is ignored. If the time cannot be set, the directory's files could not be changed either, and
-            // that is reported.
-            let _ = meta.set_time(dir.file());
+            // The directory around a single file keeps its new time, by which programs such as cron notice the change.
+            if !self.store.roots.is_parent_of_single(&key) {
+                // If the time cannot be set, the directory's files could not be changed either, and that is reported.
+                let _ = meta.set_time(dir.file());
+            }
             self.store.index.present(&key).map_or(Ok(()), |entry| self.restamp(&key, entry)).map_err(at(&key))?;
             if is_few {
                 dir.file().sync_all().map_err(at(&key))?;

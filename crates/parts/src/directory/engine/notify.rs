@@ -1,6 +1,7 @@
 //! Collects the kernel's notifications of changes, and decides when each name is examined.
 
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -13,6 +14,7 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
 use super::dir::Dir;
 use super::key::Key;
+use super::roots::Root;
 use super::store::Cause;
 
 /// A file that is written in place is examined after this time, so that several writes share one transfer.
@@ -31,6 +33,11 @@ const FILE_WATCHES_DIVISOR: usize = 4;
 fn allowed_watches() -> usize {
     let text = fs::read_to_string("/proc/sys/fs/inotify/max_user_watches").unwrap_or_default();
     text.trim().parse().map_or(usize::MAX, |limit: usize| limit - limit / SPARED_WATCHES_DIVISOR)
+}
+
+fn directory_events() -> WatchFlags {
+    let names = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
+    names | WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE | WatchFlags::EXCL_UNLINK
 }
 
 /// A name that was notified, and has not been examined since.
@@ -55,6 +62,9 @@ struct Watch {
 pub(super) struct Notifier {
     inotify: Option<Arc<OwnedFd>>,
     watches: BTreeMap<i32, Watch>,
+    /// For each watched directory that has single files, their trees by their names. Several trees can share a directory,
+    /// and the kernel gives it only one watch.
+    singles: BTreeMap<i32, BTreeMap<Vec<u8>, Key>>,
     /// The numbers of the current watches on directories and on files.
     directories: usize,
     files: usize,
@@ -80,14 +90,29 @@ impl Notifier {
 
     /// Watches the names in a directory. The watches on files make way if the limit is reached.
     pub(super) fn watch(&mut self, key: &Key, dir: &Dir) -> io::Result<()> {
-        let names = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
-        let flags = names | WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE | WatchFlags::EXCL_UNLINK;
+        let flags = directory_events();
         let mut result = self.add(key, &dir.path(b"."), flags, false);
         if result.is_err() && !std::mem::replace(&mut self.is_crowded, true) {
             self.remove_all(&|watch| watch.is_file);
             result = self.add(key, &dir.path(b"."), flags, false);
         }
         result.map(drop)
+    }
+
+    /// Watches the names of a single file in its directory. Events for other names there are dropped.
+    pub(super) fn watch_single(&mut self, root: &Root, dir: &Dir) -> io::Result<()> {
+        let number = inotify::add_watch(self.instance()?, dir.path(b"."), directory_events())?;
+        let names = root.excludes.only.iter().flatten();
+        self.singles.entry(number).or_default().extend(names.map(|name| (name.clone(), root.key.clone())));
+        Ok(())
+    }
+
+    fn instance(&mut self) -> io::Result<Arc<OwnedFd>> {
+        let inotify = match self.inotify.take() {
+            Some(inotify) => inotify,
+            None => Arc::new(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?),
+        };
+        Ok(Arc::clone(self.inotify.insert(inotify)))
     }
 
     /// Watches a file itself, so that writes through its names outside the tree are notified. Returns whether the watch
@@ -110,11 +135,7 @@ impl Notifier {
         if self.directories + self.files >= self.allowed {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let inotify = match &self.inotify {
-            Some(inotify) => inotify,
-            None => self.inotify.insert(Arc::new(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?)),
-        };
-        let number = inotify::add_watch(inotify, path, flags)?;
+        let number = inotify::add_watch(self.instance()?, path, flags)?;
         let is_new = !self.forget(number);
         self.watches.insert(number, Watch { key: key.clone(), is_file, is_current: true });
         *(if is_file { &mut self.files } else { &mut self.directories }) += 1;
@@ -171,10 +192,18 @@ impl Notifier {
             let flags = event.events();
             if flags.contains(ReadFlags::IGNORED) {
                 self.forget(event.wd());
+                // A full pass watches the single files of this directory again, if it still exists.
+                self.has_lost_events |= self.singles.remove(&event.wd()).is_some();
             } else if flags.intersects(ReadFlags::QUEUE_OVERFLOW | ReadFlags::UNMOUNT)
                 || self.pending.len() >= MAX_PENDING
             {
                 self.has_lost_events = true;
+            } else if let Some(name) = event.file_name().map(CStr::to_bytes)
+                && let Some(tree) = self.singles.get(&event.wd()).and_then(|trees| trees.get(name))
+            {
+                let key = tree.join(name);
+                self.note_names(&key, flags, event.cookie(), time);
+                self.note(key, flags, time);
             } else if let Some(Watch { key: watched, .. }) = self.watches.get(&event.wd()) {
                 let key = event.file_name().map_or_else(|| watched.clone(), |name| watched.join(name.to_bytes()));
                 if flags.contains(ReadFlags::MOVED_FROM | ReadFlags::ISDIR) {

@@ -11,12 +11,12 @@ use std::time::Duration;
 use hastmon_sys::place::Place;
 use rustix::io::Errno;
 
-use super::decide::Identity;
+use super::decide::{Identity, Record};
 use super::dir::{Dir, Stat, if_present};
 use super::key::Key;
+use super::single;
 use crate::directory::Tree;
 use crate::directory::exclude::Excludes;
-use crate::shared::names::resource_file_name;
 use crate::shared::packages;
 
 pub(super) fn other_mount() -> io::Error {
@@ -27,6 +27,8 @@ pub(super) fn other_mount() -> io::Error {
 pub(super) struct Root {
     pub(super) key: Key,
     pub(super) tree: Tree,
+    /// The directory at the top of the tree. For a single file, that is its parent.
+    pub(super) top: PathBuf,
     pub(super) excludes: Excludes,
 }
 
@@ -48,13 +50,26 @@ impl Root {
         if packages::root_of(&tree.path).is_some() {
             tree.options.excludes.extend(packages::TEMPORARY.map(str::to_owned));
         }
-        let key = Key::default().join(resource_file_name(&tree.name).as_bytes());
-        Self { key, excludes: Excludes::new(&tree.options.excludes), tree }
+        let (key, top) = (single::key_of(&tree, false), tree.path.clone());
+        Self { key, top, excludes: Excludes::new(&tree.options.excludes), tree }
+    }
+
+    /// The tree of a line that names a single file. The line's patterns do not count.
+    fn of_file(tree: &Tree, all: &[Tree]) -> Self {
+        let (mut excludes, mut tree) = (Excludes::new(&[]), tree.clone());
+        excludes.only = Some(single::names(&tree, all));
+        tree.options.excludes.clear();
+        let top = tree.path.parent().unwrap_or(&tree.path).to_owned();
+        Self { key: single::key_of(&tree, true), top, excludes, tree }
+    }
+
+    pub(super) const fn is_single(&self) -> bool {
+        self.excludes.only.is_some()
     }
 
     /// The top of the file system that has the tree, or would have it.
     pub(super) fn mount_point(&self) -> io::Result<PathBuf> {
-        let real = self.tree.path.ancestors().find_map(|path| path.canonicalize().ok()).ok_or(Errno::NOENT)?;
+        let real = self.top.ancestors().find_map(|path| path.canonicalize().ok()).ok_or(Errno::NOENT)?;
         let top = open_path(Path::new("/"))?;
         let mount = |path: &Path| top.stat(path.as_os_str().as_bytes()).ok().flatten().map(|stat| stat.mount());
         let own = mount(&real);
@@ -63,7 +78,7 @@ impl Root {
 
     /// The directory that is at the tree's path now, as in [`Identity::directory`].
     pub(super) fn directory(&self) -> io::Result<Option<u64>> {
-        Ok(if_present(open_path(&self.tree.path).and_then(Stat::of))?.map(|stat| stat.inode()))
+        Ok(if_present(open_path(&self.top).and_then(Stat::of))?.map(|stat| stat.inode()))
     }
 
     pub(super) fn identify(&self) -> io::Result<Identity> {
@@ -72,7 +87,7 @@ impl Root {
 
     /// A path for messages. It is never opened.
     pub(super) fn path_of(&self, key: &Key) -> PathBuf {
-        key.names().fold(self.tree.path.clone(), |path, name| path.join(OsStr::from_bytes(name)))
+        key.names().fold(self.top.clone(), |path, name| path.join(OsStr::from_bytes(name)))
     }
 }
 
@@ -80,6 +95,23 @@ impl Root {
 pub(super) struct Roots(pub(super) Arc<[Root]>);
 
 impl Roots {
+    pub(super) fn new(trees: &[Tree], record: &Record, state_dir: &Path) -> Self {
+        let root = |tree: &Tree| {
+            if single::is_single(tree, record) { Root::of_file(tree, trees) } else { Root::new(tree, trees, state_dir) }
+        };
+        Self(trees.iter().map(root).collect())
+    }
+
+    /// Whether a line that named a directory now names a single file, or the reverse.
+    pub(super) fn are_outdated(&self, record: &Record) -> bool {
+        self.0.iter().any(|root| root.is_single() != single::is_single(&root.tree, record))
+    }
+
+    /// Whether `key` is the directory around a single file. That directory belongs to its host, and keeps its attributes.
+    pub(super) fn is_parent_of_single(&self, key: &Key) -> bool {
+        key.is_root() && self.of(key).is_ok_and(Root::is_single)
+    }
+
     pub(super) fn of(&self, key: &Key) -> io::Result<&Root> {
         let tree = key.in_tree().0;
         let found = self.0.iter().find(|root| root.key.bytes() == tree);
@@ -96,9 +128,10 @@ impl Roots {
         self.of(key).is_ok_and(|root| !root.excludes.covers(key.in_tree().1, is_directory))
     }
 
-    /// The path as one line of text.
+    /// The path as one line of text. The key of a tree gives the path of its line.
     pub(super) fn show(&self, key: &Key) -> String {
-        let path = self.of(key).map(|root| root.path_of(key)).unwrap_or_default();
+        let path_of = |root: &Root| if key.is_root() { root.tree.path.clone() } else { root.path_of(key) };
+        let path = self.of(key).map(path_of).unwrap_or_default();
         path.to_string_lossy().replace(char::is_control, "?")
     }
 }
@@ -136,7 +169,7 @@ impl Access {
             return Ok(dir.clone());
         }
         let root = self.roots.of(key)?;
-        let top = if_present(open_path(&root.tree.path))?;
+        let top = if_present(open_path(&root.top))?;
         let stat = top.as_ref().map(Stat::of).transpose()?;
         if stat.map(|stat| stat.inode()) != self.identities.get(&root.key).and_then(|known| known.directory) {
             return Err(io::Error::other("the directory was unmounted or replaced"));

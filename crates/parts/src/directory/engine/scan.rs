@@ -76,7 +76,14 @@ impl Walk {
     /// Watches a directory, and begins to read it.
     fn open(&mut self, store: &mut Store, access: &mut Access, notifier: &mut Notifier, key: &Key) -> io::Result<()> {
         if store.examine(access, key, Cause::default())?.is_some_and(|entry| entry.kind == Kind::Directory) {
-            let dir = access.directory(key)?;
+            let (dir, roots) = (access.directory(key)?, store.roots.clone());
+            let root = roots.of(key)?;
+            if let Some(names) = &root.excludes.only {
+                // The directory around a single file may be huge, and is not read. The store reports any error.
+                self.is_blind |= notifier.watch_single(root, &dir).is_err();
+                names.iter().for_each(|name| _ = store.examine(access, &key.join(name), Cause::default()));
+                return Ok(());
+            }
             self.is_blind |= notifier.watch(key, &dir).is_err();
             // The directory may have changed before it was watched.
             store.examine(access, key, Cause::default())?;

@@ -219,13 +219,21 @@ impl Stage {
         if !cx.common.includes(key, matches!(body, Body::Directory)) {
             return Ok(());
         }
-        label.localize(&mut meta, &mut self.owners)?;
+        let is_new_root = key.is_root() && cx.access.stat(key)?.is_none();
+        let is_parent_of_single = cx.shared.roots.is_parent_of_single(key);
+        if is_new_root || !is_parent_of_single {
+            label.localize(&mut meta, &mut self.owners)?;
+        }
         let name = match body {
             Body::Directory => {
-                if key.is_root() && cx.access.stat(key)?.is_none() {
+                if is_new_root {
                     let mut store = store_to_install(cx.shared, cx.peer)?;
                     store.create_root(key)?;
                     cx.access = store.access();
+                }
+                if is_new_root && is_parent_of_single {
+                    // No installation sets these attributes, and they may be all that keeps the file secret.
+                    meta.apply(cx.access.directory(key)?.file())?;
                 }
                 Name::Directory(label, meta)
             }

@@ -228,7 +228,7 @@ impl Store {
     pub(super) fn create_root(&mut self, key: &Key) -> io::Result<()> {
         let root = self.roots.of(key)?;
         crate::shared::volume::create_if_missing(&root.tree.name);
-        create_directories(&root.tree.path, Mode::from_raw_mode(0o755))?;
+        create_directories(&root.top, Mode::from_raw_mode(0o755))?;
         self.record.identities.insert(key.clone(), root.identify()?);
         self.new_roots.push(key.clone());
         Ok(syncfs(self.access().directory(key)?)?)

@@ -20,12 +20,13 @@ const PAUSE_FACTOR: u32 = 20;
 pub(super) fn emptied(store: &Store) -> Option<String> {
     let root = store.roots.0.iter().find(|root| is_emptied(store.index.count(&root.key)))?;
     let (missing, path) = (store.index.count(&root.key).missing, root.tree.path.display());
-    Some(format!("{missing} files of {path} have vanished while the service did not run here"))
+    let subject = if root.is_single() { format!("{path} has") } else { format!("{missing} files of {path} have") };
+    Some(format!("{subject} vanished while the service did not run here"))
 }
 
 /// Whether a tree's file system has failed. Its names may still be cached, although no file can be read.
 pub(super) fn has_failed_disk(store: &Store) -> bool {
-    let mut tops = store.roots.0.iter().filter_map(|root| open_path(&root.tree.path).ok());
+    let mut tops = store.roots.0.iter().filter_map(|root| open_path(&root.top).ok());
     tops.any(|top| matches!(fsync(top), Err(Errno::IO | Errno::ROFS)))
 }
 
@@ -43,7 +44,7 @@ pub(super) fn accept_missing(store: &mut Store) {
 /// tree had none, if a standby's new directory is empty, or if the new directory has all the files.
 fn is_harmless(store: &Store, root: &Root, known: Identity, found: Identity, follows: bool) -> bool {
     let (count, is_unmounted) = (store.index.count(&root.key), found.mount_depth < known.mount_depth);
-    let is_empty = || match open_path(&root.tree.path).and_then(|dir| dir.names()) {
+    let is_empty = || match open_path(&root.top).and_then(|dir| dir.names()) {
         Ok(mut names) => names.all(|name| name.is_ok_and(|name| root.excludes.covers(&name, true))),
         Err(_) => found.directory.is_none(),
     };
@@ -74,7 +75,7 @@ impl Driver {
         let checked = roots.0.iter().map(|root| {
             self.check_tree(store, root, &order.goal)
                 .unwrap_or_else(|error| Some(format!("cannot be opened: {error}")))
-                .map(|what| format!("{} {what}", root.tree.path.display()))
+                .map(|what| format!("{} {what}", root.top.display()))
         });
         let faults: Vec<String> = checked.flatten().collect();
         // A primary with one faulty tree goes on sending the others, because the service still writes to them.

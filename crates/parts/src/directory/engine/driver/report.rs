@@ -12,12 +12,12 @@ use super::{Driver, Order, identity};
 use crate::directory::engine::decide::Record;
 use crate::directory::engine::join::Pull;
 use crate::directory::engine::key::Key;
-use crate::directory::engine::lock;
 use crate::directory::engine::side::Amount;
 use crate::directory::engine::store::Store;
 use crate::directory::engine::trouble::{PATIENCE, Trouble};
 use crate::directory::engine::upstream::Follow;
 use crate::directory::engine::wire::Hello;
+use crate::directory::engine::{lock, single};
 
 /// A report names at most this many files for each kind of problem, because each heartbeat carries the report.
 const MAX_NAMED: usize = 4;
@@ -43,7 +43,11 @@ pub(in crate::directory::engine) fn summarize(record: &Record, is_serving: bool)
 
 fn progress(store: &Store, hello: &Hello, primary: &str) -> String {
     let (done, total) = (store.index.files(), hello.files);
-    if !store.record.identities.keys().eq(hello.record.identities.keys()) {
+    if let Some(text) =
+        store.roots.0.iter().find_map(|it| single::mismatch(&it.tree, &store.record, &hello.record, primary))
+    {
+        text
+    } else if !store.record.identities.keys().eq(hello.record.identities.keys()) {
         format!("this node and {primary} have different directory lines. Run: hastmonctl apply")
     } else if done >= total {
         format!("comparing the files with those on {primary}")
@@ -252,7 +256,8 @@ impl Driver {
             warn(store.roots.show(key), text.clone());
         }
         for root in store.roots.0.iter().filter(|_| order.is_serving && self.has_passed) {
-            if store.record.identities.get(&root.key).is_some_and(|known| known.directory.is_none()) {
+            let lacks_file = root.is_single() && store.index.count(&root.key).present == 0;
+            if lacks_file || store.record.identities.get(&root.key).is_some_and(|known| known.directory.is_none()) {
                 let path = store.roots.show(&root.key);
                 let text = format!(
                     "{path} does not exist on {node}, so its line copies nothing. Correct the line, or create it"

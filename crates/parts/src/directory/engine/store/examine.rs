@@ -19,7 +19,8 @@ use crate::directory::servers;
 /// The type of tmpfs, where a write through a memory mapping need not change a file's times.
 const TMPFS: i128 = 0x0102_1994;
 
-/// Examining this many files takes a tenth of a millisecond, so the last round of a moment stays short.
+/// The limit of [`Store::unnotified`]. Each round of a moment examines these files, and this many take a tenth of a
+/// millisecond.
 const MAX_UNNOTIFIED: usize = 32;
 
 /// Files whose attributes have changed are compared with the standby's up to this total size in each interval. More
@@ -60,7 +61,7 @@ pub(in crate::directory::engine) struct Cause {
     pub(crate) is_closed: bool,
     /// The file was open for writing, so it may have been changed through a memory mapping.
     pub(crate) was_open: bool,
-    /// The events show all that has happened to the file.
+    /// No notification was lost since the last full pass, so these flags show all that has happened to the file.
     pub(crate) is_complete: bool,
 }
 
@@ -83,7 +84,10 @@ pub(in crate::directory::engine) fn observe(
 ) -> io::Result<Option<Entry>> {
     let Some((dir, name)) = if_present(access.locate(key))? else { return Ok(None) };
     let Some(stat) = dir.stat(name)? else { return Ok(None) };
-    let (shape, stamp) = (stat.shape(), stat.stamp());
+    // The attributes of the directory around a single file are not replicated, so their changes do not count.
+    let is_parent_of_single = access.roots.is_parent_of_single(key);
+    let (shape, stamp) =
+        if is_parent_of_single { (0, short_mix(&[stat.inode()])) } else { (stat.shape(), stat.stamp()) };
     let kind = match (stat.kind(), old) {
         (kind, _) if kind == FileType::Socket || !access.roots.includes(key, kind.is_dir()) => return Ok(None),
         (FileType::Directory, _) if stat.mount() != Stat::of(&dir)?.mount() => {
@@ -129,8 +133,9 @@ impl Store {
         if seen.is_some_and(|seen| seen.is_linked && seen.kind != Kind::Special) {
             self.to_watch.insert(key.clone());
         }
-        // The change time is too coarse to show every write. A write through a mapping changes it only for a clean page,
-        // and a file that was still open may have been read before it was synced.
+        // A notified write gives a new version even if the file's times are unchanged, because their clock is too
+        // coarse to show every write. So does the closing of a file that may have been mapped: a write through a
+        // mapping changes the times only if its page was clean.
         let may_be_mapped = cause.was_open
             && (old.is_some_and(|old| !old.is_closed) || is_on_tmpfs(access, key) && is == Some(Kind::File));
         let is_forced = self.is_recording && is.is_some() && (cause.is_written || cause.is_suspect || may_be_mapped);
@@ -143,7 +148,8 @@ impl Store {
         if is == Some(Kind::Database) && is != was {
             self.forget(&key.with_suffix(SHARED_MEMORY));
         }
-        // An edit through a short-lived name outside the tree causes no event, and can restore the file's time.
+        // An edit through a short-lived hard link causes no event, and its program can restore the file's time. A
+        // change of attributes could hide such an edit, so the content is compared too, as far as the budget allows.
         let is_compared = self.is_recording
             && matches!(is, Some(Kind::File | Kind::Database))
             && old.zip(seen).is_some_and(|(old, seen)| cause.shows_only_attributes(old, seen))
@@ -176,7 +182,7 @@ impl Store {
             && self.stranded.len() < MAX_PROBLEMS
             && let Some(target) = links::stranded_target(access, key, &self.settled_paths)
         {
-            self.stranded.insert(key.clone(), links::explain(&self.roots.show(key), &target, target.is_dir()));
+            self.stranded.insert(key.clone(), links::explain(&self.roots.show(key), &target));
         }
     }
 
@@ -222,7 +228,8 @@ impl Store {
         self.local_count += 1;
     }
 
-    /// Has a file polled if only a scan has found it changed, until a write to it is notified.
+    /// Adds a file to [`Store::unnotified`] if it has changed without a notification, and removes it when a write to it
+    /// is notified.
     fn note_unnotified(&mut self, key: &Key, old: Option<Entry>, seen: Option<Entry>, cause: Cause) {
         let Some((old, seen)) = old.zip(seen).filter(|(old, seen)| old.inode == seen.inode && !cause.is_written) else {
             return self.unnotified.retain(|known| known != key);
