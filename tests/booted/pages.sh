@@ -7,6 +7,7 @@
 #   - Dates, times, durations (2026-12-18, 18:02:33.485, 3.4 s, 480ms), versions and epochs may differ. Addresses may not.
 #   - A `lateness:` line may appear, because a busy machine causes one for a minute. So may the `waiting:` and `done:` lines of a slow command.
 #   - A read-only command is repeated until its output matches, for as long as a reader would wait.
+# A command continues on the next line if it ends with a backslash.
 # A command that must fail has the line `(exit code 1)` after its output. If the output has the line `> yes`, that answer is typed at a question.
 #
 # A `diff` block begins with a line such as `# /etc/hastmon/hastmon.conf, on a and b`. tests/lib/edit applies the rest to that file.
@@ -210,6 +211,10 @@ follow() { # PAGE
             act "$line" || fail "$page:$at: $line"
         elif [[ $line =~ $is_typed ]]; then
             local typed_at=$at node=${BASH_REMATCH[1]} command=${BASH_REMATCH[2]}
+            while [[ $command == *\\ ]]; do
+                command+=$'\n'${lines[at]}
+                at=$((at + 1))
+            done
             shown='' exit_code=0
             until [[ ${lines[at]-'```'} =~ $is_typed|$is_action|^'```' ]]; do
                 if [[ ${lines[at]} =~ $is_code ]]; then exit_code=${BASH_REMATCH[1]}; else shown+=${lines[at]}$'\n'; fi
