@@ -508,6 +508,7 @@ impl LegacyDaemonHarness {
                 | Action::RecordVote { .. }
                 | Action::RecordPause { .. }
                 | Action::RecordImages { .. }
+                | Action::RecordFailedStart { .. }
                 | Action::OpenLink(..)
                 | Action::SendOnLink(..)
                 | Action::CloseLink(_)

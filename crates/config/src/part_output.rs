@@ -21,6 +21,11 @@ const STILL_STARTS: &str = "; the stack is still starting";
 /// Begins the name of a script among the parts.
 const SCRIPT_PREFIX: &str = "exec ";
 
+/// Stands for the version of an image that the node lacks. The unit that needs it would download the current one.
+pub const MISSING_IMAGE: &str = "missing";
+/// Stands for the version of an image if the engine gives no answer.
+pub const UNKNOWN_IMAGE: &str = "unknown";
+
 /// The line of a part that has a fault or a warning.
 pub fn fault_line(name: impl Display, message: &str) -> String {
     format!("{name}{SEPARATOR}{message}")

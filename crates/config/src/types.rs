@@ -54,6 +54,11 @@ impl Role {
     pub fn as_str(self) -> &'static str {
         self.into()
     }
+
+    /// The role in a sentence, after "is". The manual calls a `watchdog` a witness.
+    pub fn in_words(self) -> &'static str {
+        if self == Self::Witness { "a witness" } else { self.as_str() }
+    }
 }
 
 /// The error for a string that is not the name of a role.

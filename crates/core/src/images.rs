@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::config::part_output::MISSING_IMAGE;
 use crate::lease::record::{checksum, verified_content};
 use crate::reason::sanitize::sanitize;
 
@@ -31,8 +32,9 @@ impl LastStart {
 
     /// Records that `node` runs these images. A node whose engine hangs reports none, which changes nothing.
     pub(crate) fn advance(&mut self, node: &str, images: &[String]) {
+        let images: Vec<String> = images.iter().filter(|image| !has_version(image, MISSING_IMAGE)).cloned().collect();
         if !images.is_empty() && (self.node != node || self.images != images) {
-            *self = Self { generation: self.generation.saturating_add(1), node: node.into(), images: images.into() };
+            *self = Self { generation: self.generation.saturating_add(1), node: node.into(), images };
         }
     }
 
@@ -56,6 +58,11 @@ impl LastStart {
     pub fn from_text(text: &str) -> Option<Self> {
         Self::from_lines(verified_content(text)?.strip_prefix(HEADER)?)
     }
+}
+
+/// Whether an entry `SERVICE=VERSION` has this version.
+pub(crate) fn has_version(image: &str, version: &str) -> bool {
+    image.rsplit_once('=').is_some_and(|(_, own)| own == version)
 }
 
 /// Limits a list of images, and makes it safe to show.

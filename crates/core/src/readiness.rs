@@ -62,6 +62,8 @@ pub enum NoTakeover {
     BrokenScript,
     /// The node holds off because its own starts failed. The detail is the last failure.
     StartsFailed,
+    /// The hold-off is over, but no start has worked on the node since. It takes over if no ready node does.
+    FailedBefore,
     /// Its worker does not respond.
     WorkerSilent,
     /// Its copy of replicated data may not be promoted.
@@ -82,7 +84,7 @@ impl NoTakeover {
     pub(crate) const fn fails_eligibility(self) -> bool {
         match self {
             Self::NotReady | Self::BrokenScript | Self::WorkerSilent | Self::Data | Self::Restricted => true,
-            Self::StartsFailed | Self::AwaitsMoment | Self::OtherImage | Self::Other => false,
+            Self::StartsFailed | Self::FailedBefore | Self::AwaitsMoment | Self::OtherImage | Self::Other => false,
         }
     }
 
@@ -98,6 +100,7 @@ impl Kind for NoTakeover {
             Self::NotReady => ("its script says that it is not ready", ": ", ""),
             Self::BrokenScript => ("its script does not work", ": ", ""),
             Self::StartsFailed => ("its starts have failed", " (", ")"),
+            Self::FailedBefore => ("its last start has failed", ": ", ""),
             Self::WorkerSilent => ("its worker does not respond", ": ", ""),
             Self::OtherImage => ("it has another image", ": ", ""),
             Self::Data | Self::AwaitsMoment | Self::Restricted | Self::Other => ("", "", ""),
@@ -113,8 +116,8 @@ pub struct Readiness {
     pub vote: Option<Reason<NoVote>>,
     /// Why the node would not take over.
     pub takeover: Option<Reason<NoTakeover>>,
-    /// The only obstacle to a takeover is that it needs the primary's vote. The node does take over if the primary
-    /// gives up.
+    /// The only obstacle to a takeover is that it needs the primary's vote, or an earlier failed start. The node does
+    /// take over if the primary gives up.
     pub needs_primary: bool,
     /// In spite of `takeover`, the node tries to run the resource if no other node can.
     pub is_last_resort: bool,

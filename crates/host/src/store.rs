@@ -46,6 +46,10 @@ const PREFIX: &str = "vote.";
 const PAUSE_PREFIX: &str = "pause.";
 /// The prefix of the file with the container images that have last begun to start.
 const IMAGES_PREFIX: &str = "images.";
+/// The prefix of the file that says why the last start on this node has failed.
+const FAILED_START_PREFIX: &str = "failed-start.";
+/// That text is one line of a report.
+const MAX_FAILURE_LEN: usize = 1024;
 /// The file with the cached addresses of the configured host names.
 const NAMES: &str = "names";
 /// The file with the present and former hosts.
@@ -315,6 +319,32 @@ impl Store {
 
     fn images_path(&self, resource: &str) -> PathBuf {
         self.directory.join(IMAGES_PREFIX.to_string() + &file_name(resource))
+    }
+
+    /// Records why the last start has failed, or removes that record.
+    ///
+    /// # Errors
+    /// Fails if any step fails.
+    pub(crate) fn write_failed_start(&self, resource: &str, why: Option<&str>) -> Result<(), StoreError> {
+        let path = self.failed_start_path(resource);
+        match why {
+            Some(why) => self.replace(&path, why, MAX_FAILURE_LEN),
+            None => files::remove(&path)
+                .and_then(|()| sync_directory(&self.directory))
+                .map_err(|source| failed("remove", &path, source)),
+        }
+    }
+
+    /// Why the last start on this node has failed. A record that cannot be read still shows that it has.
+    pub fn read_failed_start(&self, resource: &str) -> Option<String> {
+        match read_file(&self.failed_start_path(resource), MAX_FAILURE_LEN) {
+            Ok(text) => Some(String::from_utf8_lossy(&text?).replace(char::is_control, "")),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
+    fn failed_start_path(&self, resource: &str) -> PathBuf {
+        self.directory.join(FAILED_START_PREFIX.to_string() + &file_name(resource))
     }
 
     /// Records the cached host names, as [`write`](Self::write) does.

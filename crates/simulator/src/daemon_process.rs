@@ -344,7 +344,7 @@ impl DaemonProcess {
                 kernel.write_pause(self.host, self.pid, (ResourceId::of(&record.resource), id), record);
             }
             // No simulated resource has containers.
-            Action::RecordImages { .. } => {}
+            Action::RecordImages { .. } | Action::RecordFailedStart { .. } => {}
             Action::SaveHosts(text) => {
                 kernel.host_mut(self.host).disk.hosts = HostRecords::from_text(&text).unwrap();
                 kernel.deliver_now(self.pid, ProcessEvent::HostsSaved);

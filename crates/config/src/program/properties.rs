@@ -187,6 +187,11 @@ impl Program {
         matches!(self, Self::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
     }
 
+    /// Whether a part is a Compose stack or a unit. Only the host knows whether a unit runs containers.
+    pub fn may_have_containers(&self) -> bool {
+        matches!(self, Self::Parts(parts) if parts.iter().any(|part| matches!(part.plain(), Part::Compose(_) | Part::Unit(_))))
+    }
+
     /// The `directory` parts as they are copied. Beside a stack, the default is `owners=numbers`, because a container's
     /// user has the same number on all hosts, whatever they call it.
     pub fn copied_directories(&self) -> Vec<Part> {

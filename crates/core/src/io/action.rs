@@ -84,6 +84,13 @@ pub enum Action {
         /// The record to write.
         start: LastStart,
     },
+    /// Durably writes why the last start on this node has failed. A failure of the write is only logged.
+    RecordFailedStart {
+        /// The name of the resource.
+        resource: String,
+        /// `None` removes the record.
+        why: Option<String>,
+    },
     /// Writes the DNS cache for the next daemon. The result arrives as
     /// [`Input::DnsCacheSaved`](crate::node::Input::DnsCacheSaved).
     SaveDnsCache(String),

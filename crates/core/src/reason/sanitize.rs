@@ -8,12 +8,17 @@ pub(crate) const MAX_REASON_CHARS: usize = 300;
 /// Removes control characters. Overlong text is cut after a whole word and marked with an ellipsis, because half a path
 /// could be mistaken for the full path.
 pub(crate) fn sanitize(text: &str) -> String {
+    sanitize_to(text, MAX_REASON_CHARS)
+}
+
+/// Like [`sanitize`], with another limit.
+pub(crate) fn sanitize_to(text: &str, limit: usize) -> String {
     const MORE: &str = " ...";
     let chars = || text.chars().filter(|c| !c.is_control());
-    if chars().nth(MAX_REASON_CHARS).is_none() {
+    if chars().nth(limit).is_none() {
         return chars().collect();
     }
-    let head: String = chars().take(MAX_REASON_CHARS - MORE.len()).collect();
+    let head: String = chars().take(limit.saturating_sub(MORE.len())).collect();
     [head.rsplit_once(' ').map_or(head.as_str(), |(words, _)| words), MORE].concat()
 }
 

@@ -59,7 +59,9 @@ pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) 
     match why.kind {
         NoTakeover::NotReady => return public!("the script on {node} says that it is not ready"),
         NoTakeover::BrokenScript => return public!("the script on {node} does not work"),
-        NoTakeover::StartsFailed => return part(program, &why.detail) + public!(" did not start on {node}"),
+        NoTakeover::StartsFailed | NoTakeover::FailedBefore => {
+            return part(program, &why.detail) + public!(" did not start on {node}");
+        }
         NoTakeover::WorkerSilent => return public!("the worker on {node} does not respond"),
         NoTakeover::Data => return public!("the copy on {node} may not be promoted"),
         NoTakeover::AwaitsMoment => return public!("the files on {node} are too old for a failover"),
@@ -92,7 +94,7 @@ pub(super) fn name_of_obstacle(program: &Program, readiness: &Readiness) -> Caus
         NoTakeover::Data | NoTakeover::AwaitsMoment => CauseName::StandbyNotInSync,
         NoTakeover::Restricted => CauseName::Drained,
         NoTakeover::WorkerSilent => CauseName::WorkerHangs,
-        NoTakeover::BrokenScript | NoTakeover::StartsFailed => CauseName::ServiceFails,
+        NoTakeover::BrokenScript | NoTakeover::StartsFailed | NoTakeover::FailedBefore => CauseName::ServiceFails,
         NoTakeover::OtherImage => CauseName::StackCannotStart,
         NoTakeover::Other if matches!(faulty_part, Some(Part::Compose(_))) => CauseName::StackCannotStart,
         NoTakeover::Other if readiness.has_given_up => CauseName::ServiceFails,

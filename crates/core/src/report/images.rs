@@ -2,6 +2,8 @@
 
 use alloc::vec::Vec;
 
+use crate::config::part_output::MISSING_IMAGE;
+use crate::images::has_version;
 use crate::readiness::Readiness;
 use crate::reason::message::{Message, public};
 
@@ -13,7 +15,12 @@ pub(super) fn difference(standby: &Readiness, name: &str, primary: &Readiness) -
         return None;
     }
     if standby.images.is_empty() {
-        return Some(public!("its images are not known yet: it needs the Compose file while it is a standby"));
+        return Some(public!(
+            "its images are not known yet: it needs a running engine, and any Compose file while it is a standby"
+        ));
+    }
+    if standby.images.iter().any(|image| has_version(image, MISSING_IMAGE)) {
+        return Some(public!("it lacks an image of {}: load the one that {name} runs", services.join(", ")));
     }
     Some(public!(
         "it has another version of the image of {} than {name} runs: load the same image on both, or finish the upgrade",

@@ -667,7 +667,7 @@ fn causes_outage(supervisor: &Supervisor, detail: &StatusDetail, obstacle: NoTak
         NoTakeover::NotReady | NoTakeover::Data | NoTakeover::AwaitsMoment => true,
         NoTakeover::OtherImage | NoTakeover::BrokenScript | NoTakeover::Restricted => lacks_a_node,
         NoTakeover::Other => lacks_a_node && supervisor.parts_fault().is_some(),
-        NoTakeover::StartsFailed | NoTakeover::WorkerSilent => false,
+        NoTakeover::StartsFailed | NoTakeover::FailedBefore | NoTakeover::WorkerSilent => false,
     }
 }
 

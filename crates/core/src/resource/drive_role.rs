@@ -130,6 +130,7 @@ impl Supervisor {
         let actions = machine.finish_step();
         self.after_role_step(cx);
         self.note_images(cx);
+        self.note_starts(cx);
         actions.into_iter().for_each(|action| self.route_action(cx, id, action));
         let state = self.current.state()?;
         let holds = self.role == Role::Primary && self.held_until().is_some_and(|until| cx.now < until);

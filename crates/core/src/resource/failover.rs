@@ -4,6 +4,7 @@ pub(super) mod client_network;
 pub(super) mod detect;
 pub(super) mod eligibility;
 pub(super) mod failback;
+pub(super) mod failed_start;
 mod fencing;
 pub(super) mod images;
 pub(crate) mod outlook;

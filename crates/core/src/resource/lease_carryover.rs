@@ -2,6 +2,7 @@
 //! about this host and its peers. Makes no decisions.
 
 use super::failover::client_network::ClientNetwork;
+use super::failover::failed_start::FailedStart;
 use super::failover::images::LastImages;
 
 use crate::config::Resource;
@@ -28,6 +29,7 @@ pub(super) struct LeaseCarryover {
     /// Whether this node reaches the network of its clients.
     pub(super) network: ClientNetwork,
     pub(super) last_images: LastImages,
+    pub(super) failed_start: FailedStart,
     /// This node was eligible when it won the lease.
     pub(super) has_passed_test: bool,
     /// An operator has forced the start.

@@ -41,6 +41,8 @@ pub struct RecoveredState {
     pub hosts: HostRecords,
     /// The container images that have last begun to start, by resource.
     pub images: BTreeMap<String, LastStart>,
+    /// Why the last start on this node has failed, by resource.
+    pub failed_starts: BTreeMap<String, String>,
 }
 
 /// The recovered state of one resource.
@@ -51,6 +53,7 @@ pub(crate) struct RecoveredResource {
     pub(crate) leftover: Option<LeftoverResource>,
     pub(crate) role: Option<SavedRole>,
     pub(crate) images: LastStart,
+    pub(crate) failed_start: Option<String>,
 }
 
 impl RecoveredState {
@@ -65,6 +68,7 @@ impl RecoveredState {
         self.leftovers.into_iter().for_each(|(name, leftover)| all.entry(name).or_default().leftover = Some(leftover));
         self.roles.0.into_iter().for_each(|(name, role)| all.entry(name).or_default().role = Some(role));
         self.images.into_iter().for_each(|(name, start)| all.entry(name).or_default().images = start);
+        self.failed_starts.into_iter().for_each(|(name, why)| all.entry(name).or_default().failed_start = Some(why));
         all
     }
 }

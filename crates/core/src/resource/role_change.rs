@@ -46,9 +46,10 @@ impl Supervisor {
     /// Restores the state from before the daemon started: a pause that still lasts, with the role of that time, and a
     /// running resource, with or without a waiting primary worker.
     pub(crate) fn recover(&mut self, cx: &mut Context<'_>, recovered: RecoveredResource) {
-        let RecoveredResource { pause: found, waiting, leftover, role, images } =
+        let RecoveredResource { pause: found, waiting, leftover, role, images, failed_start } =
             if self.is_legacy() { RecoveredResource::default() } else { recovered };
         self.carryover.last_images.start = images;
+        self.carryover.failed_start.why = failed_start.map(Into::into);
         let mut leftover = leftover.map(|leftover| leftover.started_by);
         let configured =
             if self.carryover.found_running_until.is_some() { Role::Primary } else { self.settings.role_on_start };
@@ -180,6 +181,7 @@ impl Supervisor {
             return;
         }
         self.event(cx, Event::RoleChanged { old: self.role, new: role, reason: reason.clone() });
+        self.note_role_change(cx, &reason);
         self.previous = core::mem::replace(&mut self.role, role);
         self.since = Some((cx.now, reason.clone()));
         self.on_role_changed(cx.now);
@@ -343,6 +345,7 @@ impl Supervisor {
         if plan.program.is_some() {
             // Failed starts of the old script say nothing about the new one.
             self.hold_off_until = None;
+            self.set_failed_start(cx, None);
         }
         if self.apply_witness_change(cx) {
             return;

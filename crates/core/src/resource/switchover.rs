@@ -57,7 +57,7 @@ impl Supervisor {
                 self.hold_off_until = None;
                 Ok(Partner::From(from))
             }
-            _ => Err(alloc::format!("this node is {}, and not ready to take over", self.role)),
+            _ => Err(alloc::format!("this node is {}, and not ready to take over", self.role.in_words())),
         }
     }
 
@@ -105,7 +105,7 @@ impl Supervisor {
                     || alloc::format!(", and knows of no primary: hastmonctl explain {}", self.settings.name),
                     |node| alloc::format!(": ask {node}, which holds the lease"),
                 );
-                Err(alloc::format!("this node is {} and not primary{holder}", self.role))
+                Err(alloc::format!("this node is {} and not primary{holder}", self.role.in_words()))
             }
         }
     }

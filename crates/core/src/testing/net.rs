@@ -58,6 +58,7 @@ pub(crate) struct Node {
     pub(crate) name: Option<&'static str>,
     hosts: HostRecords,
     images: BTreeMap<String, LastStart>,
+    failed_starts: BTreeMap<String, String>,
     /// The further network delay of this node's replies.
     pub(crate) reply_delay: Duration,
     /// Incremented whenever the node's daemon exits.
@@ -142,6 +143,7 @@ impl Net {
             pauses,
             hosts: self.nodes[at].hosts.clone(),
             images: self.nodes[at].images.clone(),
+            failed_starts: self.nodes[at].failed_starts.clone(),
             waiting,
             leftovers,
             ..RecoveredState::default()
@@ -233,7 +235,8 @@ impl Net {
     }
 
     fn answer(&mut self, at: usize, action: &Action) -> Option<Input> {
-        let Node { daemon, records, hosts, images, found_record, is_disk_broken, .. } = &mut self.nodes[at];
+        let Node { daemon, records, hosts, images, failed_starts, found_record, is_disk_broken, .. } =
+            &mut self.nodes[at];
         Some(match action {
             Action::LoadVoteRecord(resource) => {
                 let voters = Voters::of(daemon.as_ref()?.resource(resource)?.settings());
@@ -267,6 +270,11 @@ impl Net {
             }
             Action::RecordImages { resource, start } => {
                 images.insert(resource.clone(), start.clone());
+                return None;
+            }
+            Action::RecordFailedStart { resource, why } => {
+                failed_starts.remove(resource);
+                failed_starts.extend(why.clone().map(|why| (resource.clone(), why)));
                 return None;
             }
             Action::DrainWorker(id) => Input::WorkerDrained(*id),

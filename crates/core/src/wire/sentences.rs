@@ -46,6 +46,7 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoTakeover>] = &[
     },
     Sentence { kind: NoTakeover::Data, head: "replicated data", open: ": ", close: "" },
     Sentence { kind: NoTakeover::OtherImage, head: "it has another image", open: ": ", close: "" },
+    Sentence { kind: NoTakeover::FailedBefore, head: "its last start has failed", open: ": ", close: "" },
 ];
 
 /// In a status reply: a trouble about a `stop` that failed on this node.
@@ -135,6 +136,7 @@ mod tests {
             (NoTakeover::BrokenScript, "status: hangs", "its script does not work: status: hangs"),
             (NoTakeover::StartsFailed, "", "its starts have failed"),
             (NoTakeover::StartsFailed, "start: exit code 1", "its starts have failed (start: exit code 1)"),
+            (NoTakeover::FailedBefore, "start: exit code 1", "its last start has failed: start: exit code 1"),
             (NoTakeover::WorkerSilent, "", "its worker says nothing"),
             (NoTakeover::Other, "anything else", "anything else"),
         ] {

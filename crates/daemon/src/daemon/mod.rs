@@ -561,6 +561,9 @@ impl Shell {
                     self.votes.write(id, record.resource, WriteContent::Pause(text));
                 }
                 Action::RecordImages { resource, start } => self.votes.write(0, resource, WriteContent::Images(start)),
+                Action::RecordFailedStart { resource, why } => {
+                    self.votes.write(0, resource, WriteContent::FailedStart(why))
+                }
                 Action::SaveHosts(text) => self.votes.write(0, String::new(), WriteContent::Hosts(text)),
                 Action::SaveDnsCache(text) => self.votes.write(0, String::new(), WriteContent::Names(text)),
                 Action::Event(resource, event) => self.emit(daemon, resource.as_deref(), event),

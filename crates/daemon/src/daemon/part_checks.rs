@@ -16,6 +16,7 @@ use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::event::{Event, GiveUpReason, RoleReason};
 use hastmon_core::hooks::Hook;
 use hastmon_core::node::{Daemon, Input};
+use hastmon_core::resource::Supervisor;
 use hastmon_core::restriction::Maintenance;
 use hastmon_core::types::Role;
 use hastmon_host::helper::parts::{CHECK, IMAGE, RESERVE_SPACE, check};
@@ -105,11 +106,11 @@ pub(super) const fn may_be_part_fault(event: &Event) -> bool {
     matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUpReason::StartsFailed(_)), .. })
 }
 
-/// Whether a stack begins to start or has stopped. Its names may refer to other images than those that ran, and the
+/// Whether containers begin to start or have stopped. Their names may refer to other images than those that ran, and the
 /// peers must learn that before a new version has failed.
 pub(super) fn may_change_images(daemon: &Daemon, resource: Option<&str>, event: &Event) -> bool {
     matches!(event, Event::Starting { attempt: 1, .. } | Event::HookEnded { hook: Hook::Stop | Hook::Kill, .. })
-        && resource.and_then(|name| daemon.resource(name)).is_some_and(|of| of.settings().exec.has_stack())
+        && resource.and_then(|name| daemon.resource(name)).is_some_and(Supervisor::has_images)
 }
 
 /// Asks the main loop for the current [`check_targets`]. Returns `None` when the daemon exits.
@@ -145,6 +146,9 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
                 matches!(checked, Ok(Ok(_))),
             );
             let resource = target.resource;
+            if let Ok(Ok(images)) = &checked {
+                schedule.set_has_images(clock::now(), &resource, !images.is_empty());
+            }
             match checked {
                 Ok(result) => {
                     if let Ok(images) = result.clone() {

@@ -134,7 +134,9 @@ fn open_store(args: &DaemonArgs, config: &mut Config) -> Result<(Store, Recovere
     let (names, hosts) = (store.read_names(), store.read_hosts()?);
     let images =
         config.resources.iter().filter_map(|it| Some((it.name.clone(), store.read_images(&it.name)?))).collect();
-    Ok((store, RecoveredState { pauses, names, hosts, images, ..RecoveredState::default() }))
+    let failed_starts =
+        config.resources.iter().filter_map(|it| Some((it.name.clone(), store.read_failed_start(&it.name)?))).collect();
+    Ok((store, RecoveredState { pauses, names, hosts, images, failed_starts, ..RecoveredState::default() }))
 }
 
 /// Acquires the pidfile, waiting up to `timeout`. A previous daemon that was killed or has left may still be exiting.

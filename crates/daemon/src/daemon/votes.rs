@@ -160,6 +160,12 @@ async fn forward((WriteJob { id, resource, content }, result): Written, to_loop:
             }
             return;
         }
+        WriteContent::FailedStart(_) => {
+            if let Err(why) = result {
+                log::error!(target: &resource, "the result of the last start was not recorded: {why}");
+            }
+            return;
+        }
     };
     let _ = to_loop.send(LoopEvent::Input(input)).await;
 }

@@ -103,7 +103,7 @@ fn drill_on_a_node_that_is_not_primary_is_refused() {
     wait_for("a has heard what w is", || {
         let output = drill(&lab, "a", &["-y", "res", "w"]);
         assert_eq!(output.code, REFUSED, "{output:?}");
-        output.stderr.contains("w is watchdog and not secondary")
+        output.stderr.contains("w is a witness and not secondary")
     });
     let output = drill(&lab, "a", &["-n", "3", "res"]);
     assert_eq!(output.code, USAGE, "{output:?}");
@@ -162,6 +162,26 @@ fn switchover_to_a_node_whose_starts_failed_earlier_works_at_once() {
 }
 
 #[test]
+fn node_is_not_ready_after_a_failed_drill_until_the_operator_says_so() {
+    let lab = plan().set("attempts", "2").set("complaint_interval", "2").loopback();
+    lab.before_hook("b", "start", "exit 1");
+    let lab = running(lab);
+    assert_eq!(drill(&lab, "a", &["-y", "res", "b"]).code, REFUSED);
+    let said = |words: &[&str]| lab.ctl("w", words).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    let is_reported = || {
+        said(&["explain", "res"]).contains("b is not ready: its last start has failed")
+            && said(&["cluster"]).contains("run on b: hastmonctl role secondary res")
+    };
+    wait_for("the hold-off is over", is_reported);
+    lab.kill("b");
+    wait_for("b is missed", || !is_reported());
+    lab.start("b");
+    wait_for("the next daemon has the record", is_reported);
+    assert_eq!(lab.ctl("b", &["role", "secondary", "res"]).code, 0);
+    wait_for("b is ready", || lab.ctl("w", &["cluster", "--probe"]).code == 0);
+}
+
+#[test]
 fn interrupted_drill_first_brings_the_resource_back() {
     let lab = plan().set("lease", "10").set("stop_timeout", "10").loopback();
     lab.block_hook("a", "stop");
@@ -199,7 +219,7 @@ fn secondary_can_request_the_resource_from_a_better_node() {
     let output = lab.ctl("b", &["switchover", "res", "b"]);
     assert!(output.code == REFUSED && output.stderr.contains("this node is primary already"), "{output:?}");
     let output = lab.ctl("w", &["switchover", "res", "w"]);
-    assert!(output.code == REFUSED && output.stderr.contains("this node is watchdog"), "{output:?}");
+    assert!(output.code == REFUSED && output.stderr.contains("this node is a witness"), "{output:?}");
     wait_for("it is in the history of the node that gave it", || {
         lab.ctl_history("a", &[]).contains("b asks: switchover b")
     });

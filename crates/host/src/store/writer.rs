@@ -46,6 +46,8 @@ pub enum WriteContent {
     /// The text of a pause record.
     Pause(String),
     Images(LastStart),
+    /// Why the last start has failed. `None` removes the record.
+    FailedStart(Option<String>),
     /// The text of the cached host names, which belong to no resource.
     Names(String),
     /// The text of the record of hosts, which covers all resources.
@@ -89,6 +91,7 @@ fn work(store: &Store, waiting: &Receiver<WriteJob>, results: &mpsc::Sender<Writ
             WriteContent::Vote(record) => store.write(&job.resource, record),
             WriteContent::Pause(text) => store.write_pause(&job.resource, text),
             WriteContent::Images(start) => store.write_images(&job.resource, start),
+            WriteContent::FailedStart(why) => store.write_failed_start(&job.resource, why.as_deref()),
             WriteContent::Hosts(text) => store.write_hosts(text),
             WriteContent::Names(text) => store.write_names(text),
         };

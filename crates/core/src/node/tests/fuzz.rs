@@ -292,6 +292,7 @@ impl Fuzz {
                 | Action::CommitConfig
                 | Action::LoadVoteRecord(_)
                 | Action::RecordImages { .. }
+                | Action::RecordFailedStart { .. }
                 | Action::SaveHosts(_)
                 | Action::SaveDnsCache(_) => {}
                 Action::Leave | Action::CountStatus(..) => {}

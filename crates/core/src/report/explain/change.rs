@@ -160,7 +160,11 @@ impl Explainer<'_> {
         let is_ready = |node: &&str| quorum.and_then(|quorum| quorum.why_no_takeover(node)).is_none();
         let ready: Vec<&str> = self.secondaries.iter().copied().filter(is_ready).collect();
         let mut sentences = Vec::new();
-        if ready.is_empty() {
+        let mut replies = quorum.into_iter().flat_map(|quorum| quorum.replies());
+        let last_resort = replies.find(|(_, reply)| ready.is_empty() && reply.readiness.is_last_resort);
+        if let Some((node, _)) = last_resort {
+            sentences.push(format!("If {me} fails now, no node is ready. {node} tries as a last resort."));
+        } else if ready.is_empty() {
             sentences.push(format!("If {me} fails now, nobody takes over."));
         } else {
             sentences.push(format!(

@@ -196,8 +196,9 @@ impl Supervisor {
         let again = self.detector.last_attempt.map_or(now, |last| last + heartbeat);
         let free = self.inbound.bound(now).filter(|bound| bound.holder != self.inbound.me());
         let free = free.map_or(now, |bound| if bound.pinned { now + heartbeat } else { now + bound.left });
-        self.detector
-            .silent_at(&self.settings)
+        let head_start =
+            if self.lets_ready_peer_go_first() { timing::takeover_time(&self.settings) } else { Duration::ZERO };
+        (self.detector.silent_at(&self.settings) + head_start)
             .max(self.queued_peer_deadline(cx))
             .max(again)
             .max(free)
@@ -269,8 +270,8 @@ impl Supervisor {
         // the successor's election.
         let reserved = self.inbound.voter().and_then(|voter| voter.reserved_for(cx.now));
         let is_for_another = reserved.is_some_and(|successor| successor != self.inbound.me());
-        let takes_over =
-            self.role == Role::Secondary && (is_successor || (self.takes_over_automatically() && !is_for_another));
+        let is_first = self.takes_over_automatically() && !is_for_another && !self.lets_ready_peer_go_first();
+        let takes_over = self.role == Role::Secondary && (is_successor || is_first);
         if waits || (takes_over && self.why_stay_secondary(cx.now).is_none()) {
             if is_successor {
                 self.take_over_now(cx);

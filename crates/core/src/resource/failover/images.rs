@@ -5,6 +5,7 @@
 
 use alloc::string::String;
 
+use crate::config::part_output::{MISSING_IMAGE, UNKNOWN_IMAGE};
 use crate::images::{self, LastStart};
 use crate::io::action::Action;
 use crate::reason::message::{Message, public};
@@ -35,9 +36,15 @@ const fn has_begun(role: Role, state: State) -> bool {
 impl Supervisor {
     /// Records the container images of this node.
     pub(crate) fn set_images(&mut self, cx: &mut Context<'_>, found: &[String]) {
-        self.inbound.images = images::clean(found.iter().map(String::as_str));
+        let known = found.iter().filter(|image| !images::has_version(image, UNKNOWN_IMAGE));
+        self.inbound.images = images::clean(known.map(String::as_str));
         self.carryover.last_images.are_own_known = true;
         self.note_images(cx);
+    }
+
+    /// Whether this node is known to run the resource in containers.
+    pub fn has_images(&self) -> bool {
+        self.settings.exec.has_stack() || !self.inbound.images.is_empty()
     }
 
     /// The images of the last start, if that was on this node.
@@ -96,7 +103,7 @@ impl Supervisor {
         if !last.start.is_known() || is_ordered || last.has_begun || self.carryover.was_found_running(now) {
             return None;
         }
-        if !last.are_own_known && self.program().has_stack() {
+        if !last.are_own_known && self.program().may_have_containers() {
             let head = public!("its versions are not known yet");
             return Some(self.parts_fault().into_iter().fold(head, |head, why| head + ": " + why));
         }
@@ -105,8 +112,10 @@ impl Supervisor {
             self.inbound.images.iter().filter(|own| !images.contains(own)).filter_map(|it| service_of(it));
         let service = services.find(|service| images.iter().any(|image| service_of(image) == Some(*service)))?;
         let (name, me) = (&self.settings.name, self.inbound.me());
+        let is_missing = self.inbound.images.contains(&alloc::format!("{service}={MISSING_IMAGE}"));
+        let whose = if is_missing { "the version that it would download for" } else { "its version of" };
         Some(public!(
-            "its version of {service} could damage the data. Load the one that {node} has last started, or start it \
+            "{whose} {service} could damage the data. Load the one that {node} has last started, or start it \
              anyway: hastmonctl switchover {name} {me}, or on {me} if there is no primary: hastmonctl role primary {name}"
         ))
     }
@@ -184,6 +193,19 @@ mod tests {
             }
             net.until(s(30), |net| net.runs(A, RESOURCE));
         }
+    }
+
+    #[test]
+    fn unit_downloads_no_image_by_itself() {
+        let mut net = Net::of([FILE.replace("compose /srv/shop", "unit web").as_str(); 3]);
+        net.wait(s(10));
+        load(&mut net, A, "web=1");
+        load(&mut net, B, "web=missing");
+        net.kill(A);
+        net.wait(s(60));
+        assert!(!net.runs(B, RESOURCE));
+        load(&mut net, B, "web=1");
+        assert!(net.runs(B, RESOURCE));
     }
 
     #[test]

@@ -68,6 +68,11 @@ impl TakeoverOutlook {
         }
     }
 
+    /// Whether the only obstacle is an earlier failed start.
+    fn has_failed_before(&self) -> bool {
+        self.obstacle().is_some_and(|why| why.kind == NoTakeover::FailedBefore)
+    }
+
     /// The obstacle for other nodes. It must stay the same between heartbeats, which a script's "20 s behind" does not.
     fn into_peer_reason(self) -> Option<Reason<NoTakeover>> {
         let why = self.obstacle()?;
@@ -117,8 +122,8 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
     Readiness {
         vote: supervisor.why_no_vote(now),
-        needs_primary: matches!(outlook, Some(TakeoverOutlook::LacksVotes(_)))
-            && takes_over_after_release(now, supervisor),
+        needs_primary: outlook.as_ref().is_some_and(TakeoverOutlook::has_failed_before)
+            || (matches!(outlook, Some(TakeoverOutlook::LacksVotes(_))) && takes_over_after_release(now, supervisor)),
         is_last_resort: outlook.as_ref().is_some_and(|outlook| is_last_resort(now, supervisor, outlook)),
         takeover: outlook.and_then(TakeoverOutlook::into_peer_reason),
         script: script
@@ -168,11 +173,12 @@ pub(crate) fn takes_over_by_command(now: Instant, supervisor: &Supervisor, node:
     if settings.pair.primary_needs_peer != Some(false) || supervisor.pair_mode().is_none() {
         return false;
     }
+    let lacks_only_vote = |of: &Readiness| of.needs_primary && !of.has(NoTakeover::FailedBefore);
     if node == peers.me() {
-        return peers.runs_on_now(now, settings).is_some() && readiness(now, supervisor).needs_primary;
+        return peers.runs_on_now(now, settings).is_some() && lacks_only_vote(&readiness(now, supervisor));
     }
     let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(node));
-    supervisor.inbound.has_casting_vote() && reply.is_some_and(|reply| reply.readiness.needs_primary)
+    supervisor.inbound.has_casting_vote() && reply.is_some_and(|reply| lacks_only_vote(&reply.readiness))
 }
 
 /// The takeover outlook of this node; `None` unless it is a secondary in lease mode.
@@ -194,13 +200,24 @@ pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<
     if let Some(left) = supervisor.holds_off(now) {
         return Some(TakeoverOutlook::HoldsOff(left, why_holds_off(now, supervisor)));
     }
-    Some(outlook_of_candidate(now, supervisor, lease, is_pending))
+    let outlook = outlook_of_candidate(now, supervisor, lease, is_pending);
+    let Some(failed) = supervisor.failed_start() else { return Some(outlook) };
+    let counts_as_ready = match outlook {
+        TakeoverOutlook::TakesOver(_) => true,
+        TakeoverOutlook::LacksVotes(_) => {
+            let has_primary = supervisor.inbound().runs_on_now(now, supervisor.settings()).is_some();
+            supervisor.pair_mode().is_some() && has_primary && takes_over_after_release(now, supervisor)
+        }
+        _ => false,
+    };
+    Some(if counts_as_ready { TakeoverOutlook::Cannot(failed) } else { outlook })
 }
 
 /// Whether this standby tries to run the resource if no other node can, in spite of the obstacle in its `outlook`.
 pub(crate) fn is_last_resort(now: Instant, supervisor: &Supervisor, outlook: &TakeoverOutlook) -> bool {
     let yields_only_to_others = match outlook {
         TakeoverOutlook::HoldsOff(..) => true,
+        _ if outlook.has_failed_before() => true,
         // An ineligible node does not fence the other one of two hosts.
         TakeoverOutlook::Cannot(_) if !is_fenced_pair(supervisor.settings()) => {
             matches!(supervisor.eligibility(now), Eligibility::LastResort(_))

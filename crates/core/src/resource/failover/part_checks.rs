@@ -37,6 +37,10 @@ impl Supervisor {
             }
             _ => {}
         }
+        if result.is_err() && self.holds_off(cx.now).is_some() {
+            // The fault explains the starts that have just failed, and the checks notice its repair.
+            self.set_failed_start(cx, None);
+        }
         (self.parts_fault, self.carryover.has_checked_parts) = (result.err(), true);
     }
 }

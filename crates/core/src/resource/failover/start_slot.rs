@@ -103,6 +103,11 @@ impl Supervisor {
     /// available.
     pub(crate) fn assign_role(&mut self, cx: &mut Context<'_>, role: Role, reason: RoleReason) {
         self.start_slot.primary = None;
+        // With this command on a standby, an operator says that the node is repaired.
+        if (self.role, role) == (Role::Secondary, Role::Secondary) && matches!(reason, RoleReason::Operator(_)) {
+            self.hold_off_until = None;
+            self.set_failed_start(cx, None);
+        }
         if let Some(replicas) = self.replicas.as_mut().filter(|_| role != Role::Primary) {
             replicas.withdraw_choice();
         }

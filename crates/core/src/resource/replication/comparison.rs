@@ -4,7 +4,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use hastmon_replica::{Origin, Relation, Report};
+use hastmon_replica::{Origin, Relation, Report, human_bytes};
 
 use crate::lease::rules::{Rule, is_disabled};
 
@@ -43,7 +43,10 @@ pub(crate) fn check_contains(
         };
     }
     if let Some((ours, theirs)) = own.database.as_ref().zip(other.database.as_ref()).filter(|(a, b)| a != b) {
-        return Err(format!("{me} and {node} hold different databases ({ours} and {theirs}); {choose}"));
+        // This text is served over HTTP, so it has no names of databases.
+        let sizes = own.size.zip(other.size).map(|(own, other)| [own, other].map(human_bytes));
+        let sizes = sizes.map(|[own, other]| format!(", with {own} on {me} and {other} on {node}")).unwrap_or_default();
+        return Err(format!("{me} and {node} hold different databases ({ours} and {theirs}){sizes}; {choose}"));
     }
     let Some((theirs, ours)) = other.position.filter(|_| other.state.is_promotable()).zip(own.position) else {
         return Err(format!("the copy on {node} cannot be compared yet ({})", other.state));
@@ -99,6 +102,20 @@ mod tests {
             assert_eq!(winners(&copy(&[0], 70, Origin::Cluster), &test, accepts_loss), [false, false]);
         }
         assert_eq!(winners(&copy(&[0], 50, Origin::OutsidePrimary), &test, false), [false, true]);
+    }
+
+    #[test]
+    fn different_databases_are_shown_with_their_sizes() {
+        let [a, b] = [("1", 5 << 30), ("2", 40 << 20)].map(|(id, size)| Report {
+            database: Some(id.into()),
+            size: Some(size),
+            ..Report::default()
+        });
+        let why = check_contains(("a", &a), ("b", &b), false, "db").unwrap_err();
+        assert!(
+            why.contains(&format!("with {} on a and {} on b", human_bytes(5 << 30), human_bytes(40 << 20))),
+            "{why}"
+        );
     }
 
     #[test]

@@ -111,7 +111,9 @@ impl Quorum {
     pub(crate) fn why_not_ready(&self, node: &str) -> Option<String> {
         match self.reply_of(node) {
             None => Some(format!("{node} is not connected")),
-            Some(reply) if reply.role != Role::Secondary => Some(format!("{node} is {} and not secondary", reply.role)),
+            Some(reply) if reply.role != Role::Secondary => {
+                Some(format!("{node} is {} and not secondary", reply.role.in_words()))
+            }
             Some(reply) if reply.has_other_voters(self.lease.claim.voters().digest()) => {
                 Some(format!("{node} would not get the votes: {OTHER_NODES}"))
             }

@@ -9,7 +9,7 @@ use hastmon_core::types::Role;
 
 /// The interval for checking the parts on a standby. A disk or a unit rarely disappears suddenly.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval for a Compose stack, whose images change with each `pull` and are compared between the nodes.
+/// The interval for containers, whose images change with each `pull` and are compared between the nodes.
 const IMAGE_INTERVAL: Duration = Duration::from_secs(20);
 /// The check interval after a fault, so that a fix is seen quickly.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,13 +47,15 @@ struct Entry {
     due: Instant,
     /// The latest check of these parts has passed.
     has_passed: bool,
+    /// The parts run containers. For a unit, only a check shows that.
+    has_images: bool,
     limit: Duration,
 }
 
 impl Entry {
     /// Parts are checked until they work, and from then on only on a standby or for their images.
     fn is_wanted(&self) -> bool {
-        !self.has_passed || self.target.role == Role::Secondary || self.target.exec.has_stack()
+        !self.has_passed || self.target.role == Role::Secondary || self.has_images
     }
 }
 
@@ -82,7 +84,13 @@ impl Schedule {
             let name = target.resource.clone();
             let entry = match old.remove(&name) {
                 Some(entry) if entry.target.exec == target.exec => Entry { target, ..entry },
-                _ => Entry { target, due: now, has_passed: false, limit: CHECK_TIMEOUT },
+                _ => Entry {
+                    has_images: target.exec.has_stack(),
+                    target,
+                    due: now,
+                    has_passed: false,
+                    limit: CHECK_TIMEOUT,
+                },
             };
             self.entries.insert(name, entry);
         }
@@ -119,12 +127,21 @@ impl Schedule {
         Some((entry.target.clone(), entry.limit))
     }
 
+    /// Records whether the check that has just passed has found containers.
+    pub(super) fn set_has_images(&mut self, now: Instant, resource: &str, has_images: bool) {
+        let Some(entry) = self.entries.get_mut(resource) else { return };
+        entry.has_images = has_images || entry.target.exec.has_stack();
+        if has_images {
+            entry.due = entry.due.min(now + IMAGE_INTERVAL);
+        }
+    }
+
     /// Records a check that has ended now.
     pub(super) fn on_checked(&mut self, now: Instant, resource: &str, took: Duration, has_passed: bool) {
         self.idle_until = now + (took * IDLE_FACTOR).min(MAX_IDLE);
         let Some(entry) = self.entries.get_mut(resource) else { return };
         self.was_routine = std::mem::replace(&mut entry.has_passed, has_passed);
-        let usual = if entry.target.exec.has_stack() { IMAGE_INTERVAL } else { CHECK_INTERVAL };
+        let usual = if entry.has_images { IMAGE_INTERVAL } else { CHECK_INTERVAL };
         entry.due = now + if has_passed { usual } else { RECHECK_INTERVAL };
         entry.limit = next_limit(took);
     }
@@ -167,6 +184,15 @@ mod tests {
         fn wait(&self) -> Duration {
             self.0.next_at().unwrap().since(self.1)
         }
+    }
+
+    #[test]
+    fn primary_is_checked_again_only_for_its_images() {
+        let mut bench = Bench::new(1, Role::Primary);
+        bench.check(QUICK, |_| true);
+        assert_eq!(bench.0.next_at(), None);
+        bench.0.set_has_images(bench.1, "r0", true);
+        assert_eq!(bench.wait(), IMAGE_INTERVAL);
     }
 
     #[test]

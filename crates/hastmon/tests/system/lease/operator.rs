@@ -72,9 +72,9 @@ fn switchover_to_an_unready_node_is_refused_and_stops_nothing() {
     lab.wait_status("b", "secondary", "stopped");
     wait_field(&lab, "a", "lease", "4 of 4 votes");
     assert_refused(&lab, "b", &["res"], "this node is secondary and not primary: ask a, which holds the lease");
-    assert_refused(&lab, "w", &["res"], "this node is watchdog and not primary");
+    assert_refused(&lab, "w", &["res"], "this node is a witness and not primary");
     assert_refused(&lab, "a", &["res", "c"], "c is init and not secondary");
-    assert_refused(&lab, "a", &["res", "w"], "w is watchdog and not secondary");
+    assert_refused(&lab, "a", &["res", "w"], "w is a witness and not secondary");
     assert_refused(&lab, "a", &["res", "nobody"], "nobody");
     assert_refused(&lab, "a", &["res", "a"], "a");
     lab.power_off("b");

@@ -177,6 +177,9 @@ fn node_with_failed_starts_shows_how_long_it_holds_off_and_why() {
         bench.beat(b, seq, State::Run, None);
     }
     bench.peer("c", Role::Witness, 100, State::Run);
+    assert!(outlook(&bench).starts_with("cannot take over: its last start has failed: start: exit code 1"));
+    assert!(sent_readiness(&mut bench, b).would_follow());
+    bench.set_role(Role::Secondary);
     assert_eq!(outlook(&bench), "would take over in about 4.0 s");
 }
 

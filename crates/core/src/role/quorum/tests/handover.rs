@@ -128,7 +128,10 @@ fn handover_to_a_node_that_is_not_ready_is_refused() {
         refusals(&cluster).remove(0)
     };
     assert_eq!(refusal(|cluster| cluster.peer("b").state = State::Failed, Some("b")), "the resource is failed on b");
-    assert_eq!(refusal(|cluster| cluster.peer("b").role = Role::Witness, Some("b")), "b is watchdog and not secondary");
+    assert_eq!(
+        refusal(|cluster| cluster.peer("b").role = Role::Witness, Some("b")),
+        "b is a witness and not secondary"
+    );
     assert_eq!(refusal(|_| {}, Some("d")), "d is not connected");
     let lags = |cluster: &mut Cluster| {
         cluster.peer("b").readiness.takeover =
