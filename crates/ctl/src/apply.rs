@@ -31,6 +31,7 @@ use self::nodes::{Nodes, TIMEOUT};
 use self::summary::Outcome;
 use super::client::{ControlError, about, call, confirm, control_in_use, done, print};
 use super::forward::detail_of;
+use super::left_behind::Search;
 use super::setup::key::KeyFile;
 use super::unlogged;
 use crate::cli::{ApplyArgs, CtlArgs};
@@ -201,6 +202,10 @@ fn notes(config: &Config, nodes: &Nodes<'_>, reports: &BTreeMap<&str, Report>, a
         removed.map(|node| format!("{node} will leave the cluster: stop hastmon there afterwards.\n")).collect();
     if !absent.is_empty() && previews().any(|preview| preview.changes_secret) {
         text.extend(["warning: the old secret stays valid until it is changed on ", &absent.join(", "), "\n"]);
+    }
+    for resource in config.resources.iter().filter(|resource| resource.exec.has_stack()) {
+        let left = Search::begin(resource, resource.own_name(&config.node)).file_warnings();
+        text.extend(left.iter().map(|warning| format!("warning: {warning}\n")));
     }
     if !config.remote_apply && names.len() > 1 {
         text += "warning: without `remote_apply on`, a node accepts no further apply or rollback from another node\n";

@@ -2,7 +2,8 @@
 //! so that an engine never starts one by itself.
 //!
 //! - `stack`: the operations; `judge`: the state that the containers amount to; `phases`: how far their start has come
-//! - `engine`: runs the programs; `model`: the Compose file; `images`: their presence and versions
+//! - `engine`: runs the programs; `model`: the Compose file; `images`: their presence and versions;
+//!   `volumes`: whether they can be replicated
 //! - `record`: the facts that a kill needs without the engine
 //! - `origin`: whether the containers are those of the file; `access`: who can change the file
 
@@ -33,6 +34,8 @@ mod phases;
 mod record;
 #[cfg(target_os = "linux")]
 mod stack;
+#[cfg(target_os = "linux")]
+mod volumes;
 
 /// The environment variable that gives a check the images of the last start, if that was on this node. Each line is
 /// `SERVICE=VERSION`.
@@ -59,6 +62,13 @@ pub fn new(
 #[cfg(not(target_os = "linux"))]
 pub fn new(_: &config::ComposeLine, _: &str, _: &[config::Part], _: Duration) -> Result<Box<dyn Part>, String> {
     Err("`compose` needs Linux".to_owned())
+}
+
+/// The services in the output of `compose config`, each with the name of its image.
+#[cfg(target_os = "linux")]
+pub(crate) fn images_in(config: &str, directory: &std::path::Path, engine: &str) -> Option<Vec<(String, String)>> {
+    let model = model::Model::parse(config, &model::Project { directory, engine, name: None }).ok()?;
+    Some(model.services.into_iter().map(|service| (service.name, service.image)).collect())
 }
 
 /// The names and values in a stack's .env on this host.

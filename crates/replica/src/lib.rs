@@ -272,7 +272,8 @@ pub struct Report {
     /// acknowledged writes beyond `position`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_busy: bool,
-    /// For a copy on a block device: the size of its data in bytes, or the room that it has while it is empty.
+    /// For a copy on a block device: the size of its data in bytes, or the room that it has while it is empty. For a
+    /// database that hastmon has not run yet: the bytes in its directory.
     #[serde(default, skip_serializing_if = "is_default")]
     pub size: Option<u64>,
     /// For a store in memory, which is a new copy after each restart: the writable copies on this node whose files this

@@ -1,12 +1,15 @@
 //! Runs the programs of Docker or Podman for one stack.
 
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use hastmon_config::{ComposeLine, ContainerEngine, masked_output, word};
-use hastmon_sys::files;
+use hastmon_sys::account::Account;
 use hastmon_sys::program::{self, PATH, RunOutput, last_lines, now};
+use hastmon_sys::{files, proc};
 
 use crate::shared::container::{Container, DEFAULT_FILES};
 
@@ -140,15 +143,35 @@ impl Engine {
     }
 
     fn ids(&self, until: Option<Duration>) -> Result<Vec<String>, String> {
-        let mut spellings: Vec<PathBuf> = vec![self.directory().to_owned()];
-        spellings.extend(self.directory().canonicalize());
-        spellings.dedup();
         let mut ids = Vec::new();
-        for directory in spellings {
-            let filter = format!("--filter=label={DIRECTORY_LABEL}={}", directory.display());
+        for filter in self.filters() {
             ids.extend(self.run(&["ps", "-aq", &filter], &[], until)?.split_whitespace().map(str::to_owned));
         }
         Ok(ids)
+    }
+
+    /// The options of `ps` that select the stack, one for each spelling of its directory.
+    fn filters(&self) -> Vec<String> {
+        let mut spellings: Vec<PathBuf> = vec![self.directory().to_owned()];
+        spellings.extend(self.directory().canonicalize());
+        spellings.dedup();
+        spellings.iter().map(|directory| format!("--filter=label={DIRECTORY_LABEL}={}", directory.display())).collect()
+    }
+
+    /// A user whose own engine runs the stack. Root's engine does not see those containers.
+    pub(super) fn rootless_user(&self, until: Duration) -> Option<String> {
+        rootless_engines().into_iter().find_map(|(uid, engine)| {
+            let account = Account::find(&uid.to_string()).ok()??;
+            let runs = |filter: &String| {
+                let mut command = command(engine);
+                command.args(["ps", "-q", filter]).current_dir("/").env("HOME", &account.home);
+                command.env("XDG_RUNTIME_DIR", format!("/run/user/{uid}"));
+                command.env("DOCKER_HOST", format!("unix:///run/user/{uid}/docker.sock"));
+                let ran = account.act(|| finish(&mut command, Some(until)));
+                ran.is_ok_and(|ran| ran.succeeded() && !ran.output.trim().is_empty())
+            };
+            self.filters().iter().any(runs).then(|| account.name.clone())
+        })
     }
 
     fn inspect(&self, ids: &[String], until: Option<Duration>) -> Result<Vec<Container>, String> {
@@ -164,6 +187,20 @@ impl Engine {
         let path = PathBuf::from(self.run(&["info", "--format", format], &[], until)?.trim());
         Ok(path.canonicalize().unwrap_or(path))
     }
+}
+
+/// The users other than root who run Docker's daemon or the monitor of a Podman container, each with that engine.
+fn rootless_engines() -> BTreeSet<(u32, &'static str)> {
+    let engine_of = |process| {
+        let engine = match proc::read(process, "comm").ok()??.as_slice() {
+            b"dockerd\n" => "docker",
+            b"conmon\n" => "podman",
+            _ => return None,
+        };
+        let uid = std::fs::metadata(format!("/proc/{process}")).ok()?.uid();
+        (uid != 0).then_some((uid, engine))
+    };
+    proc::all().into_iter().flatten().flatten().filter_map(engine_of).collect()
 }
 
 /// Compose fills variables into its file, so every caller gets the same few. With those of a systemd service, Podman

@@ -20,6 +20,7 @@ fn facts_keep_their_paths() {
         (Fact::Resumes, "resumes"),
         (Fact::WasStopped, "was-stopped"),
         (Fact::Phases, "phases"),
+        (Fact::RetriesUntil, "retries-until"),
     ] {
         assert_eq!(Record::new("web", "/srv/shop").path(fact), directory.join(name));
     }

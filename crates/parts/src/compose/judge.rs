@@ -64,15 +64,24 @@ fn awaited(service: &Service, containers: &[Container]) -> Vec<Progress> {
 }
 
 impl<'a> Judgement<'a> {
-    pub(super) fn of(services: &'a [Service], containers: &'a [Container], line: &ComposeLine) -> Self {
+    /// `may_retry`: the stack was started a short time ago. Many containers exit until another one is ready, and rely on
+    /// their restart policy.
+    pub(super) fn of(
+        services: &'a [Service],
+        containers: &'a [Container],
+        line: &ComposeLine,
+        may_retry: bool,
+    ) -> Self {
+        let any_is_alive = containers.iter().any(Container::is_alive);
         let is_starting = services.iter().filter(|service| !line.optional.contains(&service.name)).any(|service| {
             of_service(&service.name, containers).any(|container| match container.state {
                 State::Created => awaited(service, containers).contains(&Progress::Underway),
+                State::Exited(Some(1..)) => may_retry && any_is_alive && service.restart != "no",
+                State::Exited(None) => may_retry && any_is_alive && service.restart != "no" && !service.may_finish,
                 state => state == State::Running(Health::Starting),
             })
         });
-        let mut this =
-            Self { any_is_alive: containers.iter().any(Container::is_alive), is_starting, ..Self::default() };
+        let mut this = Self { any_is_alive, is_starting, ..Self::default() };
         let mut has_finished_job = false;
         for service in services {
             // `prune` removes the container of a finished job.
@@ -153,7 +162,7 @@ mod tests {
                 Service { name: "other".into(), ..Service::default() },
             ];
             let containers = [("web", State::Created), ("db", db), ("other", other)].map(container);
-            let found = Judgement::of(&services, &containers, &ComposeLine::default());
+            let found = Judgement::of(&services, &containers, &ComposeLine::default(), false);
             let starts = matches!(found.state(""), PartState::Degraded(why) if why.ends_with(&stack_warning("", true)));
             (starts, found.due.len(), found.is_halfway)
         };
@@ -169,6 +178,28 @@ mod tests {
     }
 
     #[test]
+    fn container_with_a_restart_policy_may_exit_while_its_stack_starts() {
+        let (good, crashed) = (State::Running(Health::Good), State::Exited(Some(1)));
+        for (restart, db, may_retry, is_starting) in [
+            ("always", good, true, true),
+            ("on-failure:3", good, true, true),
+            ("always", good, false, false),
+            ("no", good, true, false),
+            ("always", crashed, true, false),
+        ] {
+            let services =
+                ["web", "db"].map(|name| Service { name: name.into(), restart: restart.into(), ..Service::default() });
+            let containers = [("web", crashed), ("db", db)].map(|(name, state)| Container {
+                service: name.into(),
+                state,
+                ..Container::default()
+            });
+            let found = Judgement::of(&services, &containers, &ComposeLine::default(), may_retry);
+            assert_eq!((found.is_starting, found.is_hopeless()), (is_starting, !is_starting), "{restart}, {db:?}");
+        }
+    }
+
+    #[test]
     fn only_a_job_may_finish_and_health_counts() {
         let service = |name: &str| Service { name: name.into(), may_finish: name == "job", ..Service::default() };
         let container =
@@ -176,7 +207,7 @@ mod tests {
         let services = [service("web"), service("job")];
         let judge = |web, job, keeps| {
             let line = ComposeLine { keeps_unhealthy: keeps, ..ComposeLine::default() };
-            Judgement::of(&services, &[container("web", web), container("job", job)], &line).state("docker")
+            Judgement::of(&services, &[container("web", web), container("job", job)], &line, false).state("docker")
         };
         let (good, sick, done) =
             (State::Running(Health::Good), State::Running(Health::Failing), State::Exited(Some(0)));
@@ -188,13 +219,20 @@ mod tests {
         {
             assert!(matches!(judge(web, job, false), PartState::Unclear(_)), "{web:?}, {job:?}");
         }
-        assert_eq!(Judgement::of(&services, &[container("job", good)], &ComposeLine::default()).missing, ["web"]);
+        assert_eq!(
+            Judgement::of(&services, &[container("job", good)], &ComposeLine::default(), false).missing,
+            ["web"]
+        );
         for (web, is_hopeless) in [(good, false), (sick, false), (State::Exited(Some(1)), true)] {
             let containers = [container("web", web)];
-            assert_eq!(Judgement::of(&services, &containers, &ComposeLine::default()).is_hopeless(), is_hopeless);
+            assert_eq!(
+                Judgement::of(&services, &containers, &ComposeLine::default(), false).is_hopeless(),
+                is_hopeless
+            );
         }
         let line = ComposeLine { optional: vec!["job".into()], ..ComposeLine::default() };
-        let state = Judgement::of(&services, &[container("web", good), container("job", sick)], &line).state("docker");
+        let state =
+            Judgement::of(&services, &[container("web", good), container("job", sick)], &line, false).state("docker");
         assert_eq!(state, PartState::Degraded("runs, but container job is unhealthy".into()));
     }
 }

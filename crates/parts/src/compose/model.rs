@@ -59,6 +59,8 @@ pub(super) struct Model {
     pub(super) name: String,
     /// The networks that the services use, and that Compose does not create.
     pub(super) external_networks: Vec<String>,
+    /// The same for volumes.
+    pub(super) external_volumes: Vec<String>,
     pub(super) services: Vec<Service>,
     /// By the name of the service.
     pub(super) definitions: BTreeMap<String, Definition>,
@@ -106,6 +108,10 @@ impl Model {
                 may_finish: is_awaited || !is_server,
                 awaits: dependencies(service),
             });
+            let sources =
+                service["volumes"].as_vec().into_iter().flatten().filter_map(mount).map(|(source, ..)| source);
+            let external = sources.filter(|source| file["volumes"][*source]["external"].as_bool() == Some(true));
+            model.external_volumes.extend(external.map(|key| resolve(key, &file["volumes"][key], prefix, project).0));
             let definition = Definition::of(service, &file["volumes"], prefix, project);
             let read_only = definition.mounts.iter().filter(|(it, _)| !it.is_writable && it.source.starts_with('/'));
             model.settings.extend(read_only.map(|(mount, _)| PathBuf::from(&mount.source)));
@@ -254,7 +260,9 @@ fn resolve(source: &str, volume: &Yaml, prefix: &str, project: &Project<'_>) -> 
     };
     let place = if let Some(device) = volume["driver_opts"]["device"].as_str() {
         let is_bind = volume["driver_opts"]["o"].as_str().is_some_and(|options| options.contains("bind"));
-        is_bind.then(|| absolute(device, project.directory))
+        // The line for a volume on a local disk is refused with the cause. Without a line, its data would stay behind.
+        let on_disk = device.starts_with("/dev/").then(|| format!("{}:{name}", project.engine));
+        is_bind.then(|| absolute(device, project.directory)).or(on_disk)
     } else {
         volume["driver"].as_str().is_none_or(|driver| driver == "local").then(|| format!("{}:{name}", project.engine))
     };
@@ -315,6 +323,7 @@ volumes:
         let awaited = Dependency { service: "migrate".into(), condition: Condition::Completed, is_required: true };
         assert_eq!(model.services[0].awaits, [awaited]);
         assert_eq!(model.external_networks, ["proxy", "lan"]);
+        assert_eq!(model.external_volumes, ["old"]);
         assert_eq!(model.settings, [Path::new("/srv/My.Shop/conf")]);
         assert_eq!(env_files(FILE, project.directory), ["/srv/a.env", "/b.env"].map(PathBuf::from));
         for text in ["", "services: 3", "{"] {

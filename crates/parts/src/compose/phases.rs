@@ -11,11 +11,15 @@ use crate::shared::container::{Container, Health, State};
 /// A container may fail its health check for this long before its first pass. Migrations of large databases take many
 /// minutes, and an interrupted one can leave data that no version reads. A longer `start_period` still counts.
 const PATIENCE: Duration = Duration::from_secs(60 * 60);
+/// A container that has exited during the start counts as started once it has stayed up for this time.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Phase {
     /// The stack is being started, and this container has not run since.
     Waiting,
+    /// The container has exited during the start, and was restarted at this monotonic time.
+    Retried(Duration),
     /// The container has not been healthy since this monotonic time.
     Starting(Duration),
     /// The container has been healthy, or was restarted for being unhealthy. A failed health check counts at once.
@@ -43,17 +47,20 @@ impl Phases {
             let phase = match (before.get(&run), container.state) {
                 (Some(Phase::Waiting), _) if !container.is_alive() => Phase::Waiting,
                 _ if !container.is_alive() => continue,
+                (Some(Phase::Retried(at)), _) if now < *at + SETTLING_TIME => Phase::Retried(*at),
                 (Some(Phase::Established), _) | (_, State::Running(Health::Good)) => Phase::Established,
                 (Some(Phase::Starting(since)), _) => Phase::Starting(*since),
-                (Some(Phase::Waiting) | None, _) => Phase::Starting(now),
+                (Some(Phase::Waiting | Phase::Retried(_)) | None, _) => Phase::Starting(now),
             };
             container.state = match (phase, container.state) {
                 (Phase::Waiting, _) => State::Created,
+                (Phase::Retried(_), State::Running(_)) => State::Running(Health::Starting),
                 (Phase::Starting(since), State::Running(Health::Failing)) if now < since + PATIENCE => {
                     State::Running(Health::Starting)
                 }
                 (_, state) => state,
             };
+            container.is_retried = matches!(phase, Phase::Retried(_));
             self.0.insert(run, phase);
         }
     }
@@ -83,6 +90,13 @@ mod tests {
         assert_eq!(seen(&mut phases, "2", FAILING, 66), STARTING);
         seen(&mut phases, "2", State::Running(Health::Good), 67);
         assert_eq!(seen(&mut phases, "2", FAILING, 68), FAILING);
+    }
+
+    #[test]
+    fn restarted_container_is_starting_until_it_has_stayed_up() {
+        let (mut phases, good) = (Phases::default(), State::Running(Health::Good));
+        phases.set([container("1", good)].iter(), Phase::Retried(Duration::ZERO));
+        assert_eq!([0, 1].map(|minute| seen(&mut phases, "1", good, minute)), [STARTING, good]);
     }
 
     #[test]

@@ -21,6 +21,8 @@ pub(super) enum Fact {
     WasStopped,
     /// How far each container has come in the present start.
     Phases,
+    /// Until this monotonic time, a container that exits may only be waiting for another one.
+    RetriesUntil,
     /// hastmon controls the stack, so it removes every restart policy that it sees.
     Controlled,
     /// The engine may start a container: a start is under way, or a restart policy is left.
@@ -43,6 +45,7 @@ impl Record {
             Fact::Resumes => "resumes",
             Fact::WasStopped => "was-stopped",
             Fact::Phases => "phases",
+            Fact::RetriesUntil => "retries-until",
             Fact::Controlled => "controlled",
             Fact::MayStart => "may-start",
             Fact::Override => "override.json",

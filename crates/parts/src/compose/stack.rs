@@ -13,13 +13,13 @@ use hastmon_sys::program::{now, sleep};
 use rustix::process::{Signal, kill_process};
 
 use super::engine::Engine;
-use super::images::{self, Image};
+use super::images;
 use super::judge::Judgement;
 use super::model::{Model, Project, Service};
 use super::origin;
 use super::phases::Phases;
 use super::record::{Fact, Record};
-use crate::shared::container::{CHECK_INTERVAL, Container, State, groups};
+use crate::shared::container::{CHECK_INTERVAL, Container, Image, State, groups};
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, Watch};
 use crate::{Part, PartState};
@@ -170,7 +170,9 @@ impl Part for Stack {
             // A full /run must not fail the stop. Without this fact, the next start may only keep the present version.
             let _ = self.record.write(Fact::WasStopped, &true);
         }
-        [Fact::MayStart, Fact::Services, Fact::Phases].into_iter().try_for_each(|fact| self.record.remove(fact))
+        [Fact::MayStart, Fact::Services, Fact::Phases, Fact::RetriesUntil]
+            .into_iter()
+            .try_for_each(|fact| self.record.remove(fact))
     }
 
     fn cut_off(&self, _is_late: bool) {
@@ -244,7 +246,11 @@ impl Stack {
     }
 
     fn judge<'a>(&self, services: &'a [Service], containers: &'a [Container]) -> Judgement<'a> {
-        Judgement::of(services, containers, &self.engine.0)
+        Judgement::of(services, containers, &self.engine.0, self.may_retry())
+    }
+
+    fn may_retry(&self) -> bool {
+        self.record.read(Fact::RetriesUntil).is_some_and(|until: Duration| now() < until)
     }
 
     fn model(&self, containers: &[Container]) -> Result<&Model, String> {

@@ -7,10 +7,14 @@ mod call;
 #[cfg(target_os = "linux")]
 pub(crate) mod groups;
 #[cfg(target_os = "linux")]
+mod image;
+#[cfg(target_os = "linux")]
 mod inspect;
 
 #[cfg(target_os = "linux")]
 pub(crate) use call::{Call, Kind, shell_script};
+#[cfg(target_os = "linux")]
+pub(crate) use image::Image;
 #[cfg(target_os = "linux")]
 pub(crate) use inspect::{Container, Health, Mount, State, host_address, text};
 
@@ -42,6 +46,12 @@ pub(crate) fn stays_inside(line: &str) -> bool {
     let Some((_, rest)) = after_client(line) else { return false };
     let mut options = rest.iter().flat_map(|word| word.splitn(2, '=')).skip_while(|word| *word != "--cgroups");
     options.nth(1).is_some_and(|mode| CGROUPS_INSIDE.contains(&mode))
+}
+
+/// Whether a command line names a client.
+#[cfg(target_os = "linux")]
+pub(crate) fn has_client(line: &str) -> bool {
+    after_client(line).is_some()
 }
 
 /// The first client in a command line, and the words after it.

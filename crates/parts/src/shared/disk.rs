@@ -6,11 +6,11 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use hastmon_replica::{DiskFault, Report};
+use hastmon_replica::{CopyState, DiskFault, Origin, Report};
 use hastmon_sys::files;
 use hastmon_sys::program::{now, sleep};
 use rustix::fs::{Access, OFlags, access, major, minor, statvfs};
@@ -55,6 +55,9 @@ struct State {
     found: Option<(DiskFault, PathBuf)>,
     overdue: Unchanged<Duration>,
     progress: Unchanged<(Duration, Option<u64>)>,
+    data: PathBuf,
+    /// The bytes in `data`, once a thread has counted them.
+    size: Option<Arc<OnceLock<u64>>>,
 }
 
 #[derive(Clone)]
@@ -62,6 +65,20 @@ struct Test {
     began: Duration,
     directory: PathBuf,
     device: Option<u64>,
+}
+
+impl State {
+    /// An operator who must choose between two new databases can tell them apart by their sizes.
+    fn size(&mut self) -> Option<u64> {
+        let size = self.size.get_or_insert_with(|| {
+            let (size, data) = (Arc::new(OnceLock::new()), self.data.clone());
+            let result = Arc::clone(&size);
+            // Without the thread, a message only lacks the size.
+            let _ = thread::Builder::new().spawn(move || _ = result.set(super::kept::size_of(&data)));
+            size
+        });
+        size.get().copied()
+    }
 }
 
 impl DiskWatch {
@@ -73,6 +90,7 @@ impl DiskWatch {
     pub(crate) fn set_running(&self, layout: Layout, data: &Path, is_running: bool) {
         let mut state = self.state();
         state.is_wanted = is_running;
+        data.clone_into(&mut state.data);
         if is_running && !state.has_thread {
             let (watch, data) = (self.clone(), data.to_owned());
             state.has_thread = thread::Builder::new().spawn(move || watch.run(layout, &data)).is_ok();
@@ -94,6 +112,10 @@ impl DiskWatch {
             let writes = test.device.and_then(completed_writes).or(report.position.map(|at| at.offset));
             (judge_overdue(state.overdue.age(test.began), state.progress.age((test.began, writes))), test.directory)
         });
+        let is_new = matches!(report.ancestry.origin, Origin::OutsidePrimary | Origin::OutsideStandby);
+        if is_new && report.state != CopyState::Writable {
+            report.size = state.size();
+        }
         let worst = overdue.max(state.found.clone());
         report.disk = worst.as_ref().map(|(fault, _)| *fault);
         if let Some((fault, directory)) = worst.filter(|(fault, _)| fault.is_failure() && report.state.is_promotable())

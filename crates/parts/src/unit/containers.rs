@@ -1,6 +1,7 @@
 //! The containers that units run outside their control groups. systemd cannot see or kill them, so they are recorded
 //! while the unit runs, ended through their engine, and count as running until the engine says otherwise.
 
+pub(super) mod images;
 pub(super) mod survey;
 
 use std::ffi::OsStr;

@@ -11,7 +11,7 @@ use crate::PartState;
 /// The properties requested from systemd.
 pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
     ControlGroup,DropInPaths,NeedDaemonReload,InvocationID,Wants,Requires,BindsTo,WantedBy,RequiredBy,ConsistsOf,Triggers,\
-    ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
+    SourcePath,ExecStartPre,ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
     RuntimeMaxUSec,ExecMainStartTimestampMonotonic,\
     Names,FragmentPath,PartOf,Upholds,BoundBy,UpheldBy,TriggeredBy,StopWhenUnneeded,ConditionResult,ConditionTimestampMonotonic,\
     StateDirectory,ReadWritePaths,BindPaths,WorkingDirectory,Environment,EnvironmentFiles,User,Group,SupplementaryGroups";

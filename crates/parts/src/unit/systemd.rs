@@ -13,6 +13,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use hastmon_config::masked_output;
@@ -23,7 +24,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::command::{CommandOutput, now, run, run_systemctl, search_path, sleep, stop_deadlines};
-use super::containers::{self, Containers, Ending, survey};
+use super::containers::{self, Containers, Ending, images, survey};
 use super::dependencies::{self, BootChain};
 use super::drop_in::UnitGuard;
 use super::environment::declared_variables;
@@ -82,11 +83,13 @@ pub(super) struct Systemd {
     path: OsString,
     /// /run, or a temporary directory in tests.
     run: PathBuf,
+    /// The family as the check has found it.
+    checked: OnceLock<UnitFamily>,
 }
 
 impl Systemd {
     pub(super) fn new(name: String, resource: String, siblings: Vec<String>) -> Self {
-        Self { name, resource, siblings, path: search_path(), run: PathBuf::from("/run") }
+        Self { name, resource, siblings, path: search_path(), run: PathBuf::from("/run"), checked: OnceLock::new() }
     }
 }
 
@@ -99,7 +102,15 @@ impl Part for Systemd {
     /// unit that a generator links, such as a PostgreSQL cluster: that is its way of being enabled.
     fn check_can_start(&self) -> Result<(), String> {
         let family = self.check_unit()?;
-        if family.unit.get("UnitFileState") == "enabled-runtime" { self.check_boot_chain(&family) } else { Ok(()) }
+        let family = self.checked.get_or_init(|| family);
+        if family.unit.get("UnitFileState") == "enabled-runtime" { self.check_boot_chain(family) } else { Ok(()) }
+    }
+
+    fn images(&self) -> Vec<(String, String)> {
+        self.checked
+            .get()
+            .map(|family| images::versions(family, &self.path, now() + ENGINE_TIMEOUT))
+            .unwrap_or_default()
     }
 
     fn warning(&self) -> Option<String> {
@@ -126,7 +137,13 @@ impl Part for Systemd {
             Err(why) => Some(format!("cannot check the dependencies of {id}: {why}")),
         };
         let policy = survey::restart_warning(&family, &self.path, now() + ENGINE_TIMEOUT);
-        container.into_iter().chain(policy).chain(left).reduce(|first, second| format!("{first}; {second}"))
+        let image = images::warning(&family, &self.path, now() + ENGINE_TIMEOUT);
+        container
+            .into_iter()
+            .chain(policy)
+            .chain(image)
+            .chain(left)
+            .reduce(|first, second| format!("{first}; {second}"))
     }
 
     fn footprint(&self) -> Footprint {
@@ -173,6 +190,9 @@ impl Part for Systemd {
 
     fn give_back(&self) -> Result<Vec<String>, String> {
         self.release()?;
+        if let Some(note) = boot::how_to_enable_generated(&self.query()?.unit) {
+            return Ok(vec![note]);
+        }
         self.enable().map(|()| Vec::new())
     }
 
@@ -190,7 +210,7 @@ impl Part for Systemd {
     }
 
     fn check_adoptable(&self) -> Result<(), String> {
-        if boot::is_enabled(&self.check_usable()?.unit) { Ok(()) } else { self.check() }
+        if boot::can_disable(&self.check_usable()?.unit) { Ok(()) } else { self.check() }
     }
 
     fn runs_unmanaged(&self) -> bool {
@@ -445,10 +465,10 @@ impl Systemd {
             // Do not suggest `--now` for a unit that hastmon manages: it must keep running.
             let now = if has_drop_in(unit, &self.guard()?) { "" } else { "--now " };
             let runtime = if unit.get("UnitFileState") == "enabled-runtime" { "--runtime " } else { "" };
-            let unit = unit.id();
-            return Err(format!(
-                "each boot starts {unit}, so it may run on two hosts ({why}): systemctl disable {runtime}{now}{unit}"
-            ));
+            let id = unit.id();
+            let fix =
+                boot::how_to_disable_generated(unit).unwrap_or_else(|| format!("systemctl disable {runtime}{now}{id}"));
+            return Err(format!("each boot starts {id}, so it may run on two hosts ({why}): {fix}"));
         }
         Ok(family)
     }

@@ -7,18 +7,25 @@ use std::path::PathBuf;
 
 use hastmon_config::Part;
 use hastmon_sys::files;
+use hastmon_sys::program::now;
 
 use super::{QUERY_TIMEOUT, STATUS_TIMEOUT, Stack, after};
-use crate::compose::images::{Image, has_other_image};
+use crate::compose::images::has_other_image;
 use crate::compose::model::{Model, Service, env_files};
 use crate::compose::record::Fact;
-use crate::compose::{LAST_IMAGES_VARIABLE, access, origin};
-use crate::shared::container::{Container, groups};
+use crate::compose::{LAST_IMAGES_VARIABLE, access, origin, volumes};
+use crate::shared::container::{Container, Health, Image, State, groups};
 use crate::shared::footprint::{Footprint, Sign, Store};
 use crate::shared::volume;
 
 impl Stack {
     pub(super) fn check_all(&self) -> Result<(), String> {
+        if let Some(user) = self.engine.rootless_user(now() + STATUS_TIMEOUT) {
+            return Err(format!(
+                "the user {user} runs this stack with a rootless engine, which hastmon cannot stop or move. Run compose \
+                 down as {user}, copy its images and volumes to root's engine, and start it as root"
+            ));
+        }
         let containers = self.engine.containers(after(QUERY_TIMEOUT))?;
         let other = self.engine.alternative().filter(|_| containers.is_empty() && groups::any_exists());
         let other = other.and_then(|podman| podman.containers(after(QUERY_TIMEOUT)).ok());
@@ -36,8 +43,10 @@ impl Stack {
         if is_new {
             self.check_origin(&containers, model)?;
             self.hazards(&containers, model).into_iter().next().map_or(Ok(()), Err)?;
+            self.check_works(&containers, model)?;
         }
         self.check_networks(model)?;
+        self.check_kinds_of_volumes(model)?;
         let services = &model.services;
         if let Some(name) = self.engine.0.optional.iter().find(|name| services.iter().all(|it| it.name != **name)) {
             return Err(format!("the stack has no service {name}: correct optional="));
@@ -68,6 +77,7 @@ impl Stack {
         self.check_volumes()?;
         let model = self.model(&containers)?;
         self.check_networks(model)?;
+        self.check_kinds_of_volumes(model)?;
         self.missing_address(model).map_or(Ok(()), Err)?;
         let named = self.images_of(&model.services)?;
         if self.are_of_last_start(&containers, model, &named) {
@@ -218,6 +228,27 @@ impl Stack {
         let own = format!("{}:{}", self.engine.files(), self.record.path(Fact::Override).display());
         let mut running = containers.iter().filter(|it| it.is_alive() && !it.is_one_off);
         running.find_map(|it| origin::difference(it, model, &own, &env)).map_or(Ok(()), Err)
+    }
+
+    /// An engine leaves a failed container alone, but hastmon would restart and move the stack for it.
+    fn check_works(&self, containers: &[Container], model: &Model) -> Result<(), String> {
+        let found = self.judge(&model.services, containers);
+        let has_failed = |it: &&&Container| found.any_is_alive && it.state != State::Created;
+        let Some(container) = found.failed.iter().find(has_failed) else { return Ok(()) };
+        let option = match container.state {
+            State::Running(Health::Failing) => "unhealthy=report".to_owned(),
+            _ => format!("optional={}", container.service),
+        };
+        Err(format!(
+            "{}, and hastmon would restart and move the stack for that: repair it, or add {option}",
+            container.describe()
+        ))
+    }
+
+    fn check_kinds_of_volumes(&self, model: &Model) -> Result<(), String> {
+        let prefix = format!("{}:", self.engine.name());
+        let replicated = self.replicated.iter().filter_map(|path| path.strip_prefix(&prefix)).map(str::to_owned);
+        volumes::check(&self.engine, &model.external_volumes, &Vec::from_iter(replicated), after(STATUS_TIMEOUT))
     }
 
     fn check_networks(&self, model: &Model) -> Result<(), String> {

@@ -24,6 +24,10 @@ use crate::shared::container::{Container, Health, State};
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause between the restarts of a container that exits while another one is still starting.
 const RESTART_INTERVAL: Duration = Duration::from_secs(2);
+/// For this long after a start, or for `start_timeout` if that is longer, a container may exit because another one is
+/// not ready. That covers the crash recovery of a database. An engine would retry forever, but a container that cannot
+/// work on this host looks the same, and the stack must then move.
+const RETRY_TIME: Duration = Duration::from_secs(5 * 60);
 
 impl Stack {
     pub(super) fn start_or_repair(&self) -> Result<(), String> {
@@ -72,11 +76,14 @@ impl Stack {
         if !all.is_empty() {
             self.while_starting(|| self.engine.run(&["restart"], &all, None))?;
         }
-        if unhealthy.is_empty() {
+        let retried =
+            if self.may_retry() { with(|state| matches!(state, State::Exited(Some(1..) | None))) } else { Vec::new() };
+        if unhealthy.is_empty() && retried.is_empty() {
             return Ok(());
         }
-        // Otherwise a fault of this host would count as a migration, and the resource would not move.
         let restarted = self.engine.containers(after(QUERY_TIMEOUT))?;
+        self.set_phase(Phase::Retried(now()), &restarted, |container| retried.contains(&container.id))?;
+        // Otherwise a fault of this host would count as a migration, and the resource would not move.
         self.set_phase(Phase::Established, &restarted, |container| unhealthy.contains(&container.id))
     }
 
@@ -124,6 +131,10 @@ impl Stack {
         self.set_phase(Phase::Waiting, &containers, |it| {
             !it.is_alive() && model.definitions.contains_key(&it.service)
         })?;
+        // A repair, such as that of a removed container, is no new start.
+        if !before.iter().any(Container::is_alive) {
+            self.record.write(Fact::RetriesUntil, &(now() + RETRY_TIME.max(self.limit)))?;
+        }
         self.record.write(Fact::Services, &model.services)?;
         self.complete(&model.services)
     }
@@ -192,6 +203,10 @@ impl Stack {
         for container in containers.iter().filter(|it| !it.is_one_off && !line.optional.contains(&it.service)) {
             match container.state {
                 State::Created => is_ready &= !found.is_starting,
+                State::Exited(Some(1..) | None) if found.minor.iter().any(|it| it.id == container.id) => {
+                    is_ready &= !found.is_starting
+                }
+                State::Running(_) if container.is_retried && container.health_check.is_empty() => is_ready = false,
                 State::Running(Health::Starting) if !line.keeps_unhealthy && !passed.contains(&container.id) => {
                     let until = self.deadline.min(now() + QUERY_TIMEOUT);
                     match self.engine.run(&["exec", &container.id], &container.health_check, Some(until)) {

@@ -57,6 +57,9 @@ const VALUE_OPTIONS: [&str; 13] = [
     "--wait-timeout",
 ];
 
+/// Each argument that may be an image costs a question to the engine.
+const MAX_IMAGE_CANDIDATES: usize = 12;
+
 /// The objects that a call acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -125,6 +128,27 @@ impl Call {
         )
     }
 
+    /// Whether it creates its containers, as opposed to starting existing ones.
+    pub(crate) fn creates(&self) -> bool {
+        self.command != "start"
+    }
+
+    /// Whether it downloads an image that the host already has.
+    pub(crate) fn pulls(&self) -> bool {
+        self.command == "pull" || matches!(self.option(&["--pull"]), Some("always" | "newer"))
+    }
+
+    /// The arguments of `run` among which the image is, in their order. systemd shows a command line without its quotes,
+    /// so the rest of an option's value may come first.
+    pub(crate) fn image_candidates(&self) -> Vec<String> {
+        let is_name = |word: &&str| {
+            word.starts_with(|first: char| first.is_ascii_lowercase() || first.is_ascii_digit())
+                && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-:/@".contains(&byte))
+        };
+        let others = if self.command == "run" { self.split_up_to(usize::MAX).1 } else { Vec::new() };
+        others.into_iter().filter(is_name).take(MAX_IMAGE_CANDIDATES).map(str::to_owned).collect()
+    }
+
     /// Whether it ends containers. `kill --signal=HUP` does not.
     pub(crate) fn ends(&self) -> bool {
         let signal = self.option(&["-s", "--signal"]).filter(|_| self.command == "kill");
@@ -179,12 +203,17 @@ impl Call {
     /// Options with their values, and the other arguments. Those of `run` end at the image: the rest is the
     /// container's.
     fn split(&self) -> (Vec<(&str, &str)>, Vec<&str>) {
+        self.split_up_to(if self.command == "run" { 0 } else { usize::MAX })
+    }
+
+    /// Ends where more than `most` arguments are no options.
+    fn split_up_to(&self, most: usize) -> (Vec<(&str, &str)>, Vec<&str>) {
         let (mut options, mut others) = (Vec::new(), Vec::new());
         let is_run = self.command == "run";
         let mut words = self.arguments.iter().map(String::as_str).peekable();
         while let Some(word) = words.next() {
             if !word.starts_with('-') {
-                if is_run {
+                if others.len() == most {
                     break;
                 }
                 others.push(word);

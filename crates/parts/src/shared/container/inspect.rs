@@ -9,6 +9,9 @@ use super::groups;
 use crate::shared::footprint::{Footprint, Sign, Store, written_files};
 use crate::shared::volume;
 
+/// MongoDB's image declares this volume, which only the configuration server of a sharded cluster uses.
+const USUALLY_UNUSED: &str = "/data/configdb";
+
 /// The result of a container's own health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Health {
@@ -69,6 +72,8 @@ pub(crate) struct Container {
     pub(crate) is_one_off: bool,
     pub(crate) image_id: String,
     pub(crate) state: State,
+    /// hastmon has restarted it a moment ago, after an exit during the start of its stack.
+    pub(crate) is_retried: bool,
     /// When it was last started. The text only tells one run from another.
     pub(crate) started_at: String,
     /// The policy by which the engine starts it again, if it has one.
@@ -113,6 +118,7 @@ impl Container {
             is_one_off: label("oneoff") == "True",
             image_id: text(value, "/Image").to_owned(),
             state: state_of(value),
+            is_retried: false,
             started_at: text(value, "/State/StartedAt").to_owned(),
             ports: ports_of(value),
             environment: words_at(value, "/Config/Env").map(str::to_owned).collect(),
@@ -131,6 +137,7 @@ impl Container {
         let state = match self.state {
             State::Created => "has not started".to_owned(),
             State::Running(Health::Good) => "runs".to_owned(),
+            State::Running(Health::Starting) if self.is_retried => "has exited, and was just restarted".to_owned(),
             State::Running(Health::Starting) => "has not passed its health check yet".to_owned(),
             State::Running(Health::Failing) => "is unhealthy".to_owned(),
             State::Paused => "is paused".to_owned(),
@@ -175,6 +182,10 @@ impl Container {
             return None;
         }
         if is_anonymous(name) {
+            let is_empty = || Path::new(source).read_dir().is_ok_and(|mut entries| entries.next().is_none());
+            if seen_as == Path::new(USUALLY_UNUSED) && is_empty() {
+                return None;
+            }
             return Some(Store { name: source.to_owned(), seen_as, sign: Sign::Unnamed(self.name.clone()) });
         }
         let mut volumes = ["docker", "podman"].into_iter().map(|engine| format!("{engine}:{name}"));

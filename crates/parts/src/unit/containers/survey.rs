@@ -75,7 +75,7 @@ fn list(engine: &Engine<'_>) -> Vec<Container> {
     engine.targets.iter().filter_map(|target| list_target(engine, target)).flatten().collect()
 }
 
-fn list_target(engine: &Engine<'_>, target: &Target) -> Option<Vec<Container>> {
+pub(super) fn list_target(engine: &Engine<'_>, target: &Target) -> Option<Vec<Container>> {
     let output = |words: Vec<String>| {
         engine.environment.run(&words, engine.until).ok().filter(|ran| ran.succeeded()).map(|ran| ran.output)
     };

@@ -9,7 +9,7 @@ use super::*;
 fn nginx(programs: &MockPrograms) -> Systemd {
     let run = programs.directory().join("run");
     fs::create_dir_all(run.join("systemd/system")).unwrap();
-    Systemd { name: "nginx".into(), resource: "web".into(), siblings: Vec::new(), path: programs.path(), run }
+    Systemd { path: programs.path(), run, ..Systemd::new("nginx".into(), "web".into(), Vec::new()) }
 }
 
 fn permission(programs: &MockPrograms) -> PathBuf {
@@ -31,6 +31,27 @@ fn hanging_stop_leaves_time_to_kill_the_unit() {
     nginx(&programs).stop(Duration::from_secs(8)).unwrap();
     assert!(now() - began >= Duration::from_secs(6));
     assert!(programs.log().contains("stop --job-mode=ignore-dependencies"), "{}", programs.log());
+}
+
+#[test]
+fn generated_unit_is_disabled_in_its_source() {
+    let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+    for (source, fix, is_adoptable) in [
+        (
+            "/etc/containers/systemd/nginx.container",
+            "remove the section [Install] from /etc/containers/systemd/nginx.c",
+            false,
+        ),
+        ("/etc/fstab", "add the option noauto to its line in /etc/fstab", false),
+        ("/etc/init.d/nginx", "systemctl disable --now nginx.service", true),
+    ] {
+        programs.put(
+            "shown",
+            &format!("{ACTIVE}UnitFileState=generated\nWantedBy=multi-user.target\nSourcePath={source}\n"),
+        );
+        assert!(nginx(&programs).check().unwrap_err().contains(fix), "{source}");
+        assert_eq!(nginx(&programs).check_adoptable().is_ok(), is_adoptable, "{source}");
+    }
 }
 
 #[test]

@@ -17,7 +17,9 @@ impl Systemd {
         let mut outcomes = Vec::new();
         let part = |(resource, name): &(String, String)| {
             let (name, resource) = (name.clone(), resource.clone());
-            Self { name, resource, siblings: Vec::new(), path: self.path.clone(), run: self.run.clone() }.guard().ok()
+            Self { path: self.path.clone(), run: self.run.clone(), ..Self::new(name, resource, Vec::new()) }
+                .guard()
+                .ok()
         };
         let configured: Vec<UnitGuard> = claims.units.iter().filter_map(part).collect();
         outcomes.extend(configured.iter().filter_map(|guard| guard.set_owner(&claims.owner).err()).map(Upkeep::Failed));
