@@ -104,7 +104,7 @@ impl Cluster {
         }
         site.nodes().filter(|_| settings.has("wiki")).for_each(wiki::install);
         site.nodes().filter(|_| settings.has("shop")).for_each(shop::install);
-        site.nodes().filter(|_| settings.has("stack")).for_each(stack::install);
+        site.nodes().filter(|_| settings.has("stack")).for_each(|node| stack::install(node, settings));
         site.members().filter(|_| settings.has("job")).for_each(job::install);
         configure(&site, settings);
         if settings.uses_pgbouncer {
@@ -234,6 +234,20 @@ impl Cluster {
                         "for old in {kept}; do [ ! -e $old ] || mv $old $(mktemp -dp /var/lib); done; sync -f /var/lib"
                     ));
                 }
+            }
+        }
+        notes
+    }
+
+    /// Declares each node repaired on which a start has failed, as `view` advises. Returns a note for each.
+    pub fn confirm_repairs(&self, view: &Value) -> Vec<String> {
+        let (problems, mut notes) = (view["problems"].to_string(), Vec::new());
+        for resource in self.settings.resources {
+            let words = format!("role secondary {resource}");
+            let is_advised =
+                |node: &&Machine| problems.contains(&format!("or run on {}: hastmonctl {words}", node.name));
+            for node in self.site.nodes().filter(is_advised) {
+                notes.push(format!("{resource} repaired on {} ({:?})", node.name, self.order(node.name, &words)));
             }
         }
         notes
@@ -422,7 +436,7 @@ fn configuration(settings: &Settings) -> String {
             "web" => format!("{floating}\n{web}"),
             "wiki" => format!("{}\n{floating}", wiki::LINES),
             "shop" => format!("{}\n{floating}\n{}", shop::line(&settings.mariadb_options), settings.line),
-            "stack" => format!("{}\n{floating}", stack::LINES),
+            "stack" => format!("{}\n{floating}", stack::lines(settings)),
             "job" => format!("{}\n{floating}", job::LINES),
             _ => format!("{floating}\nallow_address_on_both on"),
         };

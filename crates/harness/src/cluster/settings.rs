@@ -40,6 +40,8 @@ pub struct Settings {
     pub database_disk: Option<DatabaseDisk>,
     pub has_groups: bool,
     pub has_alerts: bool,
+    /// The container of stack also runs PostgreSQL. Earlier releases refuse that.
+    pub has_database_in_stack: bool,
     /// A further line for the resources db and shop.
     pub line: String,
     /// The options of the `mariadb` line.
@@ -65,6 +67,7 @@ impl Settings {
             resources,
             uses_pgbouncer: false,
             has_groups: true,
+            has_database_in_stack: false,
             has_alerts: false,
             has_direct_clients: false,
             database_disk: None,
@@ -97,6 +100,7 @@ impl Settings {
             has_alerts: false,
             has_direct_clients: false,
             database_disk: None,
+            has_database_in_stack: true,
             has_groups: variable("HASTMON_SOAK_CGROUPS") != Some(0),
             line: variable("HASTMON_SOAK_LINE").unwrap_or_default(),
             mariadb_options: variable("HASTMON_SOAK_MARIADB").unwrap_or_default(),

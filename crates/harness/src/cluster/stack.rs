@@ -1,14 +1,17 @@
 //! The resource stack: a Compose stack with one container and a replicated bind mount. The engine is the mock
-//! engine.sh, and the container runs stack.py.
+//! engine.sh, and the container runs stack.py, and may also run PostgreSQL.
 
 use std::collections::BTreeSet;
 use std::{fs, io};
 
+use socket2::SockAddr;
+
 use crate::cluster::machine::Machine;
+use crate::cluster::protocols::Postgresql;
+use crate::cluster::settings::Settings;
 use crate::cluster::site::Site;
 use crate::time::WAIT_TIMEOUT;
 
-pub const LINES: &str = "directory /var/lib/stack\ncompose /var/lib/stack engine=docker";
 pub const PORT: u16 = 8082;
 /// The container stores each number as a file in this directory.
 pub const DATA: &str = "/var/lib/stack/data";
@@ -22,6 +25,15 @@ pub const STARTED_IMAGE: &str = "/var/lib/engine/image";
 /// Shell commands that the container runs first, if a host has this file. It is unhealthy meanwhile.
 pub const MIGRATION: &str = "/var/lib/stack.migration";
 
+/// A link to PostgreSQL's programs, if the container runs that server.
+const PROGRAMS: &str = "/var/lib/stack.bin";
+/// The data is two levels below its volume, as in the official image, and the socket has a volume too.
+const CREATE_DATABASE: &str = "cd /var/lib/stack; install -d -o postgres db sockets
+    runuser -u postgres -- initdb --no-sync --wal-segsize=1 --locale=C --auth=trust db/18/docker
+    echo \"listen_addresses = ''\nunix_socket_directories = '$PWD/sockets'\nrecovery_init_sync_method = syncfs
+    shared_buffers = 16MB\nmax_wal_size = 4MB\nmin_wal_size = 2MB\ncheckpoint_timeout = 30s\" >>db/18/docker/postgresql.conf
+    echo 'CREATE TABLE written (id bigint)' | runuser -u postgres -- postgres --single -F -D $PWD/db/18/docker postgres";
+
 const COMPOSE_FILE: &str = "name: stack
 services:
   web:
@@ -31,6 +43,11 @@ services:
     volumes: ['./data:/data']
 ";
 
+pub fn lines(settings: &Settings) -> String {
+    let option = if settings.has_database_in_stack { " databases=allow" } else { "" };
+    format!("directory /var/lib/stack{option}\ncompose /var/lib/stack engine=docker")
+}
+
 /// Installs and starts the engine on a host that has just booted. hastmon searches this directory first.
 pub fn mount(member: &Machine) {
     member.shell("mount -t tmpfs -o mode=755 none /usr/local/sbin");
@@ -39,13 +56,31 @@ pub fn mount(member: &Machine) {
 }
 
 /// Only the first node begins with the stack's files.
-pub fn install(node: &Machine) {
+pub fn install(node: &Machine, settings: &Settings) {
     node.save(PROGRAM, include_str!("stack.py"));
     node.shell("mkdir /var/lib/stack");
     if node.name == "a" {
         node.shell(&format!("mkdir {DATA}"));
         node.save(FILE, COMPOSE_FILE);
     }
+    if settings.has_database_in_stack {
+        node.shell(&format!("ln -s $(dirname $(realpath $(command -v initdb))) {PROGRAMS}"));
+        if node.name == "a" {
+            node.shell(CREATE_DATABASE);
+        }
+    }
+}
+
+/// The numbers of which the primary has both the file and the row. `replica recover` brings back only files.
+pub fn committed(primary: &Machine) -> io::Result<Vec<String>> {
+    let files = stored(primary)?;
+    if !primary.path(PROGRAMS).is_symlink() {
+        return Ok(files);
+    }
+    let socket = SockAddr::unix(primary.path("/var/lib/stack/sockets/.s.PGSQL.5432"))?;
+    let rows = Postgresql::open(&socket, "postgres", "postgres", WAIT_TIMEOUT)?.query("SELECT id FROM written")?;
+    let rows = BTreeSet::from_iter(rows);
+    Ok(files.into_iter().filter(|number| rows.contains(number)).collect())
 }
 
 /// The numbers in a node's files.

@@ -106,7 +106,7 @@ pub(crate) const COMPOSE: Kind = Kind {
     resources: &["stack"],
     loss: Loss::NotCopied { copied: stack::stored, kept: Some(stack::files_anywhere) },
     write: |_, number| send_number(stack::PORT, number),
-    read: stack::stored,
+    read: stack::committed,
     delete: "rm /var/lib/stack/data/$0",
     serve_alone: "/usr/local/sbin/docker compose up --detach",
     sabotages: &[],

@@ -73,6 +73,6 @@ fn directory_with_sqlite_and_git() {
 }
 
 #[test]
-fn compose() {
+fn compose_with_postgresql() {
     fulfil(&kinds::COMPOSE, WITH_WITNESS);
 }

@@ -75,7 +75,7 @@ pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
             "shop" => findings.extend([judge.check_orders(), judge.check_standbys("shop", shop::stored)]),
             "stack" => {
                 let stored: Reader = |node, _| stack::stored(node);
-                findings.push(judge.check_files("stack", stored, stack::files_anywhere));
+                findings.push(judge.check_files("stack", |node, _| stack::committed(node), stack::files_anywhere));
                 findings.extend([judge.check_standbys("stack", stored), judge.check_one_instance("stack")]);
             }
             "job" => findings.push(judge.check_one_instance("job")),

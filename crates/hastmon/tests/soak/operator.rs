@@ -90,6 +90,7 @@ impl<'a> Operator<'a> {
                     self.notes.extend((!words.starts_with("explain")).then(|| format!("advised: {words}")));
                 }
                 self.notes.extend(cluster.recover_files(&view));
+                self.notes.extend(cluster.confirm_repairs(&view));
                 advised = now();
             }
             pause(ASK_INTERVAL);

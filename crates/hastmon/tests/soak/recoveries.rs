@@ -55,6 +55,11 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "stuck-route", suits: |run| run.has("web"), play: move_without_the_route },
     Recovery { name: "failing-optional", suits: |run| run.has("wiki"), play: fail_the_optional_part },
     Recovery { name: "pulled-image", suits: |run| run.has("stack") && !run.is_pair(), play: boot_with_a_new_image },
+    Recovery {
+        name: "failed-start",
+        suits: |run| run.has("stack") && run.members.contains(&WITNESS),
+        play: fail_a_start,
+    },
     Recovery { name: "lost-spare", suits: Settings::is_pair, play: lose_the_idle_host },
     Recovery { name: "stopped-pair", suits: Settings::is_pair, play: take_a_stopped_resource_over },
     Recovery { name: "two-takeovers", suits: |run| run.is_pair() && run.has("db"), play: take_over_in_turn },
@@ -308,6 +313,25 @@ fn fail_the_optional_part(scene: &mut Scene, _: &mut Case) -> Result<(), Finding
         outcome = reported.and(restarted);
     })?;
     outcome
+}
+
+/// The stack does not start on the standby. After a boot that node is still not ready, until the operator says so.
+fn fail_a_start(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
+    let (cluster, primary) = (scene.cluster, scene.primary("stack"));
+    let standby = cluster.site.nodes().find(|node| node.name != primary).unwrap();
+    standby.save(stack::MIGRATION, "exit 1");
+    cluster.order(primary, &format!("switchover stack {}", standby.name));
+    let returned = require(cluster, "the stack has returned", || {
+        cluster.site.holders("stack") == [primary]
+            && cluster.ask(standby.name, "status stack").contains("role: secondary")
+    });
+    standby.shell(&format!("rm {}; sync", stack::MIGRATION));
+    returned?;
+    standby.power_off();
+    cluster.power_on(standby);
+    let is_reported = || cluster.ask(WITNESS, "cluster").contains("its last start has failed");
+    require(cluster, "the node is still not ready", is_reported)?;
+    succeed(cluster, standby.name, "role secondary stack")
 }
 
 /// Both nodes have pulled another version of the stack's image when all hosts lose their power. Nobody has ordered that
