@@ -218,7 +218,7 @@ impl Cluster {
     }
 
     /// Follows the advice to bring back the files that were set aside, and moves the conflicting ones away, as
-    /// docs/directory.md says. Returns a note for each host on which it has acted.
+    /// docs/directory.md says. Deletes the databases that were set aside. Returns a note for each host on which it has acted.
     pub fn recover_files(&self, view: &Value) -> Vec<String> {
         let (problems, mut notes) = (view["problems"].to_string(), Vec::new());
         for resource in self.settings.resources {
@@ -231,7 +231,8 @@ impl Cluster {
                 if code == Some(0) {
                     let kept = format!("/var/lib/hastmon/files-{resource}/trees/*/set-aside/*");
                     node.shell(&format!(
-                        "for old in {kept}; do [ ! -e $old ] || mv $old $(mktemp -dp /var/lib); done; sync -f /var/lib"
+                        "for old in {kept}; do [ ! -e $old ] || mv $old $(mktemp -dp /var/lib); done
+                         rm -rf /var/lib/hastmon/files-{resource}/trees/*/set-aside-databases/*; sync -f /var/lib"
                     ));
                 }
             }

@@ -15,7 +15,7 @@ A database can move in these ways. A switchover loses nothing in any of them:
   - With a `postgresql` or `mariadb` line, for a server on the host. A failover loses no commit.
     Recommended if no commit may be lost.
   - As files, with databases=allow. A failover loses the commits of the last seconds, at most max_lag (60 s).
-    The server then recovers as after a power loss. See docs/directory.md for the sizes that this suits.
+    The server then recovers as after a power loss. See docs/databases-as-files.md for its limits.
   - With `drbd`, which needs a spare disk. A failover loses no commit.
 ";
 

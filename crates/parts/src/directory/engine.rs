@@ -49,6 +49,7 @@
 //! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged`, `progress` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
 //! | Between nodes | `wire`, `trouble`, `compare`, `recover`, `deletions` |
+//! | Data directories of servers | `databases`, `doublewrite`, `send/relations`, `send/tablespaces`, `whole` |
 //! | With a node that runs 0014a6ba | `per_file` |
 
 mod aside;
@@ -56,9 +57,11 @@ mod blocks;
 mod change;
 mod compare;
 mod content;
+mod databases;
 mod decide;
 mod deletions;
 mod dir;
+mod doublewrite;
 mod driver;
 mod follow;
 #[cfg(test)]
@@ -92,6 +95,7 @@ mod staged;
 mod store;
 mod trouble;
 mod upstream;
+mod whole;
 mod wire;
 mod writers;
 

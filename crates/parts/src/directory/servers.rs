@@ -1,4 +1,4 @@
-//! Recognizes the data directories of database servers, which need the option `databases=allow`.
+//! Recognizes the data directories of database servers, which need the option `databases=allow`, and their files.
 
 use std::fmt;
 use std::path::Path;
@@ -22,6 +22,9 @@ impl fmt::Display for Server {
     }
 }
 
+/// The name of PostgreSQL's control file, in the directory `global`.
+pub(super) const CONTROL_FILE: &[u8] = b"pg_control";
+
 /// The files that only a data directory has.
 const SIGNS: [(&str, Server); 5] = [
     ("global/pg_control", Server::Postgresql),
@@ -33,7 +36,7 @@ const SIGNS: [(&str, Server); 5] = [
 
 /// Whether a file of this name can make [`data_directory`] return something.
 pub(super) fn may_be_sign(name: &[u8]) -> bool {
-    name == b"pg_control" || SIGNS.iter().any(|(sign, _)| sign.as_bytes() == name)
+    name == CONTROL_FILE || SIGNS.iter().any(|(sign, _)| sign.as_bytes() == name)
 }
 
 /// The data directory and its server, if `file` shows that there is one.
@@ -41,9 +44,9 @@ pub(super) fn data_directory(file: &Path) -> Option<(&Path, Server)> {
     let (sign, server) = SIGNS.iter().find(|(sign, _)| file.ends_with(sign))?;
     let data = file.ancestors().nth(sign.split('/').count())?;
     // Each database within a PostgreSQL data directory or tablespace has a version file too.
-    let is_number = data.file_name().is_some_and(|name| name.to_string_lossy().parse::<u32>().is_ok());
+    let is_numbered = data.file_name().is_some_and(|name| is_number(name.as_encoded_bytes()));
     let parent = data.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
-    if is_number && (parent == "base" || parent.starts_with("PG_")) {
+    if is_numbered && (parent == "base" || parent.starts_with("PG_")) {
         return None;
     }
     Some((data, *server))
@@ -61,7 +64,89 @@ pub(super) fn refusal(tree: &Path, file: &Path) -> Option<String> {
     };
     Some(format!(
         "{} is a data directory of {server}. If a failover may lose the commits of the last seconds, add \
-         databases=allow to this line. Otherwise {remedy}, and replicate it with {line}. See docs/directory.md",
+         databases=allow to this line. Otherwise {remedy}, and replicate it with {line}. See docs/databases-as-files.md",
         data.display()
     ))
+}
+
+/// The server whose data directory this is.
+pub(super) fn of(data: &Path) -> Option<Server> {
+    SIGNS.iter().find(|(sign, _)| data.join(sign).exists()).map(|(_, server)| *server)
+}
+
+/// Whether InnoDB writes a file of this name asynchronously. Its logs are written with ordinary calls.
+pub(super) fn is_tablespace(name: &[u8]) -> bool {
+    let is_numbered = |start: &[u8]| name.strip_prefix(start).is_some_and(is_number);
+    [&b"ibdata"[..], b"undo", b"undo_"].into_iter().any(is_numbered)
+        || [&b".ibd"[..], b".ibu", b".dblwr"].into_iter().any(|end| name.ends_with(end))
+}
+
+/// Whether this can be a file of a table or index of PostgreSQL, such as 16384, 16384.1 or 16384_vm.
+pub(super) fn is_relation(name: &[u8]) -> bool {
+    let mut parts = name.splitn(2, |byte| *byte == b'.');
+    let first = parts.next().unwrap_or_default();
+    is_number(first.strip_suffix(b"_vm").or(first.strip_suffix(b"_fsm")).unwrap_or(first)) && parts.all(is_number)
+}
+
+/// Whether a server may change a file of this name at any place, even if it has only grown so far.
+pub(super) fn has_pages(name: &[u8]) -> bool {
+    let endings = [&b".wt"[..], b".MAD", b".MAI", b".MYD", b".MYI"];
+    is_relation(name) || is_tablespace(name) || endings.into_iter().any(|end| name.ends_with(end))
+}
+
+fn is_number(text: &[u8]) -> bool {
+    !text.is_empty() && text.iter().all(u8::is_ascii_digit)
+}
+
+/// The facts in PostgreSQL's control file that decide what its recovery repairs.
+#[derive(Clone, Copy)]
+pub(super) struct Control {
+    /// The server has finished its start, and has not begun to shut down.
+    is_running: bool,
+    /// `full_page_writes` was on at the last checkpoint.
+    pub(super) logs_whole_pages: bool,
+    /// `wal_level` is above `minimal`, with which new tables are not logged.
+    logs_new_tables: bool,
+}
+
+impl Control {
+    /// The length of the file's start, which has all these facts.
+    pub(super) const BYTES: usize = 176;
+
+    /// `None` unless the file has the layout of PostgreSQL 12 to 18 on a 64-bit host.
+    pub(super) fn parse(start: &[u8; Self::BYTES]) -> Option<Self> {
+        const VERSIONS: [u32; 4] = [1201, 1300, 1700, 1800];
+        const IN_PRODUCTION: u32 = 6;
+        let number = |at: usize| Some(u32::from_ne_bytes(*start.get(at..)?.first_chunk()?));
+        let (version, state, full_page_writes, wal_level) = (number(8)?, number(16)?, *start.get(56)?, number(172)?);
+        let is_known = cfg!(target_pointer_width = "64") && VERSIONS.contains(&version);
+        is_known.then_some(Self {
+            is_running: state == IN_PRODUCTION,
+            logs_whole_pages: full_page_writes == 1,
+            logs_new_tables: matches!(wal_level, 1 | 2),
+        })
+    }
+
+    /// Whether a recovery repeats every write to a table or index since the last checkpoint.
+    pub(super) const fn replays_all_writes(self) -> bool {
+        self.is_running && self.logs_whole_pages && self.logs_new_tables
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_are_no_files_with_pages() {
+        for name in ["ibdata1", "undo_001", "undo002", "mysql.ibd", "#ib_16384_0.dblwr"] {
+            assert!(is_tablespace(name.as_bytes()) && !is_relation(name.as_bytes()), "{name}");
+        }
+        for name in ["16384", "16384.12", "16384_vm", "16384_fsm.1"] {
+            assert!(is_relation(name.as_bytes()) && has_pages(name.as_bytes()), "{name}");
+        }
+        for name in ["ib_logfile0", "#ib_redo7", "binlog.000001", "undo.txt", "16384_init", "t3_16384", "16384."] {
+            assert!(!has_pages(name.as_bytes()), "{name}");
+        }
+    }
 }

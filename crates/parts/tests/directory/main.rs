@@ -2,6 +2,7 @@
 #![cfg(test)]
 #![cfg(target_os = "linux")]
 
+mod databases;
 mod harm;
 mod model;
 mod moments;

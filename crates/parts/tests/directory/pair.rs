@@ -90,6 +90,7 @@ impl Pair {
         fs::create_dir_all(&setup.state_dir).unwrap();
         let max_lag = fs::read_to_string("max_lag").unwrap_or_else(|_| "60s".to_owned()).trim().to_owned();
         let options = DirectoryOptions::of(&[("exclude".into(), "*.local".into()), ("max_lag".into(), max_lag)]);
+        let options = DirectoryOptions { allows_databases: fs::exists("databases").unwrap(), ..options };
         let more = Tree { name: "/more".into(), path: path.with_extension("more"), options: options.clone() };
         let (lines, host) = (fs::read_to_string("lines").unwrap_or_default(), path.with_extension("host"));
         let line = |name: &str| Tree { name: format!("/{name}"), path: host.join(name), options: options.clone() };

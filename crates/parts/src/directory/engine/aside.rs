@@ -116,6 +116,8 @@ impl<'a> Keeper<'a> {
             is_reported |= time(dir.stat(name)?) > time(staged.dir.stat(&staged.name)?);
         }
         is_reported = is_reported && !self.always_changes(key);
+        // A data directory has been set aside whole if need be, and one of its files alone is not worth a warning.
+        is_reported &= self.store.record.is_replacing || !self.store.databases.contains(&self.store.index, key);
         self.keep_family(if is_reported { self.category() } else { KeptCategory::Deleted }, &family, leaves_tree)
     }
 

@@ -25,7 +25,7 @@ use super::upstream::{
     ChangeSignal, Common, Connection, Follow, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone,
 };
 use super::wire::{End, Hello, Link, Listed, MomentRequest, Peer, Rename, Request};
-use super::{lock, random};
+use super::{lock, random, whole};
 use crate::shared::job::Job;
 
 /// The pause before asking again for a moment that could not be found or used.
@@ -162,6 +162,13 @@ impl Receiver {
     }
 
     fn install(&mut self, reached: Option<Reached>) -> Result<bool, Failure> {
+        if whole::keep(&self.shared, &self.peer, &|key, own| self.stage.has_older_file(key, own))? {
+            // The next moment must undo every local change in the data directory.
+            self.listing = Listing::Due;
+            if reached.is_some() {
+                return Ok(false);
+            }
+        }
         self.stage.install(&self.shared, &self.peer, &mut self.hard_links, reached, &self.approval)
     }
 

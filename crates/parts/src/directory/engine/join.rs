@@ -15,7 +15,7 @@ use super::shared::Shared;
 use super::store::Changed;
 use super::upstream::{Connection, Follow, POLL_INTERVAL};
 use super::wire::Peer;
-use super::{per_file, random};
+use super::{per_file, random, whole};
 use crate::shared::backoff::Backoff;
 use crate::shared::job::Job;
 
@@ -137,6 +137,9 @@ impl Pull {
         store.revise(&|entry| joining.classify(*entry) != *entry, &mut |store, key, entry| {
             store.set(key, Some(joining.classify(entry)));
         });
+        if store.record.source != theirs.source {
+            whole::distrust_versions(&mut store);
+        }
         // The marks must be on disk first. The new record no longer shows that this copy has diverged, so a restart
         // could not make them again.
         store.commit();

@@ -198,6 +198,10 @@ impl Meta {
         self.modified.0 == stat.stx_mtime.tv_sec
     }
 
+    pub(super) fn is_older_than(&self, stat: &Stat) -> bool {
+        self.modified < Self::basic(stat).modified
+    }
+
     pub(super) fn has_access_of(&self, stat: &Stat) -> bool {
         let other = Self::basic(stat);
         (self.mode, self.owner) == (other.mode, other.owner)

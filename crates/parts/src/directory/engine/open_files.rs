@@ -11,9 +11,9 @@ use hastmon_sys::program::now;
 use super::index::{Entry, Kind};
 use super::key::Key;
 use super::notify::Notifier;
-use super::processor_time;
 use super::store::{Cause, MAX_CHANGED, Store, is_on_tmpfs};
 use super::writers::{WriteMode, Writers, Written, disks_of};
+use super::{doublewrite, processor_time};
 use crate::shared::job::Job;
 
 /// While files change, the pause after a survey is this multiple of its processor time, and at least the minimum. It
@@ -36,8 +36,11 @@ struct OpenFile {
 
 #[derive(Default)]
 pub(super) struct OpenFiles {
-    /// The running survey, which returns its processor time too. It has its own thread, because /proc can block.
-    survey: Option<Job<(Writers, Duration)>>,
+    /// The running survey, which returns `unprotected` and its processor time too. It has its own thread, because /proc
+    /// can block.
+    survey: Option<Job<(Writers, Vec<Key>, Duration)>>,
+    /// The data directories whose servers run without a doublewrite buffer.
+    unprotected: Vec<Key>,
     began: Duration,
     /// The result of the last survey. The next one reuses it for processes that have not run since, until the time
     /// `expires`.
@@ -75,13 +78,13 @@ impl OpenFiles {
             return;
         }
         let (max_lag, has_changed) = (store.roots.max_lag(), store.record.offset != self.offset);
-        if let Some(Ok((writers, took))) = Job::finish(&mut self.survey, Duration::ZERO) {
+        if let Some(Ok((writers, unprotected, took))) = Job::finish(&mut self.survey, Duration::ZERO) {
             let (start, earlier) = (processor_time(), self.files.keys().cloned().collect());
             self.look_up(store, writers.files());
             self.examine(store, notifier, earlier);
             self.short_pause = ((took + processor_time().saturating_sub(start)) * PAUSE_FACTOR).max(MIN_PAUSE);
             self.long_pause = if has_changed { self.short_pause } else { (self.long_pause * 2).min(max_lag) };
-            self.writers = writers;
+            (self.writers, self.unprotected) = (writers, unprotected);
             return;
         }
         let pause = if has_changed { self.short_pause } else { self.long_pause };
@@ -92,8 +95,15 @@ impl OpenFiles {
             let (earlier, disks) = (std::mem::take(&mut self.writers), disks_of(&mut store.access()));
             self.created_earlier.append(&mut self.created);
             self.began = now();
-            // The thread is new, so all of its processor time is that of the survey.
-            self.survey = Some(Job::start(move || Ok((earlier.refreshed(&disks), processor_time()))));
+            let directories = store.databases.directories(&store.index).into_keys();
+            let with_inode = |data: Key| Some((store.index.present(&data.join(b"ibdata1"))?.inode, data));
+            let mut servers: Vec<_> = directories.filter_map(with_inode).collect();
+            self.survey = Some(Job::start(move || {
+                let writers = earlier.refreshed(&disks);
+                servers.retain(|(inode, _)| writers.processes_of(&[*inode]).into_iter().any(doublewrite::is_off));
+                // The thread is new, so all of its processor time is that of the survey.
+                Ok((writers, servers.into_iter().map(|(_, data)| data).collect(), processor_time()))
+            }));
         }
     }
 
@@ -110,6 +120,9 @@ impl OpenFiles {
         };
         for (key, entry) in store.index.after(None, &is_written) {
             let Some(&mode) = self.written.get(&entry.inode) else { continue };
+            // Tablespaces are examined after each moment, however many there are.
+            let is_covered = mode == WriteMode::Direct && store.databases.tablespaces.contains_key(&key);
+            let mode = if is_covered { WriteMode::Descriptor } else { mode };
             let file = match earlier.remove(&key) {
                 Some(known) if known.mode == mode => known,
                 _ => {
@@ -164,6 +177,13 @@ impl OpenFiles {
                 store.roots.show(key)
             );
             all.push(("mappings".to_owned(), text));
+        }
+        for path in self.unprotected.iter().map(|data| store.roots.show(data)) {
+            let text = format!(
+                "the server in {path} runs without innodb_doublewrite, so a failover can leave damaged pages. Turn it \
+                 on, and restart the server"
+            );
+            all.push((path, text));
         }
         if self.survey.is_some() && now() > self.began + store.roots.max_lag() {
             let text = "listing the open files in /proc hangs, so writes through new mappings are noticed late. Look \

@@ -24,6 +24,7 @@ use super::shared::Shared;
 use super::side::{INCOMING, KeptCategory, OLDER, Side, batches, has_files};
 use super::staged::Staged;
 use super::store::{Cause, MAX_CHANGED, PAGE, Store};
+use super::whole;
 use super::wire::{Body, Link, Peer, Request, describe};
 
 /// Deeper directories are left to the operator. That bounds the stack and the open files.
@@ -79,7 +80,11 @@ pub(super) fn accept(
     // alone.
     let may_replace = replaces && !is_directory && names.first() == Some(&first);
     let is_obstacle = |stat: Stat| !may_replace || stat.kind().is_dir();
-    let is_free = files.iter().all(|(key, ..)| shared.roots.includes(key, is_directory))
+    let store = shared.store();
+    let is_of_database = store.databases.contains(&store.index, &first);
+    drop(store);
+    let is_free = !is_of_database
+        && files.iter().all(|(key, ..)| shared.roots.includes(key, is_directory))
         && !names.iter().any(|key| access.stat(key).ok().flatten().is_some_and(is_obstacle));
     let Some((dir, _)) = if_present(access.locate(&first))?.filter(|_| is_free) else { return link.reply(&false) };
     link.reply(&true)?;
@@ -519,12 +524,21 @@ fn nothing_is_set_aside(shared: &Shared) -> io::Result<String> {
     Ok(format!("no files are set aside on this node. {hint}"))
 }
 
-/// Sends this node's set-aside files, newest first. Returns the message for the operator.
-pub(super) fn run(shared: &Shared, mut link: Link, mode: Mode) -> io::Result<String> {
+/// Sends this node's set-aside files. Returns the message for the operator, which also covers the data directories.
+pub(super) fn run(shared: &Shared, link: Link, mode: Mode) -> io::Result<String> {
     let all = folders(shared, KeptCategory::SetAside)?;
-    if all.is_empty() {
-        return if mode == Mode::Preview { Ok(String::new()) } else { nothing_is_set_aside(shared) };
+    match (all.is_empty(), mode, whole::advice(shared)) {
+        (true, Mode::Preview, _) => Ok(String::new()),
+        (true, _, None) => nothing_is_set_aside(shared),
+        (true, Mode::Add, Some(advice)) => Ok(advice),
+        (true, Mode::Replace, Some(advice)) => Err(io::Error::other(advice)),
+        (false, Mode::Add | Mode::Replace, Some(advice)) => Ok(format!("{}. {advice}", send(shared, link, mode, all)?)),
+        (false, ..) => send(shared, link, mode, all),
     }
+}
+
+/// Sends the files of these folders, newest first.
+fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Result<String> {
     let (history, all) = match mode {
         Mode::Replace => (History::default(), only_incident(all)?),
         Mode::Preview | Mode::Add => (History::ask(shared, &mut link, &all)?, all),

@@ -7,6 +7,8 @@
 mod file;
 mod output;
 mod pace;
+mod relations;
+mod tablespaces;
 mod write_pattern;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,6 +20,7 @@ use hastmon_sys::program::{now, sleep};
 use self::file::Files;
 use self::output::Output;
 use self::pace::{Effort, Pace};
+use self::relations::Relations;
 use super::dir::if_present;
 use super::index::{Entry, Kind};
 use super::key::Key;
@@ -85,13 +88,16 @@ pub(super) struct Sender {
     /// The names that did not match their entries, or could not be read.
     again: BTreeSet<Key>,
     files: Files,
+    relations: Relations,
+    /// The tablespaces that have changed since the last moment. They are read after the next one.
+    tablespaces: BTreeSet<Key>,
     pace: Pace,
 }
 
 impl Sender {
     pub(super) fn new(shared: &Shared, feed: u64) -> Self {
-        let (queue, again, files) = Default::default();
-        Self { feed, queue, prepared: 0, again, files, pace: Pace::new(shared.roots.max_lag()) }
+        let (queue, again, files, relations, tablespaces) = Default::default();
+        Self { feed, queue, prepared: 0, again, files, relations, tablespaces, pace: Pace::new(shared.roots.max_lag()) }
     }
 
     /// Sends the frames that answer one request: a piece or a moment.
@@ -176,6 +182,7 @@ impl Sender {
             Err(error) if access.is_lost(key) => return Err(error),
             Err(error) => {
                 output.flush()?;
+                self.relations.forget(key);
                 Some(Trouble::Error(error.to_string()))
             }
         };
@@ -211,6 +218,7 @@ impl Sender {
         if has_found {
             output.flush()?;
             self.files.end_moment();
+            self.tablespaces.clear();
         } else {
             shared.store().commit();
         }
@@ -247,10 +255,10 @@ impl Sender {
         while search.failed.is_none() && !search.effort.is_spent() && pause.is_none_or(Pause::lasts) {
             let began = output.busy_time();
             trouble = Trouble::NoMoment;
-            match self.drain(shared)? {
+            match self.drain(shared, round)? {
                 Drain::Overflow(renames) => return Ok(End::Overflow(renames)),
                 Drain::Quiet(offset) => {
-                    if self.complete_readings(output, search)? {
+                    if self.read_tablespaces(shared, output, search)? && self.complete_readings(output, search)? {
                         search.effort.add_round(output.busy_time().saturating_sub(began));
                         return Ok(End::Moment {
                             offset,
@@ -286,7 +294,7 @@ impl Sender {
     }
 
     /// Brings the index up to date, and queues the names that have changed.
-    fn drain(&mut self, shared: &Shared) -> io::Result<Drain> {
+    fn drain(&mut self, shared: &Shared, round: file::Round) -> io::Result<Drain> {
         let mut store = shared.writer()?;
         // Once the service has stopped for a planned move, every log is read whole, so that an edit in its middle is
         // not lost.
@@ -306,13 +314,15 @@ impl Sender {
         });
         store.end_batch();
         let feed = store.feeds.get_mut(&self.feed).ok_or_else(superseded)?;
-        let changed = std::mem::take(&mut feed.changed);
+        let mut changed = std::mem::take(&mut feed.changed);
         if changed.has_overflowed || self.files.changed_names() > 2 * MAX_CHANGED {
-            (self.queue, self.files) = Default::default();
+            (self.queue, self.files, self.relations) = Default::default();
             return Ok(Drain::Overflow(std::mem::take(&mut feed.renames)));
         }
+        self.relations.select(&store, &mut changed.keys, &mut again, is_sure && store.is_recording);
+        store.has_skipped |= self.relations.is_waiting();
         if changed.is_empty() && again.is_empty() && self.queue.is_empty() && is_sure {
-            feed.renames.clear();
+            store.feeds.get_mut(&self.feed).ok_or_else(superseded)?.renames.clear();
             store.commit();
             return Ok(Drain::Quiet(store.record.offset));
         }
@@ -322,7 +332,21 @@ impl Sender {
             names.insert(key);
         }
         self.files.polled = store.polled();
+        let (tablespaces, mut names): (BTreeSet<_>, BTreeSet<_>) =
+            names.into_iter().partition(|key| store.databases.tablespaces.contains_key(key));
+        if round == file::Round::First {
+            // The bulk of their changes can go ahead.
+            names.extend(tablespaces.iter().cloned());
+        } else {
+            names.extend(tablespaces.iter().filter(|key| store.index.present(key).is_none()).cloned());
+        }
         self.enqueue(names.into_iter().map(|key| (store.index.get(&key), key)).collect());
+        drop(store);
+        if !tablespaces.is_empty() {
+            // Any write after the moment must give the file a later time than its entry has.
+            sleep(tablespaces::CLOCK_TICKS);
+            self.tablespaces.extend(tablespaces);
+        }
         Ok(if is_sure { Drain::Changed } else { Drain::Unsure })
     }
 
@@ -354,6 +378,25 @@ impl Sender {
             }
         }
         Ok(())
+    }
+
+    /// Reads the [`tablespaces`] after a moment. Returns whether none has changed since before it.
+    fn read_tablespaces(&mut self, shared: &Shared, output: &mut Output<'_>, search: &mut Search) -> io::Result<bool> {
+        let mut store = shared.writer()?;
+        let Some(all) = tablespaces::to_read(&mut store, self.feed, &self.tablespaces) else { return Ok(false) };
+        let mut access = store.access();
+        drop(store);
+        self.begin_round(file::Round::Check);
+        for (key, entry) in all {
+            let began = output.busy_time();
+            self.files.note_change(&key, Some(entry.version), Some(entry.inode));
+            search.failed = self.send(&mut access, output, &key, Some(entry))?.map(|trouble| (key.clone(), trouble));
+            *search.repeated.entry(key).or_default() += output.busy_time().saturating_sub(began);
+            if !self.again.is_empty() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Reads the middle of the logs of which a round has read only the ends. Returns whether it is unchanged. A log's

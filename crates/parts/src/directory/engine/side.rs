@@ -6,6 +6,7 @@
 //! - `set-aside/TIME`: files that the primary may never have had, one folder for each incident
 //! - `set-aside/TIME-repeated`: those whose names were taken there, because they were changed on the standby again
 //! - `replaced/TIME`: such files, if an operator has chosen the other side
+//! - `set-aside-databases/PATH/TIME` and `replaced-databases/PATH/TIME`: the same for whole data directories
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -29,6 +30,8 @@ use crate::shared::kept::bound::{self, Disk, Facts, Limit, Rank};
 
 pub(super) const STAGING: &str = "staging";
 pub(super) const INCOMING: &str = "incoming";
+pub(super) const SET_ASIDE_DATABASES: &str = "set-aside-databases";
+pub(super) const REPLACED_DATABASES: &str = "replaced-databases";
 /// Marks the older of two deleted files that have the same name. 0014a6ba has also used it for set-aside files.
 pub(super) const OLDER: &str = ".hastmon-older-";
 /// Deleted files are grouped into this many folders for each `keep`, and a folder expires as a whole.
@@ -118,6 +121,18 @@ pub(super) fn batches(parent: &Dir) -> io::Result<Vec<(String, Duration)>> {
     }
     all.sort_by_cached_key(|(name, _)| name.trim_end_matches(REPEATED).parse::<Timestamp>().ok());
     Ok(all)
+}
+
+/// The kept data directories of one category: the path of each, its parent and its name.
+pub(super) fn databases_in(side: &Side, category: &str) -> Vec<(PathBuf, Dir, String)> {
+    let (Ok(top), mut all) = (side.enter(category, false), Vec::new()) else { return Vec::new() };
+    for own in top.names().into_iter().flatten().map_while(Result::ok) {
+        let Ok(parent) = top.enter(&own) else { continue };
+        let path = side.path.join(category).join(&*String::from_utf8_lossy(&own));
+        let names = batches(&parent).into_iter().flatten().filter(|(name, _)| has_files(&parent, name));
+        all.extend(names.map(|(name, _)| (path.join(&name), parent.clone(), name)));
+    }
+    all
 }
 
 /// The open staging directories of some trees.
@@ -258,6 +273,8 @@ pub(super) struct Inventory {
     /// The files of the category `set-aside` alone, which cause a warning, and their folder or folders.
     pub(super) set_aside: Amount,
     pub(super) incidents: Vec<PathBuf>,
+    /// The data directories that are set aside, which also cause a warning.
+    pub(super) databases: Vec<PathBuf>,
     /// The content of each folder, and when to measure it again.
     amounts: BTreeMap<PathBuf, (Amount, Duration)>,
 }
@@ -280,17 +297,10 @@ impl Inventory {
             let (disk, mut folders) = (Disk { size, free }, Vec::new());
             let needs_sizes = category == KeptCategory::Deleted && crowds(disk, u64::MAX);
             for (name, age) in &all {
-                let start = now();
-                let measured = match earlier.amounts.get(&path.join(name)) {
-                    Some(known) if start < known.1 && !needs_sizes => *known,
-                    _ => (
-                        Amount::of(&dir, name.as_bytes(), 0, u64::MAX),
-                        start + now().saturating_sub(start) * MEASURE_PAUSE_FACTOR,
-                    ),
-                };
-                self.amounts.insert(path.join(name), measured);
-                sum.add(measured.0);
-                folders.push((name.as_str(), Facts { rank: Rank::MaybeUnique, bytes: measured.0.bytes, age: *age }));
+                let known = if needs_sizes { None } else { earlier.amounts.get(&path.join(name)) };
+                let measured = self.measure(known, path.join(name), &dir, name);
+                sum.add(measured);
+                folders.push((name.as_str(), Facts { rank: Rank::MaybeUnique, bytes: measured.bytes, age: *age }));
             }
             if let Some((name, why)) = next_removal(category, &folders, disk, root.tree.options.keep, is_full) {
                 std::fs::remove_dir_all(dir.path(name.as_bytes()))?;
@@ -310,7 +320,28 @@ impl Inventory {
                 self.incidents.extend(folders.iter().map(|(name, _)| path.join(name)));
             }
         }
+        for (category, state) in [(SET_ASIDE_DATABASES, "set-aside"), (REPLACED_DATABASES, "replaced")] {
+            for (path, parent, name) in databases_in(side, category) {
+                let bytes = self.measure(earlier.amounts.get(&path), path.clone(), &parent, &name).bytes;
+                self.kept.push(Kept { path: path.display().to_string(), bytes, what: format!("{state} database") });
+                self.databases.extend((category == SET_ASIDE_DATABASES).then_some(path));
+            }
+        }
         Ok(())
+    }
+
+    /// The content of the folder `name` at `path`. It is counted again only if the `known` amount is outdated.
+    fn measure(&mut self, known: Option<&(Amount, Duration)>, path: PathBuf, parent: &Dir, name: &str) -> Amount {
+        let start = now();
+        let measured = match known {
+            Some(known) if start < known.1 => *known,
+            _ => (
+                Amount::of(parent, name.as_bytes(), 0, u64::MAX),
+                start + now().saturating_sub(start) * MEASURE_PAUSE_FACTOR,
+            ),
+        };
+        self.amounts.insert(path, measured);
+        measured.0
     }
 }
 

@@ -100,6 +100,11 @@ impl Stage {
         Self { seed, names, contents, hashes, again, leftovers, has_leftovers: true, stagings, chunk, owners }
     }
 
+    /// Whether the file that is staged for this name has an earlier time than `own`.
+    pub(super) fn has_older_file(&self, key: &Key, own: &Stat) -> bool {
+        matches!(self.names.get(key), Some(Name::File(_, meta, _)) if meta.is_older_than(own))
+    }
+
     pub(super) fn has_leftover(&self, key: &Key) -> bool {
         !self.leftovers.is_empty() && self.leftovers.contains_key(&resumed_name(key))
     }

@@ -14,6 +14,7 @@ use rustix::fs::{Mode, syncfs};
 
 use self::examine::ComparisonBudget;
 pub(super) use self::examine::{Cause, is_on_tmpfs, observe};
+use super::databases::Databases;
 use super::decide::{Record, intact_until};
 use super::index::{Entry, Index, State, Version, mix};
 use super::key::Key;
@@ -105,6 +106,7 @@ pub(super) struct Store {
     /// See [`FilesEvidence::settled_paths`](hastmon_replica::FilesEvidence::settled_paths).
     pub(super) settled_paths: Vec<PathBuf>,
     pub(super) skipped: BTreeMap<Key, Skipped>,
+    pub(super) databases: Databases,
     /// A standby may have the present position without the middle of a large log. The last pass then raises the offset,
     /// so that the log is read whole.
     pub(super) has_skipped: bool,
@@ -158,6 +160,7 @@ impl Store {
             stranded: BTreeMap::new(),
             settled_paths: Vec::new(),
             skipped: BTreeMap::new(),
+            databases: Databases::default(),
             has_skipped: false,
             has_set_aside: false,
             unsaved: None,

@@ -286,5 +286,14 @@ impl Driver {
             warn("index".to_owned(), format!("cannot write to {}: {why}", self.shared.setup.state_dir.display()));
         }
         report.warn(WarningKind::SetAside, self.set_aside_advice());
+        if let Some(path) = self.inventory.databases.last() {
+            let text = format!(
+                "a database was set aside, and may have commits that the primary lacks. To see how to query or delete \
+                 it, run on {node}: hastmonctl replica recover {}. It is in {}",
+                self.shared.setup.resource,
+                path.display()
+            );
+            report.add_warning(Warning { kind: WarningKind::SetAside, subject: "database".to_owned(), text });
+        }
     }
 }

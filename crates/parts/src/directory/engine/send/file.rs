@@ -21,6 +21,7 @@ use crate::directory::engine::meta::{Meta, Owners};
 use crate::directory::engine::random;
 use crate::directory::engine::roots::Access;
 use crate::directory::engine::wire::{Frame, Header, Label, Origin, describe};
+use crate::directory::servers;
 
 /// The hashes of a file up to this size are not cached. They are asked for in advance, for many files at once.
 const SMALL_BYTES: u64 = MIN_CHUNK;
@@ -59,6 +60,8 @@ pub(super) enum Round {
     Later,
     /// The writers are held still, so files are read whole.
     Paused,
+    /// Files are read whole after a moment, even if the standby has their versions.
+    Check,
 }
 
 /// Describes the content that the standby has of one file, staged or installed. The cache stores it together with the
@@ -243,7 +246,7 @@ impl Files {
         match self.round {
             Round::Piece | Round::First => true,
             Round::Later => self.matches >= 0,
-            Round::Paused => false,
+            Round::Paused | Round::Check => false,
         }
     }
 
@@ -283,7 +286,7 @@ impl Files {
     /// Syncs a file before it is read, or in a short round notes it for later; see [`Unsynced`].
     fn sync(&mut self, output: &mut Output<'_>, header: &Header, file: &File) -> io::Result<()> {
         let tree = header.key.in_tree().0;
-        if matches!(self.round, Round::Later | Round::Paused) && !self.polled.contains(&header.key) {
+        if matches!(self.round, Round::Later | Round::Paused | Round::Check) && !self.polled.contains(&header.key) {
             if self.unsynced.files.len() < FEW_FILES {
                 self.unsynced.files.insert(header.id, file.try_clone()?);
             } else if !self.unsynced.files.contains_key(&header.id) && !self.unsynced.trees.contains_key(tree) {
@@ -356,6 +359,7 @@ impl Files {
         if let Some(holder) = holder.cloned()
             && stat.shape() == entry.shape
             && !self.asked.contains_key(&header.id)
+            && self.round != Round::Check
         {
             if let Some((hashes, known)) = known {
                 self.known.put(header.id, hashes, Known { key: key.clone(), version, ..known });
@@ -366,6 +370,9 @@ impl Files {
         if stat.age() < WRITEBACK_TIME {
             self.sync(output, &header, &file)?;
         }
+        // A server's table can look like a log until an old row is changed.
+        let has_pages = access.roots.of(key)?.tree.options.allows_databases && servers::has_pages(name);
+        let entry = if has_pages { Entry { kind: Kind::Database, ..entry } } else { entry };
         let (round, is_new) = (self.round, !self.is_installed(key));
         let mut is_gone = || is_gone(access, key, &file, stat.size(), round, is_new);
         self.send_content(output, header, entry, &file, known, &mut is_gone)?;

@@ -7,6 +7,7 @@ use hastmon_sys::program::now;
 use rustix::fs::{FileType, fstatfs};
 
 use super::{MAX_PROBLEMS, PAGE, Store};
+use crate::directory::engine::databases::read_control;
 use crate::directory::engine::decide::after_local_change;
 use crate::directory::engine::dir::{Stat, if_present};
 use crate::directory::engine::index::{Entry, Kind, State, Version, short_mix};
@@ -127,7 +128,7 @@ impl Store {
         }
         let old = self.index.present(key);
         let seen = observe(access, key, old).inspect_err(|error| self.report(key, error))?;
-        self.note_server(key, seen.is_some());
+        self.note_server(access, key, seen.is_some());
         let (was, is) = (old.map(|old| old.kind), seen.map(|seen| seen.kind));
         self.note_link(access, key, is == Some(Kind::Special));
         if seen.is_some_and(|seen| seen.is_linked && seen.kind != Kind::Special) {
@@ -164,15 +165,30 @@ impl Store {
         }
     }
 
-    /// Warns if this name shows that a database server keeps its data in the tree. The data is still copied, so that a
-    /// switchover does not lose it.
-    fn note_server(&mut self, key: &Key, exists: bool) {
+    /// Notes the files of database servers. Warns of a data directory that the line does not allow, and of a setting
+    /// with which a copy can be damaged. The data is still copied, so that a switchover does not lose it.
+    fn note_server(&mut self, access: &mut Access, key: &Key, exists: bool) {
         self.problems.remove(key);
-        if exists && servers::may_be_sign(key.split().1) && self.problems.len() < MAX_PROBLEMS {
-            let root = self.roots.of(key).ok().filter(|root| !root.tree.options.allows_databases);
-            let why = root.and_then(|root| servers::refusal(&root.tree.path, &root.path_of(key)));
-            self.problems.extend(why.map(|why| (key.clone(), why.replace(char::is_control, "?"))));
+        let Ok(root) = self.roots.of(key) else { return };
+        let (name, is_allowed) = (key.split().1, root.tree.options.allows_databases);
+        if is_allowed {
+            self.databases.note(root, key, exists);
         }
+        if !exists || !servers::may_be_sign(name) || self.problems.len() >= MAX_PROBLEMS {
+            return;
+        }
+        let why = if !is_allowed {
+            servers::refusal(&root.tree.path, &root.path_of(key))
+        } else if name == servers::CONTROL_FILE && read_control(access, key).is_some_and(|it| !it.logs_whole_pages) {
+            Some(format!(
+                "PostgreSQL in {} runs with full_page_writes=off, so a failover can leave damaged pages. Turn it on, \
+                 and run CHECKPOINT",
+                self.roots.show(&key.parent().parent())
+            ))
+        } else {
+            None
+        };
+        self.problems.extend(why.map(|why| (key.clone(), why.replace(char::is_control, "?"))));
     }
 
     /// Warns if this name is a link to data that a move would leave behind, as for a mount.

@@ -1,0 +1,197 @@
+//! Data directories, with files that only look like those of a server.
+
+use std::fs;
+use std::process::Command;
+
+use hastmon_replica::Rebuild;
+
+use crate::exists;
+use crate::pair::{A, B, Pair, differences, is_isolated, sh};
+
+/// Writes the control file of a running PostgreSQL 15.
+fn write_control(full_page_writes: u8, wal_level: u32) {
+    let mut bytes = [0; 8192];
+    for (at, number) in [(8, 1300), (16, 6), (172, wal_level)] {
+        bytes[at..at + 4].copy_from_slice(&u32::to_ne_bytes(number));
+    }
+    bytes[56] = full_page_writes;
+    fs::write("a/db/global/pg_control", bytes).unwrap();
+}
+
+fn create_postgresql() {
+    sh("touch databases; mkdir -p a/db/global a/db/base/5 a/db/empty; echo 0 >a/db/base/5/100; echo 0 >a/db/wal
+        echo 15 >a/db/PG_VERSION; ln -s /run/t/a/outside a/db/link; chown -R 4711 a/db; chmod 700 a/db");
+    write_control(1, 1);
+}
+
+/// Changes the table and the log, and returns the standby's table in the first moment that has this log.
+#[track_caller]
+fn table_after_commit(pair: &mut Pair, text: &str) -> String {
+    sh(&format!("echo {text} >a/db/base/5/100; echo {text} >a/db/wal"));
+    pair.wait(|[a, b]| sh("cat b/db/wal") == text && a.position == b.position);
+    sh("cat b/db/base/5/100")
+}
+
+#[test]
+fn relation_waits_for_the_next_checkpoint_or_the_stop() {
+    if !is_isolated() {
+        return;
+    }
+    create_postgresql();
+    let mut pair = Pair::running();
+    table_after_commit(&mut pair, "1");
+    let first = table_after_commit(&mut pair, "2");
+    assert_eq!(table_after_commit(&mut pair, "3"), first);
+    write_control(1, 1);
+    pair.converge();
+    // With these settings, the recovery does not repeat all writes.
+    for (full_page_writes, wal_level) in [(1, 0), (0, 1)] {
+        write_control(full_page_writes, wal_level);
+        for text in ["4", "5", "6"] {
+            assert_eq!(table_after_commit(&mut pair, text), text);
+        }
+    }
+    pair.says(A, "runs with full_page_writes=off");
+    write_control(1, 1);
+    pair.wait(|[a, _]| a.warnings.is_empty());
+    table_after_commit(&mut pair, "7");
+    table_after_commit(&mut pair, "8");
+    assert_ne!(table_after_commit(&mut pair, "9"), "9");
+    pair.hand_over(A);
+    assert_eq!(differences(), "");
+}
+
+#[test]
+fn asynchronous_write_that_lands_late_belongs_to_the_moment_after_it() {
+    if !is_isolated() {
+        return;
+    }
+    sh("touch databases; mkdir -p a/db; head -c 1M /dev/urandom >a/db/ibdata1; sync");
+    let mut pair = Pair::running();
+    let mut writer = Command::new("python3").args(["-c", include_str!("slow_write.py")]).spawn().unwrap();
+    pair.wait(|[a, b]| {
+        writer.try_wait().unwrap().is_some_and(|it| !it.success())
+            || (exists("b/db/ib_logfile0") && a.position == b.position)
+    });
+    let is_equal = fs::read("a/db/ibdata1").unwrap() == fs::read("b/db/ibdata1").unwrap();
+    sh("touch stop");
+    assert!(writer.wait().unwrap().success() && is_equal);
+}
+
+#[test]
+fn server_without_a_doublewrite_buffer_is_reported() {
+    if !is_isolated() {
+        return;
+    }
+    sh("touch databases; echo 8s >max_lag; mkdir -p a/db; touch a/db/ibdata1; echo 'innodb_doublewrite = 0' >my.cnf");
+    let mut pair = Pair::running();
+    let script = "exec 3>>a/db/ibdata1; read line";
+    let mut server = Command::new("sh");
+    server.args(["-c", script, "mysqld", "--defaults-file=/run/t/my.cnf"]).stdin(std::process::Stdio::piped());
+    let mut server = server.spawn().unwrap();
+    pair.says(A, "a/db runs without innodb_doublewrite");
+    server.wait().unwrap();
+    pair.wait(|[a, _]| a.warnings.is_empty());
+}
+
+#[test]
+fn table_that_has_only_grown_is_read_whole() {
+    if !is_isolated() {
+        return;
+    }
+    sh("touch databases; mkdir -p a/db; touch a/db/WiredTiger.wt; head -c 20M /dev/urandom >a/db/table.wt");
+    let mut pair = Pair::running();
+    let mut grow = |script: &str| {
+        sh(&format!("{script}; head -c 8K /dev/urandom >>a/db/table.wt"));
+        pair.wait(|[a, b]| {
+            a.position == b.position && sh("stat -c %s a/db/table.wt") == sh("stat -c %s b/db/table.wt")
+        });
+    };
+    (0..8).for_each(|_| grow("true"));
+    grow(
+        "python3 -c \"import os; f = os.open('a/db/table.wt', os.O_WRONLY); os.pwrite(f, b'row', 9 << 20); \
+          os.pwrite(f, b'end', os.fstat(f).st_size)\"",
+    );
+    sh("cmp a/db/table.wt b/db/table.wt");
+}
+
+#[test]
+fn data_directory_is_set_aside_whole_and_never_mixed() {
+    if !is_isolated() {
+        return;
+    }
+    create_postgresql();
+    let mut pair = Pair::running();
+    let copies = "a.state/trees/app/set-aside-databases/*/2*";
+    pair.fail_over(
+        A,
+        "echo last >a/db/wal; echo 1 >a/db/base/5/200; echo 1 >a/upload; cp -a a/db old",
+        "echo 2 >b/db/base/5/100",
+    );
+    pair.says(A, "a database was set aside");
+    sh(&format!("rm old/link; diff -r old {copies}"));
+    assert_eq!(
+        sh(&format!("stat -c '%u %a' {copies}; cd a.state/trees/app/set-aside/*; find -type f")),
+        "4711 700\n./upload"
+    );
+    let message = pair.recover(A, false).unwrap();
+    assert!(message.contains("postgres --single") && exists("b/upload") && !exists("b/db/base/5/200"), "{message}");
+    assert!(pair.recover(A, true).unwrap_err().contains("To go back to it"));
+    // An earlier release may have set single files aside.
+    sh("cd a.state/trees/app/set-aside; mkdir -p 20260101T000000Z/db; touch 20260101T000000Z/db/segment");
+    pair.recover(A, false).unwrap();
+    assert!(!exists("b/db/segment"));
+    sh("rm -r a.state/trees/app/set-aside/*");
+    for round in 0..4 {
+        pair.hand_over(B);
+        pair.follow(B, Rebuild::IfNeeded);
+        pair.fail_over(A, &format!("echo {round} >a/db/wal"), "echo other >b/db/wal");
+    }
+    let kept = sh(&format!("cat {copies}/wal"));
+    assert!(
+        kept.contains("2\n3") && kept.lines().count() <= 4 && !exists("b.state/trees/app/set-aside-databases"),
+        "{kept}"
+    );
+    sh(&format!("rm -r {copies}"));
+    pair.wait(|[a, _]| a.warnings.is_empty());
+}
+
+#[test]
+fn former_primary_does_not_trust_the_times_of_a_data_directory() {
+    if !is_isolated() {
+        return;
+    }
+    // On tmpfs, a write through a mapping whose page has been read changes no time, like one that a power loss has kept.
+    sh("touch databases; mkdir a; mount -t tmpfs none a; mkdir a/db; echo 1 >a/db/WiredTiger.wt");
+    let mut pair = Pair::running();
+    pair.converge();
+    pair.copies[A] = None;
+    let before = sh("stat -c %z a/db/WiredTiger.wt");
+    sh("python3 -c \"import mmap, os; m = mmap.mmap(os.open('a/db/WiredTiger.wt', os.O_RDWR), 0); m[0] = m[0] + 1\"");
+    assert_eq!(sh("stat -c %z a/db/WiredTiger.wt; cat a/db/WiredTiger.wt"), format!("{before}\n2"));
+    pair.demote(A);
+    pair.promote(B);
+    pair.boot(A);
+    pair.follow(A, Rebuild::IfNeeded);
+    pair.converge();
+}
+
+#[test]
+fn standby_keeps_its_newer_database_when_the_primary_goes_back() {
+    if !is_isolated() {
+        return;
+    }
+    create_postgresql();
+    let mut pair = Pair::running();
+    sh("cp -a a/db backup; echo newer >a/db/wal");
+    pair.converge();
+    pair.demote(A);
+    pair.copies[A] = None;
+    sh("find a/db -mindepth 1 -delete; cp -aT backup a/db");
+    pair.boot(A);
+    pair.promote(A);
+    pair.follow(B, Rebuild::IfNeeded);
+    pair.converge();
+    pair.says(B, "a database was set aside");
+    assert_eq!(sh("cd b.state/trees/app/set-aside-databases/*; cat */wal */PG_VERSION"), "newer\n15");
+}
