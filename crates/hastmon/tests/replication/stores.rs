@@ -11,10 +11,11 @@ use hastmon_harness::cluster::Cluster;
 use hastmon_harness::cluster::machine::{DatabaseDisk, Machine};
 use hastmon_harness::cluster::redis::resource::{self, order, other, wait_in_sync};
 use hastmon_harness::cluster::settings::Settings;
-use hastmon_harness::time::{wait_for, wait_some};
+use hastmon_harness::time::{WAIT_TIMEOUT, wait_for, wait_some};
 
 use crate::PAIR;
 
+mod databases;
 mod slow;
 
 pub(crate) const FIRST: &str = "/var/lib/first";
@@ -36,16 +37,25 @@ pub(crate) struct Verdict(Value);
 impl Stores {
     /// Creates the data on a. Starts no daemon.
     pub(crate) fn create(names: &'static [&'static str]) -> Option<Self> {
+        Self::create_with(names, "/usr/bin/python3", include_str!("stores.py"), "")
+    }
+
+    /// The same for another script, which these words run, and with `options` for the first directory.
+    fn create_with(names: &'static [&'static str], python: &str, script: &str, options: &str) -> Option<Self> {
         let cluster = Cluster::create(&Settings { database_disk: Some(DatabaseDisk::Small), ..resource::hosts(PAIR) })?;
         for node in cluster.site.nodes() {
-            node.save(SCRIPT, include_str!("stores.py"));
+            node.save(SCRIPT, script);
             node.shell(&format!("mkdir {FIRST} {SECOND}"));
         }
-        let command = |verb| format!("/usr/bin/python3 {SCRIPT} {verb} {}", names.join(" "));
-        cluster.site.machine("a").shell(&command("create"));
+        let command = |verb| format!("{python} {SCRIPT} {verb} {}", names.join(" "));
+        let created = cluster.site.machine("a").run(&["sh", "-c", &command("create")], WAIT_TIMEOUT * 3);
+        assert_eq!(created.0, Some(0), "{}", created.1);
         cluster.site.nodes().for_each(Machine::sync);
         let service = command("serve");
-        resource::configure(&cluster, &format!("directory {FIRST}\ndirectory {SECOND}\nprocess {service}\n{LEASE}"));
+        resource::configure(
+            &cluster,
+            &format!("directory {FIRST} {options}\ndirectory {SECOND}\nprocess {service}\n{LEASE}"),
+        );
         Some(Self { cluster, names })
     }
 

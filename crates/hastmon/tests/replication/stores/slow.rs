@@ -24,9 +24,9 @@ const ALL: &[&str] = &["git", "wal", "etcd", "rollback", "maildir", "log"];
 const ROUNDS: usize = 6;
 
 /// A round gets the primary and the standby, and must make the standby take over.
-type Round = fn(&Stores, &Machine, &Machine, &mut Random);
+pub(super) type Round = fn(&Stores, &Machine, &Machine, &mut Random);
 
-const KINDS: [(&str, Round); 3] = [
+pub(super) const KINDS: [(&str, Round); 3] = [
     ("the primary loses power", |_, primary, _, _| primary.power_off()),
     ("the standby loses power, then the others, and the primary stays off", lose_all),
     ("the standby loses power and returns, then the primary loses power", lose_in_turn),
@@ -60,7 +60,7 @@ fn contents(node: &Machine) -> Vec<PathBuf> {
 }
 
 /// Whether a standby has a redo record that it has not finished.
-fn is_installing(standby: &Machine) -> bool {
+pub(super) fn is_installing(standby: &Machine) -> bool {
     let read = |name| standby.read(&format!("/var/lib/hastmon/files-{NAME}/{name}"));
     let (redo, index) = (read("redo"), read("index"));
     let parse = |line: Option<&str>| serde_json::from_str::<Value>(line.unwrap_or_default()).unwrap_or_default();

@@ -1,0 +1,266 @@
+//! Database servers judge `databases=allow`. databases.py runs each under load, with frequent checkpoints.
+//!
+//! `HASTMON_TEST_DATABASES` is a directory with the conda environments `mysql` and `mongodb`, which the extended step
+//! `databases` installs. `HASTMON_DATABASE_SAMPLES` sets the number of samples, and `HASTMON_TEST_SEED` the faults.
+
+use std::fs;
+use std::path::PathBuf;
+
+use rustix::process::Signal;
+
+use hastmon_harness::cluster::machine::Machine;
+use hastmon_harness::cluster::redis::resource::{NAME, helper, order, start, start_all};
+use hastmon_harness::cluster::settings::variable;
+use hastmon_harness::process;
+use hastmon_harness::random::Random;
+use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
+
+use super::slow::{KINDS, is_installing};
+use super::{FIRST, SCRIPT, SECOND, Stores, Verdict};
+
+/// A power loss follows this many samples.
+const SAMPLES_OF_A_ROUND: usize = 6;
+/// A short lag limit makes hastmon suspend a restless server soon, so that this way to a moment is tested too.
+const OPTIONS: &str = "databases=allow max_lag=30s";
+
+struct Server {
+    stores: Stores,
+    name: &'static str,
+    /// The words that run the script.
+    script: String,
+}
+
+impl Server {
+    fn create(names: &'static [&'static str]) -> Option<Self> {
+        let name = names[0];
+        let python = if matches!(name, "mysql" | "mongodb") {
+            let top: PathBuf = variable("HASTMON_TEST_DATABASES").expect("run: tests/run --long databases");
+            let (programs, python) = (top.join(name).join("bin"), top.join("mongodb/bin/python3"));
+            format!("/usr/bin/env PATH={}:/usr/sbin:/usr/bin {}", programs.display(), python.display())
+        } else {
+            let programs = hastmon_harness::cluster::machine::postgresql_bin();
+            format!("/usr/bin/env PATH={}:/usr/sbin:/usr/bin python3", programs.display())
+        };
+        let stores = Stores::create_with(names, &python, include_str!("databases.py"), OPTIONS)?;
+        start_all(&stores.cluster);
+        Some(Self { stores, name, script: format!("{python} {SCRIPT}") })
+    }
+
+    /// Runs the script on a host, and returns its output.
+    #[track_caller]
+    fn run(&self, node: &Machine, verb: &str, more: &[&str]) -> String {
+        let words: Vec<&str> = self.script.split(' ').chain([verb, self.name]).chain(more.iter().copied()).collect();
+        let output = node.output_within(&words, WAIT_TIMEOUT * 3);
+        assert_eq!(output.code, 0, "{output:?}");
+        output.stdout
+    }
+
+    /// Starts a server on a copy of the standby's next moment, and checks it.
+    #[track_caller]
+    fn sample(&self, primary: &Machine, standby: &Machine) -> Verdict {
+        let (arrived, helper) = (self.stores.await_steps(primary, standby), helper(&self.stores.cluster, standby.name));
+        wait_for("the standby is suspended between two installations", || {
+            process::freeze(helper);
+            let is_between = !is_installing(standby);
+            if is_between {
+                standby.shell(&format!(
+                    "rm -rf /var/lib/sample; mkdir /var/lib/sample; cd /var/lib/sample
+                     cp -a {FIRST}/db sample; cp {SECOND}/{}.tally tally",
+                    self.name
+                ));
+            }
+            process::signal(helper, Signal::CONT);
+            is_between
+        });
+        let verdict = Verdict(serde_json::from_str(&self.run(standby, "sample", &[])).unwrap());
+        self.stores.assert_one_moment(&verdict, &arrived);
+        verdict
+    }
+
+    /// The data directories that a host has set aside.
+    fn set_aside(node: &Machine) -> usize {
+        let top = format!("/var/lib/hastmon/files-{NAME}/trees");
+        node.shell(&format!("ls -d {top}/*/set-aside-databases/*/2* 2>/dev/null || true")).lines().count()
+    }
+
+    /// Makes the standby miss some commits, cuts the primary's power, and follows the advice to query its last ones.
+    fn query_lost_commits(&self) {
+        let (stores, cluster) = (&self.stores, &self.stores.cluster);
+        let (old, new) = stores.roles();
+        let (arrived, helper) = (stores.await_steps(old, new), helper(cluster, new.name));
+        // The standby has set aside all that it had of its own once it has installed a moment.
+        for node in [old, new] {
+            node.shell(&format!("rm -rf /var/lib/hastmon/files-{NAME}/trees/*/set-aside*/*"));
+        }
+        let view = cluster.ctl(new.name, &["cluster"]).stdout;
+        assert!(view.contains(" (files "), "{view}");
+        process::freeze(helper);
+        let sent = stores.tallies(old)[0];
+        let committed =
+            wait_some("the primary has further commits", || Some(stores.tallies(old)[0]).filter(|now| *now > sent + 3));
+        let verdict = stores.verdict_after(new, || {
+            old.power_off();
+            process::signal(helper, Signal::CONT);
+        });
+        stores.assert_one_moment(&verdict, &arrived);
+        start(cluster, old.name);
+        let says = |text: &str| cluster.ctl(new.name, &["cluster"]).stdout.contains(text);
+        wait_for("the database is reported", || says("a database was set aside"));
+        stores.roles();
+        let advice = order(cluster, old.name, &["replica", "recover", "--yes"]);
+        let found: u64 = self.run(old, "query", &[&advice]).trim().parse().unwrap();
+        assert!(
+            found >= committed && verdict.0[self.name]["steps"].as_u64().unwrap() < committed,
+            "{found}, {committed}"
+        );
+        wait_for("the warning has ended", || !says("a database was set aside"));
+    }
+
+    fn judge(&self) {
+        let (stores, seed) = (&self.stores, variable("HASTMON_TEST_SEED").unwrap_or(1));
+        let (mut random, samples) = (Random::new(seed), variable("HASTMON_DATABASE_SAMPLES").unwrap_or(54_usize));
+        for round in 0..samples.div_ceil(SAMPLES_OF_A_ROUND) {
+            let (primary, standby) = stores.roles();
+            stores.await_steps(primary, standby);
+            let slow_writes = (round % 4 < 2).then(|| SlowWrites::begin(primary));
+            for _ in 0..SAMPLES_OF_A_ROUND {
+                println!("sample on {}: {}", standby.name, self.sample(primary, standby).0);
+            }
+            let (arrived, (kind, fault)) = (stores.await_steps(primary, standby), KINDS[round % KINDS.len()]);
+            stores.await_steps(primary, standby);
+            pause(random.ms(0, 2000));
+            let verdict = stores.verdict_after(standby, || fault(stores, primary, standby, &mut random));
+            println!("seed {seed}, slow writes: {}, {kind}: {}", slow_writes.is_some(), verdict.0);
+            stores.assert_one_moment(&verdict, &arrived);
+            drop(slow_writes);
+            start(&stores.cluster, primary.name);
+            assert!(Self::set_aside(standby) <= 4);
+        }
+        self.query_lost_commits();
+        stores.switch_over();
+        stores.assert_no_writer_has_failed();
+    }
+}
+
+/// Makes the direct writes of a host's server wait in a queue, while hastmon reads at full speed.
+struct SlowWrites(PathBuf);
+
+impl SlowWrites {
+    const PER_SECOND: u32 = 150;
+
+    fn begin(node: &Machine) -> Self {
+        let device = node.shell("mountpoint -d /var/lib");
+        let (device, limit, name) = (device.trim(), Self::PER_SECOND, format!("hastmon-slow-{}", std::process::id()));
+        let (group, file, text) = if fs::exists("/sys/fs/cgroup/blkio").unwrap() {
+            (format!("/sys/fs/cgroup/blkio/{name}"), "blkio.throttle.write_iops_device", format!("{device} {limit}"))
+        } else {
+            fs::write("/sys/fs/cgroup/cgroup.subtree_control", "+io").unwrap();
+            (format!("/sys/fs/cgroup/{name}"), "io.max", format!("{device} wiops={limit}"))
+        };
+        let slow = Self(group.into());
+        fs::create_dir(&slow.0).unwrap();
+        fs::write(slow.0.join(file), text).unwrap();
+        let servers =
+            node.titled(|title| ["mysqld ", "mongod ", "postgres"].iter().any(|name| title.starts_with(name)));
+        assert!(!servers.is_empty(), "{} has no server", node.name);
+        // A backend can end meanwhile.
+        servers.iter().for_each(|(_, pid)| _ = fs::write(slow.0.join("cgroup.procs"), pid.to_string()));
+        slow
+    }
+}
+
+impl Drop for SlowWrites {
+    fn drop(&mut self) {
+        for pid in fs::read_to_string(self.0.join("cgroup.procs")).unwrap_or_default().lines() {
+            let _ = fs::write(self.0.with_file_name("cgroup.procs"), pid);
+        }
+        let _ = fs::remove_dir(&self.0);
+    }
+}
+
+#[test]
+fn setup_states_the_losses_and_writes_the_option_only_with_consent() {
+    let top = tempfile::tempdir().unwrap();
+    let tree = top.path().join("app");
+    fs::create_dir_all(tree.join("db")).unwrap();
+    fs::write(tree.join("db/WiredTiger.wt"), "").unwrap();
+    for consent in [None, Some("--yes")] {
+        let file = top.path().join(consent.unwrap_or("none")).join("hastmon.conf");
+        let mut setup = std::process::Command::new(hastmon_harness::programs::hastmonctl());
+        setup
+            .args(["--node", "a", "-c"])
+            .arg(&file)
+            .args(["setup", "--process", "/bin/sleep 9", "--directory"])
+            .arg(&tree);
+        let ran =
+            setup.args(consent).args(["a=127.0.0.1", "b=127.0.0.2", "--witness", "w=127.0.0.3"]).output().unwrap();
+        let (said, text) = (String::from_utf8_lossy(&ran.stderr), fs::read_to_string(&file).unwrap());
+        assert!(
+            said.contains("is a data directory of MongoDB") && said.contains("loses the commits of the last"),
+            "{ran:?}"
+        );
+        assert_eq!(text.contains("databases=allow"), consent.is_some(), "{text}");
+        assert_eq!(String::from_utf8_lossy(&ran.stdout).contains("add databases=allow"), consent.is_none(), "{ran:?}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn old_primary_keeps_a_database_that_can_be_queried_and_put_back() {
+        let Some(server) = Server::create(&["postgresql"]) else { return };
+        let (stores, cluster) = (&server.stores, &server.stores.cluster);
+        server.query_lost_commits();
+        let (old, new) = stores.roles();
+        stores.await_steps(old, new);
+        stores.verdict_after(new, || old.power_off());
+        start(cluster, old.name);
+        wait_for("the database is set aside", || Server::set_aside(old) == 1);
+        stores.switch_over();
+        stores.roles();
+        // These are the steps of "Going back to the old database" in the manual.
+        order(cluster, old.name, &["stop"]);
+        let later = stores.tallies(old)[0];
+        old.shell(&format!(
+            "find {FIRST}/db -mindepth 1 -delete; cp -aT /var/lib/hastmon/files-{NAME}/trees/*/set-aside-databases/*/2* {FIRST}/db"
+        ));
+        let Verdict(verdict) = stores.verdict_after(old, || _ = order(cluster, old.name, &["start"]));
+        assert!(verdict["postgresql"]["steps"].as_u64().unwrap() < later, "{verdict}");
+        wait_for("the standby keeps the newer database", || Server::set_aside(new) == 1);
+        stores.roles();
+        server.sample(old, new);
+    }
+}
+
+mod extended {
+    use super::Server;
+
+    fn judge(names: &'static [&'static str]) {
+        Server::create(names).iter().for_each(Server::judge);
+    }
+
+    #[test]
+    #[ignore = "takes minutes"]
+    fn postgresql_accepts_every_copy() {
+        judge(&["postgresql"]);
+    }
+
+    #[test]
+    #[ignore = "takes minutes"]
+    fn mariadb_accepts_every_copy() {
+        judge(&["mariadb"]);
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs conda-forge"]
+    fn mysql_accepts_every_copy() {
+        judge(&["mysql"]);
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and needs conda-forge"]
+    fn mongodb_accepts_every_copy() {
+        judge(&["mongodb"]);
+    }
+}
