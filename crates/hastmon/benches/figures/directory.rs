@@ -1,6 +1,7 @@
 //! Measures a replicated directory, under hastmon and under lsyncd. lsyncd has no delay, syncs each file, and sends to
 //! an rsync daemon, without ssh or encryption. Its first copy is made by plain rsync.
 
+mod postgresql;
 mod rate;
 mod sqlite;
 
@@ -63,6 +64,19 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         ],
         measure: |_| sqlite::with_hastmon(),
         peer: Some((Peer::Litestream, |_| sqlite::with_litestream())),
+    },
+    Measurement {
+        figures: &[
+            figure("database as files: size of PostgreSQL", "MB", None),
+            figure("database as files: commits", "1/s", None),
+            figure("database as files: age of the standby's copy, median", "s", None),
+            figure("database as files: age of the standby's copy, highest", "s", Some(5.0)),
+            figure("database as files: longest wait of a client", "s", Some(0.5)),
+            figure("database as files: CPU of the copier on the primary", "%", None),
+            figure("database as files: answers after a power loss", "s", None),
+        ],
+        measure: |_| postgresql::as_files(),
+        peer: None,
     },
     Measurement {
         figures: &[
