@@ -26,7 +26,9 @@ use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause};
 const TESTED_PAGES: [&str; 4] = ["docs/install.md", "docs/operating.md", "docs/upgrade-early.md", "docs/upgrade.md"];
 
 /// The pages that need systemd, a real power loss, a database or Patroni. Other tests run their commands.
-const TUTORIAL_PAGES: [&str; 14] = [
+const TUTORIAL_PAGES: [&str; 16] = [
+    "docs/machine.md",
+    "docs/second-site.md",
     "docs/upgrade-os.md",
     "docs/encryption.md",
     "docs/recovery.md",
