@@ -40,6 +40,7 @@ pub enum CauseName {
     FencingFails,
     ConfigurationDiffers,
     NextStartFails,
+    LeftBehind,
     WorkerHangs,
     AlertNotDelivered,
     /// The problem comes from another release, which has no name for it or one that this release does not know.

@@ -203,6 +203,9 @@ impl Daemon {
             Input::StateDirWritable(writable) => self.on_state_dir_writable(step, writable),
             Input::StateDirSlow(is_slow) => self.for_each_resource(step, |resource, _| resource.set_slow_disk(is_slow)),
             Input::NextStartChecked(why) => self.for_each_resource(step, |of, _| of.set_next_start(why.as_deref())),
+            Input::HostsCompared { resource, differences } => {
+                self.with_named(step, &resource, |of, _| of.set_left_behind(differences))
+            }
             Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(step, armed),
             Input::ImagesChecked { resource, images } => {
                 self.with_named(step, &resource, |of, cx| of.set_images(cx, &images))

@@ -11,7 +11,8 @@ use hastmon_core::config::{Program, Resource};
 use hastmon_core::types::Role;
 use hastmon_host::cluster::call::{CallError, checked, json_of, op, with_json};
 use hastmon_host::helper::parts::footprint;
-use hastmon_host::left_behind::{Entry, Inventory, OP, Order, Rank, Scope, Survey, is_compared, listed};
+use hastmon_host::left_behind::{Entry, Inventory, OP, Order, Scope, Survey, is_compared, listed, other_files};
+use hastmon_host::os::sockets::listeners;
 use hastmon_host::script::printable;
 use rustix::process::Pid;
 
@@ -40,6 +41,8 @@ pub(crate) struct Search {
     clients: Option<String>,
     /// The processes of the service on this host.
     processes: Vec<Pid>,
+    /// The first node that was asked, and the replicated files that the service had open there.
+    open: Option<(String, BTreeSet<String>)>,
 }
 
 /// Compares the hosts for each of these resources. A place is named only for the first.
@@ -110,6 +113,13 @@ impl Search {
 
     fn add(&mut self, node: &str, survey: Survey) {
         self.add_stores(node, survey.data);
+        let (first, before) = self.open.get_or_insert_with(|| (node.to_owned(), survey.open.clone()));
+        if first != node
+            && let Some(entry) = other_files((first, before), (node, &survey.open))
+            && !self.entries.iter().any(|known| Path::new(&entry.subject).starts_with(&known.subject))
+        {
+            self.entries.push(entry);
+        }
         let Some(mut found) = survey.comparison else { return self.skip(&CallError::too_old(node).to_string()) };
         found.entries.into_iter().for_each(|entry| self.add_entry(entry));
         self.gaps.extend(found.gaps);
@@ -127,8 +137,8 @@ impl Search {
 
     fn add_stores(&mut self, node: &str, stores: impl IntoIterator<Item = (String, String)>) {
         for (subject, text) in stores {
-            let text = if node == self.here { text } else { format!("on {node}: {text}") };
-            self.add_entry(Entry { rank: Rank::USED_DATA, subject, text });
+            let entry = Entry::of_store(subject, text);
+            self.add_entry(if node == self.here { entry } else { entry.on(node) });
         }
     }
 
@@ -140,7 +150,7 @@ impl Search {
 
     /// The TCP ports on which the service listens on this host, until it moves.
     pub(crate) fn ports(&self) -> Vec<u16> {
-        if self.processes.is_empty() { Vec::new() } else { clients::ports(&self.processes) }
+        listeners(&self.processes).iter().filter(|it| !it.is_udp).map(|it| it.address.port()).collect()
     }
 
     /// Whether a move is known to leave something behind.

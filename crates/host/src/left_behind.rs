@@ -2,18 +2,24 @@
 //! remedy. Changes nothing.
 //!
 //! The places that a service declares or has open are named on any host. Everything else is found by a comparison: each
-//! host makes an [`Inventory`], and [`compare`] lists what the primary has and a standby lacks.
+//! host makes an [`Inventory`], and [`compare`] lists what the primary has and a standby lacks. The sockets,
+//! open files and scheduled jobs of the running service give further findings.
 
 mod accounts;
 mod compare;
 mod digest;
 mod entry;
+mod host_names;
 mod inventory;
+mod jobs;
+mod listeners;
+mod needs;
 mod places;
 mod references;
+mod signs;
 mod usual;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -25,14 +31,18 @@ use serde::{Deserialize, Serialize};
 
 pub use self::compare::{Comparison, compare};
 pub use self::entry::{Entry, Rank, listed};
+pub use self::host_names::other_files;
 pub use self::inventory::{Inventory, Order, Scope};
+pub use self::listeners::binds_addresses;
 use self::places::{Database, Mounts};
+pub use self::signs::Signs;
 
 /// The call that asks a node for its [`Survey`], and the event of the helper that makes an [`Inventory`].
 pub const OP: &str = "left-behind";
 /// The environment variable that passes an [`Order`] to that helper.
 pub const ORDER_VARIABLE: &str = "HASTMON_INVENTORY";
 const DATABASE_STEPS: &str = "see \"A database in a container\" in /usr/share/doc/hastmon/docs/compose.md";
+const ALLOW_DATABASES: &str = " databases=allow";
 
 /// A node's reply to [`OP`]. It contains no digests of files or passwords, so a witness may receive it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -44,6 +54,9 @@ pub struct Survey {
     /// `None` in the reply of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Comparison>,
+    /// The replicated files that the service has open for writing on that node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub open: BTreeSet<String>,
 }
 
 /// Whether the files and accounts of a resource's hosts are compared. That needs a part which runs a program or has
@@ -142,7 +155,20 @@ pub fn directories_of_stacks(mut stores: Vec<Store>, parts: &[Part], local_paths
 
 /// The real paths that need no warning, because a part moves them or `local_path` marks them.
 fn settled(parts: &[Part], local_paths: &[String]) -> Vec<PathBuf> {
-    parts.iter().filter_map(moved_by).chain(local_paths.iter().map(String::as_str)).map(real).collect()
+    let mut all: Vec<PathBuf> = local_paths.iter().map(|name| real(name)).collect();
+    for name in parts.iter().filter_map(moved_by) {
+        let path = real(name);
+        if path.is_file() {
+            // A line for a link copies only the link. One for an SQLite database also copies its journals.
+            all.extend(
+                ["", "-journal", "-shm", "-wal"].map(|end| references::resolved(format!("{name}{end}").as_ref())),
+            );
+        } else {
+            all.push(path);
+        }
+    }
+    all.extend(local_paths.iter().map(PathBuf::from));
+    all
 }
 
 /// The path of a store on this host, without links.
@@ -206,16 +232,15 @@ fn describe(store: &Store) -> String {
     let name = if store.name.starts_with('/') { path.display().to_string() } else { store.name.clone() };
     let database = places::database_in(&path).map(|(kind, data)| (kind, data.display().to_string()));
     let remedy = if database.is_some() && matches!(store.sign, Sign::Mounted(_)) {
-        format!("it holds a database; {DATABASE_STEPS}")
+        format!("it holds a database, so {} ({DATABASE_STEPS})", line(&name, ALLOW_DATABASES))
     } else {
-        remedy(&name, &Shape { is_file: path.is_file(), has_keys: lockout::has_keys(&path), database })
+        remedy(&name, &Shape { has_keys: lockout::has_keys(&path), database })
     };
     warning(&store.name, &name, &evidence, &remedy)
 }
 
 /// The facts about a place that decide how it can be replicated.
 struct Shape {
-    is_file: bool,
     /// The place contains a directory `.ssh`.
     has_keys: bool,
     /// A database in it, with its data directory.
@@ -227,8 +252,8 @@ fn remedy(name: &str, shape: &Shape) -> String {
     match &shape.database {
         Some((Database::Postgresql, data)) => format!("replace its server's line with `postgresql {}`", word(data)),
         Some((Database::Mariadb, data)) => format!("replace its server's line with `mariadb {}`", word(data)),
-        Some((Database::Other, _)) => "it holds a database, so put it on `drbd`".to_owned(),
-        None if shape.is_file || !places::can_replicate(name) => {
+        Some((Database::Other, _)) => format!("it holds a database, so {}", line(name, ALLOW_DATABASES)),
+        None if !places::can_replicate(name) => {
             "move the data into a directory of its own, with a `directory` line".to_owned()
         }
         None => {
@@ -236,9 +261,17 @@ fn remedy(name: &str, shape: &Shape) -> String {
             // a user may add keys later.
             let has_keys_of_people = shape.has_keys && !accounts::is_home_of_service(name);
             let exclude = if has_keys_of_people || name == "/home" { " exclude=.ssh" } else { "" };
-            format!("add `directory {}{exclude}` before the service", word(name))
+            line(name, exclude)
         }
     }
+}
+
+/// The advice to add a `directory` line.
+fn line(name: &str, options: &str) -> String {
+    // A dynamic user of systemd has no name while its unit is stopped, and the users of a machine have none on its host.
+    let has_no_names = name.starts_with("/var/lib/private/") || places::is_system_root(name.as_ref());
+    let owners = if has_no_names { " owners=numbers" } else { "" };
+    format!("add `directory {}{options}{owners}` before the service", word(name))
 }
 
 /// Builds the warning. `name` is the place as the service names it, such as a volume, and `path` is its form for a

@@ -96,6 +96,13 @@ pub enum Input {
     StateDirSlow(bool),
     /// Why the daemon would not start with its present files and host name. Repeated like `StateDirSlow`.
     NextStartChecked(Option<String>),
+    /// The primary has compared the hosts of a resource.
+    HostsCompared {
+        /// The name of the resource.
+        resource: String,
+        /// The subject and the message of each difference that affects the service.
+        differences: Vec<(String, String)>,
+    },
     /// The timeout after which the hardware watchdog resets this host unless it is fed, or why it is not armed; `None`
     /// if none is configured.
     HardwareWatchdog(Option<Result<Duration, String>>),

@@ -1,4 +1,5 @@
-//! Describes the failed checks of a server: whether it serves clients, would start again, and archives its WAL.
+//! Describes the failed checks of a server: whether it serves clients, would start again, and archives its WAL. Also
+//! describes the findings of the comparison of the hosts.
 
 use alloc::vec::Vec;
 
@@ -6,7 +7,34 @@ use super::brief;
 use crate::cause::CauseName;
 use crate::reason::message::{Message, public};
 use crate::replication::{Check, CopyState, Finding, describe_finding};
+use crate::resource::Supervisor;
+use crate::types::Role;
 use crate::wire::detail::{StatusDetail, StatusProblem};
+
+/// Leaves room on a screen for other problems. `check` lists more.
+const MAX_LEFT_BEHIND: usize = 5;
+
+/// The files, accounts, sockets and jobs of the service that would not move with it.
+pub(super) fn left_behind(supervisor: &Supervisor) -> Vec<StatusProblem> {
+    if supervisor.role() != Role::Primary {
+        return Vec::new();
+    }
+    let (all, mut problems) = (&supervisor.inbound().left_behind, Vec::new());
+    for (subject, text) in all.iter().take(MAX_LEFT_BEHIND) {
+        let brief = public!("a move may fail or lose data: {subject}");
+        // The message may name accounts, and the files of users.
+        let text = Message::new(text.as_str(), brief.as_str());
+        problems.push(StatusProblem::new(CauseName::LeftBehind, false, text).briefly(brief));
+    }
+    if let more @ 1.. = all.len().saturating_sub(MAX_LEFT_BEHIND) {
+        problems.push(StatusProblem::new(
+            CauseName::LeftBehind,
+            false,
+            public!("{more} more would stay behind in a move"),
+        ));
+    }
+    problems
+}
 
 /// The first finding that clients notice, and the number of the others.
 pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[Finding]) -> Option<Message> {

@@ -503,7 +503,7 @@ fn collect_problems(
         let text = public!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" });
         problems.push(StatusProblem::new(CauseName::NotRunning, false, text));
     }
-    problems.extend(standbys::next_starts(now, supervisor));
+    problems.extend(standbys::next_starts(now, supervisor).chain(findings::left_behind(supervisor)));
     problems.sort_by_key(|problem| !problem.is_severe);
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.text.to_string()));

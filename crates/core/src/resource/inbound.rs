@@ -148,6 +148,8 @@ pub(crate) struct Inbound {
     pub(crate) images: Vec<String>,
     /// Why this node's daemon would not start again.
     pub(crate) next_start: Option<crate::reason::message::Message>,
+    /// The subject and the message of everything that a move from this node would leave behind.
+    pub(crate) left_behind: Vec<(String, String)>,
     /// The most recent lease whose release was received directly from its holder.
     released_lease: Option<ReleasedLease>,
     /// The node and epoch to which this node's vote was bound before the daemon started.

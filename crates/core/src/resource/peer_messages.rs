@@ -1,6 +1,7 @@
 //! Handles the peers' messages about one resource, and this node's vote (protocol 1).
 
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use super::failover::detect::FreedBy;
 use super::failover::outlook;
@@ -59,6 +60,10 @@ impl Supervisor {
     /// Records why the daemon would not start again, if so.
     pub(crate) fn set_next_start(&mut self, fault: Option<&str>) {
         self.inbound.next_start = fault.map(|why| crate::reason::sanitize::sanitize(why).into());
+    }
+
+    pub(crate) fn set_left_behind(&mut self, differences: Vec<(String, String)>) {
+        self.inbound.left_behind = differences;
     }
 
     /// Whether this node can vote, which requires that it can keep the promise.

@@ -30,10 +30,9 @@ pub(super) fn verdict(checks: &[String], ports: &[u16]) -> String {
     if !checks.is_empty() {
         return format!("The application's content was tested only by: {}.", checks.join(", "));
     }
-    let example = match (EXAMPLES.iter().find(|(port, _)| ports.contains(port)), ports.first()) {
-        (Some((_, line)), _) => format!("`{line}`"),
-        (None, Some(port)) => format!("`check http://127.0.0.1:{port}/PAGE body=TEXT` or `check command PROGRAM`"),
-        (None, None) => "`check URL body=TEXT` or `check command PROGRAM`".to_owned(),
+    let example = match EXAMPLES.iter().find(|(port, _)| ports.contains(port)) {
+        Some((_, line)) => format!("`{line}`"),
+        None => "`check URL body=TEXT` or `check command PROGRAM`".to_owned(),
     };
     format!("The application's content was not tested. To test it, add a line that reads your own data: {example}.")
 }
@@ -55,6 +54,7 @@ mod tests {
         {
             assert!(said(lines).contains("was not tested") && said(lines).contains("imap://"), "{lines}");
         }
+        assert!(!verdict(&[], &[25672]).contains("25672"), "the protocol of this port is not known");
         assert!(said("check http://127.0.0.1/ body=tea").ends_with("only by: check http://127.0.0.1/."));
         assert!(said("check command /x secret").ends_with("only by: check command /x."));
     }

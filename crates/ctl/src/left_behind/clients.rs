@@ -71,14 +71,6 @@ fn closed_connections(sockets: &[Socket<'_>], is_server: impl Fn(i32) -> bool) -
         .count()
 }
 
-/// The TCP ports on which these processes listen.
-pub(super) fn ports(own: &[Pid]) -> Vec<u16> {
-    let listing = Command::new("ss").arg("-Htxlnp").output().map(|ran| ran.stdout).unwrap_or_default();
-    let is_own = |socket: &Socket<'_>| socket.process.and_then(Pid::from_raw).is_some_and(|pid| own.contains(&pid));
-    let listing = String::from_utf8_lossy(&listing);
-    listing.lines().filter_map(Socket::parse).filter(is_own).filter_map(|it| port(it.local)?.parse().ok()).collect()
-}
-
 fn is_own_program(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("hastmon"))
 }

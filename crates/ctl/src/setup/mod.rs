@@ -18,6 +18,8 @@ use hastmon_host::cli::CommonArgs;
 use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::config_file::text_file;
 use hastmon_host::config_file::{ConfigSource, LoadError, shell_quote};
+use hastmon_host::helper::parts::footprint;
+use hastmon_host::left_behind::binds_addresses;
 use hastmon_host::os::host;
 use hastmon_parts::plugin::Advice;
 use hastmon_parts::plugin_of;
@@ -182,11 +184,20 @@ fn parts(wanted: &SetupArgs) -> Vec<String> {
     let replicated = wanted.replicated_parts().into_iter().map(|part| part.to_string());
     // MariaDB has no connection option with which clients avoid a server that is still read-only.
     if advice(wanted).iter().any(|advice| advice.is_storage) || wanted.mariadb.is_some() {
-        // Clients must not reach a file server before it has its exports.
         let filesystem = wanted.mount.iter().map(line("filesystem /dev/drbd0"));
+        if needs_address_at_start(wanted) {
+            return replicated.chain(filesystem).chain(addresses).chain(others).collect();
+        }
+        // Clients must not reach a file server before it has its exports.
         return replicated.chain(filesystem).chain(others).chain(addresses).collect();
     }
     addresses.chain(replicated).chain(others).collect()
+}
+
+/// Whether the sockets of a unit that runs on this host show that it binds single addresses.
+fn needs_address_at_start(wanted: &SetupArgs) -> bool {
+    let units: Vec<_> = wanted.unit.iter().chain(&wanted.optional_unit).cloned().map(config::Part::Unit).collect();
+    !wanted.addresses.is_empty() && binds_addresses(&footprint(&units, "", ""))
 }
 
 /// The advice of each replicated part.

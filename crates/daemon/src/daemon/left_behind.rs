@@ -1,7 +1,11 @@
-//! Answers the call with which `check`, `drill` and `setup` look for files and accounts that a move would leave behind.
+//! Looks for files and accounts that a move would leave behind: for `check`, `drill` and `setup`, and regularly on the
+//! primary.
 //!
 //! The node that gets the call sends its inventory to each other data node, which compares it with its own. No reply
 //! has an inventory, because a witness has the secret and could ask under any name.
+
+mod schedule;
+pub(super) mod watch;
 
 use std::io;
 use std::rc::Rc;
@@ -15,7 +19,7 @@ use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::call::{Call, CallError, checked, failure, json_of, op, with_json};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::left_behind::{
-    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Rank, Scope, Survey, compare, elsewhere,
+    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Scope, Signs, Survey, compare, elsewhere,
 };
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;
@@ -31,7 +35,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(35);
 const INVENTORY: &str = "inventory";
 const PRIMARY: &str = "primary";
 
-/// One call.
+/// One comparison.
 struct Search {
     starter: Rc<Starter>,
     resolver: Resolver,
@@ -47,16 +51,7 @@ pub(super) fn on_call(daemon: &Daemon, starter: Rc<Starter>, resolver: Resolver,
     else {
         return drop(reply.send(failure("there is no such resource")));
     };
-    let mut standbys = Peer::all(daemon.config(), [resource]);
-    standbys.retain(|peer| resource.remotes.iter().any(|address| resource.node_at(address) == Some(&peer.name)));
-    let search = Box::new(Search {
-        starter,
-        resolver,
-        node: resource.own_name(&daemon.config().node).to_owned(),
-        elsewhere: elsewhere(&resource.name, daemon.resources().iter().map(Supervisor::settings)),
-        resource: resource.clone(),
-        standbys,
-    });
+    let search = Search::new(daemon, resource, starter, resolver);
     spawn_local(async move {
         let _ = reply.send(match search.answer(&message).await {
             Ok(survey) => with_json(List::new(), &survey),
@@ -65,10 +60,30 @@ pub(super) fn on_call(daemon: &Daemon, starter: Rc<Starter>, resolver: Resolver,
     });
 }
 
+/// An order with a new key.
+fn new_order(scope: Scope) -> io::Result<Order> {
+    let mut key = [0; 16];
+    getrandom::fill(&mut key).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(Order { scope, key: format!("{:x}", u128::from_be_bytes(key)), ..Order::default() })
+}
+
 impl Search {
+    fn new(daemon: &Daemon, resource: &Resource, starter: Rc<Starter>, resolver: Resolver) -> Box<Self> {
+        let mut standbys = Peer::all(daemon.config(), [resource]);
+        standbys.retain(|peer| resource.remotes.iter().any(|address| resource.node_at(address) == Some(&peer.name)));
+        Box::new(Self {
+            starter,
+            resolver,
+            node: resource.own_name(&daemon.config().node).to_owned(),
+            elsewhere: elsewhere(&resource.name, daemon.resources().iter().map(Supervisor::settings)),
+            resource: resource.clone(),
+            standbys,
+        })
+    }
+
     async fn answer(&self, message: &List) -> io::Result<Survey> {
         let Ok(order) = json_of::<Order>(message) else {
-            let mut survey = self.compare_with_standbys(&Order::default()).await?;
+            let (mut survey, _) = self.compare_with_standbys(&Order::default()).await?;
             let why = format!("the files of {} were not compared: upgrade hastmon on this host", self.node);
             survey.data.insert(why.clone(), why);
             return Ok(survey);
@@ -76,13 +91,10 @@ impl Search {
         if let (Some(primary), Some(theirs)) = (message.str(PRIMARY), message.u8s(INVENTORY)) {
             return self.compare_with_primary(primary.to_owned(), theirs.to_vec(), &order).await;
         }
-        let mut key = [0; 16];
-        getrandom::fill(&mut key).map_err(|error| io::Error::other(error.to_string()))?;
-        let mut order =
-            Order { scope: order.scope, key: format!("{:x}", u128::from_be_bytes(key)), ..Order::default() };
-        let survey = self.compare_with_standbys(&order).await?;
+        let mut order = new_order(order.scope)?;
+        let (survey, _) = self.compare_with_standbys(&order).await?;
         order.deep = survey.comparison.iter().flat_map(|found| found.unfinished.clone()).collect();
-        if order.deep.is_empty() { Ok(survey) } else { self.compare_with_standbys(&order).await }
+        if order.deep.is_empty() { Ok(survey) } else { Ok(self.compare_with_standbys(&order).await?.0) }
     }
 
     async fn compare_with_primary(&self, primary: String, theirs: Vec<u8>, order: &Order) -> io::Result<Survey> {
@@ -96,10 +108,19 @@ impl Search {
         thread::run("compare", work).await?
     }
 
-    async fn compare_with_standbys(&self, order: &Order) -> io::Result<Survey> {
-        let (own, mut all) = (self.inventory(order).await?, Comparison::default());
+    /// Also returns the signs that outdate the result.
+    async fn compare_with_standbys(&self, order: &Order) -> io::Result<(Survey, Signs)> {
+        let json = self.inventory(order).await?;
         let request = op(OP).with_str("resource0", &self.resource.name).with_str(PRIMARY, &self.node);
-        let request = with_json(request.with_u8s(INVENTORY, &own), order);
+        let request = request.with_u8s(INVENTORY, &json);
+        // An inventory can be large, so the thread also frees it.
+        let read = move || {
+            let own: Inventory = serde_json::from_slice(&json)?;
+            io::Result::Ok((own.used_places(), own.stores, own.findings, own.open, own.signs))
+        };
+        let (used, data, entries, open, signs) = thread::run("compare", read).await??;
+        let request = with_json(request, &Order { used, ..order.clone() });
+        let mut all = Comparison { entries, ..Comparison::default() };
         if order.scope > Scope::Stores && self.standbys.len() < self.resource.remotes.len() {
             all.gaps.push("a node was not compared, because no `node` line gives its name and address".into());
         }
@@ -112,19 +133,15 @@ impl Search {
             match found {
                 Ok((stores, found)) => {
                     all.entries.extend(found.entries);
-                    all.entries.extend(stores.into_iter().map(|(subject, text)| Entry {
-                        rank: Rank::USED_DATA,
-                        subject,
-                        text: format!("on {}: {text}", peer.name),
-                    }));
+                    let stores = stores.into_iter().map(|(subject, text)| Entry::of_store(subject, text));
+                    all.entries.extend(stores.map(|entry| entry.on(&peer.name)));
                     all.unfinished.extend(found.unfinished);
                     all.standbys.push(peer.name.clone());
                 }
                 Err(why) => all.gaps.push(format!("the files and accounts of {} were not compared: {why}", peer.name)),
             }
         }
-        let own: Inventory = thread::run("compare", move || serde_json::from_slice(&own)).await??;
-        Ok(Survey { data: own.stores, comparison: Some(all), ..Survey::default() })
+        Ok((Survey { data, comparison: Some(all), open, ..Survey::default() }, signs.unwrap_or_default()))
     }
 
     /// The inventory of this host, as JSON.

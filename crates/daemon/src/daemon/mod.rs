@@ -204,6 +204,7 @@ struct Shell {
     primary_socket: primary_socket::PrimarySocket,
     clients: clients::Clients,
     timers: Rc<timers::Timers>,
+    comparisons: Rc<left_behind::watch::Comparisons>,
     /// When to next resolve the configured host names and check the daemon's files.
     housekeeping_due: Instant,
     /// The state recovered from before the start.
@@ -307,6 +308,7 @@ impl Shell {
         if !is_stopping {
             self.maintain_revisions(daemon);
             self.events.check_standbys(daemon);
+            self.comparisons.tick(daemon, (&self.starter, &self.resolver), &self.to_loop);
             self.roles.iter_mut().for_each(|note| note.save(SavedRoles::from_resources(daemon.resources())));
             self.workers.ensure_fork_server();
         }
@@ -358,6 +360,7 @@ impl Shell {
         self.parts_changed.notify_one();
         self.reloaded.notify_one();
         self.timers.configure(daemon, &self.resolver);
+        self.comparisons.request(None);
         self.housekeeping_due = clock::now();
     }
 

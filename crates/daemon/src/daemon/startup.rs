@@ -212,6 +212,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             clients: super::clients::Clients::new(&to_loop, &starter, &resolver, &config),
             primary_socket: super::primary_socket::PrimarySocket::default(),
             timers: Rc::default(),
+            comparisons: Rc::default(),
             web: super::Web::new(to_loop.clone()),
             checks: StatusClient::new(to_loop.clone(), options, Rc::clone(&starter)),
             feeder: FeederManager::new(to_loop.clone(), args, &previous.workers, Rc::clone(&starter)),

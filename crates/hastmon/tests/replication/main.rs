@@ -7,6 +7,7 @@
 
 mod directory;
 mod failing_start;
+mod left_behind;
 mod mariadb;
 mod redis;
 mod released;

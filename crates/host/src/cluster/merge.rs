@@ -453,11 +453,14 @@ impl<'a> Reports<'a> {
             Health::Down if running.is_empty() => Some(outage("not running")),
             _ => None,
         });
-        let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.problems.is_empty());
+        // The findings of a comparison can last for weeks, and must not hide a problem that only a standby reports.
+        let is_compared = |found: &StatusProblem| found.name == CauseName::LeftBehind;
+        let source = self.best().into_iter().chain(self.details()).find(|it| !it.problems.iter().all(is_compared));
         for detail in self.details() {
             let is_source = source.is_some_and(|source| source.node == detail.node);
             let is_local = |kind| matches!(kind, TroubleKind::StopFailed | TroubleKind::FenceAgent);
-            for found in detail.problems.iter().filter(|found| is_source || is_local(found.kind)) {
+            for found in detail.problems.iter().filter(|found| is_source || is_local(found.kind) || is_compared(found))
+            {
                 let is_critical =
                     found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
                 let level = if is_critical { Severity::Critical } else { Severity::Warning };
@@ -471,6 +474,9 @@ impl<'a> Reports<'a> {
                 let is_paused_and_well = view.paused.is_some() && view.health == Health::Healthy;
                 if is_paused_and_well && !matches!(found.name, CauseName::Paused | CauseName::Unnamed) {
                     problem.command = Some(format!("hastmonctl explain {}", shell_quote(name)));
+                }
+                if is_compared(found) {
+                    problem.command = Some("hastmonctl check".to_owned());
                 }
                 problems.push(Finding { name: found.name, problem, kind, brief: Some(brief_of(found)) });
             }

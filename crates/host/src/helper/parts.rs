@@ -152,13 +152,10 @@ fn time_limit() -> Duration {
 
 /// The traces of all these parts on this host.
 pub fn footprint(parts: &[Part], node: &str, resource: &str) -> Footprint {
-    let mut all = Footprint::default();
-    for named in named(parts, node, &[resource.to_owned()]).unwrap_or_default() {
-        let own = named.part.footprint();
-        all.stores.extend(own.stores);
-        all.settings.extend(own.settings);
-        all.processes.extend(own.processes);
-        all.users.extend(own.users);
+    let mut all = Footprint { resource: resource.to_owned(), ..Footprint::default() };
+    let named = named(parts, node, &[resource.to_owned()]).unwrap_or_default();
+    for (position, (part, named)) in parts.iter().zip(named).enumerate() {
+        all.add(position, part, named.part.footprint());
     }
     all
 }

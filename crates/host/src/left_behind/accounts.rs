@@ -13,7 +13,7 @@ use super::entry::{Entry, Rank, listed};
 const REGULAR: Range<u32> = 1000..60_000;
 /// The field of /etc/shadow with the day on which an account closes.
 const EXPIRY_FIELD: usize = 7;
-const GUIDE: &str = "see \"Accounts and ssh keys\" in /usr/share/doc/hastmon/docs/application.md";
+pub(super) const GUIDE: &str = "see \"Accounts and ssh keys\" in /usr/share/doc/hastmon/docs/application.md";
 
 pub(super) type Accounts = BTreeMap<String, Account>;
 
@@ -30,6 +30,9 @@ pub(super) struct Account {
     /// The account is compared, because it belongs to a person, has a shell or a password, or runs the service. Other
     /// accounts are created by their packages.
     pub(super) matters: bool,
+    /// The account runs the service, or its home moves with the service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_used: bool,
 }
 
 /// Reads the accounts from passwd, group and shadow in `etc`. Without a `key`, passwords are left out. root is always
@@ -50,8 +53,10 @@ pub(super) fn read(etc: &Path, key: &str, users: &BTreeSet<String>, local_paths:
             && let Ok(number @ 1..) = number.parse()
         {
             let has_shell = shell.ends_with("sh") || shell.ends_with("-shell");
-            let matters = (REGULAR.contains(&number) || has_shell || users.contains(name)) && !is_local(home.as_ref());
-            let account = Account { number, home: home.into(), shell: shell.into(), matters, ..Account::default() };
+            let is_used = users.contains(name);
+            let matters = (REGULAR.contains(&number) || has_shell || is_used) && !is_local(home.as_ref());
+            let (home, shell) = (home.into(), shell.into());
+            let account = Account { number, home, shell, matters, is_used, ..Account::default() };
             accounts.insert(name.into(), account);
             members.entry(group).or_default().push(name);
         }
@@ -86,15 +91,26 @@ pub(super) fn is_home_of_service(path: &str) -> bool {
 
 /// Returns one entry for each kind of difference between the primary's accounts and a standby's. With `needs_numbers`,
 /// user IDs must be equal too, because the hosts mount one disk, which stores owners as numbers.
-pub(super) fn compare(own: &Accounts, (standby, theirs): (&str, &Accounts), needs_numbers: bool) -> Vec<Entry> {
+pub(super) fn compare(own: &Accounts, theirs: (&str, &Accounts), needs_numbers: bool) -> Vec<Entry> {
+    [true, false].into_iter().flat_map(|is_used| compare_some(own, theirs, needs_numbers, is_used)).collect()
+}
+
+/// Compares either the accounts that the service uses, or the others.
+fn compare_some(
+    own: &Accounts,
+    (standby, theirs): (&str, &Accounts),
+    needs_numbers: bool,
+    is_used: bool,
+) -> Vec<Entry> {
+    let is_compared = |account: &Account| account.matters && account.is_used == is_used;
     let [mut missing, mut groups, mut passwords, mut others, mut surplus] = [const { Vec::new() }; 5];
     // An account that was deleted on the primary could log in again after a move.
     for (name, account) in theirs {
-        if account.matters && REGULAR.contains(&account.number) && !own.contains_key(name) {
+        if is_compared(account) && REGULAR.contains(&account.number) && !own.contains_key(name) {
             surplus.push(name.clone());
         }
     }
-    for (name, account) in own.iter().filter(|(_, account)| account.matters) {
+    for (name, account) in own.iter().filter(|(_, account)| is_compared(account)) {
         let Some(other) = theirs.get(name) else {
             missing.push(name.clone());
             continue;
@@ -119,7 +135,8 @@ pub(super) fn compare(own: &Accounts, (standby, theirs): (&str, &Accounts), need
     ];
     let entry = |(what, names, remedy, file): (&str, Vec<String>, &str, &str)| Entry {
         rank: Rank::ACCOUNTS,
-        subject: format!("{what} on {standby}"),
+        subject: format!("{}{what} on {standby}", if is_used { "" } else { "other " }),
+        is_used,
         text: format!(
             "{what} on {standby} ({}): {remedy} ({GUIDE}), or add `local_path /etc/{file}` if each host has its own",
             listed(&names)

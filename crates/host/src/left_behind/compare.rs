@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::entry::{Entry, Rank, listed};
 use super::inventory::{Inventory, Place};
 use super::usual::{self, SITES, is_configuration};
-use super::{Shape, accounts, remedy};
+use super::{Shape, accounts, jobs, remedy};
 
 /// If more entries than this lie directly in one of the [`SITES`], one entry for that directory replaces them.
 const MAX_SIBLINGS: usize = 3;
+/// A directory that many packages share has an entry for each of its first files that differ.
+const MAX_FILES: usize = 5;
 
 /// The result of comparing a primary with its standbys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -32,14 +34,17 @@ pub struct Comparison {
 /// inventory.
 pub fn compare((primary, own): (&str, &Inventory), (standby, theirs): (&str, &Inventory)) -> Comparison {
     let mut found = Comparison { standbys: vec![standby.to_owned()], ..Comparison::default() };
-    let pair = Pair { primary, standby, places: &own.places, skipped: &theirs.skipped };
+    let pair = Pair { primary, standby, places: &own.places, theirs };
     let absent = Place { is_complete: true, ..Place::default() };
     for (name, place) in &own.places {
         let other = theirs.places.get(name).unwrap_or(&absent);
         if pair.is_skipped(Path::new(name)) || (place.identity.is_some() && place.identity == other.identity) {
             continue;
         }
-        let entries = pair.entries(name, place, other);
+        let mut entries = pair.entries(name, place, other);
+        if entries.iter().all(|entry| !entry.is_used) {
+            entries.splice(..0, pair.other_access(name, place, other));
+        }
         if entries.is_empty() && !(place.is_complete && (other.is_complete || has_all(place, other))) {
             found.unfinished.push(name.clone());
         }
@@ -49,18 +54,27 @@ pub fn compare((primary, own): (&str, &Inventory), (standby, theirs): (&str, &In
         let is_inside = |entry: &&Entry| Path::new(&entry.subject).parent() == Some(Path::new(top));
         let inner: Vec<String> = found.entries.iter().filter(is_inside).map(|entry| entry.subject.clone()).collect();
         if inner.len() > MAX_SIBLINGS {
-            found.entries.push(stays_behind(Rank::DATA, top, &format!("it has {}", listed(&inner)), &Place::default()));
+            let is_used = found.entries.iter().filter(is_inside).all(|entry| entry.is_used);
+            let why = format!("it has {}", listed(&inner));
+            found.entries.push(stays_behind((Rank::DATA, is_used), top, &why, &Place::default()));
         }
     }
-    let all: Vec<String> = found.entries.iter().map(|entry| entry.subject.clone()).collect();
+    let all = found.entries.clone();
     let is_inner = |entry: &Entry| {
-        let is_around = |outer: &String| *outer != entry.subject && Path::new(&entry.subject).starts_with(outer);
+        let is_around = |outer: &Entry| {
+            let is_as_urgent = outer.is_used || !entry.is_used;
+            is_as_urgent && outer.subject != entry.subject && Path::new(&entry.subject).starts_with(&outer.subject)
+        };
         // An entry within another is dropped, except for ssh keys: the line that is advised for the outer directory
         // excludes them.
         all.iter().any(is_around) && !entry.subject.contains("/.ssh/")
     };
     found.entries.retain(|entry| !is_inner(entry));
     found.entries.extend(accounts::compare(&own.accounts, (standby, &theirs.accounts), own.needs_numbers));
+    let lacking = own.jobs.iter().filter(|(sum, _)| !theirs.jobs.contains_key(sum));
+    found.entries.extend(lacking.map(|(_, file)| pair.missing_job(file)));
+    found.entries.extend(own.findings.iter().cloned());
+    found.entries.extend(theirs.findings.iter().map(|entry| entry.clone().on(standby)));
     found.entries.sort_by_key(|entry| entry.rank);
     found
 }
@@ -76,14 +90,13 @@ struct Pair<'a> {
     primary: &'a str,
     standby: &'a str,
     places: &'a BTreeMap<String, Place>,
-    /// The paths that the standby has not read, because it warns of them as stores. Their absence from its inventory is
-    /// no difference.
-    skipped: &'a [String],
+    theirs: &'a Inventory,
 }
 
 impl Pair<'_> {
+    /// The standby has not read the paths that it warns of as stores. Their absence from its inventory is no difference.
     fn is_skipped(&self, path: &Path) -> bool {
-        self.skipped.iter().any(|top| path.starts_with(top))
+        self.theirs.skipped.iter().any(|top| path.starts_with(top))
     }
 
     /// The files of `own` that are known to be missing or different in `other`. Files that belong to another place
@@ -103,11 +116,10 @@ impl Pair<'_> {
     /// The entries for one place, which is `own` on the primary and `other` on the standby.
     fn entries(&self, name: &str, own: &Place, other: &Place) -> Vec<Entry> {
         let (path, lacking) = (Path::new(name), self.lacking(name, own, other));
-        if own.configures || own.is_file || is_configuration(path) {
-            // A file that only the standby has also counts, because a further drop-in changes the service too.
-            let differs = !lacking.is_empty() || (own.configures && !self.lacking(name, other, own).is_empty());
-            return Vec::from_iter(differs.then(|| self.configuration(name, own, other, &lacking)));
+        if own.configures || own.is_file || is_configuration(path) || jobs::is_of_cron(path) {
+            return self.configuration(name, own, other, lacking);
         }
+        let lacks_used = lacking.iter().any(|file| own.uses(&path.join(file)));
         let is_state = path.starts_with("/var/lib") || path.starts_with("/opt") || path.starts_with("/usr");
         let is_written = |file: &&str| own.written.keys().any(|top| path.join(file).starts_with(top));
         // A missing directory counts even if it is empty, because an administrator has created it for a purpose. A
@@ -115,10 +127,11 @@ impl Pair<'_> {
         // first run.
         let is_missing = own.exists && !other.exists && (own.evidence.is_some() || !is_state);
         if own.written.contains_key(name) || (lacking.iter().all(is_written) && !is_missing) {
-            return own.written.iter().map(|(top, why)| stays_behind(Rank::USED_DATA, top, why, own)).collect();
+            let weight = |top| (Rank::USED_DATA, lacks_used || !own.guessed.contains(top));
+            return own.written.iter().map(|(top, why)| stays_behind(weight(top), top, why, own)).collect();
         }
         let standby = self.standby;
-        let mut why = match lacking.first() {
+        let mut why = match lacking.iter().find(|file| own.uses(&path.join(file))).or(lacking.first()) {
             Some(first) if other.exists => {
                 let least = if own.is_complete { "" } else { "at least " };
                 format!("{standby} lacks {least}{} of its files, such as {first}", lacking.len())
@@ -132,46 +145,127 @@ impl Pair<'_> {
             None if is_state => Rank::STATE,
             None => Rank::DATA,
         };
-        vec![stays_behind(rank, name, &why, own)]
+        let is_used = lacks_used
+            || (is_missing && !own.used.is_empty())
+            || own.written.keys().any(|top| !own.guessed.contains(top));
+        vec![stays_behind((rank, is_used), name, &why, own)]
     }
 
-    /// The entry for a file or directory of configuration that differs. `lacking` are the files that differ.
-    fn configuration(&self, name: &str, own: &Place, other: &Place, lacking: &[&str]) -> Entry {
-        let Self { primary, standby, .. } = self;
-        let is_usual = usual::place_of(Path::new(name)) == Some(Path::new(name));
-        let state = match (own.files.is_empty(), other.files.is_empty()) {
-            (true, _) => format!("is missing on {primary}"),
-            // The standby lists such a path only if its own configuration refers to it, so the path may exist there.
-            (_, true) if !own.configures && !is_usual => format!("is missing or unused on {standby}"),
-            (_, true) => format!("is missing on {standby}"),
+    /// The entries for a file or directory of configuration. `differing` are the files that the standby lacks.
+    fn configuration<'p>(
+        &self,
+        name: &str,
+        own: &'p Place,
+        other: &'p Place,
+        mut differing: Vec<&'p str>,
+    ) -> Vec<Entry> {
+        if own.configures {
+            // A file that only the standby has also counts, because a further drop-in changes the service too.
+            differing.extend(self.lacking(name, other, own).into_iter().filter(|it| !own.files.contains_key(*it)));
+        }
+        differing.sort_by_key(|file| !own.uses(&Path::new(name).join(file)));
+        let Some(first) = differing.first() else { return Vec::new() };
+        let is_used = own.uses(&Path::new(name).join(first));
+        let is_file = own.is_file || other.is_file;
+        if !is_file && usual::is_shared(name) {
+            let entry = |file: &&str| {
+                let has = [own, other].map(|place| place.files.contains_key(*file));
+                self.difference(&format!("{name}/{file}"), (true, is_used), has, None, own)
+            };
+            return differing.iter().take(MAX_FILES).map(entry).collect();
+        }
+        let has = [own, other].map(|place| !place.files.is_empty());
+        let example = (!is_file && has == [true, true]).then_some(*first);
+        vec![self.difference(name, (is_file, is_used), has, example, own)]
+    }
+
+    /// The entry for `name`, which is `place` or a file in it. `has` says whether the primary and the standby have it.
+    fn difference(
+        &self,
+        name: &str,
+        kind: (bool, bool),
+        has: [bool; 2],
+        example: Option<&str>,
+        place: &Place,
+    ) -> Entry {
+        let (Self { primary, standby, .. }, (is_file, is_used), path) = (self, kind, Path::new(name));
+        let mut around = path.ancestors().map(|path| path.to_string_lossy());
+        let was_read = place.configures
+            || usual::place_of(path) == Some(path)
+            || around.any(|name| self.theirs.places.contains_key(&*name));
+        let state = match has {
+            [false, _] => format!("is missing on {primary}"),
+            [_, false] if was_read => format!("is missing on {standby}"),
+            [_, false] => format!("is not named by the configuration on {standby}"),
             _ => format!("differs between {primary} and {standby}"),
         };
-        let example =
-            lacking.first().filter(|_| !own.is_file && !other.files.is_empty()).map(|file| format!("such as {file}"));
-        let details: Vec<String> = example.into_iter().chain(own.evidence.clone()).collect();
+        let details: Vec<String> =
+            example.map(|it| format!("such as {it}")).into_iter().chain(place.evidence.clone()).collect();
         let evidence = if details.is_empty() { String::new() } else { format!(" ({})", details.join("; ")) };
-        let what = if own.is_file || other.is_file { "the file" } else { "the configuration in" };
-        let remedy = if own.is_file || other.is_file || usual::is_shared_configuration(name) {
-            "copy it".to_owned()
-        } else {
-            remedy(name, &Shape { is_file: false, has_keys: own.has_keys, database: None })
+        let line = remedy(name, &Shape { has_keys: place.has_keys, database: None });
+        let remedy = match has {
+            [false, _] => format!("remove it on {standby}, or create it on {primary}"),
+            _ if jobs::is_of_cron(path) => {
+                "cron runs on each host, so give each the service's jobs, with `hastmonctl is-primary` before them"
+                    .into()
+            }
+            _ if path.starts_with("/etc/ssh") => format!("make it equal on {standby} ({})", accounts::GUIDE),
+            // A node refuses a configuration with a unit that it lacks.
+            [_, false] if path.parent() == Some(Path::new("/etc/systemd/system")) => {
+                format!("install it on {standby}, and then {line}")
+            }
+            _ => line,
         };
-        let path = word(name);
-        Entry {
-            rank: if own.configures || own.evidence.is_some() { Rank::USED_CONFIGURATION } else { Rank::CONFIGURATION },
-            subject: name.to_owned(),
-            text: format!(
-                "{what} {path} {state}{evidence}: {remedy}, or add `local_path {path}` if each host has its own"
-            ),
-        }
+        let what = if is_file { "the file" } else { "the configuration in" };
+        let rank =
+            if place.configures || place.evidence.is_some() { Rank::USED_CONFIGURATION } else { Rank::CONFIGURATION };
+        let text = or_local(&format!("{what} {} {state}{evidence}: {remedy}", word(name)), name);
+        Entry { rank, subject: name.to_owned(), text, is_used }
+    }
+
+    /// The entry for the first path that the service uses, and that has another owner or mode on the standby.
+    fn other_access(&self, name: &str, own: &Place, other: &Place) -> Option<Entry> {
+        let (Self { primary, standby, .. }, is_shared) = (self, usual::is_shared(name));
+        own.access.iter().find_map(|(file, ours)| {
+            let path = if file.is_empty() { name.to_owned() } else { format!("{name}/{file}") };
+            let (theirs, is_file) = (other.access.get(file)?, own.files.contains_key(file));
+            let is_inner_place = !file.is_empty() && self.places.contains_key(&path);
+            if theirs == ours || !own.uses(path.as_ref()) || is_inner_place || (is_shared && !is_file) {
+                return None;
+            }
+            let subject = if is_shared { &path } else { name };
+            let shape = Shape { has_keys: own.has_keys, database: None };
+            let text = format!(
+                "the owner and mode of {} are {ours} on {primary}, but {theirs} on {standby}: {}",
+                word(&path),
+                remedy(subject, &shape)
+            );
+            let (text, subject) = (or_local(&text, subject), subject.to_owned());
+            Some(Entry { rank: Rank::USED_CONFIGURATION, subject, text, is_used: true })
+        })
+    }
+
+    /// The entry for a guarded cron line that the standby lacks. Only a file in /etc/cron.d has no jobs of the host.
+    fn missing_job(&self, file: &str) -> Entry {
+        let remedy = if Path::new(file).starts_with("/etc/cron.d") {
+            remedy(file, &Shape { has_keys: false, database: None })
+        } else {
+            "add the same line there".to_owned()
+        };
+        let text = format!("{} lacks a job of the service in {}: {remedy}", self.standby, word(file));
+        Entry { rank: Rank::BEHAVIOUR, subject: file.to_owned(), text: or_local(&text, file), is_used: true }
     }
 }
 
+fn or_local(text: &str, path: &str) -> String {
+    format!("{text}, or add `local_path {}` if each host has its own", word(path))
+}
+
 /// The entry that says that `name` would stay behind. `name` is the path of `place`, or of a directory in it.
-fn stays_behind(rank: Rank, name: &str, evidence: &str, place: &Place) -> Entry {
+fn stays_behind((rank, is_used): (Rank, bool), name: &str, evidence: &str, place: &Place) -> Entry {
     let database = place.database.clone().filter(|(_, data)| Path::new(data).starts_with(name));
-    let remedy = remedy(name, &Shape { is_file: false, has_keys: place.has_keys, database });
-    Entry { rank, subject: name.to_owned(), text: super::warning(name, name, evidence, &remedy) }
+    let remedy = remedy(name, &Shape { has_keys: place.has_keys, database });
+    Entry { rank, subject: name.to_owned(), text: super::warning(name, name, evidence, &remedy), is_used }
 }
 
 #[cfg(test)]
@@ -234,6 +328,29 @@ mod tests {
         let shared = |sum| [("/srv/big", Place { identity: Some(7), is_complete: false, ..place(&[("x", sum)]) })];
         let found = found(shared(1), shared(2));
         assert!(found.entries.is_empty() && found.unfinished.is_empty(), "both nodes see the same directory");
+    }
+
+    #[test]
+    fn only_differences_in_files_that_the_service_uses_concern_it() {
+        let used = |files| Place { used: ["/etc/ldap/ldap.conf".into()].into(), ..place(files) };
+        for (theirs, is_used) in [([("ldap.conf", 1), ("other", 2)], false), ([("ldap.conf", 2), ("other", 1)], true)] {
+            let found =
+                found([("/etc/ldap", used(&[("ldap.conf", 1), ("other", 1)]))], [("/etc/ldap", place(&theirs))]);
+            assert_eq!(found.entries.iter().map(|entry| entry.is_used).collect::<Vec<_>>(), [is_used]);
+        }
+        let key = |access: &str| {
+            let access = [(String::new(), access.to_owned())].into();
+            [("/etc/key", Place { configures: true, is_file: true, access, ..place(&[("", 1)]) })]
+        };
+        let entry = found(key("root:app 640"), key("root:root 640")).entries.remove(0);
+        assert!(entry.is_used && entry.text.contains("root:app 640 on a, but root:root 640 on b"), "{entry:?}");
+    }
+
+    #[test]
+    fn crontab_is_never_to_be_replicated() {
+        let found = found([("/var/spool/cron", place(&[("crontabs/root", 1)]))], [("/var/spool/cron", place(&[]))]);
+        let [Entry { text, is_used: false, .. }] = &found.entries[..] else { panic!("{found:?}") };
+        assert!(text.contains("crontabs/root is missing on b") && !text.contains("`directory"), "{text}");
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! One difference between two hosts, and its rank in the list.
 
+use std::path::Path;
+
+use hastmon_core::config::word;
 use serde::{Deserialize, Serialize};
 
 /// A message lists at most this many names, and counts the others.
@@ -13,6 +16,8 @@ pub struct Rank(u8);
 impl Rank {
     /// Data that the service is known to use.
     pub const USED_DATA: Self = Self(10);
+    /// A property of the running service that does not survive a move.
+    pub(super) const BEHAVIOUR: Self = Self(15);
     pub(super) const ACCOUNTS: Self = Self(20);
     pub(super) const DATA: Self = Self(30);
     pub(super) const USED_CONFIGURATION: Self = Self(40);
@@ -30,6 +35,29 @@ pub struct Entry {
     pub subject: String,
     /// The message, with the remedy.
     pub text: String,
+    /// There is evidence that the service itself is affected. Only such an entry is a problem of the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_used: bool,
+}
+
+impl Entry {
+    /// The entry for a place that the service declares or has open.
+    pub const fn of_store(subject: String, text: String) -> Self {
+        Self { rank: Rank::USED_DATA, subject, text, is_used: true }
+    }
+
+    /// The same entry, as another node than `node` reports it.
+    #[must_use]
+    pub fn on(self, node: &str) -> Self {
+        Self { text: format!("on {node}: {}", self.text), ..self }
+    }
+
+    /// An entry about the service's behaviour. `local_path` with the path `exempt` ends it.
+    pub(super) fn finding(subject: String, text: &str, exempt: &Path, is_used: bool) -> Self {
+        let exempt = exempt.to_string_lossy();
+        let text = format!("{text}, or add `local_path {}` if that is intended", word(&exempt));
+        Self { rank: Rank::BEHAVIOUR, subject, text, is_used }
+    }
 }
 
 /// Joins the first few names for a message, and counts the rest: "a, b, c, d, e and 2 more".

@@ -1,5 +1,6 @@
 //! Lists the files and accounts of this host that a resource does not take with it, for a comparison with another host.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::fs;
@@ -8,19 +9,21 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::config::Part;
+use hastmon_core::config::{Part, ProcessLine};
 use hastmon_core::time::Instant;
 use hastmon_parts::directory::copies;
-use hastmon_parts::footprint::Footprint;
-use nix::unistd::{Uid, User};
+use hastmon_parts::footprint::{Footprint, Need, Sign};
+use nix::unistd::{Gid, Group, Uid, User};
 use serde::{Deserialize, Serialize};
 
 use super::accounts::{self, Accounts};
 use super::digest::digest;
+use super::entry::Entry;
 use super::places::{self, Database, Mounts, head_of, is_disposable};
+use super::signs::Signs;
 use super::usual::{self, HostFiles, is_configuration};
-use super::{real, references};
-use crate::os::clock;
+use super::{host_names, jobs, listeners, needs, real, references};
+use crate::os::{clock, sockets};
 
 /// The first inventory reads this many names in each place. Most places have fewer, and most differences show among
 /// them.
@@ -28,6 +31,13 @@ const QUICK_NAMES: usize = 300;
 /// The second inventory reads this many names in all of the unfinished places together. That keeps it below about 10
 /// MB.
 const DEEP_NAMES: usize = 50_000;
+/// An inventory of only the service's own places has no second one, and reads this many names in each.
+const USED_NAMES: usize = 2000;
+/// The open files that count as evidence. A busy server has more, but in the same few places.
+const MAX_OPEN_FILES: usize = 200;
+/// Postfix and other servers read a map through an index beside it, which has one of these endings.
+const INDEXES: [&str; 2] = [".db", ".lmdb"];
+const ACCOUNT_FILES: [&str; 3] = ["/etc/passwd", "/etc/group", "/etc/shadow"];
 /// One inventory reads files for at most this long. A comparison needs up to four, but only each host's second one
 /// takes long.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
@@ -82,6 +92,12 @@ pub struct Order {
     pub deep: Vec<String>,
     /// The paths that need no comparison for reasons outside the resource's lines; see [`elsewhere`](super::elsewhere).
     pub elsewhere: Vec<String>,
+    /// The places that the service uses on the primary. A standby has no process that would show them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub used: Vec<String>,
+    /// The files of other packages are not read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_used: bool,
 }
 
 /// The files and accounts of one host.
@@ -97,6 +113,18 @@ pub struct Inventory {
     /// The resource mounts a disk that moves between the hosts. It stores owners as numbers, so the user IDs must be
     /// equal.
     pub(super) needs_numbers: bool,
+    /// The faults that this host shows without a comparison.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Entry>,
+    /// The replicated files that the service has open for writing.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub open: BTreeSet<String>,
+    /// The cron lines that `is-primary` guards: the file of each, by its digest.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) jobs: BTreeMap<u64, String>,
+    /// The paths whose change outdates this inventory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signs: Option<Signs>,
 }
 
 /// A file or a tree that is compared and named as a whole.
@@ -121,6 +149,30 @@ pub(super) struct Place {
     pub(super) written: BTreeMap<String, String>,
     pub(super) has_keys: bool,
     pub(super) database: Option<(Database, String)>,
+    /// The paths in this place that the service names or has open.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) used: BTreeSet<String>,
+    /// Those directories of `written` for which only their place or their emptiness speaks.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) guessed: BTreeSet<String>,
+    /// The owner, group and mode of the first files and directories, if there is evidence for this place.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) access: BTreeMap<String, String>,
+}
+
+impl Place {
+    /// Whether the service is known to use this path of the place.
+    pub(super) fn uses(&self, path: &Path) -> bool {
+        self.configures || self.used.iter().any(|top| path.starts_with(top))
+    }
+
+    fn has_evidence(&self) -> bool {
+        self.configures || self.evidence.is_some()
+    }
+
+    fn concerns_service(&self) -> bool {
+        self.has_evidence() || self.written.keys().any(|top| !self.guessed.contains(top))
+    }
 }
 
 fn text(path: &Path) -> String {
@@ -133,31 +185,78 @@ impl Inventory {
     pub fn of(footprint: &Footprint, parts: &[Part], local_paths: &[String], order: &Order) -> Self {
         let (stores, skipped) = super::stores(footprint, parts, local_paths);
         let mut this = Self { stores, skipped: skipped.iter().map(|path| text(path)).collect(), ..Self::default() };
+        let local: Vec<PathBuf> = local_paths.iter().chain(&order.elsewhere).map(PathBuf::from).collect();
+        let open = host_names::open_data(footprint, parts, &local);
+        this.open = open.keys().map(|file| text(file)).collect();
         if order.scope == Scope::Stores {
             return this;
         }
         let mut settled = super::settled(parts, local_paths);
         settled.extend(order.elsewhere.iter().map(|name| real(name)).chain(skipped));
-        let reader = Reader::new(order, settled, service_users(footprint));
+        let mut reader = Reader::new(order, settled, service_users(footprint));
+        this.findings = needs::findings(footprint, &local, |path| reader.is_own(path));
+        this.findings.extend(host_names::findings(&open));
+        this.findings.extend(listeners::findings(footprint, parts, &local));
+        // An encrypted credential differs on each host, and a copy would be unreadable.
+        let encrypted = footprint.inputs.iter().filter(|input| input.need == Need::Encrypted);
+        reader.settled.extend(encrypted.map(|input| input.path.clone()));
         if order.scope == Scope::Host {
-            let local: Vec<PathBuf> = local_paths.iter().chain(&order.elsewhere).map(PathBuf::from).collect();
-            let users = reader.users.values().cloned().collect();
-            this.accounts = accounts::read(Path::new("/etc"), &order.key, &users, &local);
-            this.needs_numbers = parts.iter().any(|part| !part.is_replicated() && super::moved_by(part).is_some());
+            this.add_accounts_and_jobs(&footprint.resource, parts, &local, &reader);
             this.add_usual_places(&reader);
             this.add_working_directories(footprint, &reader);
             this.add_ssh_keys(parts, &local, &reader.mounts);
         }
-        this.add_configuration(footprint, parts, &reader);
-        let (deep, quick): (Vec<_>, Vec<_>) = this.places.iter_mut().partition(|(name, _)| order.deep.contains(name));
+        let configuration = this.add_uses(footprint, parts, &reader);
+        for name in &order.used {
+            // A witness can send an order too, so it gets no answer about the host's own files.
+            if this.places.contains_key(name) || reader.may_be_referred_to(name.as_ref()) {
+                this.places.entry(name.clone()).or_default().evidence.get_or_insert_default();
+            }
+        }
+        let tables = ACCOUNT_FILES.into_iter().chain(jobs::SYSTEM_TABLES).chain(jobs::USER_TABLES).map(PathBuf::from);
+        let used = this.places.values().flat_map(|place| &place.used).map(PathBuf::from);
+        let paths = footprint.markers.iter().cloned().chain(tables).chain(used.filter(|path| is_configuration(path)));
+        this.signs = Some(Signs::of(paths.chain(configuration)));
+        this.read_places(order, &reader);
+        this
+    }
+
+    /// The places that a standby must list too.
+    pub fn used_places(&self) -> Vec<String> {
+        self.places.iter().filter(|(_, place)| place.concerns_service()).map(|(name, _)| name.clone()).collect()
+    }
+
+    fn read_places(&mut self, order: &Order, reader: &Reader<'_>) {
+        // Without evidence, only a directory that one of the service's users owns can make a place the service's.
+        let may_be_owned = |name: &str| !reader.users.is_empty() && !is_configuration(name.as_ref());
+        self.places.retain(|name, place| !order.is_only_used || place.has_evidence() || may_be_owned(name));
+        let (deep, mut quick): (Vec<_>, Vec<_>) = self.places.iter_mut().partition(|(it, _)| order.deep.contains(it));
+        // The time may not suffice for all.
+        quick.sort_by_key(|(_, place)| !place.has_evidence());
         for (name, place) in quick {
-            reader.read(Path::new(name), place, QUICK_NAMES);
+            let limit = if order.is_only_used && place.has_evidence() { USED_NAMES } else { QUICK_NAMES };
+            reader.read(Path::new(name), place, limit);
         }
         let mut room = DEEP_NAMES;
         for (left, (name, place)) in (1..=deep.len()).rev().zip(deep) {
             room -= reader.read(Path::new(name), place, room / left);
         }
-        this
+        self.places.retain(|_, place| !order.is_only_used || place.concerns_service());
+    }
+
+    fn add_accounts_and_jobs(&mut self, resource: &str, parts: &[Part], local: &[PathBuf], reader: &Reader<'_>) {
+        let moved = parts.iter().filter(|part| !part.is_database()).filter_map(super::moved_by).map(real);
+        let mut data: Vec<PathBuf> = moved.filter(|path| !is_configuration(path)).collect();
+        self.accounts = accounts::read(Path::new("/etc"), reader.key, &reader.users.values().cloned().collect(), local);
+        for account in self.accounts.values_mut() {
+            account.is_used |= data.iter().any(|top| Path::new(&account.home).starts_with(top));
+        }
+        self.needs_numbers = parts.iter().any(|part| !part.is_replicated() && super::moved_by(part).is_some());
+        data.extend(self.skipped.iter().map(PathBuf::from));
+        let service = jobs::Service { resource, users: reader.users.values().collect(), data, local };
+        let (findings, guarded) = service.jobs(parts, reader.key);
+        self.findings.extend(findings);
+        self.jobs = guarded;
     }
 
     /// Adds the entries of /etc, /var/lib, /srv and the like that neither move nor belong to the host itself.
@@ -168,6 +267,7 @@ impl Inventory {
             let place = self.places.entry(text(&path)).or_default();
             if usual::is_queue(&path) && path.is_dir() {
                 place.written.insert(text(&path), "it is a queue, which counts even while it is empty".into());
+                place.guessed.insert(text(&path));
             }
         }
     }
@@ -205,30 +305,95 @@ impl Inventory {
         }
     }
 
-    /// Adds the configuration of the parts, and the paths that it or a replicated directory refers to.
-    fn add_configuration(&mut self, footprint: &Footprint, parts: &[Part], reader: &Reader<'_>) {
+    /// Adds the configuration of the parts, the paths that it or a replicated directory refers to, and those that the
+    /// service declares or has open. Returns the paths of the configuration.
+    fn add_uses(&mut self, footprint: &Footprint, parts: &[Part], reader: &Reader<'_>) -> Vec<PathBuf> {
         let mut tops: Vec<PathBuf> = footprint.settings.clone();
         tops.retain(|path| !places::is_of_host(path) && reader.mounts.is_on_disk(path));
-        for path in tops.iter().filter(|path| reader.is_own(&real(&text(path)))) {
+        for path in tops.iter().filter(|path| reader.is_own(path) && reader.is_own(&real(&text(path)))) {
             self.places.entry(text(path)).or_default().configures = true;
         }
-        tops.extend(parts.iter().filter(|part| part.has_files()).filter_map(Part::data_location).map(real));
-        for (path, reference) in references::find(&tops, |path| reader.may_be_referred_to(path)) {
-            let (why, is_parent) = (format!("{} refers to it", reference.by.display()), usual::is_parent(&path));
-            let is_empty = !is_parent && path.read_dir().is_ok_and(|mut names| names.next().is_none());
-            let may_hold_data = !is_configuration(&path) && (!is_parent || usual::SITES.contains(&&*text(&path)));
-            let is_written = (reference.is_per_user || is_empty) && may_hold_data && path.is_dir();
-            if is_parent && !is_written {
-                continue;
+        let replicated = parts.iter().filter(|part| part.has_files()).filter_map(Part::data_location).map(real);
+        for top in replicated {
+            for index in INDEXES.map(|end| text(&top) + end) {
+                if top.is_file() && reader.is_own(index.as_ref()) {
+                    self.add_use(index.as_ref(), format!("it is the index of {}", top.display()), false);
+                }
             }
-            let around = path.ancestors().map(text).find(|name| self.places.contains_key(name));
-            let place = self.places.entry(around.unwrap_or_else(|| text(&path))).or_default();
-            if is_written {
-                place.written.insert(text(&path), why.clone());
+            if top.is_file() && reader.may_be_referred_to(&top) {
+                self.add_use(&top, "a replicated link leads to it".into(), false);
             }
-            place.evidence.get_or_insert(why);
+            tops.push(top);
+        }
+        // A path or a link in the files of a container or a machine does not lead to a file of this host.
+        let mounted = footprint.stores.iter().filter(|store| matches!(store.sign, Sign::Mounted(_)));
+        let mut foreign: Vec<PathBuf> = mounted.map(|store| real(&store.name)).collect();
+        foreign.extend(footprint.container_settings.iter().cloned());
+        let is_foreign = |top: &PathBuf| foreign.iter().any(|path| path.starts_with(top) || top.starts_with(path));
+        tops.retain(|top| !is_foreign(top) && !places::is_system_root(top));
+        let (referred, read) = references::find(&tops, |path| reader.may_be_referred_to(path));
+        for (path, reference) in referred {
+            self.add_use(&path, format!("{} refers to it", reference.by.display()), reference.is_per_user);
+        }
+        for (path, why) in named_and_open(footprint, parts, |path| reader.may_be_referred_to(path)) {
+            let path = references::resolved(&path);
+            if reader.may_be_referred_to(&path) {
+                self.add_use(&path, why, false);
+            }
+        }
+        read.into_iter().chain(footprint.container_settings.iter().cloned()).collect()
+    }
+
+    /// Records that the service uses `path`. With `is_per_user`, it creates a file there for each user.
+    fn add_use(&mut self, path: &Path, why: String, is_per_user: bool) {
+        let is_parent = usual::is_parent(path);
+        let is_empty = !is_parent && path.read_dir().is_ok_and(|mut names| names.next().is_none());
+        let may_hold_data = !is_configuration(path) && (!is_parent || usual::SITES.contains(&&*text(path)));
+        let is_written = (is_per_user || is_empty) && may_hold_data && path.is_dir();
+        if is_parent && !is_written {
+            return;
+        }
+        let around = path.ancestors().map(text).find(|name| self.places.contains_key(name) && !usual::is_shared(name));
+        let place = self.places.entry(around.unwrap_or_else(|| text(path))).or_default();
+        if is_written && place.written.insert(text(path), why.clone()).is_none() {
+            place.guessed.insert(text(path));
+        }
+        if is_per_user || usual::is_queue(path) {
+            place.guessed.remove(&text(path));
+        }
+        place.used.insert(text(path));
+        place.evidence.get_or_insert(why);
+    }
+}
+
+/// The paths that the parts name, and those that their processes have open or work in, each with that evidence.
+fn named_and_open(
+    footprint: &Footprint,
+    parts: &[Part],
+    is_wanted: impl Fn(&Path) -> bool,
+) -> BTreeMap<PathBuf, String> {
+    let mut all = BTreeMap::new();
+    for process in footprint.processes.iter().filter(|process| super::sees_host_files(**process)) {
+        // Every program inherits the first three descriptors, and some never use them.
+        let open = sockets::descriptors(*process).filter(|(number, _)| *number > 2);
+        let directory = fs::read_link(format!("/proc/{process}/cwd")).map(|path| (path, "the service works in it"));
+        for (path, why) in directory.into_iter().chain(open.map(|(_, path)| (path, "the service has it open"))) {
+            if all.len() < MAX_OPEN_FILES && path.is_absolute() && is_wanted(&path) && path.exists() {
+                all.insert(path, why.to_owned());
+            }
         }
     }
+    for input in footprint.inputs.iter().filter(|input| input.need == Need::Content) {
+        all.insert(input.path.clone(), format!("{} names it", input.unit));
+    }
+    for part in parts {
+        let Part::Process(words) = part.plain() else { continue };
+        let line = ProcessLine::of(words);
+        let named = line.command.iter().filter_map(|word| word.rsplit('=').next()).chain(line.directory);
+        all.extend(named.map(|path| (path.into(), "a `process` line names it".to_owned())));
+    }
+    all.retain(|path, _| path.is_absolute() && is_wanted(path));
+    all
 }
 
 /// The names of the users that the service runs as, by their numbers.
@@ -254,13 +419,17 @@ struct Reader<'a> {
     mounts: Mounts,
     boot: Option<Vec<u8>>,
     began: Instant,
+    is_only_used: bool,
+    /// The names of an owner and a group, by their numbers.
+    owners: RefCell<BTreeMap<(u32, u32), String>>,
 }
 
 impl<'a> Reader<'a> {
     fn new(order: &'a Order, settled: Vec<PathBuf>, users: BTreeMap<u32, String>) -> Self {
         let (host_files, mounts, boot) =
             (HostFiles::new(), Mounts::read(), fs::read("/proc/sys/kernel/random/boot_id").ok());
-        Self { key: &order.key, settled, users, host_files, mounts, boot, began: clock::now() }
+        let (began, is_only_used, owners) = (clock::now(), order.is_only_used, RefCell::default());
+        Self { key: &order.key, settled, users, host_files, mounts, boot, began, is_only_used, owners }
     }
 
     /// Whether a move would leave this path on this host.
@@ -303,6 +472,7 @@ impl<'a> Reader<'a> {
             }
             // A file that is gone by now was temporary.
             let Ok(found) = (if path == top { path.metadata() } else { path.symlink_metadata() }) else { continue };
+            self.note_access(top, &path, &found, place);
             if !found.is_dir() {
                 self.add_file(top, &path, &found, place);
                 continue;
@@ -328,6 +498,12 @@ impl<'a> Reader<'a> {
 
     /// Adds the digest of a file's size and beginning, or of a link's target, to its place.
     fn add_file(&self, top: &Path, path: &Path, found: &fs::Metadata, place: &mut Place) {
+        if place.database.is_none() {
+            place.database = places::database_with(path).zip(path.parent().map(text));
+        }
+        if self.is_only_used && !place.has_evidence() {
+            return;
+        }
         let content = if found.is_symlink() {
             fs::read_link(path).map(|target| target.as_os_str().as_bytes().to_vec())
         } else if found.is_file() {
@@ -336,17 +512,37 @@ impl<'a> Reader<'a> {
             return;
         };
         // A file that cannot be read is compared by its size.
-        let sum = digest(self.key, &[&found.len().to_be_bytes(), &content.unwrap_or_default()]);
+        let content = content.unwrap_or_default();
+        let sum = if jobs::USER_TABLES.iter().any(|tables| path.starts_with(tables)) {
+            // crontab(1) writes the time of the edit into a comment.
+            let lines = content.split_inclusive(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"#"));
+            digest(self.key, &lines.collect::<Vec<_>>())
+        } else {
+            digest(self.key, &[&found.len().to_be_bytes(), &content])
+        };
         place.files.insert(text(path.strip_prefix(top).unwrap_or(path)), sum);
-        if place.database.is_none() {
-            place.database = places::database_with(path).zip(path.parent().map(text));
+    }
+
+    /// Notes the owner and the mode. Owners are compared by name, as `directory` copies them.
+    fn note_access(&self, top: &Path, path: &Path, found: &fs::Metadata, place: &mut Place) {
+        if !place.has_evidence() || found.is_symlink() || place.access.len() >= QUICK_NAMES {
+            return;
         }
+        let (uid, gid, mut owners) = (found.uid(), found.gid(), self.owners.borrow_mut());
+        let owner = owners.entry((uid, gid)).or_insert_with(|| {
+            let user = User::from_uid(Uid::from_raw(uid)).ok().flatten().map_or(uid.to_string(), |user| user.name);
+            let group = Group::from_gid(Gid::from_raw(gid)).ok().flatten().map_or(gid.to_string(), |group| group.name);
+            format!("{user}:{group}")
+        });
+        let access = format!("{owner} {:o}", found.mode() & 0o7777);
+        place.access.insert(text(path.strip_prefix(top).unwrap_or(path)), access);
     }
 
     /// Notes a directory as written if a user of the service owns it and none above it is noted. That finds a directory
     /// for uploads while it is still empty.
     fn note_owner(&self, top: &Path, path: &Path, found: &fs::Metadata, place: &mut Place) {
         let Some(user) = self.users.get(&found.uid()).filter(|_| !is_configuration(top)) else { return };
+        place.guessed.retain(|known| !path.starts_with(known));
         let is_known = place.written.keys().any(|known| path.starts_with(known));
         // A directory above replicated data is skipped, because a database's user owns it without writing there.
         if is_known || self.settled.iter().any(|inner| inner.starts_with(path)) {

@@ -73,6 +73,8 @@ pub(super) fn holds_data(store: &Store, path: &Path, mounts: &Mounts) -> bool {
         Sign::Mounted(_) => HOST_TREES.iter().any(|tree| Path::new(&store.name).starts_with(tree)),
         Sign::Unnamed(_) if !store.name.is_empty() => return true,
         Sign::Unnamed(_) => return !is_disposable(&store.seen_as),
+        // A unit that may write to all of /home or /var/spool only leaves them out of its sandbox.
+        Sign::Declared(_) if is_shared_with_host(path) => true,
         Sign::Declared(_) | Sign::Open(_) => is_disposable(&store.seen_as),
     };
     let is_special = || path.metadata().is_ok_and(|found| !found.is_dir() && !found.is_file());
@@ -100,6 +102,11 @@ pub(super) fn is_within(path: &Path, directories: &[PathBuf]) -> bool {
     }
     directories.iter().any(|directory| directory.starts_with(path))
         && entries(path).all(|entry| entry.is_symlink() || is_disposable(&entry) || is_within(&entry, directories))
+}
+
+/// Whether a directory is the root of another system. Its links and paths do not mean files of this host.
+pub(super) fn is_system_root(path: &Path) -> bool {
+    ["etc/os-release", "usr/lib/os-release"].iter().any(|file| path.join(file).symlink_metadata().is_ok())
 }
 
 pub(super) fn is_shared_with_host(path: &Path) -> bool {

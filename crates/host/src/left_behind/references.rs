@@ -25,9 +25,12 @@ pub(super) struct Reference {
 }
 
 /// Returns the paths that the files and trees `tops` refer to, as far as `is_wanted` accepts them. Links count in every
-/// tree, and paths in text only in configuration.
-pub(super) fn find(tops: &[PathBuf], is_wanted: impl Fn(&Path) -> bool) -> BTreeMap<PathBuf, Reference> {
-    let mut found = BTreeMap::<PathBuf, Reference>::new();
+/// tree, and paths in text only in configuration. Also returns the paths of that configuration.
+pub(super) fn find(
+    tops: &[PathBuf],
+    is_wanted: impl Fn(&Path) -> bool,
+) -> (BTreeMap<PathBuf, Reference>, Vec<PathBuf>) {
+    let (mut found, mut read) = (BTreeMap::<PathBuf, Reference>::new(), Vec::new());
     let mut add = |path: PathBuf, by: &Path, is_per_user: bool| {
         // The path is tested before it is resolved, because resolving it could hang on a network file system.
         if found.len() < MAX_REFERENCES
@@ -54,9 +57,10 @@ pub(super) fn find(tops: &[PathBuf], is_wanted: impl Fn(&Path) -> bool) -> BTree
                 let text = head_of(&path).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
                 paths_in(&text).for_each(|(named, is_per_user)| add(without_dots(named.as_ref()), &path, is_per_user));
             }
+            read.extend(is_configuration(top).then_some(path));
         }
     }
-    found
+    (found, read)
 }
 
 fn is_unused(path: &Path) -> bool {
@@ -77,7 +81,7 @@ fn without_dots(path: &Path) -> PathBuf {
 
 /// Resolves the links in a path. A last component that is a link to a file is kept, because the other host needs that
 /// link too.
-fn resolved(path: &Path) -> PathBuf {
+pub(super) fn resolved(path: &Path) -> PathBuf {
     let real = match (path.parent(), path.file_name()) {
         (Some(parent), Some(name)) if !path.is_dir() => parent.canonicalize().map(|parent| parent.join(name)),
         _ => path.canonicalize(),
@@ -87,7 +91,7 @@ fn resolved(path: &Path) -> PathBuf {
 
 /// The absolute paths in a text, outside comments. Each is cut before its first variable or wildcard, and comes with
 /// whether that variable stands for a user.
-fn paths_in(text: &str) -> impl Iterator<Item = (&str, bool)> {
+pub(super) fn paths_in(text: &str) -> impl Iterator<Item = (&str, bool)> {
     let is_comment = |line: &str| ["#", ";", "//", "/*", "*"].iter().any(|sign| line.trim_start().starts_with(sign));
     let lines = text.lines().filter(move |line| !is_comment(line));
     let words = lines.flat_map(|line| line.split(|c: char| c.is_whitespace() || "=:,;\"'<>()".contains(c)));
@@ -130,7 +134,7 @@ mod tests {
         fs::create_dir_all(top.join("private")).unwrap();
         symlink("../../key.pem", top.join("private/key")).unwrap();
         symlink("private", top.join("inner")).unwrap();
-        let found = find(std::slice::from_ref(&top), |path| !path.starts_with(&top));
+        let (found, _) = find(std::slice::from_ref(&top), |path| !path.starts_with(&top));
         let reference = Reference { by: top.join("private/key"), is_per_user: false };
         assert_eq!(found, BTreeMap::from([(root.join("key.pem"), reference)]));
     }

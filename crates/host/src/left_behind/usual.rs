@@ -45,18 +45,31 @@ const OF_THE_HOST: [(&str, &str); 7] = [
     (
         "/etc",
         ".* *- *.bak *.cache *.dpkg-* *.old *.ucf-* *~ NetworkManager adjtime aliases.db alternatives apparmor* apt blkid* \
-         ca-certificates* chrony* cloud cni console-setup containerd containers crypttab debian_version dhcp* dnf docker dpkg \
+         ca-certificates* chrony* cloud cni console-setup containerd containers credstore.encrypted crypttab debian_version dhcp* dnf docker dpkg \
          drbd* firewalld fstab group grub* gshadow hastmon hostid hostname hosts initramfs-tools iptables iscsi issue* kernel \
          locale* localtime lvm machine-* mdadm modprobe.d modules* motd mtab multipath* needrestart netplan network* \
          nftables* nvme os-release passwd pki popularity-contest.conf rc?.d resolv* selinux shadow ssh ssl subgid subuid \
          sudoers* sysconfig systemd timezone udev ufw vconsole.conf wireguard yum* zfs",
     ),
 ];
-/// Patterns for the files that shells, editors and hastmon write on each host, in any directory. They are not compared.
+/// Patterns for the files that shells, editors, Python and hastmon write on each host, in any directory. They are not compared.
 const TRACES: &str = ".*_history .*hst .*-hsts .Xauthority .ansible .cache .selected_editor .sudo_as_admin_successful \
-                      .viminfo lost+found *.hastmon* *.unused* zz-hastmon* *.dpkg-* *.ucf-*";
+                      .viminfo lost+found *.hastmon* *.unused* zz-hastmon* *.dpkg-* *.ucf-* *.pyc";
 /// The settings in /etc/default that describe the hardware or the network.
 const DEFAULTS: (&str, &str) = ("/etc/default", "console-setup grub* keyboard locale networking ufw");
+
+/// The beginnings of the directories in which many packages keep files, besides those that end with `.d`.
+const SHARED: [&str; 9] = [
+    "/etc/credstore",
+    "/etc/cron.",
+    "/etc/default",
+    "/etc/security",
+    "/etc/systemd/",
+    "/usr/local/bin",
+    "/usr/local/sbin",
+    "/var/cron",
+    "/var/spool/cron",
+];
 
 /// Recognizes the files that are never compared.
 pub(super) struct HostFiles {
@@ -121,9 +134,8 @@ pub(super) fn is_configuration(path: &Path) -> bool {
 }
 
 /// Whether many packages keep files in this directory, so that it must not be replicated as a whole.
-pub(super) fn is_shared_configuration(name: &str) -> bool {
-    name.ends_with(".d")
-        || ["/etc/cron.", "/etc/default", "/etc/security", "/etc/systemd/"].iter().any(|top| name.starts_with(top))
+pub(super) fn is_shared(name: &str) -> bool {
+    name.ends_with(".d") || SHARED.iter().any(|top| name.starts_with(top))
 }
 
 #[cfg(test)]

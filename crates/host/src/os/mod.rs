@@ -20,6 +20,7 @@ pub mod process;
 pub mod realtime;
 pub mod reboot;
 pub mod service;
+pub mod sockets;
 pub mod sysexits;
 pub mod task;
 pub mod thread;

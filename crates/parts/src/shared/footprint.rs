@@ -1,7 +1,9 @@
-//! The traces of a service on its host. hastmonctl uses them to name data that a move would leave behind.
+//! The traces of a service on its host. They show which data a move would leave behind.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use hastmon_config::Part;
 use rustix::process::Pid;
 
 /// The declared data and the processes of one part.
@@ -15,6 +17,57 @@ pub struct Footprint {
     pub processes: Vec<Pid>,
     /// The users that it is configured to run as.
     pub users: Vec<String>,
+    /// The groups without which it cannot start.
+    pub groups: Vec<String>,
+    /// The other paths that it declares.
+    pub inputs: Vec<Input>,
+    /// Those `settings` in which a path means a file of a container.
+    pub container_settings: Vec<PathBuf>,
+    /// The paths that change or vanish when it restarts or reloads.
+    pub markers: Vec<PathBuf>,
+    /// For each process of a whole resource, the position of its part.
+    pub positions: BTreeMap<i32, usize>,
+    /// The name of that resource.
+    pub resource: String,
+}
+
+impl Footprint {
+    /// Adds the footprint of the part at `position` to that of its resource.
+    pub fn add(&mut self, position: usize, part: &Part, own: Self) {
+        let has_containers = matches!(part.plain(), Part::Compose(_));
+        self.container_settings.extend(if has_containers { own.settings.clone() } else { own.container_settings });
+        self.positions.extend(own.processes.iter().map(|process| (process.as_raw_nonzero().get(), position)));
+        self.markers.extend(own.processes.first().map(|process| format!("/proc/{process}").into()));
+        self.markers.extend(own.markers);
+        self.stores.extend(own.stores);
+        self.settings.extend(own.settings);
+        self.processes.extend(own.processes);
+        self.users.extend(own.users);
+        self.groups.extend(own.groups);
+        self.inputs.extend(own.inputs);
+    }
+}
+
+/// A path that a unit reads, or needs for its start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Input {
+    /// The path on the host.
+    pub path: PathBuf,
+    /// The unit that declares it.
+    pub unit: String,
+    /// What each host needs.
+    pub need: Need,
+}
+
+/// The condition that an [`Input`] must meet on each host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// It has the same files as on the primary.
+    Content,
+    /// It exists.
+    Presence,
+    /// It exists, and is encrypted with the key of that host.
+    Encrypted,
 }
 
 /// A place for data.

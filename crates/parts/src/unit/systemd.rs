@@ -542,7 +542,8 @@ impl Systemd {
     /// The run state to save for a running family.
     fn notes(&self, family: &UnitFamily, guard: &UnitGuard) -> Vec<String> {
         let containers = Containers::of(family).notes(&guard.run_state(), &self.path, now() + ENGINE_TIMEOUT);
-        [family.run_state(), restarts::failures(family, guard), containers].concat()
+        [family.run_state(), restarts::failures(family, guard), containers, super::footprint::last_change(family)]
+            .concat()
     }
 
     /// A file that shows `watch`, which cannot ask systemd, that the unit has containers.
@@ -725,7 +726,8 @@ impl Systemd {
     /// Queries systemd for the properties of these units.
     fn show(&self, names: &[String], until: Option<Duration>) -> Result<Vec<UnitProperties>, String> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let output = self.systemctl(&["show", &format!("--property={PROPERTIES}")], &names, until)?;
+        let properties = format!("--property={PROPERTIES},{}", super::footprint::PROPERTIES);
+        let output = self.systemctl(&["show", &properties], &names, until)?;
         let shown = UnitProperties::parse(&output.text);
         if shown.len() < names.len() {
             return Err(format!("cannot query systemd about {}: {}", names.join(" "), output.first_line()));

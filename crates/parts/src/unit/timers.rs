@@ -1,5 +1,6 @@
 //! The times at which timers with `Persistent=true` last ran. systemd keeps each as the time of a stamp file, and a timer
 //! that starts runs its job if that was due since. Each host has its own files, so the daemons exchange these times.
+//! Also lists the timers that no resource manages.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, FileTimes};
@@ -78,6 +79,59 @@ fn guarded_timers(units: &[(String, String)]) -> Vec<(String, String)> {
 
 #[cfg(not(target_os = "linux"))]
 fn guarded_timers(_units: &[(String, String)]) -> Vec<(String, String)> {
+    Vec::new()
+}
+
+/// An active timer that no resource manages.
+#[derive(Debug)]
+pub struct HostTimer {
+    /// The name of the unit.
+    pub name: String,
+    /// The path of its file.
+    pub file: String,
+    /// The user of its job. Empty for root.
+    pub user: String,
+    /// The commands and the directories of its job.
+    pub job: String,
+}
+
+/// The active timers that no resource manages. Blocks on systemd.
+#[cfg(target_os = "linux")]
+#[must_use]
+pub fn host_timers() -> Vec<HostTimer> {
+    use super::command::{now, run_systemctl, search_path};
+    use super::family::UnitProperties;
+
+    /// A host's timers are listed in a tenth of a second.
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    const JOB: [&str; 5] = ["ExecCondition", "ExecStartPre", "ExecStart", "WorkingDirectory", "Environment"];
+    let show = |properties: &str, names: &[&str]| {
+        let properties = format!("--property=Id,{properties}");
+        let arguments = [&["show", properties.as_str(), "--"], names].concat();
+        let shown = run_systemctl(&search_path(), &arguments, Some(now() + TIMEOUT));
+        shown.map(|shown| UnitProperties::parse(&shown.text)).unwrap_or_default()
+    };
+    let mut timers = show("ActiveState,Unit,FragmentPath,DropInPaths", &["*.timer"]);
+    timers.retain(|timer| timer.is_active() && !timer.get("DropInPaths").contains(super::drop_in::NAME));
+    if timers.is_empty() {
+        return Vec::new();
+    }
+    let names: Vec<&str> = timers.iter().map(|timer| timer.get("Unit")).collect();
+    let services = show(&format!("User,StateDirectory,{}", JOB.join(",")), &names);
+    let describe = |timer: &UnitProperties| {
+        let service = services.iter().find(|service| service.id() == timer.get("Unit"))?;
+        let state = service.values(&["StateDirectory"]).map(|name| format!("/var/lib/{name}"));
+        let job = service.values(&JOB).chain(state).collect::<Vec<_>>().join(" ");
+        let [name, file, user] = [timer.id(), timer.get("FragmentPath"), service.get("User")].map(str::to_owned);
+        Some(HostTimer { name, file, user, job })
+    };
+    timers.iter().filter_map(describe).collect()
+}
+
+/// Only systemd has timers.
+#[cfg(not(target_os = "linux"))]
+#[must_use]
+pub fn host_timers() -> Vec<HostTimer> {
     Vec::new()
 }
 

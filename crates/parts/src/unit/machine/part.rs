@@ -272,6 +272,7 @@ impl Part for MachineUnit {
         all.stores.extend(settings.stores(&self.machine.name));
         let read_only = settings.binds.into_iter().filter(|bind| !bind.is_writable).map(|bind| bind.source);
         all.settings.extend(read_only.chain(settings.file).chain(settings.includes));
+        all.container_settings.clone_from(&all.settings);
         all
     }
 
