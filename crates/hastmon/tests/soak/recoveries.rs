@@ -4,6 +4,8 @@
 //! The judge expects every acknowledged write on the final primary. A sequence excuses writes only after an order that
 //! has given them up.
 
+mod files;
+
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -54,6 +56,9 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "replaced-host", suits: has_usual_servers, play: return_a_replaced_host },
     Recovery { name: "stuck-route", suits: |run| run.has("web"), play: move_without_the_route },
     Recovery { name: "failing-optional", suits: |run| run.has("wiki"), play: fail_the_optional_part },
+    Recovery { name: "mapped-writer", suits: files::suits, play: files::lose_a_mapped_writer },
+    Recovery { name: "single-file", suits: files::suits, play: files::replace_a_single_file },
+    Recovery { name: "recovered-files", suits: files::suits, play: files::recover_without_the_last_primary },
     Recovery { name: "pulled-image", suits: |run| run.has("stack") && !run.is_pair(), play: boot_with_a_new_image },
     Recovery {
         name: "failed-start",
