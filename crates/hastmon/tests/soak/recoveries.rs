@@ -59,6 +59,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "mapped-writer", suits: files::suits, play: files::lose_a_mapped_writer },
     Recovery { name: "single-file", suits: files::suits, play: files::replace_a_single_file },
     Recovery { name: "recovered-files", suits: files::suits, play: files::recover_without_the_last_primary },
+    Recovery { name: "edited-script", suits: |run| run.has("wiki"), play: edit_a_script_on_one_host },
     Recovery { name: "pulled-image", suits: |run| run.has("stack") && !run.is_pair(), play: boot_with_a_new_image },
     Recovery {
         name: "failed-start",
@@ -337,6 +338,21 @@ fn fail_a_start(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
     let is_reported = || cluster.ask(WITNESS, "cluster").contains("its last start has failed");
     require(cluster, "the node is still not ready", is_reported)?;
     succeed(cluster, standby.name, "role secondary stack")
+}
+
+/// A script of wiki is edited only on the primary, and the edit is undone later.
+fn edit_a_script_on_one_host(scene: &mut Scene, _: &mut Case) -> Result<(), Finding> {
+    let cluster = scene.cluster;
+    let primary = cluster.site.machine(scene.primary("wiki"));
+    primary.shell("echo '# edited' >>/var/lib/wiki-worker");
+    cluster.ctl(primary.name, &["check"]);
+    // The second comparison confirms the difference.
+    pause(Duration::from_secs(45));
+    let is_named = || unwrapped(cluster, primary.name, "cluster").contains("/var/lib/wiki-worker differs");
+    let reported = require(cluster, "cluster names the script", is_named);
+    primary.shell("sed -i '/^# edited/d' /var/lib/wiki-worker; sync -f /var/lib");
+    cluster.ctl(primary.name, &["check"]);
+    reported.and(await_ok(cluster, primary.name))
 }
 
 /// Both nodes have pulled another version of the stack's image when all hosts lose their power. Nobody has ordered that
