@@ -65,17 +65,15 @@ pub(super) fn keep(
     drop(store);
     for directory in directories.into_keys() {
         let store = store_to_install(shared, peer)?;
-        let is_unique = |(key, entry): (Key, Entry)| match entry.state {
+        let is_unique = |(key, entry): &(Key, Entry)| match entry.state {
             _ if entry.kind == Kind::Directory => false,
             State::Changed | State::Unsent => true,
-            _ if store.record.may_roll_back(&entry) => {
-                matches!(access.stat(&key), Ok(Some(stat)) if is_rolled_back(&key, &stat))
+            _ if store.record.may_roll_back(entry) => {
+                matches!(access.stat(key), Ok(Some(stat)) if is_rolled_back(key, &stat))
             }
             _ => false,
         };
-        if !store.index.below(&directory).any(is_unique) {
-            continue;
-        }
+        let Some((cause, _)) = store.index.below(&directory).find(is_unique) else { continue };
         let is_replacing = store.record.is_replacing;
         drop(store);
         match copy_aside(shared, peer, &directory) {
@@ -84,6 +82,8 @@ pub(super) fn keep(
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => return Err(error.into()),
             other => other.map_err(at(&directory))?,
         }
+        let (data, cause) = (shared.roots.show(&directory), shared.roots.show(&cause));
+        let _ = writeln!(io::stderr(), "kept a copy of {data}, because the primary may lack the content of {cause}");
         has_copied = true;
     }
     Ok(has_copied)
