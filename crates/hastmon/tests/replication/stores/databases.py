@@ -133,7 +133,7 @@ class Postgresql(Sql):
 
     def start(self):
         (self.data / "postmaster.pid").unlink(missing_ok=True)
-        is_ready = lambda: subprocess.run(["pg_isready", "-qh", self.sockets, "-U", "postgres"], check=False).returncode == 0  # noqa: E731
+        is_ready = lambda: subprocess.run(["pg_isready", "-qh", self.sockets, "-U", "postgres"], check=False).returncode == 0
         self.launch([*self.AS_USER, "postgres", "-D", self.data, "-k", self.sockets], is_ready)
         self.connect(["psql", "-XAtq", "-F", " ", "-v", "ON_ERROR_STOP=1", "-h", self.sockets, "-U", "postgres"])
 
@@ -221,13 +221,13 @@ class Mongodb(Server):
         import pymongo
 
         # An interrupted step is repeated, so it must not count a row twice.
-        change = lambda: {"$inc": {"n": 1}, "$set": {"pad": pad(), "step": number}}  # noqa: E731
+        change = lambda: {"$inc": {"n": 1}, "$set": {"pad": pad(), "step": number}}
         self.app.counters.bulk_write([pymongo.UpdateOne({"_id": row, "step": {"$ne": number}}, change()) for row in rows_of(number)])
         self.app.steps.insert_one({"_id": number})
 
     def content(self):
         steps = [found["_id"] for found in self.app.steps.find().sort("_id")]
-        is_ahead = lambda found: found.get("step") == len(steps) + 1  # noqa: E731
+        is_ahead = lambda found: found.get("step") == len(steps) + 1
         return steps, {found["_id"]: found["n"] - is_ahead(found) for found in self.app.counters.find({}, {"pad": 0})}
 
     def check(self):
