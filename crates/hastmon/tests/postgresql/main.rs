@@ -11,6 +11,7 @@
 #![cfg(target_os = "linux")]
 
 mod client_hold;
+mod cost;
 mod directory;
 mod disks;
 mod documented_clients;

@@ -9,8 +9,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 #[cfg(target_os = "linux")]
+pub use super::linux::sockets::counters;
+#[cfg(target_os = "linux")]
 use super::linux::{
-    sockets::{close_connections, visit},
+    sockets::{close_connections, visit, visit_listeners},
     tickle::send,
 };
 
@@ -51,6 +53,22 @@ pub fn list(tracked: &[Tracked], limit: usize) -> io::Result<(BTreeMap<IpAddr, C
         }
     })?;
     Ok((lists, count))
+}
+
+/// A listening TCP socket.
+pub(crate) struct Listener {
+    pub(crate) address: IpAddr,
+    /// The number of connections that its process has yet to accept.
+    pub(crate) waiting: u32,
+}
+
+/// This host's listeners on a port. Fails if the kernel does not list its sockets.
+pub(crate) fn listeners(port: u16) -> io::Result<Vec<Listener>> {
+    let mut all = Vec::new();
+    visit_listeners(&mut |local, waiting| {
+        all.extend((local.port() == port).then(|| Listener { address: local.ip(), waiting }));
+    })?;
+    Ok(all)
 }
 
 /// Sends a tickle for each connection. The address must be on this host.
@@ -111,6 +129,18 @@ fn visit(_: &mut dyn FnMut(SocketAddr, SocketAddr)) -> io::Result<()> {
 }
 
 #[cfg(not(target_os = "linux"))]
+fn visit_listeners(_: &mut dyn FnMut(SocketAddr, u32)) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Only Linux counts its connections here.
+#[cfg(not(target_os = "linux"))]
+#[must_use]
+pub const fn counters() -> Option<Vec<String>> {
+    None
+}
+
+#[cfg(not(target_os = "linux"))]
 fn send(_: IpAddr, _: impl Iterator<Item = (u16, SocketAddr)>) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
@@ -138,7 +168,9 @@ mod tests {
     fn connections_beyond_the_limit_are_only_counted() {
         let listener = std::net::TcpListener::bind("127.251.252.253:0").unwrap();
         let server = listener.local_addr().unwrap();
+        let before = counters();
         let _open = [(); 3].map(|()| (std::net::TcpStream::connect(server).unwrap(), listener.accept().unwrap()));
+        assert!(before.is_none() || before != counters(), "the daemon would keep its old list");
         let tracked = Tracked { address: server.ip(), local: vec![server.ip()], ports: Vec::new() };
         let (lists, count) = list(&[tracked], 2).unwrap();
         let ports: Vec<_> = entries(server.ip(), &lists[&server.ip()]).map(|(port, _)| port).collect();

@@ -32,8 +32,6 @@ const MAX_STANDSTILL: Duration = Duration::from_secs(35);
 /// further files.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(60);
 
-const RELOADED_AT: &str = "SELECT pg_conf_load_time()";
-
 /// The settings that do not have their default, without paths, logging, and what is sized for the host. The files
 /// supply the values that this session overrides, and the application's own settings. Categories are translated.
 const SETTINGS: &str = "SET LOCAL lc_messages = 'C';
@@ -66,11 +64,11 @@ pub(super) fn sample(
 ) -> Result<Sample, String> {
     let postmaster = Postmaster::find(instance).ok_or("the server does not run")?;
     let _turn = Home::await_turn();
-    let kept = kept_session(&postmaster, &memory.reloaded_at);
+    let kept = Home::take(postmaster.pid, QUERY_TIMEOUT);
     let is_new = kept.is_none();
     let mut connection = match kept {
         Some(connection) => connection,
-        None => Connection::open_to_watch((instance, &postmaster), None, false)?.with_timeout(QUERY_TIMEOUT),
+        None => Connection::open(instance, &postmaster)?.with_timeout(QUERY_TIMEOUT),
     };
     match connection.finish(QUERY_TIMEOUT) {
         Err(why) if clients::is_fault(&connection) => {
@@ -79,7 +77,7 @@ pub(super) fn sample(
         result => result?,
     };
     if is_new {
-        [memory.reloaded_at] = connection.row(RELOADED_AT)?;
+        connection.begin_rounds()?;
     }
     let locks = connection.database_locks()?;
     let login_locks = locks.iter().filter(|lock| lock.is_shared()).map(|lock| lock.oid.clone()).collect();
@@ -105,10 +103,10 @@ pub(super) fn sample(
     }
     // After a failed check, a new login shows whether the server admits anybody. A full server needs the connection.
     let has_failed = std::mem::take(&mut memory.has_failed_login) || !sample.findings.is_empty();
-    if has_failed || memory.is_full {
-        Home::give_up(postmaster.pid, connection);
-    } else {
-        Home::keep(postmaster.pid, connection);
+    match (has_failed || memory.is_full, is_new) {
+        (false, _) => Home::keep(postmaster.pid, connection),
+        (true, false) => Home::give_up(postmaster.pid, connection),
+        (true, true) => connection.close(),
     }
     Ok(with_settings(sample, memory))
 }
@@ -119,17 +117,6 @@ fn with_settings(sample: Sample, memory: Memory) -> Sample {
     // Until the settings have been read, they are not compared.
     let scheme = if memory.settings.is_empty() { "" } else { "3" };
     Sample { scheme: scheme.to_owned(), settings, memory, ..sample }
-}
-
-/// The session of the last round, unless it has ended. A reload also calls for a new login, because it may prevent one.
-fn kept_session(postmaster: &Postmaster, reloaded_at: &str) -> Option<Connection> {
-    let mut connection = Home::take(postmaster.pid)?.with_timeout(QUERY_TIMEOUT);
-    let [latest] = connection.row(RELOADED_AT).ok()?;
-    if latest == reloaded_at {
-        return Some(connection);
-    }
-    connection.close();
-    None
 }
 
 fn compared_settings(
@@ -151,7 +138,7 @@ fn compared_settings(
 }
 
 fn compared_state(instance: &Instance, connection: &mut Connection, memory: &mut Memory) -> Result<Sample, String> {
-    let [max_wal, delay, received, replayed, is_paused] = connection.row(STATE)?;
+    let [max_wal, delay, received, replayed, is_paused] = connection.routine_row(STATE)?;
     let [received, replayed] = [received, replayed].map(|lsn| parse_lsn(&lsn).unwrap_or_default());
     // Rounds can follow each other quickly, and replay needs its time.
     let (noted_at, _) = memory.received;

@@ -31,6 +31,8 @@ pub(super) struct Cluster {
     pub(super) peers: Vec<(String, Vec<String>)>,
     /// The floating addresses at which clients expect the server.
     pub(super) addresses: Vec<IpAddr>,
+    /// Whether commits wait for the in-sync copies.
+    pub(super) is_synchronous: bool,
     /// The password of the replication role. It is the same on all nodes.
     pub(super) password: String,
 }

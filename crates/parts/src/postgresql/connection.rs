@@ -5,7 +5,9 @@ mod abandoned;
 mod home;
 mod locks;
 mod overrides;
+mod routine;
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -38,6 +40,7 @@ const MAX_ABANDONED: usize = 2;
 /// Takes queries out of the classes that pgaudit records, if it is loaded.
 const OMIT_READS: &str = "SELECT set_config('pgaudit.log', classes || ',-read,-function,-misc', false)
     FROM current_setting('pgaudit.log', true) classes WHERE classes <> ''";
+const RELOADED_AT: &str = "SELECT pg_conf_load_time()";
 
 /// The SQLSTATEs of a login to a database that is missing, or that admits nobody.
 const UNUSABLE_DATABASE: [&str; 2] = ["3D000", "55000"];
@@ -149,6 +152,11 @@ pub(super) fn may_try(postmaster: &Postmaster, target: &str) -> bool {
     waiting.len() < MAX_ABANDONED && !waiting.iter().any(|other| other == target)
 }
 
+/// Whether the server has left a login of this process unanswered.
+pub(super) fn has_abandoned_login(postmaster: &Postmaster) -> bool {
+    !abandoned::targets(postmaster.pid).is_empty()
+}
+
 pub(super) struct Connection {
     stream: UnixStream,
     input: BytesMut,
@@ -158,6 +166,10 @@ pub(super) struct Connection {
     pending: PendingLogin,
     /// The time until which [`database_locks`](Self::database_locks) avoids reading all locks.
     locks_due: Duration,
+    /// The statements that run each [`routine`](Self::routine) query.
+    prepared: BTreeMap<String, String>,
+    /// The server's time of its last reload before [`begin_rounds`](Self::begin_rounds).
+    reloaded_at: String,
     /// The server has refused the role or its password.
     pub(super) is_denied: bool,
     /// The SQLSTATE of the last error.
@@ -215,6 +227,8 @@ impl Connection {
             login: None,
             pending: PendingLogin::default(),
             locks_due: Duration::ZERO,
+            prepared: BTreeMap::new(),
+            reloaded_at: String::new(),
             is_denied: false,
             error_code: String::new(),
             is_busy: true,
@@ -232,9 +246,11 @@ impl Connection {
         self.login.as_ref().map_or(USUAL_DATABASE, |login| login.database.as_str())
     }
 
-    /// Keeps this session's further queries out of the audit log. Changes of rows, objects and roles are still recorded.
-    pub(super) fn omit_reads_from_audit(&mut self) -> Result<(), QueryError> {
-        self.query(OMIT_READS).map(drop)
+    /// Readies the session for the server checks and the upkeep. Their queries stay out of the audit log, but changes of
+    /// rows, objects and roles are still recorded.
+    pub(super) fn begin_rounds(&mut self) -> Result<(), QueryError> {
+        [self.reloaded_at] = self.row(&format!("{OMIT_READS}; {RELOADED_AT}"))?;
+        Ok(())
     }
 
     /// The statements that make an ordinary role independent of a database's settings and login triggers.
@@ -271,8 +287,7 @@ impl Connection {
 
     /// Runs a query that returns one row of `N` values.
     pub(super) fn row<const N: usize>(&mut self, sql: &str) -> Result<[String; N], QueryError> {
-        let row = self.query(sql)?.pop().and_then(|row| row.try_into().ok());
-        Ok(row.ok_or_else(|| format!("unexpected result of the query {sql}"))?)
+        only_row(self.query(sql)?, sql)
     }
 
     /// Sends statements without waiting for their result.
@@ -349,7 +364,7 @@ impl Connection {
     }
 }
 
-/// A test of whether the postmaster still accepts connections. It ends before the login, so it is cheap and not logged.
+/// A test of whether the postmaster still accepts connections. It makes the postmaster fork, and ends before the login.
 pub(super) struct Ping(UnixStream);
 
 impl Ping {
@@ -369,6 +384,11 @@ fn dial(postmaster: &Postmaster) -> Result<UnixStream, QueryError> {
     let missing = || "the server has no Unix socket: set unix_socket_directories".to_owned();
     let path = postmaster.socket.as_ref().ok_or_else(missing)?;
     Ok(hastmon_sys::files::connect(path)?)
+}
+
+fn only_row<const N: usize>(mut rows: Vec<Row>, sql: &str) -> Result<[String; N], QueryError> {
+    let row = rows.pop().and_then(|row| row.try_into().ok());
+    Ok(row.ok_or_else(|| format!("unexpected result of the query {sql}"))?)
 }
 
 fn values(row: &DataRowBody) -> io::Result<Row> {

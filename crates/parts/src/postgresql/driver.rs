@@ -128,8 +128,10 @@ impl Driver {
         self.data = None;
         let found = account.act(|| {
             let Instance { data, side, .. } = &self.instance;
-            let [wal, global, slots] = ["pg_wal", "global", "pg_replslot"].map(|name| data.join(name));
-            self.idle.begin_step(&[data.clone(), side.clone(), wal, global, slots]);
+            let mut watched = vec![data.clone(), side.clone(), data.join("global"), data.join("pg_replslot")];
+            // A write calls for a step only if the reported positions limit what a failover may lose.
+            watched.extend((!self.cluster.is_synchronous).then(|| data.join("pg_wal")));
+            self.idle.begin_step(&watched);
             // A promotion may be announced during the step.
             let found = (!self.is_being_promoted(goal))
                 .then(|| known.and_then(|()| self.advance(goal, evidence)).unwrap_or_else(failed));
@@ -156,7 +158,7 @@ impl Driver {
         self.data.is_some_and(|data| data.control.is_in_production())
     }
 
-    /// Whether another step would find the same as the last one.
+    /// Whether another step would find the same as the last one, except for offsets.
     pub(super) fn is_idle(&self) -> bool {
         self.idle.lasts()
     }

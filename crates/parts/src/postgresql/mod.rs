@@ -251,6 +251,7 @@ impl PostgresqlReplica {
             node: setup.node,
             peers: setup.peers,
             addresses: setup.addresses,
+            is_synchronous: setup.synchronous,
             password: setup.password.unwrap_or_default(),
         };
         Self {

@@ -60,6 +60,12 @@ impl Postmaster {
         signal(&[self.pid], Signal::HUP);
     }
 
+    /// Whether the kernel shows the postmaster in the call with which it waits for connections. Some kernels hide that.
+    pub(super) fn awaits_connections(&self) -> bool {
+        let place = files::text(&proc_file(self.pid, "wchan"));
+        ["select", "epoll", "ep_poll"].iter().any(|name| place.contains(name))
+    }
+
     /// Kills the postmaster and the children that the kernel lists for it.
     pub(super) fn kill(&self) {
         kill_with_children(self.pid);

@@ -3,19 +3,21 @@
 //! The session leaves a database that a user's statement has locked. It logs in elsewhere first, so that the server is
 //! never unobserved.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use hastmon_sys::program::now;
 use rustix::process::Pid;
 
-use super::connection::{Connection, Home, Ping, QueryError, USUAL_DATABASE, other_database};
+use super::connection::{Connection, Home, Ping, QueryError, USUAL_DATABASE, has_abandoned_login, other_database};
 use super::instance::Instance;
 use super::processes::{self, Postmaster};
+use crate::address::connections::listeners;
 
 /// A server that answers no query, or accepts no connection, for this long has failed. An overloaded server should not
 /// be taken for one that hangs.
 pub(super) const HANG_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between two tests of the postmaster. Each makes it fork.
+/// The time between two tests of the postmaster.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two searches for a statement that needs the session's database. Such a statement fails after 5 s.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,6 +41,8 @@ pub(super) struct Session {
     ping: Option<Ping>,
     unanswered_since: Option<Duration>,
     next_ping: Duration,
+    /// The inode and the time of change of the Unix socket, at the last test of the postmaster.
+    socket: Option<(u64, i64, i64)>,
 }
 
 impl Session {
@@ -56,6 +60,7 @@ impl Session {
             ping: None,
             unanswered_since: None,
             next_ping,
+            socket: None,
         }
     }
 
@@ -70,14 +75,14 @@ impl Session {
         queries: impl FnOnce(&mut Connection) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
         self.finish_move();
-        let is_sender = !self.is_promoted;
+        let (is_sender, began) = (!self.is_promoted, now());
         let open = |database: Option<&str>| Connection::open_to_watch((instance, postmaster), database, is_sender);
         let connection = self.connection.take().map_or_else(|| open(None), Ok);
         let result = connection.and_then(|connection| queries(self.connection.insert(connection)));
         if matches!(result, Err(QueryError::Failed(_))) {
             self.connection = None;
         }
-        self.silent_since = result.is_err().then(|| self.silent_since.unwrap_or_else(now));
+        self.silent_since = result.is_err().then(|| self.silent_since.unwrap_or(began));
         if let Some(database) = self.better_database()
             && self.successor.as_ref().is_none_or(|successor| successor.database() != database)
         {
@@ -165,9 +170,26 @@ impl Session {
             self.unanswered_since = None;
         }
         if self.ping.is_none() && now() >= self.next_ping {
-            (self.ping, self.next_ping) = (Ping::send(postmaster).ok(), now() + PING_INTERVAL);
-            self.unanswered_since.get_or_insert_with(now);
+            self.next_ping = now() + PING_INTERVAL;
+            if self.needs_ping(postmaster) {
+                self.ping = Ping::send(postmaster).ok();
+                self.unanswered_since.get_or_insert_with(now);
+            }
         }
         self.unanswered_since.is_some_and(|since| now() > since + HANG_TIMEOUT)
+    }
+
+    /// A ping costs a fork and a line of `log_connections`, so a postmaster that is seen to be ready gets none. One whose
+    /// `accept` fails also sleeps in `select`, but leaves its clients waiting.
+    fn needs_ping(&mut self, postmaster: &Postmaster) -> bool {
+        let file = postmaster.socket.as_ref().and_then(|path| path.metadata().ok());
+        let socket = file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()));
+        let has_no_queue = |port| listeners(port).is_ok_and(|all| all.iter().all(|listener| listener.waiting == 0));
+        std::mem::replace(&mut self.socket, socket) != socket
+            || socket.is_none()
+            || self.unanswered_since.or(self.silent_since).is_some()
+            || has_abandoned_login(postmaster)
+            || !postmaster.awaits_connections()
+            || !postmaster.port.is_some_and(has_no_queue)
     }
 }

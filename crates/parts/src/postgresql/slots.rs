@@ -182,7 +182,7 @@ pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), Str
 
 /// Names each slot that has lost WAL, or that nobody reads although it holds more WAL than the server normally keeps.
 pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Warning>, String> {
-    let found = connection.query(&format!(
+    let found = connection.routine(&format!(
         "SELECT slot_name, format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
             CASE wal_status WHEN 'lost' THEN 'is invalid, perhaps because it exceeded max_slot_wal_keep_size; drop it'
                 WHEN 'unreserved' THEN 'is about to lose WAL; raise max_slot_wal_keep_size, or drop it'

@@ -82,7 +82,7 @@ impl Standby {
 
     pub(super) fn sample(&mut self, connection: &mut Connection) -> Result<Sample, QueryError> {
         let [awaits_wal, received, replayed, is_paused, conninfo, slot, names, receiver, status, receiver_slot] =
-            connection.row(STATE)?;
+            connection.routine_row(STATE)?;
         // No SQL function returns the timeline of replay.
         let [_, timeline, _, _] = connection.row("IDENTIFY_SYSTEM")?;
         let (Ok(generation), Some(offset)) = (timeline.parse(), parse_lsn(&replayed)) else {

@@ -27,7 +27,7 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Searches all databases. A lock on the catalog must not make the server appear to hang.
     pub(super) fn find(connection: &mut Connection) -> Result<Vec<Self>, QueryError> {
-        let rows = connection.query(
+        let rows = connection.routine(
             "SET LOCAL lock_timeout = '100ms';
              SELECT subname, datname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
              WHERE lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')",

@@ -47,20 +47,6 @@ const TRY_ARCHIVE: &str = "SELECT pg_logical_emit_message(false, 'hastmon', ''),
 const PENDING: &str = "SELECT name FROM pg_settings WHERE pending_restart AND source <> 'command line'
     AND (source = 'configuration file' OR lower(name) IN (SELECT lower(name) FROM pg_file_settings))";
 
-/// A value that changes with each write and each reload, and thus with the rules and the roles that admit a login.
-const SERVER_STATE: &str = "SELECT concat(
-    CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, pg_conf_load_time())";
-
-/// The origin of a round's session. A login costs far more than the queries, so an idle server gets none.
-#[derive(Clone, Copy)]
-enum Login {
-    /// The session is that of an earlier round.
-    Earlier,
-    /// The login is new, and the server is unchanged since the last round.
-    ToIdleServer,
-    ToChangedServer,
-}
-
 /// The state of the server's configuration after a round.
 enum Finding {
     Fit(Vec<Warning>),
@@ -76,8 +62,6 @@ pub(super) struct Upkeep {
     has_succeeded: bool,
     /// The checksum of the replication role as hastmon has last set it. The rounds share it.
     role: Arc<Mutex<Option<String>>>,
-    /// The [`SERVER_STATE`] at the last login.
-    server_state: Arc<Mutex<String>>,
     /// A round has ended, so the server has the configured settings unless a warning says otherwise.
     pub(super) has_run: bool,
     /// The result of the last complete round.
@@ -115,7 +99,6 @@ impl Upkeep {
         }
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());
         let (is_first, is_promoted, role) = (!self.has_succeeded, self.is_promoted, Arc::clone(&self.role));
-        let server_state = Arc::clone(&self.server_state);
         self.task = Some(Job::start(move || {
             rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
             // This needs no login, so it also takes back a setting that prevents one. An earlier release may have started
@@ -127,8 +110,10 @@ impl Upkeep {
             }
             // A new primary is not ready before its first round.
             let _turn = if is_first { None } else { Home::await_turn() };
-            let mut server_state = server_state.lock().unwrap_or_else(PoisonError::into_inner);
-            let (mut connection, login) = match open_session(&instance, &postmaster, &mut server_state) {
+            // A login costs far more than the queries.
+            let kept = if is_first { None } else { Home::take(postmaster.pid, STATEMENT_TIMEOUT) };
+            let is_kept = kept.is_some();
+            let mut connection = match kept.map_or_else(|| log_in(&instance, &postmaster), Ok) {
                 Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
                 result => result?,
             };
@@ -159,35 +144,20 @@ impl Upkeep {
             warnings.extend(overridden.map(|text| Warning::new(WarningKind::Setting, text)));
             warnings.extend(slots::neglected(&mut connection)?);
             warnings.extend(restart.map(|text| Warning::new(WarningKind::Restart, text)));
-            match login {
-                Login::Earlier => Home::keep(postmaster.pid, connection),
-                Login::ToIdleServer => Home::replace(postmaster.pid, connection),
-                Login::ToChangedServer => connection.close(),
+            if is_kept {
+                Home::keep(postmaster.pid, connection);
+            } else {
+                connection.close();
             }
             Ok(Finding::Fit(warnings))
         }));
     }
 }
 
-/// Reuses the kept session while the server has the state `last`, and logs in otherwise.
-fn open_session(
-    instance: &Instance,
-    postmaster: &Postmaster,
-    last: &mut String,
-) -> Result<(Connection, Login), Failure> {
-    if let Some(mut kept) = Home::take_for_work(postmaster.pid) {
-        match kept.row(SERVER_STATE) {
-            Ok([state]) if state == *last => return Ok((kept.with_timeout(STATEMENT_TIMEOUT), Login::Earlier)),
-            Ok(_) => Home::keep(postmaster.pid, kept),
-            Err(_) => kept.close(),
-        }
-    }
+fn log_in(instance: &Instance, postmaster: &Postmaster) -> Result<Connection, Failure> {
     let mut connection = access::log_in(instance, postmaster, STATEMENT_TIMEOUT)?;
-    connection.omit_reads_from_audit().map_err(Failure::Other)?;
-    let [state] = connection.row(SERVER_STATE).map_err(Failure::Other)?;
-    let login = if state == *last { Login::ToIdleServer } else { Login::ToChangedServer };
-    *last = state;
-    Ok((connection, login))
+    connection.begin_rounds().map_err(Failure::Other)?;
+    Ok(connection)
 }
 
 /// Names the settings that wait for a restart, and says how to get one.
@@ -197,7 +167,7 @@ fn pending_restart(
     connection: &mut Connection,
     is_promoted: bool,
 ) -> Result<Option<String>, String> {
-    let mut names = connection.query(PENDING)?.concat();
+    let mut names = connection.routine(PENDING)?.concat();
     if restore::refresh(instance, connection)? && !is_promoted {
         names.push("restore_command".to_owned());
     }
@@ -212,7 +182,7 @@ fn pending_restart(
 
 /// With a syntax error or an unknown parameter in any file, the server applies none of the files, including hastmon's.
 fn why_reloads_fail(connection: &mut Connection) -> Result<Option<String>, String> {
-    let errors = connection.query(
+    let errors = connection.routine(
         "WITH settings AS (TABLE pg_file_settings)
          SELECT concat_ws(': ', sourcefile || ':' || sourceline, error) FROM settings
          WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM settings WHERE applied)",
@@ -228,7 +198,7 @@ fn keep_slots(connection: &mut Connection, cluster: &Cluster, copy: CopyId) -> R
     let names: Vec<_> = cluster.peers.iter().map(|(node, _)| slot_name(node, copy)).collect();
     let wanted = format!("'{{{}}}'::name[]", names.join(","));
     let unused = format!("slot_name ~ '^{SLOT_PREFIX}.+_[0-9a-f]{{16}}$' AND slot_type = 'physical' AND NOT active");
-    connection.query(&format!(
+    connection.routine(&format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {unused}
             AND (slot_name <> ALL ({wanted}) OR restart_lsn IS NULL OR wal_status = 'lost'
                 OR (coalesce(xmin, catalog_xmin) IS NOT NULL AND EXISTS (SELECT FROM pg_stat_wal_receiver)));
@@ -254,7 +224,7 @@ fn keep_role(connection: &mut Connection, password: &str, expected: &mut Option<
             (SELECT setconfig FROM pg_db_role_setting WHERE setrole = pg_authid.oid AND setdatabase = 0),
             has_database_privilege(oid, 'postgres', 'CONNECT'), {rights})::text)) FROM pg_authid WHERE rolname = '{ROLE}'"
     );
-    let found = connection.query(&checksum)?.concat().pop();
+    let found = connection.routine(&checksum)?.concat().pop();
     if found.is_some() && found == *expected {
         return Ok(());
     }

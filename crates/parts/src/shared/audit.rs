@@ -7,7 +7,7 @@ mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::ToSocketAddrs as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use hastmon_replica::{Audit, CopyState, Evidence, Finding, Report};
 use hastmon_sys::program::now;
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::address::{connect_through, not_listening};
+pub(crate) use self::address::{Handshake, connect_through, not_listening};
 pub(crate) use self::next_start::{Inputs, NextStart, START_TIMEOUT, free_port};
 pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
 pub(crate) use self::waits::Waits;
@@ -23,7 +23,7 @@ use crate::shared::hazards::Hazards;
 use crate::shared::job::Job;
 use crate::shared::replica::ReplicaSetup;
 
-/// The time between two rounds. Each costs the server a connection from each data node.
+/// The time between two rounds.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// The first delay of a round that continues unfinished checks. It doubles up to the second, because an address may be
 /// added long after the promotion.
@@ -66,8 +66,6 @@ pub(crate) struct Memory {
     pub(crate) rota: Rota,
     pub(crate) next_start: NextStart,
     pub(crate) hazards: Hazards,
-    /// The server's time of its last reload, as the kept session has seen it.
-    pub(crate) reloaded_at: String,
     /// The last [`Sample::settings`], and when they are read again although no change was seen.
     pub(crate) settings: BTreeMap<String, Option<String>>,
     pub(crate) settings_due: Duration,
@@ -79,7 +77,7 @@ pub(crate) struct Memory {
     pub(crate) libraries: BTreeSet<String>,
     /// For each database, the provider and the version of each collation that it uses.
     pub(crate) collations: BTreeMap<String, BTreeSet<(String, String)>>,
-    /// The server's state at the last successful login through each address, and the time of that login.
+    /// The server's last reload before the last successful login through each address, and the time of that login.
     pub(crate) logins: BTreeMap<String, (String, Duration)>,
     /// The commits that wait for a standby.
     pub(crate) commits: Waits,
@@ -272,7 +270,7 @@ fn why_unreached(hosts: &[String], port: u16) -> Option<String> {
     let error = |host: &String| {
         let mut last = "the name is not found".to_owned();
         for address in (host.as_str(), port).to_socket_addrs().into_iter().flatten() {
-            last = match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).err()? {
+            last = match io::Error::from(address::dial(None, address, Handshake::Half, CONNECT_TIMEOUT).err()?) {
                 error if error.kind() == io::ErrorKind::TimedOut => "no answer".to_owned(),
                 error => error.kind().to_string(),
             };

@@ -182,6 +182,7 @@ impl Connections {
                 self.has_address.notified().await;
                 continue;
             }
+            let counters = connections::counters();
             let scan = move || {
                 realtime::leave();
                 let tracked: Vec<_> = addresses.into_iter().map(Moving::locate).collect();
@@ -199,7 +200,16 @@ impl Connections {
             if let (false, Some(problem)) = (std::mem::replace(&mut has_warned, problem.is_some()), problem) {
                 log::warn!("{problem}; clients without TCP keepalives may hang after a failover");
             }
+            let due = clock::now() + REFRESH;
             sleep(INTERVAL.max(cost * PAUSE_PER_COST)).await;
+            // A listing walks the kernel's whole table. A failed call or a returning standby changes the counters too.
+            while counters.is_some()
+                && clock::now() < due
+                && self.waking.borrow().is_empty()
+                && counters == connections::counters()
+            {
+                sleep(INTERVAL).await;
+            }
         }
     }
 

@@ -22,6 +22,9 @@ const LISTENING: u32 = 1 << 10;
 const UNCLOSED_STATES: u32 = OPEN_STATES | 1 << 3;
 /// The size of `inet_diag_sockid`.
 const SOCKET_ID_LEN: usize = 48;
+const ANY_SOCKET: &[u8] = &[0; SOCKET_ID_LEN];
+/// The offset of `idiag_rqueue`. For a listener, it counts the connections that await `accept`.
+const QUEUE_OFFSET: usize = 56;
 
 /// `IPCTNL_MSG_CT_GET` of the conntrack subsystem.
 const LIST_TRACKED: u16 = 0x101;
@@ -42,17 +45,54 @@ pub(in crate::address) fn visit(found: &mut dyn FnMut(SocketAddr, SocketAddr)) -
     };
     // An IPv6 socket may have an IPv4 client.
     for family in [AF_INET, AF_INET6] {
-        let request = [&[family, TCP, 0, 0][..], &OPEN_STATES.to_ne_bytes(), &[0; SOCKET_ID_LEN]].concat();
-        dump(SOCK_DIAG, SOCK_DIAG_BY_FAMILY, &request, socket)?;
+        dump(SOCK_DIAG, SOCK_DIAG_BY_FAMILY, &request(family, OPEN_STATES, ANY_SOCKET), socket)?;
     }
     // A request would load conntrack on a host that does not use it.
-    if std::fs::read("/proc/sys/net/netfilter/nf_conntrack_count").is_ok_and(|count| count != b"0\n") {
+    if tracks_connections() {
         let request =
             [&[0; 4][..], &8_u16.to_ne_bytes(), &CTA_STATUS.to_ne_bytes(), &IS_FORWARDED.to_be_bytes()].concat();
         // The kernel may lack this interface, and the sockets are useful without it.
         let _ = dump(NETFILTER, LIST_TRACKED, &request, forwarded);
     }
     Ok(())
+}
+
+fn tracks_connections() -> bool {
+    std::fs::read("/proc/sys/net/netfilter/nf_conntrack_count").is_ok_and(|count| count != b"0\n")
+}
+
+/// The kernel's counts of opened and open connections. `None` if they may not cover all that [`visit`] finds.
+#[must_use]
+pub fn counters() -> Option<Vec<String>> {
+    if tracks_connections() {
+        return None;
+    }
+    let text = std::fs::read_to_string("/proc/net/snmp").ok()?;
+    let mut lines = text.lines().filter(|line| line.starts_with("Tcp:")).map(|line| line.split(' '));
+    let fields = lines.next()?.zip(lines.next()?);
+    let wanted = fields.filter(|(name, _)| ["ActiveOpens", "PassiveOpens", "CurrEstab"].contains(name));
+    Some(wanted.map(|(_, value)| value.to_owned()).collect())
+}
+
+/// Calls `found` with the address of each listening socket, and the number of connections that it has yet to accept.
+pub(in crate::address) fn visit_listeners(found: &mut dyn FnMut(SocketAddr, u32)) -> io::Result<()> {
+    for family in [AF_INET, AF_INET6] {
+        dump_sockets(family, LISTENING, &mut |_, message| {
+            let queue = message.get(QUEUE_OFFSET..).and_then(<[u8]>::first_chunk);
+            if let (Some((local, _)), Some(queue)) = (socket(message), queue) {
+                found(local, u32::from_ne_bytes(*queue));
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn request(family: u8, states: u32, id: &[u8]) -> Vec<u8> {
+    [&[family, TCP, 0, 0][..], &states.to_ne_bytes(), id].concat()
+}
+
+fn dump_sockets(family: u8, states: u32, visit: &mut dyn FnMut(u16, &[u8])) -> io::Result<bool> {
+    exchange(Some(SOCK_DIAG), SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, &request(family, states, ANY_SOCKET), visit)
 }
 
 /// Closes all TCP sockets with this local port, whoever owns them, and returns their number. Listeners go first.
@@ -71,20 +111,14 @@ pub(in crate::address) fn close_connections(
 fn close(states: u32, is_chosen: &mut dyn FnMut(SocketAddr, SocketAddr) -> bool) -> io::Result<usize> {
     let mut count = 0;
     for family in [AF_INET, AF_INET6] {
-        let request = |id: &[u8]| [&[family, TCP, 0, 0][..], &states.to_ne_bytes(), id].concat();
         let mut ids = Vec::new();
-        exchange(
-            Some(SOCK_DIAG),
-            SOCK_DIAG_BY_FAMILY,
-            NLM_F_DUMP,
-            &request(&[0; SOCKET_ID_LEN]),
-            &mut |_, message| {
-                let is_wanted = socket(message).is_some_and(|(local, remote)| is_chosen(local, remote));
-                ids.extend(message.get(4..4 + SOCKET_ID_LEN).filter(|_| is_wanted).map(<[u8]>::to_vec));
-            },
-        )?;
+        dump_sockets(family, states, &mut |_, message| {
+            if socket(message).is_some_and(|(local, remote)| is_chosen(local, remote)) {
+                ids.extend(message.get(4..4 + SOCKET_ID_LEN).map(<[u8]>::to_vec));
+            }
+        })?;
         for id in ids {
-            match exchange(Some(SOCK_DIAG), SOCK_DESTROY, NLM_F_ACK, &request(&id), &mut |_, _| {}) {
+            match exchange(Some(SOCK_DIAG), SOCK_DESTROY, NLM_F_ACK, &request(family, states, &id), &mut |_, _| {}) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => count += 1,
             }

@@ -28,7 +28,7 @@ pub(super) fn test(
     connection: &mut Connection,
     findings: &mut Vec<Finding>,
 ) -> Result<bool, String> {
-    let row = connection.query(WAITING)?.pop().and_then(|row| <[String; 6]>::try_from(row).ok());
+    let row = connection.routine(WAITING)?.pop().and_then(|row| <[String; 6]>::try_from(row).ok());
     let Some([count, first, stalled, has_failed, is_proven, is_busy]) = row else { return Ok(false) };
     let limit = if is_busy == "t" { BUSY_LIMIT } else { IDLE_LIMIT };
     if has_failed != "t" && stalled.parse::<i64>().is_ok_and(|seconds| seconds <= limit) {

@@ -19,11 +19,11 @@ use crate::postgresql::instance::Instance;
 use crate::postgresql::leader::WAITS_FOR_WAL;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::wal::parse_lsn;
-use crate::shared::audit::{Memory, TRY_TIMEOUT, Tried, Waits, connect_through, not_listening};
+use crate::shared::audit::{Handshake, Memory, TRY_TIMEOUT, Tried, Waits, connect_through, not_listening};
 
 /// The default of `busy_timeout`: how long a commit may wait, or a catalog stay locked, without a report.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between two logins through an address while the server does not change. The other rounds only connect.
+/// The time between two logins through an address while the server is not reloaded. The other rounds only test the port.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Each database that admits clients, a stamp of its settings, whether it or hastmon's role is read-only on purpose, its
@@ -42,13 +42,13 @@ const LIBRARIES: &str = "SELECT DISTINCT probin FROM pg_proc WHERE oid >= 16384 
 const WAL_RECEIVER: &str = "libpqwalreceiver";
 /// The role of the server, the places of libraries, and the obstacles that only a write of rows would meet. PostgreSQL
 /// keeps the last three million transaction IDs for the repair. A procedure commits many times in one statement, so each
-/// wait names its transaction. Then a value that changes with the data and the settings, and whether no connection is free.
+/// wait names its transaction. Then the time of the last reload, and whether no connection is free.
 const STATE: &str = "SELECT pg_is_in_recovery(), (SELECT setting FROM pg_config() WHERE name = 'PKGLIBDIR'),
     current_setting('dynamic_library_path'),
     (SELECT string_agg(concat_ws(' ', pid, backend_xid, extract(epoch FROM query_start)), ',')
         FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'),
     EXISTS (SELECT FROM pg_database WHERE age(datfrozenxid) >= 2147483647 - 3000000),
-    concat(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, pg_conf_load_time()),
+    pg_conf_load_time(),
     (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend')
         >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
             - coalesce(current_setting('reserved_connections', true)::int, 0)";
@@ -92,7 +92,7 @@ fn list_databases(
     memory: &mut Memory,
     findings: &mut Vec<Finding>,
 ) -> Result<BTreeMap<String, Database>, String> {
-    let rows = connection.query(DATABASES)?;
+    let rows = connection.routine(DATABASES)?;
     if !locks.is_empty() {
         end_waiting_logins(connection)?;
     }
@@ -148,7 +148,8 @@ pub(super) fn test(
     memory: &mut Memory,
     findings: &mut Vec<Finding>,
 ) -> Result<bool, String> {
-    let [is_standby, library_directory, library_path, commits, lacks_ids, state, is_full] = connection.row(STATE)?;
+    let [is_standby, library_directory, library_path, commits, lacks_ids, state, is_full] =
+        connection.routine_row(STATE)?;
     let (is_primary, port) = (is_standby == "f", postmaster.port.unwrap_or_default());
     let databases = list_databases(instance, (connection, locks), memory, findings)?;
     memory.collations.retain(|name, _| databases.contains_key(name));
@@ -218,7 +219,7 @@ fn stuck_wal(connection: &mut Connection, waits: &mut Waits, limit: Duration) ->
     const WRITER_WAITS: &str = "EXISTS (SELECT FROM pg_stat_get_activity(NULL)
         WHERE backend_type = 'background writer' AND lower(wait_event) = 'walinsert')";
     let [flushed, is_awaited, writer_waits] =
-        connection.row(&format!("SELECT pg_current_wal_flush_lsn(), {WAITS_FOR_WAL}, {WRITER_WAITS}"))?;
+        connection.routine_row(&format!("SELECT pg_current_wal_flush_lsn(), {WAITS_FOR_WAL}, {WRITER_WAITS}"))?;
     let mut present = Vec::new();
     if is_awaited == "t" {
         present.extend(parse_lsn(&flushed).map(|position| position.to_string()));
@@ -275,7 +276,7 @@ fn try_database(
     Tried::Done(findings)
 }
 
-/// Connects. If `logs_in`, also logs in as the replication role, which has no reserved connection.
+/// Tests the port. If `logs_in`, also logs in as the replication role, which has no reserved connection.
 fn try_address(postmaster: &Postmaster, address: &str, logs_in: bool, password: &str) -> Tried {
     let Ok(parsed) = address.parse() else { return Tried::Done(Vec::new()) };
     let port = postmaster.port.unwrap_or_default();
@@ -287,7 +288,7 @@ fn try_address(postmaster: &Postmaster, address: &str, logs_in: bool, password: 
         connection.close();
         if is_excused { Ok(()) } else { result }
     };
-    let error = match connect_through(parsed, port) {
+    let error = match connect_through(parsed, port, if logs_in { Handshake::Whole } else { Handshake::Half }) {
         Ok(None) => return Tried::TooEarly,
         Ok(Some(_)) if !logs_in => None,
         Ok(Some(_)) if !may_try(postmaster, address) => return Tried::TooEarly,

@@ -24,7 +24,7 @@ pub(super) fn test(
     connection: &mut Connection,
     hazards: &mut Hazards,
 ) -> Result<(), String> {
-    let [is_standby, ssl, file, loaded_at] = connection.row(STATE)?;
+    let [is_standby, ssl, file, loaded_at] = connection.routine_row(STATE)?;
     let is_primary = is_standby == "f";
     if ssl != "on" {
         hazards.certificate = Certificate::default();

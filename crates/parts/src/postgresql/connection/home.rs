@@ -1,5 +1,5 @@
 //! The database that this process's sessions use, and the session that the server checks and the upkeep keep between
-//! their rounds.
+//! their rounds. Only the checks begin that session, because they know whether the server has a connection to spare.
 //!
 //! PostgreSQL does not drop, rename, move or copy a database that has a session. The lasting session notices such a
 //! statement, and chooses another database for all threads.
@@ -11,8 +11,7 @@ use hastmon_sys::poll;
 use hastmon_sys::program::now;
 use rustix::process::Pid;
 
-use super::overrides::Purpose;
-use super::{Connection, USUAL_DATABASE};
+use super::{Connection, RELOADED_AT, USUAL_DATABASE};
 
 /// The home of each postmaster that has a lasting session.
 static HOMES: Mutex<Vec<(Pid, Weak<Shared>)>> = Mutex::new(Vec::new());
@@ -77,21 +76,10 @@ impl Home {
         connection.close();
     }
 
-    /// Like [`keep`](Self::keep), but only in place of another session. The server checks keep none on a full server.
-    pub(in crate::postgresql) fn replace(server: Pid, connection: Connection) {
-        match Self::take(server) {
-            Some(earlier) => {
-                earlier.close();
-                Self::keep(server, connection);
-            }
-            None => connection.close(),
-        }
-    }
-
-    /// Ends a session that was kept. If the upkeep has relied on it, a login of the upkeep is due, which reports a refusal.
+    /// Ends the session that was kept. The upkeep has relied on it, so its own login is due, which reports a refusal.
     pub(in crate::postgresql) fn give_up(server: Pid, connection: Connection) {
         if let Some(state) = find(server) {
-            lock(&state).needs_login |= is_for_work(&connection);
+            lock(&state).needs_login = true;
         }
         connection.close();
     }
@@ -101,20 +89,17 @@ impl Home {
         find(server).is_some_and(|state| std::mem::take(&mut lock(&state).needs_login))
     }
 
-    /// Takes the kept session if it may change the server.
-    pub(in crate::postgresql) fn take_for_work(server: Pid) -> Option<Connection> {
+    /// Takes the kept session, unless it has ended. A reload also calls for a new login, because it may prevent one.
+    pub(in crate::postgresql) fn take(server: Pid, timeout: Duration) -> Option<Connection> {
         let state = find(server)?;
-        lock(&state).kept.take_if(|kept| is_for_work(kept))
+        let mut kept = lock(&state).kept.take()?.with_timeout(timeout);
+        let [reloaded_at] = kept.routine_row(RELOADED_AT).ok()?;
+        if reloaded_at == kept.reloaded_at {
+            return Some(kept);
+        }
+        kept.close();
+        None
     }
-
-    pub(in crate::postgresql) fn take(server: Pid) -> Option<Connection> {
-        let state = find(server)?;
-        lock(&state).kept.take()
-    }
-}
-
-fn is_for_work(connection: &Connection) -> bool {
-    connection.login.as_ref().is_some_and(|login| login.purpose == Purpose::Work)
 }
 
 fn find(server: Pid) -> Option<Arc<Shared>> {

@@ -37,11 +37,11 @@ impl DatabaseLock {
 impl Connection {
     /// After a slow reading without a result, only a statement about a database causes another one soon.
     pub(in crate::postgresql) fn database_locks(&mut self) -> Result<Vec<DatabaseLock>, QueryError> {
-        if now() < self.locks_due && self.query(DATABASE_STATEMENTS)?.is_empty() {
+        if now() < self.locks_due && self.routine(DATABASE_STATEMENTS)?.is_empty() {
             return Ok(Vec::new());
         }
         let began = now();
-        let result = self.query(LOCKS);
+        let result = self.routine(LOCKS);
         let took = now() - began;
         let has_found = result.as_ref().is_ok_and(|rows| !rows.is_empty());
         self.locks_due = if took > SLOW_READING && !has_found { now() + took * PAUSE_FACTOR } else { Duration::ZERO };

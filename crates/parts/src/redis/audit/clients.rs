@@ -8,7 +8,7 @@ use hastmon_sys::program::now;
 use crate::redis::client::{Client, Error, Info};
 use crate::redis::instance::Instance;
 use crate::redis::settings::{CONTROL_USER, TEST_KEYS};
-use crate::shared::audit::{Rota, TRY_TIMEOUT, Tried, connect_through, not_listening};
+use crate::shared::audit::{Handshake, Rota, TRY_TIMEOUT, Tried, connect_through, not_listening};
 use crate::shared::replica::ReplicaSetup;
 
 /// The server refuses this like any other write. The key does not exist, so nothing is stored or replicated.
@@ -62,7 +62,7 @@ fn write(client: &mut Client) -> Result<(), Error> {
 
 fn try_address(instance: &Instance, address: &str, port: u16) -> Tried {
     let Ok(parsed) = address.parse() else { return Tried::Done(Vec::new()) };
-    let error = match connect_through(parsed, port) {
+    let error = match connect_through(parsed, port, Handshake::Whole) {
         Ok(None) => return Tried::TooEarly,
         Ok(Some(stream)) => {
             let login = Client::new(stream, now() + TRY_TIMEOUT).map_err(Error::Io);

@@ -16,7 +16,9 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use crate::redis::client::{Client, Error};
 use crate::redis::instance::{Instance, configuration_error, last_errors};
 use crate::redis::settings::{Settings, WITHOUT_FILES, quote};
-use crate::shared::audit::{Inputs, NextStart, START_TIMEOUT, TRY_TIMEOUT, connect_through, free_port, not_listening};
+use crate::shared::audit::{
+    Handshake, Inputs, NextStart, START_TIMEOUT, TRY_TIMEOUT, connect_through, free_port, not_listening,
+};
 use crate::shared::replica::ReplicaSetup;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -91,7 +93,7 @@ fn why_unusable(setup: &ReplicaSetup, port: Option<u16>, tls_port: Option<u16>) 
     }
     // A name is not looked up, because that can take long.
     let mut addresses = setup.own_hosts.iter().filter_map(|host| host.parse().ok()).chain(setup.addresses.clone());
-    let stream = addresses.find_map(|address| connect_through(address, port?).ok()?)?;
+    let stream = addresses.find_map(|address| connect_through(address, port?, Handshake::Whole).ok()?)?;
     let reply = Client::new(stream, now() + TRY_TIMEOUT).ok()?.call(&["PING"]);
     let text = "its protected mode would refuse all other hosts: set requirepass, or protected-mode no";
     reply.is_err_and(|error| error.is_protected()).then(|| text.to_owned())

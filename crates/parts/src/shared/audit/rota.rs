@@ -14,8 +14,8 @@ const ROUND_TIME: Duration = Duration::from_secs(2);
 const REPEATED: usize = 7;
 /// The same for addresses that have passed since the server's last change.
 const REPEATED_WHEN_IDLE: usize = 2;
-/// While the server does not change, one database is tried in this many rounds. Each login starts a process with empty caches.
-/// An idle server gets no other login, so this is also how soon it is seen to refuse them.
+/// While the server's settings and files stay the same, one database is tried in this many rounds. Each login forks.
+/// The server gets no other login, so this is also how soon it is seen to refuse them.
 const IDLE_DATABASE_ROUNDS: u64 = 2;
 /// A subject that could not be tested rests for this many rounds, because each refused login is logged.
 const REST_ROUNDS: u64 = 12;
