@@ -15,6 +15,8 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket
 
 /// The largest file that is read into memory. Configuration files are a hundredth of this.
 const MAX_READ_BYTES: u64 = 16 << 20;
+/// Most files that are read regularly fit into this size.
+const FIRST_READ_BYTES: usize = 4096;
 /// How much of the end of a log is searched for the reason of a failure.
 const TAIL_BYTES: u64 = 4096;
 
@@ -155,7 +157,9 @@ pub fn open_at(directory: impl AsFd, path: &Path, how: OFlags, mode: Mode) -> io
 
 /// The content of a small file.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let (mut file, mut bytes) = (open(path, OFlags::RDONLY)?.take(MAX_READ_BYTES + 1), Vec::new());
+    // An empty buffer would be filled in many small calls.
+    let (mut file, mut bytes) =
+        (open(path, OFlags::RDONLY)?.take(MAX_READ_BYTES + 1), Vec::with_capacity(FIRST_READ_BYTES));
     file.read_to_end(&mut bytes)?;
     if file.limit() == 0 { Err(ErrorKind::FileTooLarge.into()) } else { Ok(bytes) }
 }

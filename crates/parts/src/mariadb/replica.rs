@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_replica::{ClientWrites, CopyState, Evidence, Goal, Replica, Report, WarningKind};
+use hastmon_sys::account::Account;
 use hastmon_sys::program::now;
 
 use self::action::Actions;
@@ -68,6 +69,8 @@ struct Errands {
 #[derive(Default)]
 struct Running {
     process: Option<rustix::process::Pid>,
+    /// The user of the running server. A look-up costs more than the rest of a step, and may ask a directory server.
+    account: Option<Account>,
     session: Option<Session>,
     query: Option<Job<Result<Reading, Error>>>,
     error: Option<(Duration, Error)>,
@@ -224,10 +227,15 @@ impl MariadbReplica {
         let is_ending = self.instance.has(Mark::Ending);
         let reading =
             if process.is_some() && !is_ending && !self.actions.is_launching() { self.read(goal) } else { None };
-        let (disk, kept) = (&self.disk, &mut self.kept);
-        let (record, kept) = self.instance.line.act(|data| {
-            disk.set_running(LAYOUT, data, process.is_some());
-            Ok((read_record(data)?, kept.maintain()))
+        let (disk, kept, line) = (&self.disk, &mut self.kept, &self.instance.line);
+        let account = match &mut self.running.account {
+            Some(account) if process.is_some() => account,
+            outdated => outdated.insert(line.account()?),
+        };
+        let (record, kept) = account.act(|| {
+            disk.set_running(LAYOUT, &line.data, process.is_some());
+            let record = read_record(&line.data).map_err(|error| format!("{}: {error}", line.data.display()))?;
+            Ok((record, kept.maintain()))
         })?;
         let record = record.as_ref();
         self.evidence = self.running.writes.add_count(goal, record.map(Record::copy), &self.evidence);

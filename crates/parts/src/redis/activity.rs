@@ -1,4 +1,4 @@
-//! Tells a server that works on a slow command from one that is frozen. Neither answers. Also measures its traffic.
+//! Tells a server that works on a slow command from one that is frozen. Neither answers.
 
 use std::fs;
 use std::time::Duration;
@@ -27,13 +27,6 @@ impl Usage {
         let waits = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
         Some(Self { ticks, waits: waits.trim().parse().ok()? })
     }
-}
-
-/// The bytes that the server has read and written, on sockets and files. `None` if the system does not show them.
-pub(super) fn traffic(main: Pid) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/{}/io", main.as_raw_pid())).ok()?;
-    let count = |name: &str| text.lines().find_map(|line| line.strip_prefix(name))?.trim().parse::<u64>().ok();
-    Some(count("rchar:")?.saturating_add(count("wchar:")?))
 }
 
 /// The samples since the server has stopped answering.

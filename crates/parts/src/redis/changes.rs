@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     fn answer(role: &str, offset: u64, changes: u64, saves: u64) -> Info {
-        Info(format!(
+        Info::new(format!(
             "role:{role}\nrepl_backlog_active:1\nmaster_replid:0000000000000007\nmaster_repl_offset:{offset}\n\
              rdb_changes_since_last_save:{changes}\nrdb_saves:{saves}\n"
         ))

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write as _};
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
+use std::ops::Range;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -206,7 +207,7 @@ impl Client {
     pub(super) fn info(&mut self) -> Result<Info, Error> {
         let has_all = self.needs_all_sections;
         let command: &[&str] = if has_all { &["INFO", "all"] } else { &["INFO"] };
-        let info = Info(self.call(command)?);
+        let info = Info::new(self.call(command)?);
         // `failed_module_calls` needs a further section, from the same moment as `rejections`.
         self.needs_all_sections = info.is_attached() && !info.modules().is_empty();
         if self.needs_all_sections && !has_all { self.info() } else { Ok(info) }
@@ -264,11 +265,33 @@ fn encode(words: &[&str]) -> String {
 }
 
 /// The reply to `INFO`.
-pub(super) struct Info(pub(super) String);
+pub(super) struct Info {
+    reply: String,
+    /// The place of each field's name and value in the reply. A step reads dozens of fields.
+    fields: Vec<[Range<usize>; 2]>,
+}
 
 impl Info {
+    pub(super) fn new(reply: String) -> Self {
+        let (mut fields, mut start) = (Vec::new(), 0);
+        for line in reply.split_inclusive('\n') {
+            let end = start + line.trim_end_matches(['\r', '\n']).len();
+            fields.extend(line.find(':').map(|colon| [start..start + colon, start + colon + 1..end]));
+            start += line.len();
+        }
+        Self { reply, fields }
+    }
+
+    /// The fields whose names have this prefix, with the rest of each name.
+    fn group<'a>(&'a self, prefix: &str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let text = |place: &Range<usize>| self.reply.get(place.clone());
+        self.fields.iter().filter_map(move |[name, value]| Some((text(name)?.strip_prefix(prefix)?, text(value)?)))
+    }
+
     pub(super) fn text(&self, name: &str) -> &str {
-        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default()
+        let is_named = |place: &Range<usize>| place.len() == name.len() && self.reply.get(place.clone()) == Some(name);
+        let found = self.fields.iter().find(|[place, _]| is_named(place));
+        found.and_then(|[_, value]| self.reply.get(value.clone())).unwrap_or_default()
     }
 
     pub(super) fn number(&self, name: &str) -> u64 {
@@ -326,17 +349,14 @@ impl Info {
 
     /// How often the commands of modules have returned an error. By convention, their names have a dot.
     pub(super) fn failed_module_calls(&self) -> u64 {
-        let failures = |line: &str| {
-            let (_, counts) = line.strip_prefix("cmdstat_")?.split_once(':').filter(|(name, _)| name.contains('.'))?;
-            counts.split(',').find_map(|count| count.strip_prefix("failed_calls="))?.parse().ok()
-        };
-        self.0.lines().filter_map(failures).fold(0, u64::saturating_add)
+        let of_modules = self.group("cmdstat_").filter(|(name, _)| name.contains('.'));
+        of_modules.filter_map(|(_, counts)| field(counts, "failed_calls=")).fold(0, u64::saturating_add)
     }
 
     /// The names of the loaded modules, sorted.
     pub(super) fn modules(&self) -> Vec<&str> {
         let mut names: Vec<&str> =
-            self.0.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next()).collect();
+            self.group("module").filter_map(|(_, value)| value.strip_prefix("name=")?.split(',').next()).collect();
         names.sort_unstable();
         names
     }
@@ -376,7 +396,7 @@ impl Info {
     }
 
     pub(super) fn keys(&self) -> u64 {
-        self.0.lines().filter(|line| line.starts_with("db")).filter_map(|line| field(line, "keys=")).sum()
+        self.group("db").filter_map(|(_, value)| field(value, "keys=")).sum()
     }
 
     pub(super) fn keys_in(&self, database: u64) -> Option<u64> {
@@ -385,7 +405,7 @@ impl Info {
 
     /// The acknowledged offsets of the replicas that are streaming.
     pub(super) fn replica_offsets(&self) -> impl Iterator<Item = u64> {
-        let online = self.0.lines().filter(|line| line.contains(",state=online,"));
+        let online = self.group("slave").map(|(_, value)| value).filter(|value| value.contains(",state=online,"));
         online.filter(|line| field(line, "lag=") <= Some(MAX_SILENT_REPLICA)).filter_map(|line| field(line, "offset="))
     }
 }

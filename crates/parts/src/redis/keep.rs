@@ -241,7 +241,7 @@ pub(super) mod tests {
 
     #[test]
     fn save_without_a_reply_counts_once_the_snapshot_has_changed() {
-        let info = Info("rdb_last_bgsave_status:ok".into());
+        let info = Info::new("rdb_last_bgsave_status:ok".into());
         for (has_saved, expected) in [(false, Save::Due), (true, Save::Done)] {
             let (_directory, mut keeper) = keeper();
             assert!(!request(&mut keeper, &info, ""));
@@ -258,7 +258,7 @@ pub(super) mod tests {
             "-MASTERDOWN no link\r\n-ERR unknown command\r\n-MASTERDOWN no link\r\n-ERR unknown command\r\n+\r\n";
         for (info, expected) in [("aof_enabled:1", Save::Disabled), ("aof_enabled:0", Save::Failed)] {
             let (_directory, mut keeper) = keeper();
-            assert!(request(&mut keeper, &Info(info.into()), replies));
+            assert!(request(&mut keeper, &Info::new(info.into()), replies));
             assert_eq!(keeper.save, expected);
             assert!(keeper.error.unwrap().contains("MASTERDOWN no link"));
         }

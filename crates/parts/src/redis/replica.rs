@@ -11,7 +11,7 @@ use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal};
 
 use self::startup::Startup;
-use super::activity::{Activity, Usage, traffic};
+use super::activity::{Activity, Usage};
 use super::audit;
 use super::changes::Changes;
 use super::client::{Client, Error, Info};
@@ -37,12 +37,10 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_SAVE_DELAY: u64 = 10;
 /// The interval for recording the data files and limiting the log. An append-only file is synced as often by default.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two steps while nothing happens. A promotion by hand shows only in a step.
+/// The time between two steps while nothing happens. A first write and a promotion by hand show only in a step.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The most that the offset of an idle server grows between two steps: two pings of the primary.
 const IDLE_OFFSET_GROWTH: u64 = 28;
-/// The most bytes that an idle server reads and writes between two steps. It reads about 3 kB a second from /proc.
-const IDLE_TRAFFIC: u64 = 4096;
 /// The server checks have a new result this long after a slow command has ended.
 const AUDIT_RECOVERY: Duration = Duration::from_secs(15);
 /// The first version that can pause writes alone.
@@ -66,8 +64,8 @@ pub struct RedisReplica {
     /// The server was busy within its limit when it last failed to answer, and has not answered since.
     is_excused: bool,
     idle: Idle,
-    /// The server's process and its traffic so far, if the last step has found it idle.
-    idle_traffic: Option<(Pid, u64)>,
+    /// The last report awaited a server check.
+    awaits_check: bool,
     role_signal: RoleSignal,
     /// The state of the server that is running now, as of its last answer.
     last: Report,
@@ -93,7 +91,6 @@ impl Replica for RedisReplica {
     fn step(&mut self, goal: &Goal) -> Report {
         let goal = &tls::with_usable_port(goal, &self.instance);
         self.idle.begin_step(&[]);
-        self.idle_traffic = None;
         if self.stall.take().is_none() {
             self.activity = Activity::default();
         }
@@ -120,9 +117,7 @@ impl Replica for RedisReplica {
         self.has_audit_error = report.audit.error.is_some();
         // `status` makes a new login. So does each round of the audit, provided that the server's port is known.
         self.role_signal.update(&report, report.port.is_some() && self.auditor.is_current());
-        if report.audit.is_pending {
-            self.idle_traffic = None;
-        }
+        self.awaits_check = report.audit.is_pending;
         let is_silent = match report.state {
             CopyState::Writable => self.stall.is_some(),
             CopyState::Standby => self.instance.has(SUSPENDED),
@@ -132,10 +127,9 @@ impl Replica for RedisReplica {
     }
 
     fn is_idle(&mut self) -> bool {
-        let Some((main, before)) = self.idle_traffic else { return false };
         now() < self.answered_at + IDLE_INTERVAL
+            && !self.awaits_check
             && self.idle.lasts()
-            && traffic(main).is_some_and(|bytes| bytes.abs_diff(before) <= IDLE_TRAFFIC)
             && self.instance.has(PROMOTED) == (self.last.state == CopyState::Writable)
             && !self.instance.has(DEMOTING)
             && !self.instance.has(BLOCKED)
@@ -177,7 +171,7 @@ impl RedisReplica {
             stall: None,
             is_excused: false,
             idle: Idle::default(),
-            idle_traffic: None,
+            awaits_check: false,
             evidence: Evidence::default(),
             keeper: None,
             was_alone: last.state == CopyState::Writable && !has_spare,
@@ -323,7 +317,6 @@ impl RedisReplica {
             before.zip(report.position).is_some_and(|(old, new)| old.offset.abs_diff(new.offset) <= IDLE_OFFSET_GROWTH);
         if works && is_unwritten && !info.is_saving() {
             self.idle.enter(&[main.as_raw_pid()]);
-            self.idle_traffic = traffic(main).map(|bytes| (main, bytes));
         }
         Ok(report)
     }

@@ -20,7 +20,7 @@ pub(super) fn test(
         return Ok(());
     }
     // The server loads its certificate at its start and at a CONFIG SET. Redis 6 does not count those separately.
-    let counts = Info(client.ask_if_allowed(&["INFO", "commandstats"])?.unwrap_or_default());
+    let counts = Info::new(client.ask_if_allowed(&["INFO", "commandstats"])?.unwrap_or_default());
     let stamp = format!("{} {}", info.text("run_id"), counts.text("cmdstat_config|set"));
     if hazards.certificate.is_outdated(&stamp) {
         let mut setting = |name: &str| client.setting(name).map(Option::unwrap_or_default);

@@ -21,7 +21,7 @@ impl Node {
     fn info(&self, id: u64, offset: u64, more: &str) -> Info {
         let keys = if more.contains("keys=") { "" } else { "db0:keys=9" };
         let ids = format!("run_id:{:08x}00000000\nmaster_replid:{id:016x}", self.1);
-        Info(format!("{more}\n{keys}\n{ids}\nmaster_repl_offset:{offset}\nredis_version:7.0.15"))
+        Info::new(format!("{more}\n{keys}\n{ids}\nmaster_repl_offset:{offset}\nredis_version:7.0.15"))
     }
 
     fn with(&self, change: impl FnOnce(&mut History)) -> Lineage {

@@ -51,7 +51,7 @@ impl Node {
 
     fn observe(&self, more: &str, duty: Duty<'_>) -> Report {
         let Self { run, id, offset, keys, base, end, .. } = *self;
-        let info = Info(format!(
+        let info = Info::new(format!(
             "{more}\nrun_id:{run:016x}\nmaster_replid:{id:016x}\nmaster_repl_offset:{offset}\ndb0:keys={keys}\n\
              aof_enabled:1\naof_rewrite_in_progress:{}",
             end.file - base
