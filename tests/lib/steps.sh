@@ -15,7 +15,8 @@ summary=''
 build_package() {
     sh tests/lib/tools dpkg-deb:dpkg rpmbuild:rpm
     rm -rf target/packages
-    packaging/build "$musl"
+    # The profile is that of packaging/release.
+    CARGO_PROFILE_RELEASE_LTO=fat packaging/build "$musl"
     for program in hastmon hastmonctl; do
         # The wording and the exit code of ldd depend on its version.
         { ldd "$HASTMON_BIN/$program" 2>&1 || :; } | grep -E "statically linked|not a dynamic executable"
