@@ -65,16 +65,18 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     alone!(
         "failover: daemon stopped",
         0.1,
-        daemon_ends(|lab| lab.signal("a", Signal::TERM)),
-        Some((Peer::Keepalived, |_| vec![keepalived::daemon_ends(Signal::TERM)]))
+        daemon_ends(|lab| lab.signal("a", Signal::TERM))[0],
+        Some((Peer::Keepalived, |_| keepalived::daemon_ends(Signal::TERM)))
     ),
     alone!("failover: daemon and worker killed", 4.0, both_killed(), None),
-    alone!(
-        "failover: daemon killed and not restarted",
-        4.0,
-        daemon_ends(|lab| lab.kill("a")),
-        Some((Peer::Keepalived, |_| vec![keepalived::daemon_ends(Signal::KILL)]))
-    ),
+    Measurement {
+        figures: &[
+            Figure { name: "failover: daemon killed and not restarted", unit: "s", goal: Some(4.0) },
+            Figure { name: "downtime: daemon killed and not restarted", unit: "s", goal: None },
+        ],
+        measure: |_| daemon_ends(|lab| lab.kill("a")),
+        peer: Some((Peer::Keepalived, |_| keepalived::daemon_ends(Signal::KILL))),
+    },
     alone!("switchover: without the time of stop", 0.1, switchover(), None),
     alone!(
         "recovery: service dies",
@@ -106,13 +108,15 @@ fn host_dies(plan: Plan) -> f64 {
     seconds(lab.wait_after(start, "b", "up res").saturating_sub(start))
 }
 
-fn daemon_ends(end: fn(&Lab)) -> f64 {
+/// The time until the other node runs the resource, and the part of it in which no node does.
+fn daemon_ends(end: fn(&Lab)) -> Vec<f64> {
     let lab = cluster_of(plan());
     let start = now_ns();
     end(&lab);
     let up = lab.wait_after(start, "b", "up res");
-    assert!(lab.wait_after(start, "a", "down res") <= up);
-    seconds(up.saturating_sub(start))
+    let down = lab.wait_after(start, "a", "down res");
+    assert!(down <= up);
+    vec![seconds(up.saturating_sub(start)), seconds(up - down)]
 }
 
 /// The downtime when daemons are killed and restarted, as by a service manager. Observed for longer than a lease.

@@ -1,9 +1,10 @@
-//! Measures the processor time and memory of whole database hosts without clients: the server, and everything that
-//! manages it.
+//! Measures the processor time and memory of whole database hosts with few clients or none: the server, and everything
+//! that manages it.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use crate::cluster::host_memory_kb;
@@ -11,12 +12,15 @@ use crate::figure::{Figure, ManyOptions, Measurement, Peer};
 use crate::idle::SETTLE_TIME;
 use crate::postgresql::{HASTMON, Manager, PATRONI, create, sql};
 use crate::redis;
+use hastmon_harness::cluster::Cluster;
 use hastmon_harness::cluster::machine::DatabaseDisk;
 use hastmon_harness::hosts::Hosts;
 use hastmon_harness::time::{now_ns, pause, seconds, wait_for};
+use hastmon_harness::waiting::now;
 
 /// The shortest observation. It includes the work that is done once a minute, such as autovacuum.
 const OBSERVE_TIME: Duration = Duration::from_secs(60);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) const MEASUREMENTS: &[Measurement] = &[
     Measurement {
@@ -33,6 +37,14 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
     },
     Measurement {
         figures: &[
+            Figure { name: "10 commits a second, PostgreSQL primary: processor", unit: "%", goal: None },
+            Figure { name: "10 commits a second, PostgreSQL standby: processor", unit: "%", goal: None },
+        ],
+        measure: |options: &ManyOptions| written_postgresql(&HASTMON, options.watch),
+        peer: Some((Peer::Patroni, |options: &ManyOptions| written_postgresql(&PATRONI, options.watch))),
+    },
+    Measurement {
+        figures: &[
             Figure { name: "idle host, Redis primary: processor", unit: "%", goal: None },
             Figure { name: "idle host, Redis standby: processor", unit: "%", goal: None },
             Figure { name: "idle host, Redis witness: processor", unit: "%", goal: None },
@@ -46,6 +58,31 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
 ];
 
 fn idle_postgresql(manager: &Manager, watch: Duration) -> Vec<f64> {
+    with_postgresql(manager, |db, nodes| observe(&db.site.hosts, nodes, watch))
+}
+
+/// The client is a thread of this process, so its time counts for no host.
+fn written_postgresql(manager: &Manager, watch: Duration) -> Vec<f64> {
+    with_postgresql(manager, |db, nodes| {
+        let mut session = db.session(nodes[0]).unwrap();
+        session.query("CREATE TABLE steady (n int)").unwrap();
+        let (running, ended) = mpsc::channel::<()>();
+        let client = std::thread::spawn(move || {
+            let mut due = now();
+            while ended.recv_timeout(due.saturating_sub(now())) == Err(RecvTimeoutError::Timeout) {
+                session.query("INSERT INTO steady VALUES (1)").unwrap();
+                due += COMMIT_INTERVAL;
+            }
+        });
+        let figures = observe(&db.site.hosts, nodes, watch);
+        drop(running);
+        client.join().unwrap();
+        figures
+    })
+}
+
+/// Calls `measure` with a cluster without clients, and with its primary, standby and witness.
+fn with_postgresql(manager: &Manager, measure: impl FnOnce(&Cluster, [&str; 3]) -> Vec<f64>) -> Vec<f64> {
     let mut db = (manager.start)(create(DatabaseDisk::Small, "", ""));
     let primary = db.await_write(|_| true);
     let standby = db.standby_of(primary);
@@ -53,7 +90,7 @@ fn idle_postgresql(manager: &Manager, watch: Duration) -> Vec<f64> {
     let sender = || sql(&db, primary, "SELECT pid FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')");
     wait_for("the standby is synchronous", || !sender().is_empty());
     let before = sender();
-    let figures = observe(&db.site.hosts, [primary, standby, "w"], watch);
+    let figures = measure(&db, [primary, standby, "w"]);
     assert_eq!(sender(), before, "the replication was interrupted");
     figures
 }

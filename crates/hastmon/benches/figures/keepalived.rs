@@ -123,13 +123,14 @@ pub(crate) fn host_dies(interval: &str) -> f64 {
     seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
 }
 
-/// The failover time after a signal to the parent process only.
-pub(crate) fn daemon_ends(by: Signal) -> f64 {
+/// The failover time and the downtime after a signal to the parent process only.
+pub(crate) fn daemon_ends(by: Signal) -> Vec<f64> {
     let lab = running(1, "1");
     lab.allow_overlap();
     let start = now_ns();
     signal(processes(&lab, "a")[0], by);
-    seconds(lab.wait_after(start, "b", "up r0").saturating_sub(start))
+    let (up, down) = (lab.wait_after(start, "b", "up r0"), lab.wait_after(start, "a", "down r0"));
+    vec![seconds(up.saturating_sub(start)), seconds(up.saturating_sub(down))]
 }
 
 /// keepalived does not restart a dead service. The other host gets the address instead.

@@ -1,5 +1,5 @@
-//! Measures an address that two hosts share without a witness, under hastmon and under keepalived. Both send one
-//! heartbeat per second.
+//! Measures an address that two hosts share, with and without a witness, under hastmon and under keepalived. Both send
+//! one heartbeat per second.
 
 use std::time::Duration;
 
@@ -8,25 +8,41 @@ use rustix::process::Signal;
 use crate::booted::{await_ok, boot, resource, serve, standby, start_hastmon, time_until, time_without_address};
 use crate::cluster::await_moment;
 use crate::figure::{Figure, Measurement, Peer};
-use hastmon_harness::cluster::site::{SHARED, Site, address};
+use hastmon_harness::cluster::site::{SHARED, Site, WITNESS, address};
 use hastmon_harness::process;
 use hastmon_harness::time::{WAIT_TIMEOUT, pause};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) const MEASUREMENTS: &[Measurement] = &[Measurement {
-    figures: &[
-        Figure { name: "two hosts: address taken from a silent host", unit: "s", goal: None },
-        Figure { name: "two hosts: one holder after a partition", unit: "s", goal: None },
-        Figure { name: "two hosts: no address after the daemon is killed", unit: "s", goal: Some(1.0) },
-    ],
-    measure: |_| with_hastmon(),
-    peer: Some((Peer::Keepalived, |_| with_keepalived())),
-}];
+pub(crate) const MEASUREMENTS: &[Measurement] = &[
+    Measurement {
+        figures: &[
+            Figure { name: "two hosts: address taken from a silent host", unit: "s", goal: None },
+            Figure { name: "two hosts: one holder after a partition", unit: "s", goal: None },
+            Figure { name: "two hosts: no address after the daemon is killed", unit: "s", goal: Some(1.0) },
+        ],
+        measure: |_| with_hastmon(&["a", "b"], "allow_address_on_both on"),
+        peer: Some((Peer::Keepalived, |_| with_keepalived())),
+    },
+    Measurement {
+        figures: &[
+            Figure { name: "an address: taken from a silent host", unit: "s", goal: None },
+            Figure { name: "an address: downtime after the daemon is killed", unit: "s", goal: None },
+        ],
+        measure: |_| without_reunion(with_hastmon(&["a", "b", WITNESS], "")),
+        peer: Some((Peer::Keepalived, |_| without_reunion(with_keepalived()))),
+    },
+];
 
-fn with_hastmon() -> Vec<f64> {
-    let site = boot(&["a", "b"]);
-    start_hastmon(&site, &format!("heartbeat_interval 1\n{}", resource(SHARED, "allow_address_on_both on")));
+/// With a witness, only one host has the address during a partition.
+fn without_reunion(mut figures: Vec<f64>) -> Vec<f64> {
+    figures.remove(1);
+    figures
+}
+
+fn with_hastmon(hosts: &[&'static str], lines: &str) -> Vec<f64> {
+    let site = boot(hosts);
+    start_hastmon(&site, &format!("heartbeat_interval 1\n{}", resource(SHARED, lines)));
     await_ok(&site, WAIT_TIMEOUT);
     measure(&site, "/run/hastmon.pid")
 }

@@ -105,7 +105,43 @@ pub(crate) const MEASUREMENTS: &[Measurement] = &[
         measure: |_| throughput(),
         peer: None,
     },
+    Measurement {
+        figures: &[
+            Figure { name: "wal_log_hints: added WAL in pgbench", unit: "%", goal: None },
+            Figure { name: "wal_log_hints: added WAL in the first read of a new table", unit: "MB", goal: None },
+            Figure { name: "wal_log_hints: size of that table", unit: "MB", goal: None },
+        ],
+        measure: |_| cost_of_hints(),
+        peer: None,
+    },
 ];
+
+/// Compares a plain server with and without the setting that hastmon forces.
+fn cost_of_hints() -> Vec<f64> {
+    let db = create(DatabaseDisk::Real, "", "");
+    let run = |command: &str| db.shell("a", &format!("runuser -u postgres -- {command}"));
+    let ask = |sql: &str| run(&format!("psql -XAtq -h{} -c \"{sql}\"", address("a")));
+    let number = |sql: &str| ask(&format!("SELECT {sql}")).trim().parse::<f64>().unwrap();
+    let pgbench = |arguments: &str| run(&format!("pgbench -h{} {arguments}", address("a")));
+    let wal_of = |work: &dyn Fn() -> String| {
+        ask("CHECKPOINT");
+        let before = number("pg_current_wal_insert_lsn() - '0/0'");
+        work();
+        number("pg_current_wal_insert_lsn() - '0/0'") - before
+    };
+    let [without, with] = ["off", "on"].map(|hints| {
+        let options = format!("--wal_log_hints={hints} --autovacuum=off --fsync=off --max_wal_size=1GB");
+        run(&format!("pg_ctl -D data -l log -o '{options}' start"));
+        pgbench("-i -s2");
+        let transactions = wal_of(&|| pgbench("-t5000 --random-seed=1"));
+        ask(&format!("CREATE TABLE hints_{hints} AS SELECT generate_series(1, 500000)"));
+        let reading = wal_of(&|| ask(&format!("SELECT count(*) FROM hints_{hints}")));
+        let size = number(&format!("pg_relation_size('hints_{hints}')"));
+        run("pg_ctl -D data stop");
+        [transactions, reading, size]
+    });
+    vec![(with[0] / without[0] - 1.0) * 100.0, (with[1] - without[1]) / 1e6, with[2] / 1e6]
+}
 
 fn hung_disk(manager: &Manager) -> Vec<f64> {
     let (db, primary) = start(manager, DatabaseDisk::Real);
