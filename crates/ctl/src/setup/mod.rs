@@ -129,6 +129,9 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
         let _ =
             writeln!(text, "# stop_timeout 5s    # how long the service may take to stop; without this line {default}");
     }
+    if wanted.exec.is_some() {
+        text.push_str("# kill_timeout 333ms    # only if the script implements `kill`; it shortens a failover\n");
+    }
     let (comment, parts) = match [parts(wanted), probes_and_routes(wanted), recommended_settings(wanted)].concat() {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
         parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
