@@ -38,9 +38,15 @@ fn add_machine(machine: &Machine, wanted: &mut SetupArgs) -> Result<(), ControlE
     let finding = format!("The container {name} may run a database, now or later");
     let databases = if databases::agrees(&finding, wanted)? { databases::OPTION } else { "" };
     let mut stores = settings.stores(name);
-    stores.extend(home.clone().map(|path| Store::on_host(path, Sign::Mounted(name.clone()))));
-    // A directory beside those of other containers stays as it is.
-    stores.retain(|store| store.name != "/var/lib/machines");
+    if machine.engine == Engine::Lxc {
+        stores.extend(home.map(|path| Store::on_host(path, Sign::Mounted(name.clone()))));
+    } else if let Some(file) = &settings.file
+        && !file.starts_with("/run")
+        && !wanted.directories.iter().chain(&wanted.local_paths).any(|top| file.starts_with(top))
+    {
+        eprintln!("{} will be replicated.", file.display());
+        wanted.directories.push(file.display().to_string());
+    }
     for directory in left_behind::directories_of_stacks(stores, &wanted.replicated_parts(), &wanted.local_paths) {
         eprintln!("{} will be replicated.", word(&directory));
         let options = match settings.root.strip_prefix(&directory) {
@@ -49,7 +55,6 @@ fn add_machine(machine: &Machine, wanted: &mut SetupArgs) -> Result<(), ControlE
                 let journal = Path::new("/").join(inner).join("var/log/journal/*");
                 format!(" owners=numbers{databases} exclude={}", journal.display())
             }
-            Err(_) if machine.engine == Engine::Nspawn && home.as_deref() == Some(directory.as_ref()) => String::new(),
             Err(_) => format!(" owners=numbers{databases}"),
         };
         wanted.directories.push(directory + &options);

@@ -33,7 +33,7 @@ fn root_settings_mounts_and_bridge_are_found() {
         printf '[Files]\nBind=/srv/files:/data\nBindReadOnly=/srv/keys\n#Bind=/srv\n[Network]\nBridge=br0\n' >/etc/systemd/nspawn/app.nspawn";
     let (output, file) = setup(nspawn, &["--unit", "systemd-nspawn@app"]);
     let expected = [
-        "directory /etc/systemd/nspawn",
+        "directory /etc/systemd/nspawn/app.nspawn",
         "directory /srv/files owners=numbers databases=allow",
         "directory /var/lib/machines/app owners=numbers databases=allow exclude=\"/var/log/journal/*\"",
         "unit \"systemd-nspawn@app\"",
