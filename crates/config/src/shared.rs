@@ -162,6 +162,12 @@ impl SharedSettings {
         })
     }
 
+    /// The `lease` of the configuration. Releases before 1.0.0-beta.2 do not report it.
+    pub fn lease(&self) -> Option<Duration> {
+        let (_, value) = self.iter().find(|(name, _)| name.strip_suffix(REVISED) == Some("lease"))?;
+        super::value::parse_duration(value)
+    }
+
     /// Whether a revised form of the setting is present.
     fn revises(&self, setting: &str) -> bool {
         self.iter().any(|(name, _)| name.strip_suffix(REVISED) == Some(setting))

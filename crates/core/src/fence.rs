@@ -126,14 +126,21 @@ struct FencePeer {
     epoch: Option<u64>,
     /// The hold that the peer requested.
     hold: Duration,
+    /// The `lease` in the peer's configuration, after which it would fence this node.
+    lease: Duration,
 }
 
 impl FencePeer {
-    /// How much the peer's hold exceeds the locally configured one. With two nodes this counts only while the peer
+    /// How much the peer's times exceed the locally configured ones. With two nodes this counts only while the peer
     /// holds the lease, so that the holder fences first.
     fn extra_hold(&self, settings: &Resource) -> Duration {
-        let is_holder = self.epoch.is_some() || !is_pair(settings.nodes.len());
-        if is_holder { self.hold.saturating_sub(terms(settings).hold()) } else { Duration::ZERO }
+        let longer_hold = self.hold.saturating_sub(terms(settings).hold());
+        if !is_pair(settings.nodes.len()) {
+            return longer_hold;
+        }
+        // The hold is a sum, in which a shorter `fence_timeout` or stop budget can hide a longer lease.
+        let longer_lease = self.lease.saturating_sub(settings.lease);
+        if self.epoch.is_some() { longer_hold.max(longer_lease) } else { Duration::ZERO }
     }
 
     /// How long the peer must be silent before it may be fenced.
@@ -292,6 +299,13 @@ impl Fence {
     /// Records that `node` got this node's vote.
     pub(crate) fn on_voted(&mut self, node: &str, epoch: u64, hold: Duration) {
         self.peers.get_mut(node).into_iter().for_each(|other| (other.epoch, other.hold) = (Some(epoch), hold));
+    }
+
+    /// Records the `lease` in the configuration of `node`.
+    pub(crate) fn on_lease_reported(&mut self, node: &str, lease: Duration) {
+        if let Some(other) = self.peers.get_mut(node) {
+            other.lease = lease;
+        }
     }
 
     /// Records that `node` released the vote or was fenced. Returns whether it was known to have the vote, for `epoch`

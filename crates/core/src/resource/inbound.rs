@@ -400,6 +400,9 @@ impl Inbound {
                     pinned_votes,
                     replica: None,
                 });
+                if let Some(lease) = shared.as_ref().and_then(crate::config::SharedSettings::lease) {
+                    self.fence.on_lease_reported(&node, lease);
+                }
                 peer.update_shared(shared, settings);
                 peer.state = state;
                 (peer.pause, peer.pinned_votes) = (pause, pinned_votes);

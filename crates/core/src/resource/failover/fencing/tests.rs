@@ -225,3 +225,22 @@ fn predicted_takeover_time_includes_the_peers_longer_hold() {
     };
     assert_eq!(promised(s(60)) - promised(s(0)), ms(60_600));
 }
+
+#[test]
+fn holder_fences_first_if_a_shorter_time_hides_its_longer_lease() {
+    use crate::testing::net::{A, B, Net};
+
+    let file = |times: &str| {
+        let nodes = "secret \"a text that is long enough\"\nnode a 10.0.0.1\nnode b 10.0.0.2";
+        alloc::format!("{nodes}\nfence /off\nstop_timeout 1\n{times}\nresource {RESOURCE} {{\nexec /r\n}}")
+    };
+    let before = file("lease 3\nfence_timeout 30");
+    let mut net = Net::of([before.as_str(); 2]);
+    net.until(s(30), |net| net.runs(A, RESOURCE));
+    net.reload(A, &file("lease 23\nfence_timeout 10"));
+    net.wait(s(10));
+    net.cut_off(A);
+    let fences = |net: &Net, at| net.count(at, |action| matches!(action, Action::Fence { .. })) > 0;
+    net.until(s(60), |net| fences(net, A) || fences(net, B));
+    assert!(!fences(&net, B));
+}
