@@ -1,7 +1,9 @@
 //! Parses the time argument of `--since`: `2h`, `01:30`, `2026-11-23 01:30` or a full RFC 3339 timestamp. Uses this
 //! host's clock and time zone.
 
-use hastmon_core::config::parse_duration;
+use std::time::Duration;
+
+use hastmon_core::config::parse_duration_up_to;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ToSpan as _, Zoned};
@@ -9,22 +11,28 @@ use jiff::{Span, Timestamp, ToSpan as _, Zoned};
 /// The accepted forms, for the error message.
 pub const FORMS: &str = "30m, 2h, 3d, 01:30, 2026-11-23, \"2026-11-23 01:30\" or 2026-11-23T00:30:00Z";
 
+/// Older than any history: a hundred years.
+const MAX_AGE: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+
 /// Parses a time into milliseconds since 1970; `None` if it is invalid.
 pub fn parse(text: &str, now: &Zoned) -> Option<u64> {
-    let time = ago(text, now).or_else(|| text.parse::<Timestamp>().ok()).or_else(|| civil(text, now))?;
+    // A date comes first, because `20261123` is also a number of seconds.
+    let time = text.parse::<Timestamp>().ok().or_else(|| civil(text, now)).or_else(|| ago(text, now))?;
     // Clamp times before 1970 to 0.
     Some(u64::try_from(time.as_millisecond()).unwrap_or(0))
 }
 
+/// An age has the syntax of all other times. Scripts for earlier releases may also use forms such as `1w` and `2h30m`.
 fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let span: Span = match text.parse() {
-        Ok(span) => span,
-        // Unlike the configuration, jiff has no fractions of a day.
-        Err(_) if text.ends_with('d') => parse_duration(text)?.try_into().ok()?,
-        Err(_) => return None,
-    };
-    // jiff would parse `01:30` as a duration, but here it is a time of day.
-    (!text.starts_with('-') && !text.contains(':')).then(|| now.checked_sub(span).ok().map(|time| time.timestamp()))?
+    if let Some(age) = parse_duration_up_to(text, MAX_AGE) {
+        return now.timestamp().checked_sub(age).ok();
+    }
+    // jiff would parse `25:00` as a duration, but here it is a wrong time of day.
+    if text.starts_with('-') || text.contains(':') {
+        return None;
+    }
+    let span: Span = text.parse().ok()?;
+    Some(now.checked_sub(span).ok()?.timestamp())
 }
 
 fn civil(text: &str, now: &Zoned) -> Option<Timestamp> {
@@ -64,6 +72,9 @@ mod tests {
             ("30m", "2026-11-22T23:45:00Z"),
             ("2h", "2026-11-22T22:15:00Z"),
             ("90s", "2026-11-23T00:13:30Z"),
+            ("90", "2026-11-23T00:13:30Z"),
+            ("1w", "2026-11-16T00:15:00Z"),
+            ("20261120", "2026-11-19T23:00:00Z"),
             ("1d", "2026-11-22T00:15:00Z"),
             ("1.5d", "2026-11-21T12:15:00Z"),
             ("2h30m", "2026-11-22T21:45:00Z"),
@@ -82,7 +93,7 @@ mod tests {
 
     #[test]
     fn invalid_time_is_rejected() {
-        for text in ["", "yesterday", "-2h", "2", "25:00", "2026-13-01", "12", "2 parsecs"] {
+        for text in ["", "yesterday", "-2h", "25:00", "2026-13-01", "2 parsecs"] {
             assert_eq!(parsed(text), None, "{text}");
         }
     }
