@@ -1,6 +1,7 @@
 //! Records the tests that cannot run, in all crates. `tests/lib/skip` does the same for scripts.
 
 pub mod apart;
+pub mod certificate;
 pub mod golden;
 pub mod releases;
 pub mod user_directory;

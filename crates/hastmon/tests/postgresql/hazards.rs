@@ -9,10 +9,9 @@ use hastmon_harness::time::{pause, wait_some};
 const UNLOGGED: &str = "unlogged tables in database postgres have rows";
 
 fn issue(db: &Cluster, node: &str, days: u32) {
-    let request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db";
     db.shell(
         node,
-        &format!("cd data; runuser -u postgres -- {request} -keyout server.key -out server.crt -days {days}"),
+        &format!("cd data; {}; chown postgres server.*", hastmon_testing::certificate::issue("server", days)),
     );
 }
 

@@ -1,12 +1,11 @@
 //! The warnings about certificates, replaced libraries and unlogged rows.
 
 use hastmon_replica::{Audit, WarningKind};
+use hastmon_testing::certificate::issue;
 
 use crate::detail;
 use crate::node::{Node, finish, until};
 
-const ISSUE: &str =
-    "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db -keyout db.key -out db.crt";
 const KINDS: [WarningKind; 3] = [WarningKind::Certificate, WarningKind::Replaced, WarningKind::Unlogged];
 
 fn shown(node: &Node) -> [bool; 3] {
@@ -16,7 +15,7 @@ fn shown(node: &Node) -> [bool; 3] {
 #[test]
 fn hazards_are_reported_until_they_are_removed() {
     let mut a = Node::with_database("a");
-    a.shell(&format!("{ISSUE} -days 2; cp \"$(pg_config --pkglibdir)/auto_explain.so\" own.so"));
+    a.shell(&format!("{}; cp \"$(pg_config --pkglibdir)/auto_explain.so\" own.so", issue("db", 2)));
     a.configure("ssl = on\nssl_key_file = '../db.key'\nssl_cert_file = '../db.crt'");
     a.lead_alone();
     // Only this session has the library.
@@ -30,7 +29,7 @@ fn hazards_are_reported_until_they_are_removed() {
     a.shell("psql -X template1 -c 'CREATE UNLOGGED TABLE t AS SELECT 1'");
     if cfg!(feature = "tls") {
         // The new certificate does not match the key, so the server presents the old one even after a reload.
-        a.shell(&format!("mkdir new; cd new; {ISSUE} -days 90; mv db.crt .."));
+        a.shell(&format!("mkdir new; cd new; {}; mv db.crt ..", issue("db", 90)));
         a.restart_helper();
     }
     until(&mut [&mut a], |a| shown(a) == [true; 3]);
@@ -38,7 +37,7 @@ fn hazards_are_reported_until_they_are_removed() {
         assert!(detail(&a).contains(text), "{text}: {}", detail(&a));
     }
 
-    a.shell(&format!("{ISSUE} -days 90; psql -X template1 -c 'ALTER TABLE t SET LOGGED'"));
+    a.shell(&format!("{}; psql -X template1 -c 'ALTER TABLE t SET LOGGED'", issue("db", 90)));
     a.sql("SELECT pg_reload_conf(), pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
     assert!(crate::fails(session));
     until(&mut [&mut a], |a| shown(a) == [false; 3]);

@@ -44,10 +44,8 @@ mod slow {
         let settings = "tls-port 6380\ntls-cert-file db.crt\ntls-key-file db.key\ntls-ca-cert-file db.crt";
         let Some(cluster) = &redis::create(PAIR, settings, LEASE) else { return };
         let issue = |node: &str, days: u32| {
-            let request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db";
-            let script =
-                format!("cd {DATA}; {request} -keyout db.key -out db.crt -days {days}; chown {SERVER_UID} db.*");
-            cluster.site.machine(node).shell(&script);
+            let script = hastmon_testing::certificate::issue("db", days);
+            cluster.site.machine(node).shell(&format!("cd {DATA}; {script}; chown {SERVER_UID} db.*"));
         };
         issue("a", 2);
         issue("b", 2);

@@ -15,6 +15,8 @@ use super::handshake::served_chain;
 
 /// The notice before an expiry. It outlasts a holiday, and automatic renewals usually come earlier.
 const NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
+/// A short-lived certificate gets this fraction of its life as notice. Renewals usually come when a third is left, or earlier.
+const NOTICE_DIVISOR: i32 = 4;
 /// Certificates are read again after this time, because not every server shows that it has loaded new ones.
 const REPEAT: Duration = Duration::from_secs(600);
 /// The same during a warning, and after a failed handshake.
@@ -89,7 +91,7 @@ impl Certificate {
                     (until, format!("expired on {}, so clients that verify it cannot connect", show(until)))
                 }
                 Some(Validity { from, .. }) if time < from => (time, format!("is not valid before {}", show(from))),
-                Some(Validity { until, .. }) if time.duration_until(until) <= NOTICE => {
+                Some(validity @ Validity { until, .. }) if time.duration_until(until) <= validity.notice() => {
                     (until, format!("expires on {}", show(until)))
                 }
                 Some(_) => continue,
@@ -123,6 +125,10 @@ struct Validity {
 }
 
 impl Validity {
+    fn notice(self) -> SignedDuration {
+        NOTICE.min(self.from.duration_until(self.until) / NOTICE_DIVISOR)
+    }
+
     /// Reads the dates of an X.509 certificate, which rustls does not expose.
     fn of(mut der: &[u8]) -> Option<Self> {
         let mut certificate = take_value(&mut der)?;
@@ -199,9 +205,17 @@ mod tests {
     }
 
     #[test]
-    fn issuer_that_expires_first_is_named() {
+    fn short_lived_certificate_warns_only_after_its_renewal_is_overdue() {
         let day = |day| date(2030, 1, day).at(0, 0, 0, 0);
-        let chain = [9, 5].map(|last| Some(Validity { from: day(1), until: day(last) })).to_vec();
+        let certificate =
+            Certificate { chain: vec![Some(Validity { from: day(1), until: day(9) })], ..Certificate::default() };
+        assert_eq!([1, 6, 7].map(|today| certificate.warning_at(day(today)).is_some()), [false, false, true]);
+    }
+
+    #[test]
+    fn issuer_that_expires_first_is_named() {
+        let (from, day) = (date(2029, 1, 1).at(0, 0, 0, 0), |day| date(2030, 1, day).at(0, 0, 0, 0));
+        let chain = [9, 5].map(|last| Some(Validity { from, until: day(last) })).to_vec();
         let warning = Certificate { chain, ..Certificate::default() }.warning_at(day(2)).unwrap();
         assert!(warning.starts_with("an issuer") && warning.contains("2030-01-05"));
     }
