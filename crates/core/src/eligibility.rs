@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use crate::config::Program;
 use crate::hooks::failures::Failure;
 use crate::hooks::{Exit, HookOutcome};
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::reason::Reason;
 use crate::reason::message::Message;
 use crate::types::{Role, State};
@@ -123,23 +123,23 @@ pub(crate) enum Eligibility {
     Pending,
     /// A start would probably fail. Nothing is stopped or fenced for this node, and an eligible node goes first.
     /// If there is none, it tries anyway: the resource is down, and the diagnosis may be wrong.
-    LastResort(Reason<NoTakeover>),
+    LastResort(Reason<NoFailover>),
     /// A start could succeed and do harm, for example by serving a stale copy of the data.
-    Barred(Reason<NoTakeover>),
+    Barred(Reason<NoFailover>),
 }
 
 /// The test. Conditions that bar a node come first, so that a milder one cannot hide them.
 pub(crate) fn check(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility {
     if let Some(why) = &host.restriction {
-        return Eligibility::Barred(Reason::new(NoTakeover::Restricted, Message::public(why)));
+        return Eligibility::Barred(Reason::new(NoFailover::Restricted, Message::public(why)));
     }
     let rest = check_without_data(host, script);
     let Some(why) = &host.copy.bar else { return rest };
     // A planned move goes ahead despite a missing moment, so that reason must not hide another one.
     let kind = match rest {
-        Eligibility::Eligible | Eligibility::Pending if host.copy.lacks_only_moment => NoTakeover::AwaitsMoment,
+        Eligibility::Eligible | Eligibility::Pending if host.copy.lacks_only_moment => NoFailover::AwaitsMoment,
         Eligibility::Barred(_) if host.copy.lacks_only_moment => return rest,
-        _ => NoTakeover::Data,
+        _ => NoFailover::Data,
     };
     Eligibility::Barred(Reason::new(kind, Message::public(why)))
 }
@@ -149,12 +149,12 @@ fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility 
         return Eligibility::Barred(why.clone().into());
     }
     if let Some(why) = script.not_ready {
-        let why = Reason::new(NoTakeover::NotReady, why.to_string());
+        let why = Reason::new(NoFailover::NotReady, why.to_string());
         // On the last node, `role primary` is the operator's decision to go on with a stale copy.
         return if host.by_operator { Eligibility::LastResort(why) } else { Eligibility::Barred(why) };
     }
     if let Some(why) = host.other_image.as_ref().filter(|_| !host.by_operator) {
-        return Eligibility::Barred(Reason::new(NoTakeover::OtherImage, why.clone()));
+        return Eligibility::Barred(Reason::new(NoFailover::OtherImage, why.clone()));
     }
     if let Some(why) = &host.lossy_attempt
         && !host.by_operator
@@ -162,10 +162,10 @@ fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility 
         return Eligibility::Barred(why.clone().into());
     }
     if host.is_worker_silent {
-        return Eligibility::LastResort(Reason::new(NoTakeover::WorkerSilent, ""));
+        return Eligibility::LastResort(Reason::new(NoFailover::WorkerSilent, ""));
     }
     if let Some(failure) = script.broken {
-        return Eligibility::LastResort(Reason::new(NoTakeover::BrokenScript, failure.message(&Program::default())));
+        return Eligibility::LastResort(Reason::new(NoFailover::BrokenScript, failure.message(&Program::default())));
     }
     let network = host.network.as_ref().map(Message::public);
     if let Some(why) = host.parts.clone().or(network).or_else(|| host.requirement.clone()) {
@@ -176,12 +176,12 @@ fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility 
 
 impl Eligibility {
     /// Why the node fails the test.
-    pub(crate) fn reason(self) -> Option<Reason<NoTakeover>> {
+    pub(crate) fn reason(self) -> Option<Reason<NoFailover>> {
         self.veto(|| true)
     }
 
     /// Why the node must not become primary now. `has_alternative`: another node runs the resource, or would.
-    pub(crate) fn veto(self, has_alternative: impl FnOnce() -> bool) -> Option<Reason<NoTakeover>> {
+    pub(crate) fn veto(self, has_alternative: impl FnOnce() -> bool) -> Option<Reason<NoFailover>> {
         match self {
             Self::Eligible | Self::Pending => None,
             Self::LastResort(why) => has_alternative().then_some(why),
@@ -206,7 +206,7 @@ pub(crate) fn is_eligible_peer(heard: &HeartbeatReply) -> bool {
 
 /// Whether another node reports that it would take over once it has the final position of the files.
 pub(crate) fn awaits_moment(heard: &HeartbeatReply) -> bool {
-    heard.role == Role::Secondary && heard.readiness.has(NoTakeover::AwaitsMoment)
+    heard.role == Role::Secondary && heard.readiness.has(NoFailover::AwaitsMoment)
 }
 
 #[cfg(test)]

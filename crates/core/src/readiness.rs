@@ -55,7 +55,7 @@ impl From<Refusal> for Reason<NoVote> {
 
 /// Why a standby would not take over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NoTakeover {
+pub enum NoFailover {
     /// Its `status` prints `not ready: `. The detail may change with every call, so other nodes do not get it.
     NotReady,
     /// Its script cannot be started, or its `status` hangs.
@@ -79,7 +79,7 @@ pub enum NoTakeover {
     Other,
 }
 
-impl NoTakeover {
+impl NoFailover {
     /// Whether this is a result of the eligibility test. The other kinds do not keep an operator from a switchover.
     pub(crate) const fn fails_eligibility(self) -> bool {
         match self {
@@ -94,7 +94,7 @@ impl NoTakeover {
     }
 }
 
-impl Kind for NoTakeover {
+impl Kind for NoFailover {
     fn describe(self, detail: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (head, open, close) = match self {
             Self::NotReady => ("its script says that it is not ready", ": ", ""),
@@ -115,7 +115,7 @@ pub struct Readiness {
     /// Why the node cannot vote for anyone.
     pub vote: Option<Reason<NoVote>>,
     /// Why the node would not take over.
-    pub takeover: Option<Reason<NoTakeover>>,
+    pub takeover: Option<Reason<NoFailover>>,
     /// The only obstacle to a takeover is that it needs the primary's vote, or an earlier failed start. The node does
     /// take over if the primary gives up.
     pub needs_primary: bool,
@@ -173,7 +173,7 @@ impl Readiness {
     }
 
     /// Whether it would not take over for a reason of this kind.
-    pub(crate) fn has(&self, kind: NoTakeover) -> bool {
+    pub(crate) fn has(&self, kind: NoFailover) -> bool {
         self.takeover.as_ref().is_some_and(|why| why.kind == kind)
     }
 }

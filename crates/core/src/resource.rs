@@ -52,7 +52,7 @@ use alerts::node_missing::NodeMissingAlert;
 use alerts::not_running::NotRunningAlert;
 pub(crate) use context::{Context, NodeShared};
 use failover::detect::FailureDetector;
-pub(crate) use failover::eligibility::TakeoverStatus;
+pub(crate) use failover::eligibility::FailoverStatus;
 use failover::failback::Failback;
 use failover::pair::PeerWatch;
 use failover::start_slot::StartSlot;

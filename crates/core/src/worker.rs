@@ -308,7 +308,7 @@ impl Worker {
         self.daemon = DaemonStatus::Awaited(until);
         let unrenewed_for = timing::terms(self.resource()).lease.saturating_sub(permit.until.since(now));
         let is_fenced = is_fenced_pair(self.resource()) && !matches!(snapshot.assumed_vote, Some(AssumedVote::Off(_)));
-        let fenced_in = is_fenced.then(|| timing::takeover_time(self.resource()).saturating_sub(unrenewed_for));
+        let fenced_in = is_fenced.then(|| timing::failover_time(self.resource()).saturating_sub(unrenewed_for));
         self.event(match self.policy.pinned {
             Some((kept, of)) if snapshot.pinned_terms.is_none() => Event::LeftRunning { kept, of },
             _ => Event::AwaitsDaemon { span: until.min(permit.until).since(now), fenced_in },

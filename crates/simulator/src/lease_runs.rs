@@ -601,7 +601,7 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     let mut summary = run_many(options);
     summary.print();
     if options.mode == FaultMode::Fair && options.seed < Extra::Operations.bit() {
-        print_takeover_times();
+        print_failover_times();
     }
     match &summary.first_failure {
         None => ExitCode::SUCCESS,
@@ -663,7 +663,7 @@ thread_local! {
 }
 
 /// Prints the downtime after the primary's host loses power, in otherwise healthy clusters.
-fn print_takeover_times() {
+fn print_failover_times() {
     for (beat, seeds) in [(1000, 200), (100, 200), (25, 200)] {
         let mut took: Vec<Duration> =
             (0..seeds).map(|seed| measure_takeover(seed, Duration::from_millis(beat))).collect();

@@ -388,7 +388,7 @@ impl Admin {
         if host != runner || lasts + resource.heartbeat_interval + HANDOVER_OVERHEAD < resource.lease {
             return AllowedDisruption::default();
         }
-        let mut takeover = timing::takeover_time(resource);
+        let mut takeover = timing::failover_time(resource);
         if self.cluster.replication == Some(ReplicationMode::Async) && self.cluster.fence.is_some() {
             // The daemon may wake and release the lease just before the fence script takes effect.
             takeover += LAST_WRITES_WAIT;
@@ -409,10 +409,10 @@ impl Admin {
         let takeover = match operation {
             // The host may return before another has taken over. It then waits for any promise that its lost record may
             // have contained.
-            Operation::NewHost => timing::takeover_time(resource) + timing::votes_free_after(resource),
+            Operation::NewHost => timing::failover_time(resource) + timing::votes_free_after(resource),
             // With two nodes, a host that returns just before it would be fenced first listens for a primary.
-            _ if self.voters.len() == 2 => timing::takeover_time(resource) + timing::silence_limit(resource) * 2,
-            _ => timing::takeover_time(resource),
+            _ if self.voters.len() == 2 => timing::failover_time(resource) + timing::silence_limit(resource) * 2,
+            _ => timing::failover_time(resource),
         };
         let others = self.others(host);
         // With two hosts the holder fences first, whichever host was disconnected.

@@ -48,7 +48,7 @@ impl SecondFault {
         (runner, was_pair): (HostId, bool),
     ) -> AllowedDisruption {
         let all = admin.voters.iter().map(|host| &world.kernel.host(*host).config.resources[0]);
-        let takeover = all.map(timing::takeover_time).max().unwrap_or_default()
+        let takeover = all.map(timing::failover_time).max().unwrap_or_default()
             + admin.cluster.heartbeat
             + admin.max_handover_time();
         let is_pair = was_pair || admin.voters.len() == 2;

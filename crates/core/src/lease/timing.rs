@@ -77,7 +77,7 @@ pub fn votes_free_after(resource: &Resource) -> Duration {
 
 /// The approximate time from the last sign of a primary that has lost power until another node begins to start the
 /// resource.
-pub fn takeover_time(resource: &Resource) -> Duration {
+pub fn failover_time(resource: &Resource) -> Duration {
     if is_fenced_pair(resource) {
         return with_drift(resource.lease) + head_start(resource);
     }
@@ -87,7 +87,7 @@ pub fn takeover_time(resource: &Resource) -> Duration {
 /// With two nodes and a fence script: the shortest time from the exit of a daemon in this role until the peer fences
 /// its host. This is much shorter than the lease, which also covers the run time of the fence script.
 pub fn fenced_after(resource: &Resource, role: Role) -> Option<Duration> {
-    let since_heard = if role == Role::Primary { takeover_time(resource) } else { resource.lease };
+    let since_heard = if role == Role::Primary { failover_time(resource) } else { resource.lease };
     is_fenced_pair(resource).then(|| since_heard.saturating_sub(resource.heartbeat_interval))
 }
 

@@ -11,7 +11,7 @@ use crate::config::part_output::quoted_part;
 use crate::config::{Part, Program};
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::hooks::failures::public_name;
-use crate::readiness::{NoTakeover, Readiness};
+use crate::readiness::{NoFailover, Readiness};
 use crate::reason::message::{Message, public};
 use crate::replication::{Check, DiskFault};
 use crate::types::State;
@@ -57,17 +57,17 @@ pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) 
     let unexplained = public!("{node} is not ready to take over");
     let Some(why) = &readiness.takeover else { return unexplained };
     match why.kind {
-        NoTakeover::NotReady => return public!("the script on {node} says that it is not ready"),
-        NoTakeover::BrokenScript => return public!("the script on {node} does not work"),
-        NoTakeover::StartsFailed | NoTakeover::FailedBefore => {
+        NoFailover::NotReady => return public!("the script on {node} says that it is not ready"),
+        NoFailover::BrokenScript => return public!("the script on {node} does not work"),
+        NoFailover::StartsFailed | NoFailover::FailedBefore => {
             return part(program, &why.detail) + public!(" did not start on {node}");
         }
-        NoTakeover::WorkerSilent => return public!("the worker on {node} does not respond"),
-        NoTakeover::Data => return public!("the copy on {node} may not be promoted"),
-        NoTakeover::AwaitsMoment => return public!("the files on {node} are too old for a failover"),
-        NoTakeover::Restricted => return public!("{node} is drained"),
-        NoTakeover::OtherImage => return public!("{node} lacks the primary's container images"),
-        NoTakeover::Other => {}
+        NoFailover::WorkerSilent => return public!("the worker on {node} does not respond"),
+        NoFailover::Data => return public!("the copy on {node} may not be promoted"),
+        NoFailover::AwaitsMoment => return public!("the files on {node} are too old for a failover"),
+        NoFailover::Restricted => return public!("{node} is drained"),
+        NoFailover::OtherImage => return public!("{node} lacks the primary's container images"),
+        NoFailover::Other => {}
     }
     let is_unmet = |report: &&ProbeReport| report.kind != ProbeKind::Check && report.state == ProbeState::Failing;
     if let Some(unmet) = readiness.probes.iter().find(is_unmet) {
@@ -91,14 +91,14 @@ pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) 
 pub(super) fn name_of_obstacle(program: &Program, readiness: &Readiness) -> CauseName {
     let faulty_part = readiness.parts.as_ref().and_then(|fault| quoted_part(program, fault));
     match readiness.takeover.as_ref().map(|why| why.kind).unwrap_or_default() {
-        NoTakeover::Data | NoTakeover::AwaitsMoment => CauseName::StandbyNotInSync,
-        NoTakeover::Restricted => CauseName::Drained,
-        NoTakeover::WorkerSilent => CauseName::WorkerHangs,
-        NoTakeover::BrokenScript | NoTakeover::StartsFailed | NoTakeover::FailedBefore => CauseName::ServiceFails,
-        NoTakeover::OtherImage => CauseName::StackCannotStart,
-        NoTakeover::Other if matches!(faulty_part, Some(Part::Compose(_))) => CauseName::StackCannotStart,
-        NoTakeover::Other if readiness.has_given_up => CauseName::ServiceFails,
-        NoTakeover::Other | NoTakeover::NotReady => CauseName::StandbyNotReady,
+        NoFailover::Data | NoFailover::AwaitsMoment => CauseName::StandbyNotInSync,
+        NoFailover::Restricted => CauseName::Drained,
+        NoFailover::WorkerSilent => CauseName::WorkerHangs,
+        NoFailover::BrokenScript | NoFailover::StartsFailed | NoFailover::FailedBefore => CauseName::ServiceFails,
+        NoFailover::OtherImage => CauseName::StackCannotStart,
+        NoFailover::Other if matches!(faulty_part, Some(Part::Compose(_))) => CauseName::StackCannotStart,
+        NoFailover::Other if readiness.has_given_up => CauseName::ServiceFails,
+        NoFailover::Other | NoFailover::NotReady => CauseName::StandbyNotReady,
     }
 }
 

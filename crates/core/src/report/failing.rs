@@ -10,7 +10,7 @@ use crate::config::part_output::quoted_part;
 use crate::health::{ProbeKind, ProbeState};
 use crate::hooks::Hook;
 use crate::hooks::failures::Failure;
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
 use crate::time::Instant;
@@ -26,7 +26,7 @@ pub(super) fn starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetai
     let here = here.map(|failure| (detail.node.clone(), failure.with_last_line(supervisor.program())));
     let others = supervisor.quorum().into_iter().flat_map(|quorum| quorum.readiness());
     let others = others.filter_map(|(node, readiness)| {
-        let why = readiness.takeover.filter(|why| why.kind == NoTakeover::StartsFailed)?;
+        let why = readiness.takeover.filter(|why| why.kind == NoFailover::StartsFailed)?;
         let reason = if why.detail.is_empty() { "start failed".into() } else { why.detail };
         Some((node.to_string(), reason))
     });

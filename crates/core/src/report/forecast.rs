@@ -115,7 +115,7 @@ pub fn forecast(resource: &Resource, nodes: &[NodeSettings]) -> Forecast {
     }
     warnings.extend(several_primaries(&nodes_with(|role| role == Role::Primary)));
     warnings.extend(heartbeat_mismatch(nodes));
-    let takeover = timing::takeover_time(resource);
+    let takeover = timing::failover_time(resource);
     Forecast {
         detection: timing::silence_limit(resource),
         takeover,

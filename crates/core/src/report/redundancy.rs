@@ -9,7 +9,7 @@ use crate::lease::two_node::{is_fenced_pair, is_pair, pins_votes};
 use crate::reason::message::{Message, public};
 use crate::reason::{NoContact, Reason};
 use crate::resource::Supervisor;
-use crate::resource::failover::outlook::{self, TakeoverOutlook};
+use crate::resource::failover::outlook::{self, FailoverOutlook};
 use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::detail::StatusDetail;
@@ -37,7 +37,7 @@ pub(crate) enum ProblemKind {
     /// The node does not vote.
     NoVote,
     /// The node would not take over.
-    NoTakeover,
+    NoFailover,
     /// The node has the role `init`, and no other node would take over either.
     RoleInit,
 }
@@ -64,7 +64,7 @@ impl NodeProblem {
             ProblemKind::CannotConnect => "answers, but cannot connect to this node",
             ProblemKind::DifferentSecret => "has a different secret",
             ProblemKind::NoVote => "gives no vote",
-            ProblemKind::NoTakeover => "would not take over",
+            ProblemKind::NoFailover => "would not take over",
             ProblemKind::RoleInit => "has the role init",
         }
     }
@@ -186,13 +186,13 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
 
     let idle = quorum.replies().filter(|(_, reply)| reply.role == Role::Init).map(|(node, _)| node);
     let (mut successors, mut idle) = (0_u32, idle.collect::<BTreeSet<_>>());
-    let standby = outlook::takeover_outlook(now, supervisor);
-    successors += u32::from(matches!(standby, Some(TakeoverOutlook::TakesOver(_) | TakeoverOutlook::Fencing(..))));
+    let standby = outlook::failover_outlook(now, supervisor);
+    successors += u32::from(matches!(standby, Some(FailoverOutlook::TakesOver(_) | FailoverOutlook::Fencing(..))));
     let mut obstacles =
-        Vec::from_iter(standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| (peers.me(), why)));
+        Vec::from_iter(standby.as_ref().and_then(FailoverOutlook::obstacle).map(|why| (peers.me(), why)));
     obstacles.extend(obstacles_of_silent_standbys(now, supervisor));
     for (node, status) in statuses {
-        match (status.role, quorum.why_no_takeover(node)) {
+        match (status.role, quorum.why_no_failover(node)) {
             _ if status.silent_for.is_some() => {}
             (Role::Secondary, None) => successors += 1,
             (Role::Secondary, Some(why)) => obstacles.push((node, why)),
@@ -202,7 +202,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
     }
     obstacles.retain(|(node, _)| !settings.is_replica_only(node) && !supervisor.is_reserve(now, node));
     obstacles.retain(|(node, _)| !outlook::takes_over_by_command(now, supervisor, node));
-    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoTakeover, qualify(supervisor, node, why)));
+    obstacles.iter().for_each(|(node, why)| add_problem(node, ProblemKind::NoFailover, qualify(supervisor, node, why)));
     // Nodes in the role `init` may be intentional if another node can take over.
     let next = public!("hastmonctl role secondary {} there", settings.name);
     idle.retain(|_| successors == 0);
@@ -216,7 +216,7 @@ pub(crate) fn redundancy(now: Instant, supervisor: &Supervisor) -> Option<Redund
 }
 
 /// A standby's reason not to take over, with the exception if that peer is a last resort.
-fn qualify(supervisor: &Supervisor, node: &str, why: &Reason<crate::readiness::NoTakeover>) -> Message {
+fn qualify(supervisor: &Supervisor, node: &str, why: &Reason<crate::readiness::NoFailover>) -> Message {
     match supervisor.quorum().and_then(|quorum| quorum.reply_of(node)) {
         Some(reply) if reply.readiness.is_last_resort => why.message() + outlook::STILL_TRIES,
         _ => why.message(),
@@ -227,7 +227,7 @@ fn qualify(supervisor: &Supervisor, node: &str, why: &Reason<crate::readiness::N
 fn obstacles_of_silent_standbys(
     now: Instant,
     supervisor: &Supervisor,
-) -> Vec<(&str, &Reason<crate::readiness::NoTakeover>)> {
+) -> Vec<(&str, &Reason<crate::readiness::NoFailover>)> {
     let (peers, mut obstacles) = (supervisor.inbound(), Vec::new());
     let statuses = peers.peer_statuses(now, supervisor.settings());
     for (node, reply) in supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies()) {

@@ -7,7 +7,7 @@ use super::replication::valid_set;
 use crate::lease::in_sync::voter::{InSyncVoter, needs_set};
 use crate::replication::{CopyDetail, CopyState, ReplicaStatus};
 use crate::resource::Supervisor;
-use crate::resource::failover::outlook::{TakeoverOutlook, takeover_outlook};
+use crate::resource::failover::outlook::{FailoverOutlook, failover_outlook};
 use crate::time::Instant;
 use crate::types::Role;
 use crate::wire::detail::StatusDetail;
@@ -38,9 +38,9 @@ pub(super) fn needs_takeover(
     if supervisor.is_stopped() {
         return stop_needs_takeover(supervisor, detail);
     }
-    let lacks_votes = match takeover_outlook(now, supervisor) {
-        Some(TakeoverOutlook::TakesOver(_) | TakeoverOutlook::Fencing(..)) => false,
-        Some(TakeoverOutlook::LacksVotes(_)) => true,
+    let lacks_votes = match failover_outlook(now, supervisor) {
+        Some(FailoverOutlook::TakesOver(_) | FailoverOutlook::Fencing(..)) => false,
+        Some(FailoverOutlook::LacksVotes(_)) => true,
         _ => {
             let is_holder_away = detail.is_vote_pinned && location.is_uncertain();
             is_holder_away || lacks_quorum(supervisor, detail) || supervisor.takeover_advice(now).is_some()
@@ -93,7 +93,7 @@ fn may_start(now: Instant, supervisor: &Supervisor, (node, status): Heard<'_>, h
     let is_barred = if node == supervisor.inbound().me() {
         supervisor.copy_facts(now).bar.is_some()
     } else {
-        let obstacle = supervisor.quorum().and_then(|quorum| quorum.why_no_takeover(node));
+        let obstacle = supervisor.quorum().and_then(|quorum| quorum.why_no_failover(node));
         obstacle.is_some_and(|why| why.kind.is_about_data())
     };
     let (candidate, needs_set) = (status.as_candidate(node), needs_set(supervisor.settings()));

@@ -14,7 +14,7 @@ use crate::io::path_health;
 use crate::lease::two_node::is_pair;
 use crate::lease::voter::Voter;
 use crate::lease::{FOREVER, Voters};
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
 use crate::report::parts::{PartProblem, part_problems};
@@ -22,7 +22,7 @@ use crate::report::redundancy::{self, NodeProblem, ProblemKind, lacks_quorum, re
 use crate::report::restriction;
 use crate::report::{brief, failing, findings, probes, replication, routes, standbys, standstill};
 use crate::resource::Supervisor;
-use crate::resource::failover::outlook::{self, TakeoverOutlook};
+use crate::resource::failover::outlook::{self, FailoverOutlook};
 use crate::restriction::Maintenance;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
@@ -227,17 +227,17 @@ fn add_lease(detail: &mut StatusDetail, now: Instant, supervisor: &Supervisor) {
         detail.node_problems =
             redundancy.problems.iter().map(|problem| (problem.node.clone(), problem.describe())).collect();
     }
-    let standby = outlook::takeover_outlook(now, supervisor);
+    let standby = outlook::failover_outlook(now, supervisor);
     detail.is_last_resort = standby.as_ref().is_some_and(|standby| outlook::is_last_resort(now, supervisor, standby));
     let exception = if detail.is_last_resort { outlook::STILL_TRIES } else { "" };
     detail.takeover_outlook = standby.as_ref().map(|standby| standby.describe() + exception);
     detail.takeover_time = standby.and_then(|standby| match standby {
-        TakeoverOutlook::TakesOver(after) => Some(after),
-        TakeoverOutlook::Fencing(..) => Some(Duration::ZERO),
-        TakeoverOutlook::Paused
-        | TakeoverOutlook::HoldsOff(..)
-        | TakeoverOutlook::LacksVotes(_)
-        | TakeoverOutlook::Cannot(_) => None,
+        FailoverOutlook::TakesOver(after) => Some(after),
+        FailoverOutlook::Fencing(..) => Some(Duration::ZERO),
+        FailoverOutlook::Paused
+        | FailoverOutlook::HoldsOff(..)
+        | FailoverOutlook::LacksVotes(_)
+        | FailoverOutlook::Cannot(_) => None,
     });
 }
 
@@ -594,14 +594,14 @@ fn redundancy_problems(
     has_failed_starts: bool,
 ) -> Vec<StatusProblem> {
     let mut problems = Vec::new();
-    let standby = outlook::takeover_outlook(now, supervisor);
-    let obstacle = standby.as_ref().and_then(TakeoverOutlook::obstacle).map(|why| why.kind);
-    let has_given_up_here = detail.is_retrying && matches!(standby, Some(TakeoverOutlook::HoldsOff(..)));
+    let standby = outlook::failover_outlook(now, supervisor);
+    let obstacle = standby.as_ref().and_then(FailoverOutlook::obstacle).map(|why| why.kind);
+    let has_given_up_here = detail.is_retrying && matches!(standby, Some(FailoverOutlook::HoldsOff(..)));
     let own_outlook = |is_severe| {
         let (text, readiness) = (detail.takeover_outlook.clone()?, outlook::readiness(now, supervisor));
         let problem = StatusProblem::new(brief::name_of_obstacle(supervisor.program(), &readiness), is_severe, text);
         let brief = brief::no_takeover(supervisor.program(), &detail.node, &readiness);
-        Some(problem.briefly(brief).effect(obstacle.is_some_and(NoTakeover::is_about_data) || has_given_up_here))
+        Some(problem.briefly(brief).effect(obstacle.is_some_and(NoFailover::is_about_data) || has_given_up_here))
     };
     if detail.runs_on.is_none() && obstacle.is_some_and(|kind| causes_outage(supervisor, detail, kind)) {
         problems.extend(own_outlook(true));
@@ -624,10 +624,10 @@ fn redundancy_problems(
         let problem = advice.map(|text| StatusProblem::new(name, is_severe, Message::public(text)).of_absence(true));
         problems.extend(problem.map(|problem| problem.briefly(public!("{} {brief}", detail.node))));
     }
-    let is_new = |kind: Option<NoTakeover>| match kind {
-        Some(NoTakeover::StartsFailed) => !has_failed_starts,
+    let is_new = |kind: Option<NoFailover>| match kind {
+        Some(NoFailover::StartsFailed) => !has_failed_starts,
         // A drain is planned, so it is a problem only if the resource is down.
-        Some(NoTakeover::Restricted) => detail.runs_on.is_none(),
+        Some(NoFailover::Restricted) => detail.runs_on.is_none(),
         _ => true,
     };
     // With all nodes reachable, nothing else would reveal this problem before a failover is needed.
@@ -643,11 +643,11 @@ fn redundancy_problems(
     }
     // During a pause, the votes are pinned on purpose.
     if is_complete && detail.pause.is_none() {
-        let kind_on = |node: &str| Some(supervisor.quorum()?.why_no_takeover(node)?.kind);
+        let kind_on = |node: &str| Some(supervisor.quorum()?.why_no_failover(node)?.kind);
         let node_problems = redundancy(now, supervisor).unwrap_or_default().problems;
         let others = node_problems
             .iter()
-            .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoTakeover || is_new(kind_on(&of.node))));
+            .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoFailover || is_new(kind_on(&of.node))));
         let mut found: Vec<_> = others.map(|of| (of.node.clone(), peer_problem(supervisor, detail, of))).collect();
         found.sort_by_key(|(_, problem)| problem.kind == TroubleKind::Effect);
         for (nodes, text) in group_by_text(found.iter().map(|(node, problem)| (node.clone(), problem.text.clone()))) {
@@ -661,26 +661,26 @@ fn redundancy_problems(
 
 /// Whether this standby's own obstacle is a reason why the resource runs nowhere. While all nodes are reachable, the
 /// primary's failure says more than a part that cannot run here.
-fn causes_outage(supervisor: &Supervisor, detail: &StatusDetail, obstacle: NoTakeover) -> bool {
+fn causes_outage(supervisor: &Supervisor, detail: &StatusDetail, obstacle: NoFailover) -> bool {
     let lacks_a_node = detail.reachable.is_some_and(|reachable| reachable < detail.voters);
     match obstacle {
-        NoTakeover::NotReady | NoTakeover::Data | NoTakeover::AwaitsMoment => true,
-        NoTakeover::OtherImage | NoTakeover::BrokenScript | NoTakeover::Restricted => lacks_a_node,
-        NoTakeover::Other => lacks_a_node && supervisor.parts_fault().is_some(),
-        NoTakeover::StartsFailed | NoTakeover::FailedBefore | NoTakeover::WorkerSilent => false,
+        NoFailover::NotReady | NoFailover::Data | NoFailover::AwaitsMoment => true,
+        NoFailover::OtherImage | NoFailover::BrokenScript | NoFailover::Restricted => lacks_a_node,
+        NoFailover::Other => lacks_a_node && supervisor.parts_fault().is_some(),
+        NoFailover::StartsFailed | NoFailover::FailedBefore | NoFailover::WorkerSilent => false,
     }
 }
 
 /// The problem of a peer. Its text lacks the peer's name, so that peers can share it.
 fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem) -> StatusProblem {
     let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(&of.node));
-    let Some(readiness) = reply.map(|reply| &reply.readiness).filter(|_| of.what == ProblemKind::NoTakeover) else {
+    let Some(readiness) = reply.map(|reply| &reply.readiness).filter(|_| of.what == ProblemKind::NoFailover) else {
         let name = match of.what {
             ProblemKind::Unreachable => CauseName::NodeUnreachable,
             ProblemKind::NoReply | ProblemKind::CannotConnect => CauseName::NetworkFault,
             ProblemKind::DifferentSecret => CauseName::ConfigurationDiffers,
             ProblemKind::NoVote => CauseName::NoVote,
-            ProblemKind::NoTakeover | ProblemKind::RoleInit => CauseName::StandbyNotReady,
+            ProblemKind::NoFailover | ProblemKind::RoleInit => CauseName::StandbyNotReady,
         };
         return StatusProblem::new(name, false, of.describe()).briefly(public!("{} {}", of.node, of.predicate()));
     };
@@ -688,9 +688,9 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
         Some(why) if readiness.is_last_resort => public!("would take over only as a last resort: ") + why.message(),
         _ => of.describe(),
     };
-    let is_effect = readiness.has(NoTakeover::Data)
-        || readiness.has(NoTakeover::AwaitsMoment)
-        || readiness.has(NoTakeover::OtherImage)
+    let is_effect = readiness.has(NoFailover::Data)
+        || readiness.has(NoFailover::AwaitsMoment)
+        || readiness.has(NoFailover::OtherImage)
         || (readiness.has_given_up && detail.is_retrying);
     let brief = brief::no_takeover(supervisor.program(), &of.node, readiness);
     let name = brief::name_of_obstacle(supervisor.program(), readiness);

@@ -351,7 +351,7 @@ fn primary_heard_only_through_its_replies_prevents_a_campaign() {
     bench.take();
     bench.wait(ms(2_500));
     assert!(
-        matches!(bench.daemon.resources()[0].takeover_status(bench.now), TakeoverStatus::Campaigning),
+        matches!(bench.daemon.resources()[0].failover_status(bench.now), FailoverStatus::Campaigning),
         "the silence began with the last beat"
     );
 }

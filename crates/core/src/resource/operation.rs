@@ -16,11 +16,11 @@ use crate::config::Resource;
 use crate::hooks::Hook;
 use crate::io::caller::NEEDS_SECRET;
 use crate::io::ids::WorkerId;
-use crate::lease::timing::{takeover_time, terms};
+use crate::lease::timing::{failover_time, terms};
 use crate::lease::two_node::is_pair;
 use crate::lease::unseen::{Answer, Poll, unseen_primaries};
 use crate::lease::with_drift;
-use crate::readiness::{NoTakeover, NoVote};
+use crate::readiness::{NoFailover, NoVote};
 use crate::reason::Reason;
 use crate::replication::{CopyState, FILES_NOTICE_TIME, Report};
 use crate::restriction::{DETACH_AUTHOR, Maintenance, Restriction, Scope, UNDO_AUTHOR};
@@ -88,7 +88,7 @@ pub(crate) fn operation_timeout(settings: &Resource, operation: &Operation) -> D
         | Operation::CheckDetach
         | Operation::CheckOff(_) => Duration::ZERO,
     };
-    takeover_time(settings) + settings.timeout + hooks
+    failover_time(settings) + settings.timeout + hooks
 }
 
 impl Supervisor {
@@ -327,7 +327,7 @@ impl Supervisor {
                 Some(Role::Init) => Some(format!("{name} has the role init")),
                 Some(_) if !must_move => None,
                 Some(_) if name == self.inbound.me() => {
-                    let why = self.eligibility(now).reason().filter(|why| why.kind != NoTakeover::AwaitsMoment);
+                    let why = self.eligibility(now).reason().filter(|why| why.kind != NoFailover::AwaitsMoment);
                     why.map(|why| format!("{name} cannot run it: {why}"))
                 }
                 Some(_) => self.quorum().filter(|of| !of.may_be_ready_soon(name)).and_then(|of| of.why_not_ready(name)),
@@ -459,13 +459,13 @@ impl Supervisor {
         } else {
             let status = self.shown_status(now, node.name);
             let files = status.map(|status| status.of_files().unwrap_or(status));
-            let why = self.quorum().and_then(|quorum| quorum.why_no_takeover(node.name));
+            let why = self.quorum().and_then(|quorum| quorum.why_no_failover(node.name));
             (why.map(|why| why.kind), [status, files].map(|status| status?.report.as_ref()))
         };
         // A copy that is being examined or recovered may become fit without a primary.
         let may_change =
             |copy: Option<&Report>| copy.is_none_or(|it| matches!(it.state, CopyState::Down | CopyState::Preparing));
-        let may_take_over = self.settings.auto_takeover && !obstacle.is_some_and(NoTakeover::is_about_data);
+        let may_take_over = self.settings.auto_takeover && !obstacle.is_some_and(NoFailover::is_about_data);
         may_take_over || (self.settings.replication.is_some() && copies.into_iter().any(may_change))
     }
 

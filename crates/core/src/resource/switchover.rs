@@ -172,7 +172,7 @@ impl Supervisor {
                 // replies.
                 let runs = quorum.and_then(|quorum| quorum.last_primary_reply()).is_some_and(|(_, node)| node == to);
                 let there = if runs { Some((Role::Primary, State::Run)) } else { self.inbound.state_on(to) };
-                (there, quorum.and_then(|quorum| quorum.why_no_takeover(to)).map(ToString::to_string))
+                (there, quorum.and_then(|quorum| quorum.why_no_failover(to)).map(ToString::to_string))
             }
         };
         let (here, runs_on, why_not) = (self.current.state(), self.inbound.runs_on(), why_not.as_deref());

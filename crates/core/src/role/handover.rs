@@ -10,7 +10,7 @@ use self::preparation::{Preparation, Stage};
 use super::action::Action;
 use super::shared::ShutdownMode;
 use super::{RoleMachine, RoleState};
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::worker::exit::ExitReason;
@@ -68,7 +68,7 @@ impl RoleMachine {
             Some(SHUTTING_DOWN.to_string())
         } else if !quorum.holds(now) {
             Some("this node does not hold the lease".to_string())
-        } else if !is_named && quorum.reply_of(&to).is_some_and(|reply| reply.readiness.has(NoTakeover::OtherImage)) {
+        } else if !is_named && quorum.reply_of(&to).is_some_and(|reply| reply.readiness.has(NoFailover::OtherImage)) {
             let name = &self.base.resource.name;
             Some(format!("{to} has another version of an image. To start that one: hastmonctl switchover {name} {to}"))
         } else {

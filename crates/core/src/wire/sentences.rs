@@ -7,7 +7,7 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
-use crate::readiness::{NoTakeover, NoVote};
+use crate::readiness::{NoFailover, NoVote};
 use crate::reason::{Kind, Reason};
 
 /// The released sentence of one kind: `head` alone, or `head`, `open`, the detail and `close`.
@@ -31,22 +31,22 @@ pub(super) const NO_VOTE: &[Sentence<NoVote>] = &[
 ];
 
 /// The field `no_takeover` of a heartbeat reply.
-pub(super) const NO_TAKEOVER: &[Sentence<NoTakeover>] = &[
-    Sentence { kind: NoTakeover::NotReady, head: "its script says that it is not ready", open: ": ", close: "" },
-    Sentence { kind: NoTakeover::BrokenScript, head: "its script does not work", open: ": ", close: "" },
-    Sentence { kind: NoTakeover::StartsFailed, head: "its starts have failed", open: " (", close: ")" },
-    Sentence { kind: NoTakeover::Restricted, head: "barred by an operator", open: ": ", close: "" },
-    Sentence { kind: NoTakeover::WorkerSilent, head: "its worker says nothing", open: ": ", close: "" },
+pub(super) const NO_TAKEOVER: &[Sentence<NoFailover>] = &[
+    Sentence { kind: NoFailover::NotReady, head: "its script says that it is not ready", open: ": ", close: "" },
+    Sentence { kind: NoFailover::BrokenScript, head: "its script does not work", open: ": ", close: "" },
+    Sentence { kind: NoFailover::StartsFailed, head: "its starts have failed", open: " (", close: ")" },
+    Sentence { kind: NoFailover::Restricted, head: "barred by an operator", open: ": ", close: "" },
+    Sentence { kind: NoFailover::WorkerSilent, head: "its worker says nothing", open: ": ", close: "" },
     // An earlier release reads this sentence as that of the next row.
     Sentence {
-        kind: NoTakeover::AwaitsMoment,
+        kind: NoFailover::AwaitsMoment,
         head: "replicated data: only a planned move works",
         open: ": ",
         close: "",
     },
-    Sentence { kind: NoTakeover::Data, head: "replicated data", open: ": ", close: "" },
-    Sentence { kind: NoTakeover::OtherImage, head: "it has another image", open: ": ", close: "" },
-    Sentence { kind: NoTakeover::FailedBefore, head: "its last start has failed", open: ": ", close: "" },
+    Sentence { kind: NoFailover::Data, head: "replicated data", open: ": ", close: "" },
+    Sentence { kind: NoFailover::OtherImage, head: "it has another image", open: ": ", close: "" },
+    Sentence { kind: NoFailover::FailedBefore, head: "its last start has failed", open: ": ", close: "" },
 ];
 
 /// In a status reply: a trouble about a `stop` that failed on this node.
@@ -132,13 +132,13 @@ mod tests {
         let timed = "its vote is kept for b for as long as a pause was to last";
         assert_pinned(NO_VOTE, NoVote::Other, timed, timed);
         for (kind, detail, sentence) in [
-            (NoTakeover::NotReady, "", "its script says that it is not ready"),
-            (NoTakeover::BrokenScript, "status: hangs", "its script does not work: status: hangs"),
-            (NoTakeover::StartsFailed, "", "its starts have failed"),
-            (NoTakeover::StartsFailed, "start: exit code 1", "its starts have failed (start: exit code 1)"),
-            (NoTakeover::FailedBefore, "start: exit code 1", "its last start has failed: start: exit code 1"),
-            (NoTakeover::WorkerSilent, "", "its worker says nothing"),
-            (NoTakeover::Other, "anything else", "anything else"),
+            (NoFailover::NotReady, "", "its script says that it is not ready"),
+            (NoFailover::BrokenScript, "status: hangs", "its script does not work: status: hangs"),
+            (NoFailover::StartsFailed, "", "its starts have failed"),
+            (NoFailover::StartsFailed, "start: exit code 1", "its starts have failed (start: exit code 1)"),
+            (NoFailover::FailedBefore, "start: exit code 1", "its last start has failed: start: exit code 1"),
+            (NoFailover::WorkerSilent, "", "its worker says nothing"),
+            (NoFailover::Other, "anything else", "anything else"),
         ] {
             assert_pinned(NO_TAKEOVER, kind, detail, sentence);
         }

@@ -340,7 +340,7 @@ fn orphaned_worker_of_two_nodes_logs_when_the_peer_will_fence() {
     let resource = &mut setup.resource;
     (resource.nodes, resource.fence) = (vec!["a".into(), "b".into()], Some("/off".into()));
     resource.fence_timeout = s(61);
-    let fenced_in = Some(timing::takeover_time(resource) - s(1));
+    let fenced_in = Some(timing::failover_time(resource) - s(1));
     assert!(WorkerHarness::of(setup).without_daemon().has_logged(Event::AwaitsDaemon { span: s(63), fenced_in }));
 }
 

@@ -351,7 +351,7 @@ impl<'a> Reports<'a> {
             manual_takeover_node: self.manual_takeover_node().filter(|_| next.is_none()),
             last_resort_node: last_resort.map(|detail| detail.node.clone()),
             address_may_be_on_both: self.details().any(|detail| detail.may_be_on_both),
-            no_takeover: self.why_no_takeover().filter(|_| next.is_none()),
+            no_takeover: self.why_no_failover().filter(|_| next.is_none()),
             parts: of_primary.or(self.of_nodes.first()).map(|(_, facts)| facts.parts.clone()).unwrap_or_default(),
             probes: probes
                 .map(|(node, report)| ProbeView {
@@ -395,7 +395,7 @@ impl<'a> Reports<'a> {
     }
 
     /// Returns `None` if a standby is up that has given no outlook.
-    fn why_no_takeover(&self) -> Option<String> {
+    fn why_no_failover(&self) -> Option<String> {
         let standbys = self.placements().filter(|on| on.role == Some(Role::Secondary));
         let reasons = standbys.map(|on| Some(format!("{} {}", on.node, self.by(&on.node)?.takeover_outlook.as_ref()?)));
         let reasons: Vec<String> = reasons.collect::<Option<_>>()?;

@@ -29,7 +29,7 @@ use super::running::{Running, repeat};
 use super::settings::{self, Replication, Source};
 use super::side::Marks;
 use super::slots::{self, Slots};
-use super::takeover::{self, Takeover};
+use super::unmanaged::{self, Unmanaged};
 use super::{check, client_writes, control, debian, files, mounts, promotion, unlogged};
 use crate::shared::disk::DiskWatch;
 use crate::shared::idle::Idle;
@@ -56,7 +56,7 @@ pub(super) struct Driver {
     kept: KeptData,
     archiver: Archiver,
     slots: Slots,
-    takeover: Takeover,
+    unmanaged: Unmanaged,
     disk: DiskWatch,
     checkpoint: EarlyCheckpoint,
     idle: Idle,
@@ -84,7 +84,7 @@ impl Driver {
             repair: Repair::default(),
             archiver: Archiver::default(),
             slots: Slots::default(),
-            takeover: Takeover::default(),
+            unmanaged: Unmanaged::default(),
             disk,
             checkpoint: EarlyCheckpoint::default(),
             idle: Idle::default(),
@@ -265,7 +265,7 @@ impl Driver {
     fn observe_clearance(&mut self, goal: &Goal, postmaster: Option<&Postmaster>, seen: &mut Observed) {
         seen.clearance = match (postmaster, self.data) {
             _ if !may_act(goal) => return,
-            (Some(found), _) if seen.awaits_takeover() => self.takeover.of_running(&self.instance, found, goal),
+            (Some(found), _) if seen.awaits_takeover() => self.unmanaged.of_running(&self.instance, found, goal),
             (None, Some(data)) if seen.server == Server::Down => {
                 self.clearance_to_start(data, seen.is_new).unwrap_or_else(Clearance::Blocked)
             }
@@ -277,7 +277,7 @@ impl Driver {
 
     fn clearance_to_start(&mut self, data: Data, is_new: bool) -> Result<Clearance, String> {
         check::startable(&self.instance)?;
-        if is_new && data.role.is_writer() && !self.takeover.may_start(&self.instance)? {
+        if is_new && data.role.is_writer() && !self.unmanaged.may_start(&self.instance)? {
             return Ok(Clearance::Pending("examining the stopped server"));
         }
         // Unlogged rows that were written under hastmon are outside its promise, so no failover waits for an operator.
@@ -339,7 +339,7 @@ impl Driver {
         let waiting = |detail: &str| Ok(report(CopyState::Preparing, detail));
         let down = self.data.filter(|_| seen.server == Server::Down).map(|data| self.on_down(data));
         match (step, self.data, postmaster) {
-            (Step::TakeOver, ..) => takeover::carry_out(&self.instance).and_then(|()| on_foreign(goal)),
+            (Step::TakeOver, ..) => unmanaged::carry_out(&self.instance).and_then(|()| on_foreign(goal)),
             (Step::AwaitClearance, ..) => match &seen.clearance {
                 Clearance::Blocked(why) => Err(why.clone()),
                 Clearance::Pending(what) if down.is_none() => waiting(what),

@@ -18,7 +18,7 @@ use super::session::{HANG_TIMEOUT, MOVE_AFTER};
 use super::settings::BLOCKED;
 use super::side::Entry;
 use super::slots::{self, Consumers};
-use super::{access, checkpoint, files, limits, promotion, takeover, unlogged};
+use super::{access, checkpoint, files, limits, promotion, unlogged, unmanaged};
 use crate::PartState;
 
 /// The polling interval while clients wait for a promotion or a stop.
@@ -139,7 +139,7 @@ fn warn(what: &str, result: Result<(), String>) {
 /// Shuts a writable server down, and kills it if that takes too long.
 pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> {
     let began = now();
-    if takeover::is_pending(instance) {
+    if unmanaged::is_pending(instance) {
         return Ok(());
     }
     if let Some(postmaster) = Postmaster::find(instance).filter(|_| processes::may_write(instance)) {
@@ -177,7 +177,7 @@ pub(super) fn stop(instance: &Instance, within: Duration) -> Result<(), String> 
 /// Kills every process of a writable server. That loses no committed data.
 pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> {
     let until = now() + within;
-    if takeover::is_pending(instance) {
+    if unmanaged::is_pending(instance) {
         return Ok(());
     }
     // On a busy host, the search for all processes could use up the time.
@@ -203,7 +203,7 @@ pub(super) fn kill(instance: &Instance, within: Duration) -> Result<(), String> 
 /// The state, from files and processes only. The replica detects a server that hangs.
 pub(super) fn status(instance: &Instance) -> Result<PartState, String> {
     let postmaster = Postmaster::find(instance);
-    if !processes::may_write(instance) || takeover::is_pending(instance) {
+    if !processes::may_write(instance) || unmanaged::is_pending(instance) {
         return Ok(PartState::Stopped);
     }
     match postmaster.map(|postmaster| postmaster.phase) {

@@ -2,7 +2,7 @@
 //! promotes and stops it in the worker's hooks. The two run in different processes, and share only files.
 //!
 //! - `plugin`: the interface to the rest of hastmon
-//! - `hooks`, `promotion`, `check`, `permissions`, `takeover`: the part, and when it leaves a server alone
+//! - `hooks`, `promotion`, `check`, `permissions`, `unmanaged`: the part, and when it leaves a server alone
 //! - `driver`, `decide`, `running`: one step of the replica
 //! - `directory`, `origin`, `mounts`, `local_wal`: what the data directory holds, and where it comes from
 //! - `client_writes`: the transactions of clients after a fork
@@ -87,10 +87,10 @@ mod slots;
 mod stand_in;
 mod standby;
 mod subscriptions;
-mod takeover;
 mod tls;
 mod torn_record;
 mod unlogged;
+mod unmanaged;
 mod unused;
 mod upkeep;
 mod wal;
@@ -172,7 +172,7 @@ impl Part for Postgresql {
         if self.is_absent() {
             return Ok(());
         }
-        self.act(|instance| if takeover::is_pending(instance) { Ok(()) } else { check::end_automatic_start(instance) })
+        self.act(|instance| if unmanaged::is_pending(instance) { Ok(()) } else { check::end_automatic_start(instance) })
     }
 
     fn start(&self) -> Result<(), String> {

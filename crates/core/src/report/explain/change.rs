@@ -10,7 +10,7 @@ use crate::lease::timing;
 use crate::report::best_copy::heard_nodes;
 use crate::report::redundancy;
 use crate::report::standstill::stop_needs_takeover;
-use crate::resource::TakeoverStatus;
+use crate::resource::FailoverStatus;
 use crate::types::Role;
 use crate::types::State;
 use crate::wire::detail::Protection;
@@ -157,7 +157,7 @@ impl Explainer<'_> {
             return Vec::from([format!("No standby is connected to {me}: if {me} fails, nobody takes over.")]);
         }
         let quorum = self.supervisor.quorum();
-        let is_ready = |node: &&str| quorum.and_then(|quorum| quorum.why_no_takeover(node)).is_none();
+        let is_ready = |node: &&str| quorum.and_then(|quorum| quorum.why_no_failover(node)).is_none();
         let ready: Vec<&str> = self.secondaries.iter().copied().filter(is_ready).collect();
         let mut sentences = Vec::new();
         let mut replies = quorum.into_iter().flat_map(|quorum| quorum.replies());
@@ -171,7 +171,7 @@ impl Explainer<'_> {
                 "If {me} loses its power, {} takes over after about {:.1} s. An operator can move it now: hastmonctl \
                  switchover {name}.",
                 ready.join(" or "),
-                timing::takeover_time(settings).as_secs_f64()
+                timing::failover_time(settings).as_secs_f64()
             ));
         }
         sentences
@@ -182,12 +182,12 @@ impl Explainer<'_> {
         let (name, me, settings) = (self.name(), self.me(), self.supervisor.settings());
         let limit = timing::silence_limit(settings);
         let absent = self.absent_holder();
-        let status = self.supervisor.takeover_status(self.now);
+        let status = self.supervisor.failover_status(self.now);
         let is_rule = absent.is_none()
             && !self.supervisor.is_legacy()
-            && !matches!(status, TakeoverStatus::Manual | TakeoverStatus::WaitsForSlot);
+            && !matches!(status, FailoverStatus::Manual | FailoverStatus::WaitsForSlot);
         let trigger = match status {
-            TakeoverStatus::NeedsComplaints(_) | TakeoverStatus::Blocked(_) if self.supervisor.is_legacy() => {
+            FailoverStatus::NeedsComplaints(_) | FailoverStatus::Blocked(_) if self.supervisor.is_legacy() => {
                 self.describe_complaints()
             }
             _ if absent.is_some() && self.supervisor.pair_mode().is_some() => {
@@ -197,11 +197,11 @@ impl Explainer<'_> {
                 "{me} takes over only when {} has released the votes kept for it or is fenced.",
                 absent.unwrap_or_default()
             ),
-            TakeoverStatus::Manual => format!(
+            FailoverStatus::Manual => format!(
                 "auto_takeover is off: when the primary fails, an operator has to take over. On {me}: hastmonctl role primary {name}."
             ),
-            TakeoverStatus::WaitsForSlot => format!("{me} takes over when a start slot is free (max_hooks)."),
-            TakeoverStatus::Campaigning => {
+            FailoverStatus::WaitsForSlot => format!("{me} takes over when a start slot is free (max_hooks)."),
+            FailoverStatus::Campaigning => {
                 format!("No primary is connected: {me} takes over as soon as a quorum can vote for it.")
             }
             _ => format!(

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::Explainer;
 use crate::lease::two_node::pins_votes;
 use crate::report::location::{Location, locate};
-use crate::resource::failover::outlook::{TakeoverOutlook, takeover_outlook};
+use crate::resource::failover::outlook::{FailoverOutlook, failover_outlook};
 use crate::wire::detail::StatusDetail;
 
 impl Explainer<'_> {
@@ -70,8 +70,8 @@ impl Explainer<'_> {
     /// Explains how the vote pinned to `holder` blocks a takeover, and what to do about it.
     pub(super) fn describe_blocking_vote(&self, holder: &str) -> String {
         let settings = self.supervisor.settings();
-        let standby = takeover_outlook(self.now, self.supervisor);
-        if let Some(TakeoverOutlook::Fencing(node, since)) = &standby {
+        let standby = failover_outlook(self.now, self.supervisor);
+        if let Some(FailoverOutlook::Fencing(node, since)) = &standby {
             let (name, me) = (self.name(), self.me());
             return format!(
                 "The fence script has been turning {node} off for {} s, and {me} starts {name} as soon as that is done",
@@ -84,7 +84,7 @@ impl Explainer<'_> {
                 self.name()
             );
         }
-        let takes_over = matches!(standby, Some(TakeoverOutlook::TakesOver(_)));
+        let takes_over = matches!(standby, Some(FailoverOutlook::TakesOver(_)));
         if takes_over && settings.fence.is_some() && pins_votes(settings) {
             let (name, me) = (self.name(), self.me());
             return format!("{me} first fences {holder}, and starts {name} as soon as that is done");

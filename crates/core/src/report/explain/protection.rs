@@ -37,7 +37,7 @@ impl Explainer<'_> {
             |node: &String| self.detail.standbys.iter().any(|it| it.node == *node && !it.causes.is_empty());
         let is_named = |problem: &NodeProblem| match problem.what {
             ProblemKind::Unreachable => true,
-            ProblemKind::NoTakeover => problem.node == self.me() || has_verdict(&problem.node),
+            ProblemKind::NoFailover => problem.node == self.me() || has_verdict(&problem.node),
             _ => false,
         };
         let problems = redundancy::redundancy(self.now, self.supervisor).unwrap_or_default().problems;

@@ -267,7 +267,7 @@ fn failed_starts_on_each_node_are_listed_first() {
         &["process /bin/webd: /bin/webd has ended; its last words: no such option"],
     );
     bench.set_role(Role::Primary);
-    let takeover = Some(crate::reason::Reason::new(NoTakeover::StartsFailed, "start: process /bin/webd: no such file"));
+    let takeover = Some(crate::reason::Reason::new(NoFailover::StartsFailed, "start: process /bin/webd: no such file"));
     bench.on("b", |b| b.reply.readiness.takeover.clone_from(&takeover));
     let resource = &bench.daemon.resources()[0];
     let troubles = detail(bench.now, resource, None).problems;
@@ -345,7 +345,7 @@ fn start_failure_shared_by_several_nodes_is_listed_once() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.answers(Hook::Start, Exit::Code(1), &["no such device"]);
     bench.set_role(Role::Primary);
-    let takeover = Some(crate::reason::Reason::new(NoTakeover::StartsFailed, "start: exit code 1: no such device"));
+    let takeover = Some(crate::reason::Reason::new(NoFailover::StartsFailed, "start: exit code 1: no such device"));
     bench.on("b", |b| b.reply.readiness.takeover.clone_from(&takeover));
     let problems = detail(bench.now, &bench.daemon.resources()[0], None).problems;
     assert_eq!(problems[0].text, "on a, b: start: exit code 1: no such device");

@@ -197,7 +197,7 @@ impl Supervisor {
         let free = self.inbound.bound(now).filter(|bound| bound.holder != self.inbound.me());
         let free = free.map_or(now, |bound| if bound.pinned { now + heartbeat } else { now + bound.left });
         let head_start =
-            if self.lets_ready_peer_go_first() { timing::takeover_time(&self.settings) } else { Duration::ZERO };
+            if self.lets_ready_peer_go_first() { timing::failover_time(&self.settings) } else { Duration::ZERO };
         (self.detector.silent_at(&self.settings) + head_start)
             .max(self.queued_peer_deadline(cx))
             .max(again)

@@ -6,7 +6,7 @@ use crate::config::Program;
 use crate::eligibility::{self, Eligibility, HostFacts};
 use crate::event::{Event, StaysSecondary};
 use crate::lease::timing::complaints_needed;
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::reason::message::{Message, public};
 use crate::resource::context::Context;
 use crate::resource::inbound::PeerStatus;
@@ -18,7 +18,7 @@ use crate::types::{Role, State};
 /// How close this node is to a takeover, given the primary's silence or, in legacy mode, the complaints. Used for both
 /// the decision and the reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TakeoverStatus {
+pub(crate) enum FailoverStatus {
     /// This node is not a secondary, and only a secondary takes over.
     NotSecondary,
     /// A takeover needs an operator (`auto_takeover off`).
@@ -46,9 +46,9 @@ impl Supervisor {
         }
         let count = self.complaints.count_within(cx.now, self.settings.complaint_interval);
         let (threshold, is_advisory) = (self.settings.complaint_count, !self.is_legacy());
-        let status = self.takeover_status(cx.now);
+        let status = self.failover_status(cx.now);
         let stays = match status {
-            TakeoverStatus::Blocked(why) => Some(why),
+            FailoverStatus::Blocked(why) => Some(why),
             _ => None,
         };
         let is_starting = |node: &String| self.inbound.state_on(node) == Some((Role::Primary, State::Starting));
@@ -60,34 +60,34 @@ impl Supervisor {
         if cx.may_complain() {
             self.update_active_role(cx, RoleMachine::on_complaint);
         }
-        if self.is_legacy() && matches!(status, TakeoverStatus::WaitsForSlot | TakeoverStatus::Campaigning) {
+        if self.is_legacy() && matches!(status, FailoverStatus::WaitsForSlot | FailoverStatus::Campaigning) {
             self.take_over(cx, false);
         }
     }
 
     /// The takeover status that follows from the silence or the complaints.
-    pub(crate) fn takeover_status(&self, now: Instant) -> TakeoverStatus {
+    pub(crate) fn failover_status(&self, now: Instant) -> FailoverStatus {
         if self.role != Role::Secondary {
-            return TakeoverStatus::NotSecondary;
+            return FailoverStatus::NotSecondary;
         }
         match (self.missing_for_takeover(now), self.why_stay_secondary(now)) {
-            (Some(needs @ TakeoverStatus::NeedsComplaints(_)), _) => needs,
-            (_, Some(why)) => TakeoverStatus::Blocked(why),
-            _ if !self.takes_over_automatically() => TakeoverStatus::Manual,
+            (Some(needs @ FailoverStatus::NeedsComplaints(_)), _) => needs,
+            (_, Some(why)) => FailoverStatus::Blocked(why),
+            _ if !self.takes_over_automatically() => FailoverStatus::Manual,
             (Some(needs_silence), None) => needs_silence,
-            (None, None) if self.start_slot.is_queued() => TakeoverStatus::WaitsForSlot,
-            (None, None) => TakeoverStatus::Campaigning,
+            (None, None) if self.start_slot.is_queued() => FailoverStatus::WaitsForSlot,
+            (None, None) => FailoverStatus::Campaigning,
         }
     }
 
     /// The complaints or the silence still needed for a takeover; `None` if there is enough.
-    pub(super) fn missing_for_takeover(&self, now: Instant) -> Option<TakeoverStatus> {
+    pub(super) fn missing_for_takeover(&self, now: Instant) -> Option<FailoverStatus> {
         if self.is_legacy() {
             let missing = complaints_needed(&self.settings).saturating_sub(self.complaints(now));
-            return (missing > 0).then_some(TakeoverStatus::NeedsComplaints(missing));
+            return (missing > 0).then_some(FailoverStatus::NeedsComplaints(missing));
         }
         (now < self.detector.silent_at(&self.settings))
-            .then(|| TakeoverStatus::NeedsSilence(self.detector.silent_at(&self.settings).since(now)))
+            .then(|| FailoverStatus::NeedsSilence(self.detector.silent_at(&self.settings).since(now)))
     }
 
     /// Makes a secondary that has won the lease primary, unless something now prevents that.
@@ -172,8 +172,8 @@ impl Supervisor {
         }
         if let Some(why) = self.eligibility(now).veto(|| self.quorum().is_some_and(Quorum::has_standby)) {
             return Some(match why.kind {
-                NoTakeover::NotReady => StaysSecondary::NotReady,
-                NoTakeover::Data | NoTakeover::AwaitsMoment => StaysSecondary::Data,
+                NoFailover::NotReady => StaysSecondary::NotReady,
+                NoFailover::Data | NoFailover::AwaitsMoment => StaysSecondary::Data,
                 _ => StaysSecondary::Ineligible,
             });
         }

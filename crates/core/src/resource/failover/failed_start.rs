@@ -10,7 +10,7 @@ use crate::event::{GiveUpReason, RoleReason};
 use crate::hooks::Hook;
 use crate::hooks::failures::part_message;
 use crate::io::action::Action;
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::reason::Reason;
 use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize_to;
@@ -107,11 +107,11 @@ impl Supervisor {
     }
 
     /// The failure, with the way to end it.
-    pub(super) fn failed_start(&self) -> Option<Reason<NoTakeover>> {
+    pub(super) fn failed_start(&self) -> Option<Reason<NoFailover>> {
         let (why, name, me) = (self.carryover.failed_start.why.clone()?, &self.settings.name, self.inbound.me());
         let remedy =
             public!(". After the repair, test it with a drill, or run on {me}: hastmonctl role secondary {name}");
-        Some(Reason::new(NoTakeover::FailedBefore, why + remedy))
+        Some(Reason::new(NoFailover::FailedBefore, why + remedy))
     }
 
     /// Whether this node gives a ready peer the time to take over first.

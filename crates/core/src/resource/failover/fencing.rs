@@ -12,7 +12,7 @@ use crate::hooks::{Exit, Hook};
 use crate::io::action::Action;
 use crate::lease::Voters;
 use crate::lease::two_node::{is_fenced_pair, is_pair, outgrows_pair};
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::reason::Reason;
 use crate::resource::inbound::Inbound;
 use crate::resource::{Context, Supervisor};
@@ -99,7 +99,7 @@ impl Supervisor {
         if !is_fenced_pair(&self.settings) || self.runs_here() {
             return None;
         }
-        let is_overruled = |why: &Reason<NoTakeover>| why.kind == NoTakeover::NotReady && self.is_primary_by_operator();
+        let is_overruled = |why: &Reason<NoFailover>| why.kind == NoFailover::NotReady && self.is_primary_by_operator();
         let ineligible = self.eligibility(now).reason().filter(|why| !is_overruled(why)).map(|why| why.to_string());
         ineligible
             .or_else(|| self.current_failures().find(|failure| failure.hook == Hook::Start).map(ToString::to_string))

@@ -13,7 +13,7 @@ use crate::event::{GiveUpReason, RoleReason};
 use crate::hooks::failures::part_message;
 use crate::lease::timing;
 use crate::lease::two_node::{is_fenced_pair, pins_votes};
-use crate::readiness::{NoTakeover, NoVote, Readiness};
+use crate::readiness::{NoFailover, NoVote, Readiness};
 use crate::reason::Reason;
 use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
@@ -29,7 +29,7 @@ pub(crate) const STILL_TRIES: &str = "; it still tries if no other node can run 
 
 /// What a secondary would do if the primary failed now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum TakeoverOutlook {
+pub(crate) enum FailoverOutlook {
     /// The node would take over after about this time.
     TakesOver(Duration),
     /// The node takes over once the named node is fenced. The fence script has been running for the given time.
@@ -37,14 +37,14 @@ pub(crate) enum TakeoverOutlook {
     /// No takeover while the resource is paused.
     Paused,
     /// No takeover until this time has passed, for the given reason.
-    HoldsOff(Duration, Reason<NoTakeover>),
+    HoldsOff(Duration, Reason<NoFailover>),
     /// No takeover, because the votes without the primary's do not form a quorum.
-    LacksVotes(Reason<NoTakeover>),
+    LacksVotes(Reason<NoFailover>),
     /// No takeover, for another reason.
-    Cannot(Reason<NoTakeover>),
+    Cannot(Reason<NoFailover>),
 }
 
-impl TakeoverOutlook {
+impl FailoverOutlook {
     /// The text for `status`.
     pub(crate) fn describe(&self) -> Message {
         match self {
@@ -61,7 +61,7 @@ impl TakeoverOutlook {
     }
 
     /// Why it would not take over. A pause is left out: all nodes know of it.
-    pub(crate) const fn obstacle(&self) -> Option<&Reason<NoTakeover>> {
+    pub(crate) const fn obstacle(&self) -> Option<&Reason<NoFailover>> {
         match self {
             Self::TakesOver(_) | Self::Fencing(..) | Self::Paused => None,
             Self::HoldsOff(_, why) | Self::LacksVotes(why) | Self::Cannot(why) => Some(why),
@@ -70,21 +70,21 @@ impl TakeoverOutlook {
 
     /// Whether the only obstacle is an earlier failed start.
     fn has_failed_before(&self) -> bool {
-        self.obstacle().is_some_and(|why| why.kind == NoTakeover::FailedBefore)
+        self.obstacle().is_some_and(|why| why.kind == NoFailover::FailedBefore)
     }
 
     /// The obstacle for other nodes. It must stay the same between heartbeats, which a script's "20 s behind" does not.
-    fn into_peer_reason(self) -> Option<Reason<NoTakeover>> {
+    fn into_peer_reason(self) -> Option<Reason<NoFailover>> {
         let why = self.obstacle()?;
-        Some(if why.kind == NoTakeover::NotReady { Reason::new(why.kind, "") } else { why.clone() })
+        Some(if why.kind == NoFailover::NotReady { Reason::new(why.kind, "") } else { why.clone() })
     }
 }
 
 /// Why no node runs the resource; `None` if this node is about to.
 pub(in crate::resource) fn why_not_running(now: Instant, supervisor: &Supervisor) -> Option<String> {
     let quorum = supervisor.quorum();
-    match (supervisor.role, takeover_outlook(now, supervisor)) {
-        (Role::Secondary, Some(TakeoverOutlook::TakesOver(_)) | None) => None,
+    match (supervisor.role, failover_outlook(now, supervisor)) {
+        (Role::Secondary, Some(FailoverOutlook::TakesOver(_)) | None) => None,
         // When a thousand resources start together, the last ones get their start slot after the alert delay.
         (Role::Primary, _) if supervisor.start_slot.is_queued() => None,
         // This node has just taken over.
@@ -118,14 +118,14 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let (script, facts) = (supervisor.current_failures(), supervisor.facts());
     let not_stopped = supervisor.may_still_run().then(|| NOT_STOPPED.into());
     let warnings = supervisor.part_warnings(now).map(|report| part_message(supervisor.program(), report));
-    let outlook = takeover_outlook(now, supervisor);
+    let outlook = failover_outlook(now, supervisor);
     let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
     Readiness {
         vote: supervisor.why_no_vote(now),
-        needs_primary: outlook.as_ref().is_some_and(TakeoverOutlook::has_failed_before)
-            || (matches!(outlook, Some(TakeoverOutlook::LacksVotes(_))) && takes_over_after_release(now, supervisor)),
+        needs_primary: outlook.as_ref().is_some_and(FailoverOutlook::has_failed_before)
+            || (matches!(outlook, Some(FailoverOutlook::LacksVotes(_))) && takes_over_after_release(now, supervisor)),
         is_last_resort: outlook.as_ref().is_some_and(|outlook| is_last_resort(now, supervisor, outlook)),
-        takeover: outlook.and_then(TakeoverOutlook::into_peer_reason),
+        takeover: outlook.and_then(FailoverOutlook::into_peer_reason),
         script: script
             .filter(|failure| failure.is_status_unknown())
             .map(|failure| failure.message(supervisor.program()))
@@ -173,7 +173,7 @@ pub(crate) fn takes_over_by_command(now: Instant, supervisor: &Supervisor, node:
     if settings.pair.primary_needs_peer != Some(false) || supervisor.pair_mode().is_none() {
         return false;
     }
-    let lacks_only_vote = |of: &Readiness| of.needs_primary && !of.has(NoTakeover::FailedBefore);
+    let lacks_only_vote = |of: &Readiness| of.needs_primary && !of.has(NoFailover::FailedBefore);
     if node == peers.me() {
         return peers.runs_on_now(now, settings).is_some() && lacks_only_vote(&readiness(now, supervisor));
     }
@@ -182,44 +182,44 @@ pub(crate) fn takes_over_by_command(now: Instant, supervisor: &Supervisor, node:
 }
 
 /// The takeover outlook of this node; `None` unless it is a secondary in lease mode.
-pub(crate) fn takeover_outlook(now: Instant, supervisor: &Supervisor) -> Option<TakeoverOutlook> {
+pub(crate) fn failover_outlook(now: Instant, supervisor: &Supervisor) -> Option<FailoverOutlook> {
     if supervisor.role() != Role::Secondary || supervisor.is_legacy() {
         return None;
     }
     if supervisor.is_paused() {
-        return Some(TakeoverOutlook::Paused);
+        return Some(FailoverOutlook::Paused);
     }
     let Some(lease) = supervisor.quorum() else {
-        return Some(TakeoverOutlook::Cannot("its worker has not reported yet".into()));
+        return Some(FailoverOutlook::Cannot("its worker has not reported yet".into()));
     };
     let eligibility = supervisor.eligibility(now);
     let is_pending = eligibility == Eligibility::Pending;
     if let Some(why) = eligibility.reason() {
-        return Some(TakeoverOutlook::Cannot(why));
+        return Some(FailoverOutlook::Cannot(why));
     }
     if let Some(left) = supervisor.holds_off(now) {
-        return Some(TakeoverOutlook::HoldsOff(left, why_holds_off(now, supervisor)));
+        return Some(FailoverOutlook::HoldsOff(left, why_holds_off(now, supervisor)));
     }
     let outlook = outlook_of_candidate(now, supervisor, lease, is_pending);
     let Some(failed) = supervisor.failed_start() else { return Some(outlook) };
     let counts_as_ready = match outlook {
-        TakeoverOutlook::TakesOver(_) => true,
-        TakeoverOutlook::LacksVotes(_) => {
+        FailoverOutlook::TakesOver(_) => true,
+        FailoverOutlook::LacksVotes(_) => {
             let has_primary = supervisor.inbound().runs_on_now(now, supervisor.settings()).is_some();
             supervisor.pair_mode().is_some() && has_primary && takes_over_after_release(now, supervisor)
         }
         _ => false,
     };
-    Some(if counts_as_ready { TakeoverOutlook::Cannot(failed) } else { outlook })
+    Some(if counts_as_ready { FailoverOutlook::Cannot(failed) } else { outlook })
 }
 
 /// Whether this standby tries to run the resource if no other node can, in spite of the obstacle in its `outlook`.
-pub(crate) fn is_last_resort(now: Instant, supervisor: &Supervisor, outlook: &TakeoverOutlook) -> bool {
+pub(crate) fn is_last_resort(now: Instant, supervisor: &Supervisor, outlook: &FailoverOutlook) -> bool {
     let yields_only_to_others = match outlook {
-        TakeoverOutlook::HoldsOff(..) => true,
+        FailoverOutlook::HoldsOff(..) => true,
         _ if outlook.has_failed_before() => true,
         // An ineligible node does not fence the other one of two hosts.
-        TakeoverOutlook::Cannot(_) if !is_fenced_pair(supervisor.settings()) => {
+        FailoverOutlook::Cannot(_) if !is_fenced_pair(supervisor.settings()) => {
             matches!(supervisor.eligibility(now), Eligibility::LastResort(_))
         }
         _ => false,
@@ -229,21 +229,21 @@ pub(crate) fn is_last_resort(now: Instant, supervisor: &Supervisor, outlook: &Ta
 }
 
 /// The outlook of a standby that would campaign. `is_pending`: its eligibility test has no result yet.
-fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, is_pending: bool) -> TakeoverOutlook {
+fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, is_pending: bool) -> FailoverOutlook {
     if supervisor.inbound().waits_for_peer_config() {
         let why = "its new node list takes effect only when the other of the two hosts has the same configuration";
-        return TakeoverOutlook::Cannot(why.into());
+        return FailoverOutlook::Cannot(why.into());
     }
     if let Some(why) = too_few_votes(now, supervisor, lease) {
-        return TakeoverOutlook::LacksVotes(Message::public(why).into());
+        return FailoverOutlook::LacksVotes(Message::public(why).into());
     }
     let (fence, settings) = (&supervisor.inbound().fence, supervisor.settings());
     if let Some(why) = &fence.cut_off {
-        return TakeoverOutlook::Cannot(public!("this host is the one that is cut off: {why}").into());
+        return FailoverOutlook::Cannot(public!("this host is the one that is cut off: {why}").into());
     }
     let fails = fence.failing_node().zip(Some(settings.name.as_str())).or_else(|| fence.failing_shared());
     if let Some((node, name)) = fails.filter(|_| pins_votes(settings)) {
-        return TakeoverOutlook::Cannot(
+        return FailoverOutlook::Cannot(
             public!(
                 "{node} has to be fenced first, and fencing failed; retrying (hastmonctl history --resource {name})"
             )
@@ -251,21 +251,21 @@ fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, i
         );
     }
     if let Some(node) = holder_with_failed_stop(now, supervisor) {
-        return TakeoverOutlook::Cannot(
+        return FailoverOutlook::Cannot(
             public!("stop has failed on {node}, which blocks a failover until the resource is stopped there or {node} is off").into(),
         );
     }
     if !supervisor.takes_over_automatically() {
-        return TakeoverOutlook::Cannot("auto_takeover is off, so an operator must move the resource".into());
+        return FailoverOutlook::Cannot("auto_takeover is off, so an operator must move the resource".into());
     }
     if is_pending && supervisor.health.awaits_requirements(now, &supervisor.settings) {
-        return TakeoverOutlook::Cannot("a requirement has not been tested yet".into());
+        return FailoverOutlook::Cannot("a requirement has not been tested yet".into());
     }
     if is_pending {
-        return TakeoverOutlook::Cannot("its first status check has not ended yet".into());
+        return FailoverOutlook::Cannot("its first status check has not ended yet".into());
     }
     if let Some((node, started_at)) = fence.in_progress() {
-        return TakeoverOutlook::Fencing(node.to_string(), now.since(started_at));
+        return FailoverOutlook::Fencing(node.to_string(), now.since(started_at));
     }
     // With two nodes, a dead peer is fenced first. That takes long enough for an operator to see it, so subtract the
     // silence so far.
@@ -273,7 +273,7 @@ fn outlook_of_candidate(now: Instant, supervisor: &Supervisor, lease: &Quorum, i
     let other = settings.nodes.iter().find(|node| *node != me && is_fenced_pair(settings));
     let silent = other.and_then(|other| fence.silent_for(now, other)).filter(|silent| *silent >= settings.lease);
     let longer = other.map_or(Duration::ZERO, |other| fence.extra_wait(settings, other));
-    TakeoverOutlook::TakesOver((timing::takeover_time(settings) + longer).saturating_sub(silent.unwrap_or_default()))
+    FailoverOutlook::TakesOver((timing::failover_time(settings) + longer).saturating_sub(silent.unwrap_or_default()))
 }
 
 /// The holder or former primary whose `stop` has failed. A node that is heard is not fenced, and releases nothing while
@@ -283,7 +283,7 @@ fn holder_with_failed_stop(now: Instant, supervisor: &Supervisor) -> Option<&str
     matches!(supervisor.inbound().state_on(bound.holder), Some((_, State::Failed))).then_some(bound.holder)
 }
 
-fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoTakeover> {
+fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoFailover> {
     let me = supervisor.inbound().me();
     match supervisor.role_since() {
         Some((_, RoleReason::GaveUp(why @ GiveUpReason::EndsOften { .. }))) => public!("{why} on {me}").into(),
@@ -292,7 +292,7 @@ fn why_holds_off(now: Instant, supervisor: &Supervisor) -> Reason<NoTakeover> {
         }
         _ => {
             let failed = supervisor.failures(now).next().map(|failure| failure.message(supervisor.program()));
-            Reason::new(NoTakeover::StartsFailed, failed.unwrap_or_default())
+            Reason::new(NoFailover::StartsFailed, failed.unwrap_or_default())
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::event::Event;
 use crate::lease::in_sync::InSyncSet;
 use crate::lease::rules::{Rule, is_disabled};
 use crate::lease::two_node::is_pair;
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::replication::{CopyState, Goal, Member, Position, ReplicaStatus};
 use crate::resource::Context;
 use crate::role::quorum::Quorum;
@@ -206,8 +206,8 @@ impl Replicas {
     /// The last reply of a member that has just rejoined still says that it cannot take over. If it has no quorum
     /// without this node, only a `stop` or `drain` rules it out.
     fn may_succeed(&self, facts: &Facts<'_>, node: &str) -> bool {
-        let obstacle = facts.quorum().and_then(|quorum| quorum.why_no_takeover(node));
-        let is_restricted = obstacle.is_some_and(|why| why.kind == NoTakeover::Restricted);
+        let obstacle = facts.quorum().and_then(|quorum| quorum.why_no_failover(node));
+        let is_restricted = obstacle.is_some_and(|why| why.kind == NoFailover::Restricted);
         facts.is_eligible_node(node)
             || facts.awaits_moment_on(node)
             || (is_member(facts, node) && !is_restricted && !self.keeps_quorum(facts))

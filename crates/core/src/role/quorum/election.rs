@@ -10,7 +10,7 @@ use crate::hooks::Hook;
 use crate::io::session::Contact;
 use crate::lease::claim::VoteOutcome;
 use crate::lease::{Refusal, VoteReply, VoteRequest};
-use crate::readiness::NoTakeover;
+use crate::readiness::NoFailover;
 use crate::role::action::Action;
 use crate::role::shared::RoleShared;
 use crate::time::{Duration, Instant};
@@ -78,7 +78,7 @@ impl Quorum {
         let ours = (is_broken, base.resource.priority, self.lease.claim.me());
         let is_better = |peer: &&QuorumPeer| {
             let node = peer.node.as_deref().unwrap_or_default();
-            let theirs = |reply: &HeartbeatReply| (reply.readiness.has(NoTakeover::BrokenScript), reply.priority, node);
+            let theirs = |reply: &HeartbeatReply| (reply.readiness.has(NoFailover::BrokenScript), reply.priority, node);
             peer.reply.as_ref().is_some_and(|reply| reply.role == Role::Secondary && theirs(reply) < ours)
         };
         u32::try_from(self.peers.iter().filter(is_better).count()).unwrap_or(u32::MAX)

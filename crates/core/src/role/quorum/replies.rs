@@ -8,7 +8,7 @@ use crate::config::{Address, Resource};
 use crate::fence::{MissReports, PeerObservation};
 use crate::io::session::{Contact, SessionId};
 use crate::pause::Pause;
-use crate::readiness::{NoTakeover, Readiness};
+use crate::readiness::{NoFailover, Readiness};
 use crate::reason::{NoContact, Reason};
 use crate::time::Instant;
 use crate::types::Role;
@@ -106,7 +106,7 @@ impl Quorum {
     }
 
     /// The reason that a peer reports for not being able to take over.
-    pub(crate) fn why_no_takeover(&self, node: &str) -> Option<&Reason<NoTakeover>> {
+    pub(crate) fn why_no_failover(&self, node: &str) -> Option<&Reason<NoFailover>> {
         self.reply_of(node)?.readiness.takeover.as_ref()
     }
 

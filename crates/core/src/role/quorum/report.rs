@@ -9,7 +9,7 @@ use super::peer::{OTHER_NODES, PeerSession, QuorumPeer};
 use crate::eligibility::{awaits_moment, is_eligible_peer};
 use crate::io::session::RemoteReport;
 use crate::lease::Refusal;
-use crate::readiness::{NoTakeover, Readiness};
+use crate::readiness::{NoFailover, Readiness};
 use crate::replication::CopyState;
 use crate::role::shared::RoleShared;
 use crate::time::{Duration, Instant};
@@ -94,8 +94,8 @@ impl Quorum {
         };
         let is_checking = matches!(reply.state, State::Unknown | State::Stopping) && reply.readiness.script.is_none();
         let is_catching_up = reply.readiness.replica.as_ref().is_some_and(|replica| match replica.state() {
-            Some(CopyState::Streaming) => reply.readiness.has(NoTakeover::Data),
-            Some(CopyState::Standby) if replica.has_only_files() => reply.readiness.has(NoTakeover::Data),
+            Some(CopyState::Streaming) => reply.readiness.has(NoFailover::Data),
+            Some(CopyState::Standby) if replica.has_only_files() => reply.readiness.has(NoFailover::Data),
             Some(CopyState::Empty | CopyState::Diverged | CopyState::Failed) => false,
             _ => true,
         });
@@ -121,7 +121,7 @@ impl Quorum {
                 Some(format!("{node} cannot run it: {why}"))
             }
             Some(HeartbeatReply { readiness: readiness @ Readiness { takeover: Some(why), .. }, .. })
-                if readiness.has(NoTakeover::NotReady) =>
+                if readiness.has(NoFailover::NotReady) =>
             {
                 Some(format!("{node} is not to have it: {why}"))
             }

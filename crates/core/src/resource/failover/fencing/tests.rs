@@ -7,7 +7,7 @@ use crate::hooks::Hook;
 use crate::lease::{VoteKind, VoteRequest};
 use crate::node::LinkError;
 use crate::node::{Action, Input};
-use crate::resource::failover::outlook::takeover_outlook;
+use crate::resource::failover::outlook::failover_outlook;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::types::{Role, State};
 
@@ -138,7 +138,7 @@ fn status_shows_how_long_the_fence_script_has_run() {
     let mut bench = fencing();
     precheck(&mut bench, None);
     bench.wait(s(3));
-    let outlook = takeover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();
+    let outlook = failover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();
     assert_eq!(outlook, "takes over as soon as b is off; the fence script has run for 3 s");
 }
 
@@ -175,7 +175,7 @@ fn peer_is_fenced_only_after_it_confirms_the_same_two_voters() {
         if let Some((id, _)) = bench.records().pop() {
             bench.recorded(id, Ok(()));
         }
-        let outlook = takeover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();
+        let outlook = failover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();
         assert_eq!(outlook.starts_with("would take over"), is_fenced, "{outlook}");
         bench.give(Input::PeerClosed { conn: b, why: None });
         assert_eq!(requests_fencing(&mut bench, LinkError::Failed), is_fenced, "{carried} {theirs:?}");
@@ -208,7 +208,7 @@ fn two_nodes_own_vote_is_freed_when_a_failed_stop_later_succeeds() {
 fn no_takeover_is_predicted_while_stop_has_failed_on_the_peer() {
     let mut bench = DaemonBench::bound_to_b("fence /off", s(4), true).in_role(Role::Secondary);
     bench.peer("b", Role::Secondary, 100, State::Failed);
-    let outlook = takeover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();
+    let outlook = failover_outlook(bench.now, &bench.daemon.resources()[0]).unwrap().describe();
     assert!(outlook.starts_with("cannot take over: stop has failed on b"), "{outlook}");
 }
 

@@ -56,7 +56,7 @@ fn standby_does_not_take_over_while_its_script_reports_not_ready() {
     assert_eq!(outlook(&bench), "cannot take over: its script says that it is not ready: 20 s behind");
     let before = sent_readiness(&mut bench, b);
     lags(&mut bench, 21);
-    assert_eq!((sent_readiness(&mut bench, b), before.has(NoTakeover::NotReady)), (before.clone(), true));
+    assert_eq!((sent_readiness(&mut bench, b), before.has(NoFailover::NotReady)), (before.clone(), true));
     bench.give(Input::PeerClosed { conn: b, why: None });
     bench.lose("b", "no answer");
     bench.wait(s(60));

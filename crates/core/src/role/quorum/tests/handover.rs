@@ -135,7 +135,7 @@ fn handover_to_a_node_that_is_not_ready_is_refused() {
     assert_eq!(refusal(|_| {}, Some("d")), "d is not connected");
     let lags = |cluster: &mut Cluster| {
         cluster.peer("b").readiness.takeover =
-            Some(crate::reason::Reason::new(crate::readiness::NoTakeover::NotReady, ""))
+            Some(crate::reason::Reason::new(crate::readiness::NoFailover::NotReady, ""))
     };
     assert_eq!(refusal(lags, Some("b")), "b is not to have it: its script says that it is not ready");
     let other_voters = refusal(|cluster| cluster.peer("b").voters += 1, Some("b"));

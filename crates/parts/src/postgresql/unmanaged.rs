@@ -37,7 +37,7 @@ enum Finding {
 
 /// The examinations of such a server.
 #[derive(Default)]
-pub(super) struct Takeover {
+pub(super) struct Unmanaged {
     running: Examination<Finding>,
     stopped: Examination<()>,
 }
@@ -77,7 +77,7 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     check::end_automatic_start(instance)
 }
 
-impl Takeover {
+impl Unmanaged {
     /// Whether a running server may be stopped, and started again as a standby.
     pub(super) fn of_running(&mut self, instance: &Instance, postmaster: &Postmaster, goal: &Goal) -> Clearance {
         // If the server stops now, the administrator may be restarting it.
