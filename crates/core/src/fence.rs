@@ -12,7 +12,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::config::Resource;
+use crate::config::{Resource, SharedSettings};
 use crate::lease::timing::terms;
 use crate::lease::two_node::{FENCE_STAGGER_BEATS, head_start, is_fenced_pair, is_pair};
 use crate::lease::{Voters, with_drift};
@@ -301,9 +301,11 @@ impl Fence {
         self.peers.get_mut(node).into_iter().for_each(|other| (other.epoch, other.hold) = (Some(epoch), hold));
     }
 
-    /// Records the `lease` in the configuration of `node`.
-    pub(crate) fn on_lease_reported(&mut self, node: &str, lease: Duration) {
-        if let Some(other) = self.peers.get_mut(node) {
+    /// Records the `lease` in the configuration of `node`, if its heartbeat has the shared settings.
+    pub(crate) fn on_settings(&mut self, node: &str, shared: Option<&SharedSettings>) {
+        if let Some(lease) = shared.and_then(SharedSettings::lease)
+            && let Some(other) = self.peers.get_mut(node)
+        {
             other.lease = lease;
         }
     }

@@ -400,15 +400,12 @@ impl Inbound {
                     pinned_votes,
                     replica: None,
                 });
-                if let Some(lease) = shared.as_ref().and_then(crate::config::SharedSettings::lease) {
-                    self.fence.on_lease_reported(&node, lease);
-                }
+                self.fence.on_settings(&node, shared.as_ref());
                 peer.update_shared(shared, settings);
-                peer.state = state;
+                (peer.state, peer.voters) = (state, voters);
                 (peer.pause, peer.pinned_votes) = (pause, pinned_votes);
                 peer.is_holder = vote_request.as_ref().is_some_and(|vote_request| vote_request.kind == VoteKind::Renew)
                     || matches!(state, State::Run | State::Starting | State::Stopping | State::Failed);
-                peer.voters = voters;
                 peer.has_released &= vote_request.is_none();
                 let (role, priority, released) = (peer.role, peer.priority, peer.has_released);
                 // A node of an earlier release campaigns even if it is barred.
