@@ -7,6 +7,7 @@ use hastmon_replica::Rebuild;
 
 use crate::exists;
 use crate::pair::{A, B, Pair, differences, is_isolated, sh};
+use crate::transfer::Frozen;
 
 /// Writes the control file of a running PostgreSQL 15.
 fn write_control(full_page_writes: u8, wal_level: u32) {
@@ -59,6 +60,25 @@ fn relation_waits_for_the_next_checkpoint_or_the_stop() {
     assert_ne!(table_after_commit(&mut pair, "9"), "9");
     pair.hand_over(A);
     assert_eq!(differences(), "");
+}
+
+#[test]
+fn relation_that_shrinks_during_its_transfer_is_read_again() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir b; truncate -s 200M /run/b; mkfs.ext4 -q /run/b; mount -o loop /run/b b; rmdir b/lost+found
+        echo 4s >max_lag");
+    create_postgresql();
+    let mut pair = Pair::running();
+    sh("head -c 40M /dev/urandom >table; fsfreeze -f b");
+    let frozen = Frozen;
+    sh("mv table a/db/base/5/200");
+    pair.says(B, "base/5/200, with up to");
+    // VACUUM does this. The rest of the file may have writes from before the last checkpoint.
+    sh("truncate -s 1M a/db/base/5/200");
+    drop(frozen);
+    pair.converge();
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn edit_that_keeps_size_and_time_arrives_without_a_notified_write() {
 }
 
 /// Blocks all writes to the file system at `b` until it is dropped.
-struct Frozen;
+pub(crate) struct Frozen;
 
 impl Drop for Frozen {
     fn drop(&mut self) {

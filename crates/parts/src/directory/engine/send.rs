@@ -174,7 +174,12 @@ impl Sender {
     ) -> io::Result<Option<Trouble>> {
         let trouble = match if_present(self.files.send(access, output, key, entry)) {
             Ok(Some(true)) => return Ok(None),
-            Ok(_) => None,
+            Ok(Some(false)) => None,
+            // The file is gone, or has shrunk so much that its transfer was given up. The standby has nothing of it.
+            Ok(None) => {
+                self.relations.forget(key);
+                None
+            }
             // A mount hides the file. The primary warns of that.
             Err(error) if error.kind() == ErrorKind::CrossesDevices => return Ok(None),
             // The tree was unmounted or replaced. The error ends the connection, and on the next one the standby gets
