@@ -207,7 +207,8 @@ fn standby_keeps_its_newer_database_when_the_primary_goes_back() {
     pair.converge();
     pair.demote(A);
     pair.copies[A] = None;
-    sh("find a/db -mindepth 1 -delete; cp -aT backup a/db");
+    // The recovery gives the restored log a new time.
+    sh("find a/db -mindepth 1 -delete; cp -aT backup a/db; touch a/db/wal");
     pair.boot(A);
     pair.promote(A);
     pair.follow(B, Rebuild::IfNeeded);

@@ -227,7 +227,9 @@ mod slow {
         ));
         let Verdict(verdict) = stores.verdict_after(old, || _ = order(cluster, old.name, &["start"]));
         assert!(verdict["postgresql"]["steps"].as_u64().unwrap() < later, "{verdict}");
+        wait_for("the standby keeps the newer database", || Server::set_aside(new) == 1);
         stores.roles();
+        server.sample(old, new);
     }
 }
 

@@ -162,7 +162,7 @@ impl Receiver {
     }
 
     fn install(&mut self, reached: Option<Reached>) -> Result<bool, Failure> {
-        if whole::keep(&self.shared, &self.peer, &|key, own| self.stage.has_older_file(key, own))? {
+        if whole::keep(&self.shared, &self.peer, &self.stage)? {
             // The next moment must undo every local change in the data directory.
             self.listing = Listing::Due;
             if reached.is_some() {

@@ -105,6 +105,17 @@ impl Stage {
         matches!(self.names.get(key), Some(Name::File(_, meta, _)) if meta.is_older_than(own))
     }
 
+    /// Whether the primary has changed or removed this name after it made the version `own`.
+    pub(super) fn has_later_change(&self, key: &Key, own: &Entry) -> bool {
+        match self.names.get(key) {
+            Some(Name::File(label, ..) | Name::Special(label, _) | Name::Directory(label, _)) => {
+                label.offset > own.offset
+            }
+            Some(Name::Gone) => true,
+            None => false,
+        }
+    }
+
     pub(super) fn has_leftover(&self, key: &Key) -> bool {
         !self.leftovers.is_empty() && self.leftovers.contains_key(&resumed_name(key))
     }

@@ -17,6 +17,7 @@ use super::random;
 use super::roots::Access;
 use super::shared::Shared;
 use super::side::{KeptCategory, REPLACED_DATABASES, SET_ASIDE_DATABASES, Side, batches, databases_in};
+use super::stage::Stage;
 use super::store::Store;
 use super::trouble::{Failure, at};
 use super::upstream::store_to_install;
@@ -52,24 +53,20 @@ fn members(store: &Store, directory: &Key) -> Vec<(Key, Entry)> {
 }
 
 /// Copies each data directory that may have content which the primary lacks. Call this before every installation.
-/// `is_rolled_back` tells whether the staged version of a file is older than the given one.
 ///
 /// Returns whether one was copied. Its files then have versions that no node has, and must be asked for again.
-pub(super) fn keep(
-    shared: &Shared,
-    peer: &Peer,
-    is_rolled_back: &dyn Fn(&Key, &Stat) -> bool,
-) -> Result<bool, Failure> {
+pub(super) fn keep(shared: &Shared, peer: &Peer, stage: &Stage) -> Result<bool, Failure> {
     let (store, mut has_copied) = (shared.store(), false);
     let (directories, mut access) = (store.databases.directories(&store.index), store.access());
     drop(store);
     for directory in directories.into_keys() {
         let store = store_to_install(shared, peer)?;
+        let is_restored = is_restored(&store, stage, &directory);
         let is_unique = |(key, entry): &(Key, Entry)| match entry.state {
             _ if entry.kind == Kind::Directory => false,
             State::Changed | State::Unsent => true,
             _ if store.record.may_roll_back(entry) => {
-                matches!(access.stat(key), Ok(Some(stat)) if is_rolled_back(key, &stat))
+                is_restored || matches!(access.stat(key), Ok(Some(stat)) if stage.has_older_file(key, &stat))
             }
             _ => false,
         };
@@ -87,6 +84,14 @@ pub(super) fn keep(
         has_copied = true;
     }
     Ok(has_copied)
+}
+
+/// Whether the primary has replaced every file of a data directory, which no server does. The times of the files do not
+/// show every restore: a copy may get new ones, and the server's recovery rewrites the files that differ.
+fn is_restored(store: &Store, stage: &Stage, directory: &Key) -> bool {
+    store.index.below(directory).all(|(key, entry)| {
+        entry.kind == Kind::Directory || entry.state == State::Missing || stage.has_later_change(&key, &entry)
+    })
 }
 
 /// The store is not locked during the copying, which can take minutes. Only the calling thread installs files.
