@@ -94,6 +94,17 @@ pub(super) fn has_pages(name: &[u8]) -> bool {
     is_relation(name) || is_tablespace(name) || endings.into_iter().any(|end| name.ends_with(end))
 }
 
+/// Whether this name shows a tablespace or a log, which a server may keep outside its data directory.
+pub(super) fn is_outer_part(name: &[u8]) -> bool {
+    // The directory of a tablespace of PostgreSQL has a name such as PG_15_202209061.
+    let numbers: Vec<&[u8]> = name.strip_prefix(b"PG_").unwrap_or_default().split(|byte| *byte == b'_').collect();
+    let is_wal = name.len() == 24 && name.starts_with(b"0000") && name.iter().all(u8::is_ascii_hexdigit);
+    matches!(numbers.as_slice(), [major, catalog] if is_number(major) && is_number(catalog))
+        || is_wal
+        || is_tablespace(name)
+        || [&b"ib_logfile"[..], b"#ib_redo", b"WiredTigerLog."].into_iter().any(|start| name.starts_with(start))
+}
+
 fn is_number(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(u8::is_ascii_digit)
 }

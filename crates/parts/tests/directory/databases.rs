@@ -177,6 +177,21 @@ fn data_directory_is_set_aside_whole_and_never_mixed() {
 }
 
 #[test]
+fn tablespaces_and_logs_outside_the_data_directory_are_not_recovered() {
+    if !is_isolated() {
+        return;
+    }
+    create_postgresql();
+    sh("mkdir -p a/space/PG_15_202209061/5");
+    let mut pair = Pair::running();
+    let parts = ["space/PG_15_202209061/5/200.1", "space/000000010000000000000002", "space/orders.ibd"];
+    pair.fail_over(A, &format!("cd a; echo 1 | tee upload {}", parts.join(" ")), "true");
+    let message = pair.recover(A, false).unwrap();
+    assert!(message.contains("would damage the primary's database: 3") && exists("b/upload"), "{message}");
+    assert_eq!(sh("find b/space -type f"), "");
+}
+
+#[test]
 fn former_primary_does_not_trust_the_times_of_a_data_directory() {
     if !is_isolated() {
         return;

@@ -26,6 +26,7 @@ use super::staged::Staged;
 use super::store::{Cause, MAX_CHANGED, PAGE, Store};
 use super::whole;
 use super::wire::{Body, Link, Peer, Request, describe};
+use crate::directory::servers;
 
 /// Deeper directories are left to the operator. That bounds the stack and the open files.
 const MAX_DEPTH: usize = 100;
@@ -323,6 +324,8 @@ struct Recovery<'a> {
     returned: Examples,
     conflicts: Examples,
     deleted: Examples,
+    /// The files of database servers, which stay in every mode.
+    of_servers: Examples,
     /// The paths of the first files that a preview has found.
     previewed: Vec<String>,
 }
@@ -356,6 +359,10 @@ impl Recovery<'_> {
 
     /// Brings back the file `key` with the others of its `group`, or counts why they stay.
     fn bring_back(&mut self, dir: &Dir, key: &Key, group: &[Key]) -> io::Result<()> {
+        if self.shared.roots.of(key)?.tree.options.allows_databases && key.names().any(servers::is_outer_part) {
+            self.of_servers.add(key);
+            return Ok(());
+        }
         if self.history.is_deleted(key) {
             group.iter().for_each(|member| self.deleted.add(member));
             return Ok(());
@@ -543,8 +550,9 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
         Mode::Replace => (History::default(), only_incident(all)?),
         Mode::Preview | Mode::Add => (History::ask(shared, &mut link, &all)?, all),
     };
-    let (owners, returned, conflicts, deleted, previewed) = Default::default();
-    let mut recovery = Recovery { shared, link, mode, history, owners, returned, conflicts, deleted, previewed };
+    let (owners, returned, conflicts, deleted, of_servers, previewed) = Default::default();
+    let mut recovery =
+        Recovery { shared, link, mode, history, owners, returned, conflicts, deleted, of_servers, previewed };
     let (incident, mut places) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
     for folder in all {
         recovery.walk(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree)?;
@@ -552,8 +560,8 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
             places.push(folder.path.display().to_string());
         }
     }
-    let (Recovery { returned, conflicts, .. }, places) = (&recovery, places.join(" and "));
-    Ok(match mode {
+    let (Recovery { returned, conflicts, of_servers, .. }, places) = (&recovery, places.join(" and "));
+    let text = match mode {
         Mode::Preview => recovery.preview(),
         Mode::Add => recovery.outcome(&places),
         Mode::Replace if conflicts.count == 0 => format!(
@@ -562,5 +570,12 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
             shared.setup.resource
         ),
         Mode::Replace => format!("files brought back: {returned}. Left in {places}: {conflicts}. Copy those by hand"),
-    })
+    };
+    if mode == Mode::Preview || of_servers.count == 0 {
+        return Ok(text);
+    }
+    Ok(format!(
+        "{text}. Left in {places}, because single tablespace or log files would damage the primary's database: \
+         {of_servers}. Delete them when you no longer need the old database"
+    ))
 }
