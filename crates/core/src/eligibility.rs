@@ -51,6 +51,8 @@ pub(crate) struct HostFacts {
     pub(crate) is_checking: bool,
     /// The worker does not respond.
     pub(crate) is_worker_silent: bool,
+    /// The last start on this node has failed. That is no part of the test, because a drill must be able to end it.
+    pub(crate) has_failed_start: bool,
     /// An operator has asked for `role primary` here.
     pub(crate) by_operator: bool,
     /// The service ran here before it became a resource, and the first election is not over.

@@ -160,8 +160,9 @@ pub enum GiveUpReason {
         /// This node's priority.
         ours: i32,
     },
-    /// This node was given the primary role, and the holder of the lease has ignored its requests for a handover.
-    #[error("{holder} keeps the resource although this node has asked for it")]
+    /// This node was given the primary role, and the holder of the lease has ignored its requests for a handover. Also
+    /// if it has sent none, because its last start has failed.
+    #[error("{holder} keeps the resource although this node was given the role primary")]
     Declined {
         /// The holder.
         holder: String,

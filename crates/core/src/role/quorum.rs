@@ -62,7 +62,7 @@ pub(crate) enum QuorumEvent {
     PrimaryRuns,
     /// Another node is primary and has a better priority.
     Outranked { remote: String, theirs: i32 },
-    /// The holder ignores this node's requests for the lease.
+    /// The holder ignores this node's requests for the lease, or this node may not send any.
     Declined { holder: String },
     /// Another node runs the resource because an operator forced it.
     Forced { remote: String },

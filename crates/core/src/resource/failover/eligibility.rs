@@ -122,6 +122,7 @@ impl Supervisor {
                 || self.carryover.network.is_in_doubt,
             is_worker_silent: self.stuck_for(now).is_some(),
             was_found_running: self.carryover.was_found_running(now),
+            has_failed_start: self.carryover.failed_start.why.is_some(),
             by_operator: self.is_primary_by_operator(),
             copy: self.copy_facts(now),
         }

@@ -217,6 +217,25 @@ mod tests {
     }
 
     #[test]
+    fn failback_waits_for_the_repair() {
+        let text = format!("failback on\n{}", file("witness"));
+        let mut net = Net::of([text.as_str(); 3]);
+        net.wait(s(10));
+        switch_to(&mut net, A, "b");
+        net.nodes[A].host.cannot_start.insert(RESOURCE.into());
+        switch_to(&mut net, B, "a");
+        net.nodes[A].host.cannot_start.clear();
+        for primary in [B, A] {
+            net.kill(A);
+            net.wait(s(10));
+            net.start(A, &text);
+            net.wait(s(60));
+            assert!(net.runs(primary, RESOURCE), "{:?}", net.events(A));
+            net.set_role(A, Role::Secondary);
+        }
+    }
+
+    #[test]
     fn ready_node_goes_first() {
         let mut net = after_failed_start("node");
         net.clear_logs();

@@ -111,7 +111,9 @@ impl Quorum {
         let claims = self.candidacy.as_ref().and_then(|candidacy| candidacy.claims);
         let patience = (base.heartbeat() * DECLINED_BEATS).max(MIN_DECLINED_TIME);
         let first = claims.filter(|(_, last)| now.since(*last) < patience).map_or(now, |(first, _)| first);
-        if now.since(first) < patience {
+        // Only an operator may stop a healthy service for a node whose last start has failed.
+        let may_ask = base.host.by_operator || !base.host.has_failed_start;
+        if may_ask && now.since(first) < patience {
             holder.send(base, PeerMessage::Outranks);
             base.has_passed_test = true;
         } else {
