@@ -145,7 +145,7 @@ impl DrillView {
 
     /// Whether the resource can be moved away from this node.
     fn ready_to_leave(&self) -> LegReadiness {
-        let Self { node, role, .. } = self;
+        let (node, role) = (&self.node, self.role.in_words());
         let state = self.state.map_or("unknown", State::as_str);
         let elsewhere = self.runs_on.as_ref().filter(|other| *other != node);
         match elsewhere {
@@ -153,7 +153,7 @@ impl DrillView {
             Some(other) => {
                 LegReadiness::Not(format!("{node} is {role} and not primary: run the drill on {other}, which runs it"))
             }
-            None if *role == Role::Primary => {
+            None if self.role == Role::Primary => {
                 LegReadiness::Not(format!("it does not run on {node}: its state is {state}"))
             }
             None => LegReadiness::Not(format!("{node} is {role} and not primary")),

@@ -91,7 +91,7 @@ fn node_with_worse_or_equal_priority_also_gets_the_resource_back() {
 #[test]
 fn drill_on_a_node_that_is_not_primary_is_refused() {
     let lab = running(plan().loopback());
-    for (node, why) in [("b", "b is secondary and not primary: run the drill on a"), ("w", "w is watchdog")] {
+    for (node, why) in [("b", "b is secondary and not primary: run the drill on a"), ("w", "w is a witness")] {
         wait_for("it is known who runs it", || {
             let output = drill(&lab, node, &["-y", "res"]);
             assert_eq!(output.code, REFUSED, "{output:?}");
