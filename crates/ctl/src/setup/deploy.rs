@@ -33,7 +33,7 @@ use crate::client::{ControlError, confirm, done, print};
 const READY: &str = "\nA failover would work now. To test it: hastmonctl drill RESOURCE\n";
 const READY_BY_COMMAND: &str =
     "\nA takeover by command would work now. To test a move: hastmonctl switchover RESOURCE\n";
-const INCOMPLETE: &str = "\nThe service would move, but WITHOUT THE FILES ABOVE. Follow the advice of each warning. If \
+const INCOMPLETE: &str = "\nThe service would move, but MAY NOT WORK AFTERWARDS. Follow the advice of each warning. If \
     you add lines to the resource, run: hastmonctl apply\n";
 const UNKNOWN: &str =
     "\nThe service would move, but it is unknown whether anything stays behind. To compare again: hastmonctl check\n";
