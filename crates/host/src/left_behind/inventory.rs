@@ -207,6 +207,7 @@ impl Inventory {
             this.add_ssh_keys(parts, &local, &reader.mounts);
         }
         let configuration = this.add_uses(footprint, parts, &reader);
+        this.findings.extend(listeners::host_addresses(footprint, parts, &local, &configuration));
         for name in &order.used {
             // A witness can send an order too, so it gets no answer about the host's own files.
             if this.places.contains_key(name) || reader.may_be_referred_to(name.as_ref()) {

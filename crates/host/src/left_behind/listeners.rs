@@ -1,13 +1,15 @@
 //! Decides from the sockets of a running service whether it serves its floating addresses, also after a move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 
 use hastmon_core::config::Part;
+use hastmon_parts::directory::copies;
 use hastmon_parts::footprint::Footprint;
 
 use super::entry::Entry;
+use super::places::head_of;
 use crate::os::sockets::{Listener, listeners};
 
 /// The UDP ports of DNS, TFTP, Kerberos, NTP, SNMP, QUIC, IKE, OpenVPN, RADIUS, STUN and SIP. Their clients wait for an
@@ -84,6 +86,49 @@ pub(super) fn findings(footprint: &Footprint, parts: &[Part], local: &[PathBuf])
     found
 }
 
+/// The findings about replicated files of the `configuration` that name an address of this host on which the service
+/// listens. They are not certain, because some programs skip an address that their host lacks.
+pub(super) fn host_addresses(
+    footprint: &Footprint,
+    parts: &[Part],
+    local: &[PathBuf],
+    configuration: &[PathBuf],
+) -> Vec<Entry> {
+    let is_floating =
+        |ip: IpAddr| parts.iter().any(|part| matches!(part, Part::Address { address, .. } if *address == ip));
+    let mut sockets = listeners(&footprint.processes);
+    sockets.retain(|it| is_on_one_address(it) && !is_floating(it.address.ip()));
+    let own: BTreeSet<IpAddr> = sockets.iter().map(|socket| socket.address.ip()).collect();
+    if own.is_empty() {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    for file in configuration.iter().filter(|file| !local.iter().any(|top| file.starts_with(top))) {
+        if parts.iter().any(|part| copies(part, file))
+            && let Ok(bytes) = head_of(file)
+            && let Some(ip) = first_named(&String::from_utf8_lossy(&bytes), &own)
+            && sockets.iter().find(|socket| socket.address.ip() == ip).is_some_and(|socket| !socket.binds_freely())
+        {
+            let name = file.display();
+            let text = format!(
+                "{name} moves with the service, but names this host's address {ip}, on which the service listens. Its \
+                 start may fail on another host: name the floating address instead"
+            );
+            found.push(Entry::finding(format!("{ip} in {name}"), &text, file, false));
+        }
+    }
+    found
+}
+
+/// The first of these addresses that a text has outside its comments.
+fn first_named(text: &str, addresses: &BTreeSet<IpAddr>) -> Option<IpAddr> {
+    let lines = text.lines().filter_map(|line| line.split('#').next());
+    let words = lines.flat_map(|line| line.split(|c: char| !c.is_ascii_hexdigit() && c != '.' && c != ':'));
+    // A colon also separates an IPv4 address from its port.
+    let words = words.flat_map(|word| word.split(':').chain([word]));
+    words.filter_map(|word| word.parse::<IpAddr>().ok()).find(|ip| addresses.contains(ip))
+}
+
 /// The text of a finding after the program's name, and whether it is certain.
 type Fault = (String, bool);
 
@@ -152,6 +197,17 @@ mod tests {
             .iter()
             .map(|it| Listener { process, descriptor: 0, is_udp: false, address: it.parse().unwrap() })
             .collect()
+    }
+
+    #[test]
+    fn address_counts_only_as_a_whole_word_outside_comments() {
+        let own = BTreeSet::from(["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse::<IpAddr>().unwrap()));
+        for text in ["interface: 192.0.2.1@53", "listen 192.0.2.1:80;", "Listen [2001:db8::1]:80"] {
+            assert!(first_named(text, &own).is_some(), "{text}");
+        }
+        for text in ["interface: 192.0.2.10", "# interface: 192.0.2.1", "Listen [2001:db8::10]:80"] {
+            assert_eq!(first_named(text, &own), None, "{text}");
+        }
     }
 
     #[test]
