@@ -4,11 +4,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A rebuild needs an approval of the gate, and kept data has its own bound. A deployment removes only the directory
-/// that `mktemp` has just made for its package.
-const APPROVED: [&str; 5] = [
+/// A rebuild needs an approval of the gate, and kept data has its own bound, also a data directory that was set aside whole.
+/// A deployment removes only the directory that `mktemp` has just made for its package.
+const APPROVED: [&str; 6] = [
     "parts/src/shared/kept.rs",
     "parts/src/directory/engine/side.rs",
+    "parts/src/directory/engine/whole.rs",
     "parts/src/mariadb/clone.rs",
     "parts/src/postgresql/rebuild",
     "ctl/src/setup/deploy/ssh.rs",
