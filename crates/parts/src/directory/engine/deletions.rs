@@ -74,8 +74,8 @@ impl Deletions {
         }
     }
 
-    /// Cancels the earlier deletions of a name. They concerned earlier files, and must not keep the present file of
-    /// that name from being recovered.
+    /// Cancels the recorded deletions of a name whose file is being set aside, or may have been lost on a standby. They
+    /// concerned older files of that name, and must not keep `replica recover` from bringing this one back.
     pub(super) fn cancel(&mut self, key: &Key, generation: u64) {
         self.recent.remove(&hash_of(key));
         self.push(hash_of(key) | CANCELS, generation);

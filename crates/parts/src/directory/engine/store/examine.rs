@@ -20,8 +20,8 @@ use crate::directory::servers;
 /// The type of tmpfs, where a write through a memory mapping need not change a file's times.
 const TMPFS: i128 = 0x0102_1994;
 
-/// The limit of [`Store::unnotified`]. Each round of a moment examines these files, and this many take a tenth of a
-/// millisecond.
+/// The most files in [`Store::unnotified`]: those that have changed without a notification, and are not known to be silent.
+/// Each round of a moment examines them all, which takes a tenth of a millisecond.
 const MAX_UNNOTIFIED: usize = 32;
 
 /// Files whose attributes have changed are compared with the standby's up to this total size in each interval. More
