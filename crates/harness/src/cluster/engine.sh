@@ -39,11 +39,13 @@ inspect() {
     read -r policy <$state/policy
     if runs; then status=running; elif [ -e $state/has-run ]; then status=exited pid=0; else status=created pid=0; fi
     if [ -e /run/migrating ]; then health=unhealthy; else health=healthy; fi
+    database=
+    [ ! -d $stack/db ] || database=", {\"Type\": \"bind\", \"Source\": \"$stack/db\", \"Destination\": \"$stack/db\", \"RW\": true}"
     cat <<END
 [{"Id": "$id", "Name": "/stack-web-1", "Image": "web@$(cat $state/image)",
   "State": {"Status": "$status", "Pid": $pid, "ExitCode": 137, "StartedAt": "$(cat $state/has-run 2>/dev/null)", "Health": {"Status": "$health"}},
   "HostConfig": {"RestartPolicy": {"Name": "$policy"}},
-  "Mounts": [{"Type": "bind", "Source": "$stack/data", "Destination": "/data", "RW": true}],
+  "Mounts": [{"Type": "bind", "Source": "$stack/data", "Destination": "/data", "RW": true}$database],
   "Config": {"Labels": {"com.docker.compose.project": "stack", "com.docker.compose.service": "web",
     "com.docker.compose.project.config_files": "$stack/compose.yaml"}}}]
 END
