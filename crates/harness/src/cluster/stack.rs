@@ -44,7 +44,8 @@ services:
 ";
 
 pub fn lines(settings: &Settings) -> String {
-    let option = if settings.has_database_in_stack { " databases=allow" } else { "" };
+    // Unlike a real container, the mock's sees the host's files, and so counts as a user of the account postgres.
+    let option = if settings.has_database_in_stack { " databases=allow\nlocal_path /var/lib/postgresql" } else { "" };
     format!("directory /var/lib/stack{option}\ncompose /var/lib/stack engine=docker")
 }
 
