@@ -48,7 +48,7 @@ const PAUSE_PREFIX: &str = "pause.";
 const IMAGES_PREFIX: &str = "images.";
 /// The prefix of the file that says why the last start on this node has failed.
 const FAILED_START_PREFIX: &str = "failed-start.";
-/// That text is one line of a report.
+/// The longest text of a failed start, which is one line of a report.
 const MAX_FAILURE_LEN: usize = 1024;
 /// The file with the cached addresses of the configured host names.
 const NAMES: &str = "names";

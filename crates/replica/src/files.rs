@@ -50,7 +50,7 @@ pub struct FilesReport {
     /// becomes current soon after the service stops, so a planned move can choose it.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub awaits_moment: bool,
-    /// So much is left to send to this standby that a switchover must not stop the service yet.
+    /// This standby is far behind, so a switchover must not stop the service yet.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub is_far_behind: bool,
 }

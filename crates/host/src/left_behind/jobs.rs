@@ -40,7 +40,7 @@ struct Job {
     kind: Kind,
     file: PathBuf,
     user: String,
-    /// It may have secrets, and is never shown.
+    /// The command may contain secrets, so no message shows it.
     command: String,
 }
 

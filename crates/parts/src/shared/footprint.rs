@@ -55,16 +55,16 @@ pub struct Input {
     pub path: PathBuf,
     /// The unit that declares it.
     pub unit: String,
-    /// What each host needs.
+    /// The condition that the path must meet on each host.
     pub need: Need,
 }
 
 /// The condition that an [`Input`] must meet on each host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// It has the same files as on the primary.
+    /// The path has the same files as on the primary.
     Content,
-    /// It exists.
+    /// The path exists.
     Presence,
     /// It exists, and is encrypted with the key of that host.
     Encrypted,

@@ -83,7 +83,7 @@ pub struct Settings {
     pub binds: Vec<Bind>,
     /// The bridges and other interfaces that connect it to the network of its clients.
     pub links: Vec<String>,
-    /// It joins a network namespace that others use too.
+    /// The container joins a network namespace that others use too.
     pub shares_network: bool,
     /// The IDs that LXC maps: the file that must allow them, the first ID on the host, and their number.
     pub id_maps: Vec<(&'static str, u64, u64)>,

@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(3600);
 const OPEN_INTERVAL: Duration = Duration::from_secs(600);
 /// The shortest average pause, which bounds the cost for a service that keeps changing its configuration.
 const AVERAGE_PAUSE: Duration = Duration::from_secs(300);
-/// That average is taken over this time, so that an administrator's edits are compared at once.
+/// The pauses are averaged over this time, so that an administrator's edits are compared at once.
 const AVERAGE_OVER: Duration = Duration::from_secs(2 * 3600);
 
 pub(super) struct Schedule {

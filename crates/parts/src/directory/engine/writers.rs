@@ -20,7 +20,7 @@ use crate::shared::job::Job;
 
 /// The search for a program that changes a standby's file considers this many other files of its directory.
 const MAX_NEIGHBOURS: usize = 1000;
-/// That search is given up after this time, because reading /proc can block.
+/// The search for such a program is given up after this time, because reading /proc can block.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// The way in which a process can write to a file. Each one leaves fewer traces than the one before.

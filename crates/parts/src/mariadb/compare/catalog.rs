@@ -22,7 +22,7 @@ const CATALOG: &str = "hastmon-tables.json";
 const INNODB_ROWS: &str = "ibd";
 const OTHER_ROWS: [&str; 4] = ["MAD", "MYD", "CSV", "ARZ"];
 /// The number of tables that are sampled after a restart, the most recently written first. Most applications have fewer, and
-/// this many take about two seconds.
+/// the limit keeps the comparison short for those with thousands.
 const SAMPLED_AFTER_RESTART: usize = 100;
 
 /// A file's inode, and the time of its creation in nanoseconds. The time is zero if the file system does not record it.
