@@ -24,6 +24,7 @@ use hastmon_host::config_file::install::{Installation, UNDONE};
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::os::file::open_own;
 use hastmon_host::os::{log as log_sink, sysexits};
+use hastmon_sys::random;
 use rustix::fs::{FlockOperation, OFlags, flock};
 
 use self::give_back::GiveBack;
@@ -81,7 +82,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         print(&if options.json { summary::json(reports, absent, Outcome::Unchanged(&text)) } else { text })?;
         return Ok(report_absent(absent));
     }
-    let (id, wait) = (random()?, options.wait.unwrap_or_default());
+    let (id, wait) = (random::number().map_err(io::Error::other)?, options.wait.unwrap_or_default());
     let trial = Trial::new(id, nodes.identity, nodes.me, &plan, reports, wait, &options.restart);
     let method = match trial.forecast(&standings) {
         _ if options.at_once => AT_ONCE.to_string(),
@@ -177,7 +178,7 @@ impl Validation<'_> {
 }
 
 fn validate<'a>(nodes: &'a Nodes<'_>, files: &Snapshot) -> Result<Validation<'a>, ControlError> {
-    let salt = random()?;
+    let salt = random::number().map_err(io::Error::other)?;
     let mut found = Validation::default();
     for (node, reply) in nodes.each(&nodes.names(), Step::Validate { salt }, Some(files)) {
         match reply.and_then(|reply| json_of(&reply)) {
@@ -226,10 +227,6 @@ fn saved_edits(control: &Path, files: &Snapshot) -> Option<String> {
     let path = Path::new(&about(control)?.statedir).join(UNDONE);
     let is_saved = *hastmon_host::config_file::text_file::read(&path).ok()? == files.text();
     is_saved.then(|| format!("\nYour edited files are saved in {}", path.display()))
-}
-
-fn random() -> io::Result<u64> {
-    getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
 }
 
 fn refuse_change(options: &ApplyArgs, found: &Validation<'_>, faults: &[String]) -> Result<u8, ControlError> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
 use hastmon_host::cluster::causes::without_numbers;
 use hastmon_host::os::{clock, thread};
 use hastmon_host::script::printable;
+use hastmon_sys::sync::lock;
 
 /// A shorter wait prints nothing.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -35,10 +36,6 @@ struct State {
 static STATE: Mutex<State> = Mutex::new(State { waits: BTreeMap::new(), next_id: 0, shown: BTreeMap::new() });
 static THREAD: Once = Once::new();
 
-fn state() -> MutexGuard<'static, State> {
-    STATE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Keeps all waits silent, for a command that draws on the whole terminal. Call it before the first request.
 pub(crate) fn disable() {
     THREAD.call_once(|| {});
@@ -58,7 +55,7 @@ impl Wait {
     pub(crate) fn asking(reason: impl Fn() -> String + Send + Sync + 'static) -> Self {
         // A host that cannot start a thread still runs the command.
         THREAD.call_once(|| drop(thread::spawn("waiting", print_reasons)));
-        let mut state = state();
+        let mut state = lock(&STATE);
         let id = state.next_id;
         state.next_id += 1;
         state.waits.insert(id, (clock::now(), Arc::new(reason)));
@@ -67,14 +64,14 @@ impl Wait {
 
     /// Replaces the reason.
     pub(crate) fn set(&self, reason: String) {
-        if let Some((_, known)) = state().waits.get_mut(&self.0) {
+        if let Some((_, known)) = lock(&STATE).waits.get_mut(&self.0) {
             *known = Arc::new(move || reason.clone());
         }
     }
 
     /// Ends a wait that has succeeded, and says so if a reason was printed.
     pub(crate) fn finish(self, subject: &str) {
-        if !state().shown.is_empty() {
+        if !lock(&STATE).shown.is_empty() {
             eprintln!("  done: {subject}");
         }
     }
@@ -82,7 +79,7 @@ impl Wait {
 
 impl Drop for Wait {
     fn drop(&mut self) {
-        let mut state = state();
+        let mut state = lock(&STATE);
         state.waits.remove(&self.0);
         if state.waits.is_empty() {
             state.shown.clear();
@@ -110,9 +107,9 @@ fn print_reasons() {
     loop {
         crate::sleep(TICK);
         let began = clock::now();
-        let Some((id, reason)) = state().due(began) else { continue };
+        let Some((id, reason)) = lock(&STATE).due(began) else { continue };
         let text = printable::line(&reason());
-        let mut state = state();
+        let mut state = lock(&STATE);
         // The wait may have ended during the look, and the result of the command must be its last line.
         if state.waits.contains_key(&id) && state.is_news(began, &text) {
             // A lost terminal is no reason to stop the command.

@@ -8,13 +8,14 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::process::{ExitCode, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use hastmon_core::time::Instant;
 use hastmon_core::types::Role;
 use hastmon_core::worker::{OrderlyExit, WaitingWorker, WorkerReport, WorkerRequest, WorkerSetup};
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::{log, process, sysexits};
+use hastmon_sys::sync::lock;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
@@ -353,12 +354,8 @@ pub(crate) fn watched(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd
 /// and has a fixed size because growing would leave copies. Only the pages that were used take memory.
 static PACKET_BUFFER: Mutex<[u8; MAX_PACKET]> = Mutex::new([0; MAX_PACKET]);
 
-fn packet_buffer() -> MutexGuard<'static, [u8; MAX_PACKET]> {
-    PACKET_BUFFER.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn send_packet(socket: &OwnedFd, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let mut buffer = packet_buffer();
+    let mut buffer = lock(&PACKET_BUFFER);
     let mut rest = buffer.as_mut_slice();
     let written = serde_json::to_writer(&mut rest, message);
     let size = MAX_PACKET - rest.len();
@@ -383,7 +380,7 @@ fn send_bytes(socket: &OwnedFd, packet: &[u8], descriptors: &[BorrowedFd<'_>]) -
 }
 
 fn receive_packet<T: DeserializeOwned>(socket: &OwnedFd) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
-    let mut buffer = packet_buffer();
+    let mut buffer = lock(&PACKET_BUFFER);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::DONTWAIT;

@@ -4,10 +4,11 @@ use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_sys::program::{PATH, find, own_path_then};
+use hastmon_sys::sync::lock;
 use hastmon_sys::systemctl::PLAIN_OUTPUT;
 use rustix::fs::{Access, access};
 use rustix::io::retry_on_intr;
@@ -151,15 +152,14 @@ enum Phase {
 impl Group {
     /// Records the leader, or kills it if the attempt has ended meanwhile.
     fn started(&self, pid: Pid) {
-        let before =
-            std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), Phase::Running(pid));
+        let before = std::mem::replace(&mut *lock(&self.0), Phase::Running(pid));
         if matches!(before, Phase::Killed) {
             self.kill();
         }
     }
 
     fn kill(&self) {
-        let mut phase = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut phase = lock(&self.0);
         if let Phase::Running(pid) = *phase {
             let _ = kill_process_group(pid, Signal::KILL);
             // The leader may have moved to another group.

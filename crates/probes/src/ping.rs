@@ -51,7 +51,7 @@ async fn ping(address: SocketAddr) -> Step<()> {
         _ => Outcome::from_error("cannot open an ICMP socket", &error),
     })?;
     let mut token = [0; TOKEN];
-    getrandom::fill(&mut token).map_err(|error| Outcome::Skipped(format!("no random numbers: {error}")))?;
+    hastmon_sys::random::fill(&mut token).map_err(|error| Outcome::Skipped(format!("no random numbers: {error}")))?;
     if let Some(id) = kernel_id {
         [token[0], token[1]] = id.to_be_bytes();
     }

@@ -13,4 +13,6 @@ pub mod poll;
 pub mod proc;
 pub mod proc_stat;
 pub mod program;
+pub mod random;
+pub mod sync;
 pub mod systemctl;

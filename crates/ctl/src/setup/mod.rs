@@ -284,7 +284,7 @@ fn config_words(typed: &str, write: fn(&TypedWord) -> String) -> String {
 /// A new random secret.
 pub(super) fn secret() -> io::Result<Zeroizing<String>> {
     let mut bytes = Zeroizing::new([0; SECRET_LENGTH]);
-    getrandom::fill(bytes.as_mut_slice()).map_err(|error| io::Error::other(error.to_string()))?;
+    hastmon_sys::random::fill(bytes.as_mut_slice())?;
     let letters = bytes.iter().filter_map(|byte| SECRET_ALPHABET.get(usize::from(byte % 64)));
     Ok(Zeroizing::new(letters.map(|letter| char::from(*letter)).collect()))
 }

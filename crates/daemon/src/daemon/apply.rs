@@ -29,7 +29,7 @@ use self::disk::Disk;
 use self::revision::Revision;
 use self::trial::Trial;
 use super::part_checks::{Adoption, FoundParts};
-use super::{LoopEvent, Shell, reload, seed};
+use super::{LoopEvent, Shell, reload};
 
 /// The maximum number of steps that read files at once. On a hanging file system, each keeps a thread.
 const MAX_READERS: usize = 4;
@@ -84,7 +84,7 @@ impl ApplyState {
             verifier,
             next_expiry,
             loaded: None,
-            generation: seed(),
+            generation: hastmon_sys::random::identifier(),
             lock,
             readers,
             writers,

@@ -214,7 +214,7 @@ impl InboundConnections {
                 self.open.insert(conn, PendingRequest { stream, slot, hello: None });
                 let mut random = [0; 16];
                 // No token is safe without randomness, so the client must retry.
-                if getrandom::fill(&mut random).is_err() {
+                if hastmon_sys::random::fill(&mut random).is_err() {
                     self.close(conn);
                     return None;
                 }

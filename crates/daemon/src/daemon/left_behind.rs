@@ -62,9 +62,7 @@ pub(super) fn on_call(daemon: &Daemon, starter: Rc<Starter>, resolver: Resolver,
 
 /// An order with a new key.
 fn new_order(scope: Scope) -> io::Result<Order> {
-    let mut key = [0; 16];
-    getrandom::fill(&mut key).map_err(|error| io::Error::other(error.to_string()))?;
-    Ok(Order { scope, key: format!("{:x}", u128::from_be_bytes(key)), ..Order::default() })
+    Ok(Order { scope, key: hastmon_sys::random::token()?, ..Order::default() })
 }
 
 impl Search {

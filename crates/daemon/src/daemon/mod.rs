@@ -239,7 +239,8 @@ impl Shell {
             (self.roles, found.roles) = (Some(note), roles);
         }
         self.workers.log_leftovers(&config, &found);
-        let (mut daemon, actions) = Daemon::with_recovered(clock::now(), config, peers, seed(), found);
+        let (mut daemon, actions) =
+            Daemon::with_recovered(clock::now(), config, peers, hastmon_sys::random::identifier(), found);
         self.events.emit(&daemon, None, started);
         let mut ended = self.execute(&daemon, actions);
         self.workers.dismiss_unadopted();
@@ -589,12 +590,6 @@ impl Shell {
         }
         self.files.pass_on();
     }
-}
-
-/// A number that differs for each start of a daemon. It need not be secret, so the clock is the fallback without a
-/// random source.
-fn seed() -> u64 {
-    getrandom::u64().unwrap_or_else(|_| clock::now().as_nanos())
 }
 
 /// Handles a stop signal. The first starts an orderly shutdown, and the second exits at once.

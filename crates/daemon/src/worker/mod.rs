@@ -82,7 +82,7 @@ pub(crate) fn prepare() {
         drop(runtime());
     }
     // The first call makes the loader look up a symbol.
-    let _ = getrandom::u64();
+    let _ = hastmon_sys::random::number();
 }
 
 /// The main function of a worker. The daemon is at the other end of `daemon`.

@@ -85,7 +85,7 @@ impl HookRunFile {
         if !file.metadata()?.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a file"));
         }
-        let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+        let random = hastmon_sys::random::number().map_err(io::Error::other)?;
         Ok(Self { file: RefCell::new(file), path, session: process::session()?, random, current: Cell::default() })
     }
 

@@ -133,7 +133,7 @@ impl Verifier {
     fn key(&mut self, issued: u64) -> Option<ApplyKey> {
         if self.seed.is_none() {
             let mut random = Zeroizing::new([0; 32]);
-            getrandom::fill(random.as_mut_slice()).ok()?;
+            hastmon_sys::random::fill(random.as_mut_slice()).ok()?;
             self.seed = Some(ApplyKey(random));
         }
         self.seed.as_ref().map(|seed| ApplyKey::derive(&*seed.0, &issued.to_be_bytes()))

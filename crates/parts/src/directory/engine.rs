@@ -99,16 +99,13 @@ mod whole;
 mod wire;
 mod writers;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use hastmon_sys::random::identifier as random;
+use hastmon_sys::sync::lock;
 use rustix::time::{ClockId, clock_gettime};
 
 pub(super) use self::handle::start;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn time_of_day() -> Duration {
     UNIX_EPOCH.elapsed().unwrap_or_default()
@@ -117,9 +114,4 @@ fn time_of_day() -> Duration {
 /// The processor time that this thread has used.
 fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
-
-/// An identifier. It is no secret, so the clock will do if the kernel has no random numbers.
-fn random() -> u64 {
-    getrandom::u64().unwrap_or_else(|_| index::mix(&[time_of_day().as_secs(), time_of_day().subsec_nanos().into()]))
 }

@@ -244,7 +244,7 @@ impl Definition {
         if *order == Initialization::Replica {
             return Ok(());
         }
-        let id = getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))? & !1;
+        let id = hastmon_sys::random::number()? & !1;
         // The flags mark the data as consistent and up to date.
         self.drbdmeta(&["set-gi", &format!("{id:016X}:0:0:0:1:1")])
     }

@@ -270,7 +270,7 @@ impl DrbdReplica {
             size: kernel::size(definition.minor),
             unchanged,
             stalled,
-            fresh: CopyId(getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?),
+            fresh: CopyId(hastmon_sys::random::number()?),
         };
         let decision = decide(goal, &facts, &self.evidence);
         self.store(&facts, &decision, definition.minor)?;

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use hastmon_replica::{Check, CopyState, Finding, Report, Warning, WarningKind};
 use hastmon_sys::program::now;
+use hastmon_sys::sync::lock;
 
 use self::logins::{Clients, Logins, application_client};
 use super::client::{DENIED, Error, LOCK_TIMEOUT, NO_SUCH_TABLE, Row, Session};
 use super::instance::{Instance, Mark, names};
-use super::link::locked;
 use super::proof::RECREATE_AFTER;
 use super::seal::Stamp;
 use super::settings::Line;
@@ -66,7 +66,7 @@ impl Extras {
 
     /// Call this when the server process has changed.
     pub(super) fn end_clients(&self) {
-        *locked(&self.clients) = Clients::default();
+        *lock(&self.clients) = Clients::default();
     }
 
     pub(super) fn complete(&self, report: &mut Report, ports: &[(String, u16)]) {
@@ -86,11 +86,11 @@ pub(super) fn sample(
     shared: &Mutex<Extras>,
     mut memory: Memory,
 ) -> Result<Sample, String> {
-    let (line, is_primary, mut extras) = (&instance.line, instance.has(Mark::Writable), locked(shared).clone());
-    let mut logins = Logins::new(std::mem::take(&mut *locked(&extras.clients)));
+    let (line, is_primary, mut extras) = (&instance.line, instance.has(Mark::Writable), lock(shared).clone());
+    let mut logins = Logins::new(std::mem::take(&mut *lock(&extras.clients)));
     let mut session = match logins.own(instance) {
         Err(error) if error.is_answer() => {
-            locked(shared).is_locked_out = DENIED.contains(&error.code);
+            lock(shared).is_locked_out = DENIED.contains(&error.code);
             return Ok(Sample { findings: vec![Finding::new(Check::Login, "", error)], memory, ..Sample::default() });
         }
         session => session?,
@@ -128,7 +128,7 @@ pub(super) fn sample(
         .risks
         .insert("upkeep", lasting.map(|error| format!("cannot examine its accounts, events and logs: {}", error.text)));
     let clients = logins.finish(session);
-    *locked(&extras.clients) = clients;
+    *lock(&extras.clients) = clients;
     if memory.next_start.is_due() {
         sample.findings.extend(memory.next_start.test(option_files(line), || {
             match line.load().and_then(|settings| settings.check(&line.data).map(|()| settings)) {
@@ -148,7 +148,7 @@ pub(super) fn sample(
             .collect();
         extras.peers_due = now() + PEER_INTERVAL;
     }
-    *locked(shared) = Extras { is_locked_out: false, ..extras };
+    *lock(shared) = Extras { is_locked_out: false, ..extras };
     Ok(Sample { memory, ..sample })
 }
 

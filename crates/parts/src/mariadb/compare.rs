@@ -28,6 +28,7 @@ use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
 use hastmon_sys::program::{now, sleep};
+use hastmon_sys::sync::lock;
 
 use self::digest::{Cursor, Digest, Range, Table};
 use self::suspects::{Suspects, Verdict};
@@ -35,7 +36,7 @@ use self::table_name::{Names, TableFile};
 use super::client::{Session, identifier, quote};
 use super::gtid::History;
 use super::instance::{Instance, LONG_TIMEOUT};
-use super::link::{locked, receive, send};
+use super::link::{receive, send};
 
 pub(super) const SERVICE: &str = "mariadb comparison";
 /// The time that a server should spend on one range. A change of the table's structure waits for that long.
@@ -223,6 +224,6 @@ impl<'a> Comparison<'a> {
 
     fn share<T>(&self, access: impl FnOnce(&mut Progress) -> T) -> Result<T, String> {
         let progress = self.progress.upgrade().ok_or("the comparison was cancelled")?;
-        Ok(access(&mut locked(&progress)))
+        Ok(access(&mut lock(&progress)))
     }
 }

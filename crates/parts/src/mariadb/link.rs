@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use hastmon_replica::CopyId;
 use hastmon_sys::poll;
 use hastmon_sys::program::{now, sleep};
+use hastmon_sys::sync::lock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -66,10 +67,6 @@ pub(super) struct Order {
 /// The latest message of one side, and its time.
 type Slot<T> = Option<(Duration, T)>;
 
-pub(super) fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(super) fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     socket.write_all((serde_json::to_string(message)? + "\n").as_bytes())
 }
@@ -110,22 +107,22 @@ impl Uplink {
         socket.set_read_timeout(Some(TIMEOUT))?;
         let mut input = BufReader::new(socket);
         while let Some(shared) = shared.upgrade() {
-            let status = locked(&shared).0.filter(|(at, _)| now() < *at + MAX_STATUS_AGE);
+            let status = lock(&shared).0.filter(|(at, _)| now() < *at + MAX_STATUS_AGE);
             send(socket, &status.map(|(_, status)| status))?;
             let order = receive(&mut input)?;
-            locked(&shared).1 = Some((now(), order));
+            lock(&shared).1 = Some((now(), order));
             sleep(INTERVAL);
         }
         Ok(())
     }
 
     pub(super) fn set_status(&self, status: Status) {
-        locked(&self.shared).0 = Some((now(), status));
+        lock(&self.shared).0 = Some((now(), status));
     }
 
     /// The primary's order, if it has arrived `within` this time.
     pub(super) fn order(&self, within: Duration) -> Option<Order> {
-        locked(&self.shared).1.clone().filter(|(at, _)| now() < *at + within).map(|(_, order)| order)
+        lock(&self.shared).1.clone().filter(|(at, _)| now() < *at + within).map(|(_, order)| order)
     }
 }
 
@@ -144,7 +141,7 @@ impl Downlinks {
     }
 
     pub(super) fn statuses(&self) -> Statuses {
-        locked(&self.shared).0.clone()
+        lock(&self.shared).0.clone()
     }
 
     /// Returns a function that waits for the next status of a streaming standby, and returns whether one has come. With
@@ -156,13 +153,13 @@ impl Downlinks {
             let counts = |(from, (at, status)): (&String, &(Duration, Status))| {
                 *at >= began && status.streams.is_some() && node.as_ref().is_none_or(|node| node == from)
             };
-            poll::until(began + INTERVAL * 2, POLL_INTERVAL * 2, || locked(&shared).0.iter().any(counts))
+            poll::until(began + INTERVAL * 2, POLL_INTERVAL * 2, || lock(&shared).0.iter().any(counts))
         }
     }
 
     /// Sets the answer, and accepts new streams.
     pub(super) fn publish(&self, order: &Order) {
-        locked(&self.shared).1.clone_from(order);
+        lock(&self.shared).1.clone_from(order);
         for stream in self.streams.try_iter() {
             let weak = Arc::downgrade(&self.shared);
             Job::start(move || Self::answer(&stream, &weak).map_err(|error| error.to_string()));
@@ -175,8 +172,8 @@ impl Downlinks {
         loop {
             let status: Option<Status> = receive(&mut input)?;
             let Some(shared) = shared.upgrade() else { return Ok(()) };
-            locked(&shared).0.extend(status.map(|status| (stream.peer.clone(), (now(), status))));
-            let order = locked(&shared).1.clone();
+            lock(&shared).0.extend(status.map(|status| (stream.peer.clone(), (now(), status))));
+            let order = lock(&shared).1.clone();
             send(&stream.socket, &order)?;
         }
     }

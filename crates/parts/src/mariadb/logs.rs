@@ -13,6 +13,7 @@ use super::client::{Error, Row, Session, quote};
 use super::instance::{data_entries, log_files, names};
 use super::log_end::INDEX;
 use super::settings::Line;
+use crate::shared::kept::bound::Disk;
 
 /// The logs may take this part of their file system, and no more than they leave free.
 const SHARE_DIVISOR: u64 = 10;
@@ -45,7 +46,7 @@ pub(super) fn cache_fault(line: &Line, variables: &Row) -> Option<String> {
 }
 
 fn lack_of_cache_space(data: &Path, tmpdir: &str) -> io::Result<Option<String>> {
-    let free = |path: &Path| statvfs(path).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    let free = |path: &Path| statvfs(path).map(|disk| Disk::from(&disk).free);
     let device = data.metadata()?.dev();
     let is_apart = |path: &&Path| path.metadata().is_ok_and(|found| found.dev() != device);
     let apart = tmpdir.split(':').map(Path::new).filter(is_apart);
@@ -71,9 +72,8 @@ fn lack_of_cache_space(data: &Path, tmpdir: &str) -> io::Result<Option<String>> 
 /// The server keeps any log that a connected replica still reads.
 pub(super) fn purge(line: &Line, session: &mut Session) -> Result<(), Error> {
     let oldest_kept = line.act(|data| {
-        let (logs, disk) = (log_files(data, "hastmon-bin")?, statvfs(data)?);
+        let (logs, Disk { size, free }) = (log_files(data, "hastmon-bin")?, Disk::from(&statvfs(data)?));
         let sizes: Vec<u64> = logs.iter().map(|name| data.join(name).metadata().map_or(0, |file| file.len())).collect();
-        let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
         let count = surplus(&sizes, size, free);
         Ok(logs.get(count).filter(|_| count > 0 && size > 0).cloned())
     })?;

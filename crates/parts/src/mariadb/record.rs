@@ -1,6 +1,7 @@
 //! hastmon's durable record of a copy. It is in the data directory, and no backup tool of MariaDB copies it.
 
 use hastmon_replica::CopyId;
+pub(super) use hastmon_sys::random::number as random;
 use serde::{Deserialize, Serialize};
 
 use super::gtid::History;
@@ -141,10 +142,6 @@ impl Record {
     pub(super) const fn is_rebuilding(&self) -> bool {
         matches!(self.stage, Stage::Leaving | Stage::Cloning)
     }
-}
-
-pub(super) fn random() -> Result<u64, String> {
-    getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))
 }
 
 /// A random server ID. It is above the numbers that people choose.

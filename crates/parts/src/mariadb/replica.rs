@@ -11,6 +11,7 @@ use std::time::Duration;
 use hastmon_replica::{ClientWrites, CopyState, Evidence, Goal, Replica, Report, WarningKind};
 use hastmon_sys::account::Account;
 use hastmon_sys::program::now;
+use hastmon_sys::sync::lock;
 
 use self::action::Actions;
 use self::primary::Primary;
@@ -23,7 +24,7 @@ use super::gtid::{History, server_of};
 use super::instance::{
     Instance, Mark, OWN_DIRECTORY, TIMEOUT, data_entries, has_closed_log, has_no_data, process_in, read_record,
 };
-use super::link::{Order, Status, Uplink, locked};
+use super::link::{Order, Status, Uplink};
 use super::observe::Observation;
 use super::record::Record;
 use super::settings::{Line, SYNC_RELAY_LOG};
@@ -141,10 +142,10 @@ impl Replica for MariadbReplica {
         let mut report = self.auditor.complete((report, is_prepared), &Evidence::default(), |memory| {
             let (instance, setup, extras) = (self.instance.clone(), self.setup.clone(), Arc::clone(&self.extras));
             let ports = self.evidence.ports.clone();
-            locked(&extras).set_goal(goal);
+            lock(&extras).set_goal(goal);
             move || audit::sample(&instance, (&setup, &ports), &extras, memory)
         });
-        locked(&self.extras).complete(&mut report, &self.evidence.ports);
+        lock(&self.extras).complete(&mut report, &self.evidence.ports);
         if let Some(primary) = &self.running.primary {
             report.audit.findings.extend(primary.finding());
             self.running.tables.complete(&self.instance, &mut report);
@@ -222,7 +223,7 @@ impl MariadbReplica {
         let process = self.instance.server().main()?;
         if self.running.process != process {
             (self.running, self.changed_at) = (Running { process, ..Running::default() }, now());
-            locked(&self.extras).end_clients();
+            lock(&self.extras).end_clients();
         }
         let is_ending = self.instance.has(Mark::Ending);
         let reading =
@@ -279,7 +280,7 @@ impl MariadbReplica {
         if running.query.is_none() && running.error.as_ref().is_none_or(|(at, _)| now() >= *at + IDLE_INTERVAL) {
             let (instance, session, goal) = (self.instance.clone(), running.session.take(), goal.clone());
             let errands = Errands {
-                restores_account: std::mem::take(&mut locked(&self.extras).is_locked_out),
+                restores_account: std::mem::take(&mut lock(&self.extras).is_locked_out),
                 ends_waiting_commits: running.primary.as_mut().is_some_and(Primary::take_blockage),
             };
             running.query = Some(Job::start(move || Ok(query(&instance, session, &goal, errands))));

@@ -8,10 +8,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use hastmon_sys::program::{PATH, RunOutput, last_lines, now, run};
+use hastmon_sys::sync::lock;
 
 use crate::{Part, PartState};
 
@@ -316,7 +317,7 @@ impl Part for Ocf {
     }
 
     fn refusal(&self) -> Option<String> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.refusal).clone()
     }
 
     fn stop_was_interrupted(&self) -> bool {
@@ -350,8 +351,7 @@ impl Part for Ocf {
         let is_refused =
             matches!(exit_code(&result), Some(code::ARGUMENTS | code::NOT_INSTALLED | code::NOT_CONFIGURED));
         self.stop_was_interrupted.store(exit_code(&result).is_none(), Ordering::Relaxed);
-        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) =
-            is_refused.then(|| self.failure("stop", &result));
+        *lock(&self.refusal) = is_refused.then(|| self.failure("stop", &result));
         match exit_code(&result) {
             Some(code::SUCCESS | code::NOT_RUNNING) => Ok(()),
             // Its files may be on a disk that another node has now.

@@ -166,7 +166,7 @@ pub(super) fn copy_id(instance: &Instance, node: &str, may_assign: bool) -> Resu
     if stored.is_some() || !may_assign {
         return Ok(stored);
     }
-    let id = CopyId(getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?);
+    let id = CopyId(hastmon_sys::random::number()?);
     files::replace(&path, format!("{id}{owner}"))?;
     Ok(Some(id))
 }

@@ -9,6 +9,7 @@ use super::instance::{Instance, output};
 use super::processes::Postmaster;
 use super::side::Entry;
 use super::{files, permissions};
+use crate::shared::kept::bound::Disk;
 
 /// A value of `synchronous_standby_names` that no standby matches, so that no commit is acknowledged.
 pub(super) const BLOCKED: &str = "hastmon_blocks_commits";
@@ -166,7 +167,7 @@ pub(super) fn write_cluster(instance: &Instance) -> Result<bool, String> {
 pub(super) fn slot_limit_mb(instance: &Instance) -> Result<u64, String> {
     let wal = instance.data.join("pg_wal");
     let disk = rustix::fs::statvfs(&wal).map_err(|error| files::cannot("read", &wal)(error.into()))?;
-    Ok((disk.f_blocks.saturating_mul(disk.f_frsize) >> 20) / SLOT_SHARE_DIVISOR)
+    Ok((Disk::from(&disk).size >> 20) / SLOT_SHARE_DIVISOR)
 }
 
 /// Writes the main configuration file and returns its path.

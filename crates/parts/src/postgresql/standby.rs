@@ -11,6 +11,7 @@ use super::replay::ReplayRate;
 use super::settings::{BLOCKED, Source};
 use super::wal::parse_lsn;
 use crate::shared::disk::MIN_FREE_BYTES;
+use crate::shared::kept::bound::Disk;
 use crate::shared::unchanged::Unchanged;
 
 /// With more received WAL than this still to replay, a promotion could exceed the default `start_timeout`.
@@ -115,7 +116,7 @@ impl Standby {
         let backlog = sample.received - sample.replayed.offset;
         let wal = instance.data.join("pg_wal");
         let disk = rustix::fs::statvfs(&wal);
-        let (state, detail) = if disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES) {
+        let (state, detail) = if disk.is_ok_and(|disk| Disk::from(&disk).free < MIN_FREE_BYTES) {
             (CopyState::Failed, Some(format!("the file system of {} is full", wal.display())))
         } else if sample.is_paused {
             let is_offered = !has_primary && self.knows_end && backlog <= MAX_REPLAY_BACKLOG;

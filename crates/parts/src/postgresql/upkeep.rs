@@ -3,11 +3,12 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_replica::{CopyId, Report, Warning, WarningKind};
 use hastmon_sys::program::now;
+use hastmon_sys::sync::lock;
 use postgres_protocol::escape::escape_literal;
 use postgres_protocol::password::scram_sha_256;
 use rustix::fs::OFlags;
@@ -119,11 +120,7 @@ impl Upkeep {
             };
             let slots = keep_slots(&mut connection, &cluster, copy);
             if is_promoted {
-                keep_role(
-                    &mut connection,
-                    &cluster.password,
-                    &mut role.lock().unwrap_or_else(PoisonError::into_inner),
-                )?;
+                keep_role(&mut connection, &cluster.password, &mut lock(&role))?;
             }
             let rejected = access::update((&instance, &postmaster), &cluster, &mut connection, is_first)?;
             main?;

@@ -222,9 +222,7 @@ impl Instance {
             create_runtime_directory(&file, &settings, &account)
                 .map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        let mut random = [0; 16];
-        getrandom::fill(&mut random).map_err(|error| format!("cannot create a password: {error}"))?;
-        let random = format!("{:032x}", u128::from_le_bytes(random));
+        let random = hastmon_sys::random::token().map_err(|error| format!("cannot create a password: {error}"))?;
         let (user, password) = settings.login(&random);
         let parent = self.directory.parent().map_or(Ok(()), fs::create_dir_all);
         let created = parent.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&self.directory));

@@ -21,6 +21,7 @@ pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
 pub(crate) use self::waits::Waits;
 use crate::shared::hazards::Hazards;
 use crate::shared::job::Job;
+use crate::shared::kept::bound::Disk;
 use crate::shared::replica::ReplicaSetup;
 
 /// The time between two rounds.
@@ -283,7 +284,7 @@ fn why_unreached(hosts: &[String], port: u16) -> Option<String> {
 /// Describes a lack of space on the file system of `path`, which holds `what`. The server may need `wanted` more bytes.
 pub(crate) fn lack_of_space(what: &str, path: &Path, wanted: u64) -> Option<String> {
     let disk = rustix::fs::statvfs(path).ok()?;
-    let [free, size] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    let Disk { size, free } = Disk::from(&disk);
     let left = if free < wanted.min(size / SPARE_DIVISOR) {
         format!("{} MB", free >> 20)
     } else if disk.f_ffree < SPARE_INODES.min(disk.f_files / SPARE_DIVISOR) {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use hastmon_sys::sync::lock;
 
 /// How many streams may wait for a service. Further ones are refused, so that a stuck part uses up no descriptors.
 const BACKLOG: usize = 16;
@@ -47,7 +49,7 @@ impl Channel {
     #[must_use]
     pub fn listen(&self, service: &str) -> Receiver<Stream> {
         let (sender, streams) = mpsc::sync_channel(BACKLOG);
-        self.services.0.lock().unwrap_or_else(PoisonError::into_inner).insert(service.to_owned(), sender);
+        lock(&self.services.0).insert(service.to_owned(), sender);
         streams
     }
 }
@@ -124,7 +126,7 @@ impl Services {
     /// # Errors
     /// If the service is not offered, or too many streams wait for it.
     pub fn deliver(&self, stream: Stream) -> Result<(), ConnectError> {
-        let services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let services = lock(&self.0);
         let service = services.get(&stream.service).ok_or(ConnectError::NotListening)?;
         service.try_send(stream).map_err(|_| ConnectError::NotListening)
     }

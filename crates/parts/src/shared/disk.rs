@@ -6,16 +6,18 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use hastmon_replica::{CopyState, DiskFault, Origin, Report};
 use hastmon_sys::files;
 use hastmon_sys::program::{now, sleep};
+use hastmon_sys::sync::lock;
 use rustix::fs::{Access, OFlags, access, major, minor, statvfs};
 use rustix::io::Errno;
 
+use crate::shared::kept::bound::Disk;
 use crate::shared::unchanged::Unchanged;
 
 /// The pause between two rounds, and the time after which a write is overdue. Together they are less than the time in
@@ -82,13 +84,9 @@ impl State {
 }
 
 impl DiskWatch {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Call it as the server's user. The watch ends with the server, because its files would prevent an unmount.
     pub(crate) fn set_running(&self, layout: Layout, data: &Path, is_running: bool) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         state.is_wanted = is_running;
         data.clone_into(&mut state.data);
         if is_running && !state.has_thread {
@@ -99,14 +97,14 @@ impl DiskWatch {
 
     /// Whether [`complete`](Self::complete) would add no fault.
     pub(crate) fn is_sound(&self) -> bool {
-        let state = self.state();
+        let state = lock(&self.0);
         state.found.is_none() && state.pending.as_ref().is_none_or(|test| now() <= test.began + SLOW_AFTER)
     }
 
     /// Adds the present fault to a report. Never waits for a disk.
     #[must_use]
     pub fn complete(&self, mut report: Report) -> Report {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let overdue = state.pending.clone().filter(|test| now() > test.began + SLOW_AFTER).map(|test| {
             // NFS, ZFS and Btrfs have no block device of their own, so the WAL shows their progress.
             let writes = test.device.and_then(completed_writes).or(report.position.map(|at| at.offset));
@@ -130,7 +128,7 @@ impl DiskWatch {
         loop {
             let found = self.round(layout, data, &mut open);
             let is_lasting = failing.age(found.as_ref().is_some_and(|(fault, _)| fault.is_failure())) >= ERROR_TIME;
-            let mut state = self.state();
+            let mut state = lock(&self.0);
             if !state.is_wanted || Arc::strong_count(&self.0) == 1 {
                 *state = State::default();
                 return;
@@ -145,7 +143,7 @@ impl DiskWatch {
     /// Tests each file system of the server. `open` has the test file of each device.
     fn round(&self, layout: Layout, data: &Path, open: &mut BTreeMap<u64, File>) -> Option<(DiskFault, PathBuf)> {
         let begin = |directory: &Path, device| {
-            self.state().pending = Some(Test { began: now(), directory: directory.to_owned(), device });
+            lock(&self.0).pending = Some(Test { began: now(), directory: directory.to_owned(), device });
         };
         begin(data, None);
         let (mut seen, mut worst) = (BTreeSet::new(), None);
@@ -170,7 +168,7 @@ impl DiskWatch {
 fn space(directory: &Path) -> io::Result<Option<DiskFault>> {
     let disk = statvfs(directory)?;
     let has_inodes = disk.f_files == 0 || disk.f_favail > 0;
-    let free = if has_inodes { disk.f_bavail.saturating_mul(disk.f_frsize) } else { 0 };
+    let free = if has_inodes { Disk::from(&disk).free } else { 0 };
     // Some file systems report no size.
     Ok(judge_space(free).filter(|_| disk.f_blocks > 0))
 }

@@ -154,10 +154,7 @@ impl Survey {
 
     fn disk(&self) -> Disk {
         let found = self.root.ancestors().find(|path| path.exists()).and_then(|path| rustix::fs::statvfs(path).ok());
-        found.map_or_else(Disk::default, |found| Disk {
-            size: found.f_blocks.saturating_mul(found.f_frsize),
-            free: found.f_bavail.saturating_mul(found.f_frsize),
-        })
+        found.map_or_else(Disk::default, |found| Disk::from(&found))
     }
 
     fn enforce(&mut self, planned: u64) {

@@ -74,7 +74,7 @@ impl<'a> Console<'a> {
         // Otherwise the kernel could deliver a PAUSE long after the session has ended, and so after the RESUME.
         rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO))?;
         stream.set_write_timeout(Some(login.within))?;
-        let name = format!("hastmon-{:016x}", getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?);
+        let name = format!("hastmon-{:016x}", hastmon_sys::random::number().map_err(io::Error::other)?);
         let mut console = Self { login, addresses: addresses.to_vec(), name, stream, input: BytesMut::new(), deadline };
         console.log_in()?;
         Ok(console)

@@ -185,7 +185,7 @@ impl Cluster {
             return None;
         }
         shell("ip link set lo up; mount -t tmpfs -o mode=755 none /run; mount -t tmpfs -o mode=755 none /var/log");
-        let resource = format!("db{}", getrandom::u32().unwrap());
+        let resource = format!("db{}", hastmon_sys::random::identifier() >> 32);
         let channels = Channel::in_process(NAMES).into_iter().take(count).enumerate();
         let nodes = channels.map(|(index, channel)| Node::new(index, count, &resource, channel)).collect();
         Some(Self {

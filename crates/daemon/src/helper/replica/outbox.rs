@@ -3,13 +3,14 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
 use hastmon_host::os::clock;
 use hastmon_parts::disk::DiskWatch;
 use hastmon_replica::{CopyState, DiskFault, Goal, Report};
+use hastmon_sys::sync::lock;
 
 /// A step is stuck if no report has come for this long. It should take about a second at most.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
@@ -35,7 +36,7 @@ impl Outbox {
     }
 
     pub(super) fn send(&self, id: u64, report: &Report) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.last);
         self.write(id, report);
         *last = Some((clock::now(), id, report.clone()));
     }
@@ -46,7 +47,7 @@ impl Outbox {
     }
 
     fn time_until_stuck(&self) -> Duration {
-        match &*self.last.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*lock(&self.last) {
             Some((reported_at, ..)) => STUCK_AFTER.saturating_sub(clock::now().since(*reported_at)),
             None => Duration::ZERO,
         }
@@ -57,7 +58,7 @@ impl Outbox {
     pub(super) fn cover_stuck_steps(&self, is_sound_primary: impl Fn() -> bool) {
         let (_open, never) = mpsc::channel::<()>();
         while never.recv_timeout(self.time_until_stuck().max(CHECK_INTERVAL)).is_err() {
-            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = lock(&self.last);
             let Some((_, id, sent)) = last.as_mut().filter(|last| clock::now().since(last.0) > STUCK_AFTER) else {
                 continue;
             };

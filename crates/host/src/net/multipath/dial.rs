@@ -74,7 +74,8 @@ impl DialRequest {
             return Ok((PeerLink::Single(session), answer));
         }
         // The number must not be guessable.
-        let number = getrandom::u64().map_err(|_| NetError::from(std::io::Error::other("no random numbers")))?;
+        let number =
+            hastmon_sys::random::number().map_err(|_| NetError::from(std::io::Error::other("no random numbers")))?;
         Box::pin(Rc::new(MultipathDialer { request: self, number, node: RefCell::default() }).open()).await
     }
 

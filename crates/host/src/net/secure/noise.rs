@@ -100,7 +100,7 @@ pub(super) fn respond(
         messages.push(sealed);
     }
     // Randomize the order. Earlier versions read only the first copy and reconnect, so they soon get the right one.
-    if messages.len() > 1 && getrandom::u64().is_ok_and(|number| number % 2 == 0) {
+    if messages.len() > 1 && hastmon_sys::random::number().is_ok_and(|number| number % 2 == 0) {
         messages.reverse();
     }
     let both = [NOISE, SECOND_NOISE].into_iter().zip(&messages);

@@ -139,7 +139,7 @@ impl DataPeer {
     pub async fn call(&self, helper: &str) -> Result<Admitted, AdmissionError> {
         let steps = async {
             let mut key = StreamKey::default();
-            getrandom::fill(&mut key).map_err(failed)?;
+            hastmon_sys::random::fill(&mut key).map_err(failed)?;
             let _offer = self.offers.add(self.offer(&Sha256::digest(key)));
             let (session, reply) = self.request(&List::new().with_str(HELPER, helper).with_u8s(KEY, &key)).await?;
             if !reply.flag(ACCEPTED) {

@@ -14,9 +14,10 @@ mod syslog;
 mod syslog_socket;
 
 use std::io::{self, Write};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex};
 
 use hastmon_core::time::Duration;
+use hastmon_sys::sync::lock;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use crate::os::clock;
@@ -68,7 +69,7 @@ pub fn use_nonblocking_sink(foreground: bool) -> io::Result<()> {
         // A thread does the writing, so that a stuck reader never blocks the caller. It has its own descriptor, because
         // it must not hold std's lock on stderr while it is blocked.
         let stderr = std::os::fd::AsFd::as_fd(&io::stderr()).try_clone_to_owned()?;
-        *LOGGER.lock() = Sink::Queue(Queue::new(stderr));
+        *lock(&LOGGER.sink) = Sink::Queue(Queue::new(stderr));
     } else {
         to_syslog();
     }
@@ -99,7 +100,7 @@ pub fn report(text: &str) {
 /// Starts the stderr thread now and keeps it running. It inherits the caller's scheduling, so call this before raising
 /// the priority.
 pub fn keep_thread() {
-    if let Sink::Queue(queue) = &*LOGGER.lock() {
+    if let Sink::Queue(queue) = &*lock(&LOGGER.sink) {
         queue.start_thread(true);
     }
 }
@@ -114,13 +115,13 @@ pub fn to_syslog() {
         log::warn!("No system log at {paths}: {error}. Start syslogd; up to {kib} KiB of lines wait for it.");
     }
     flush();
-    *LOGGER.lock() = Sink::Syslog(syslog);
+    *lock(&LOGGER.sink) = Sink::Syslog(syslog);
 }
 
 /// Retries the lines that syslog has not accepted, and cleans up an exited log thread. Call it at each heartbeat, so
 /// that the end of a burst does not wait for the next event. It is cheap when nothing is pending.
 pub fn retry() {
-    match &mut *LOGGER.lock() {
+    match &mut *lock(&LOGGER.sink) {
         Sink::Stderr => {}
         Sink::Queue(queue) => queue.reap_thread(),
         Sink::Syslog(syslog) => syslog.drain(),
@@ -129,7 +130,7 @@ pub fn retry() {
 
 /// Waits until all lines are out, at most 1 s. To be called before the process exits.
 pub fn flush() {
-    match &mut *LOGGER.lock() {
+    match &mut *lock(&LOGGER.sink) {
         Sink::Stderr => {}
         Sink::Queue(queue) => queue.flush(FLUSH_LIMIT),
         Sink::Syslog(syslog) => syslog.flush(clock::now() + FLUSH_LIMIT),
@@ -152,12 +153,6 @@ fn log_panics() {
     }));
 }
 
-impl Logger {
-    fn lock(&self) -> MutexGuard<'_, Sink> {
-        self.sink.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Log for Logger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.level() <= log::max_level()
@@ -169,7 +164,7 @@ impl Log for Logger {
         }
         // Format before taking the lock, because formatting may itself log or panic.
         let text = line::format(resource_of(record), *record.args());
-        match &mut *self.lock() {
+        match &mut *lock(&self.sink) {
             // If stderr is gone, the error cannot be reported anywhere.
             Sink::Stderr => drop(io::stderr().write_all(stderr_line(record.level(), &text).as_bytes())),
             Sink::Queue(queue) => queue.push(stderr_line(record.level(), &text).as_bytes()),

@@ -5,10 +5,11 @@
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::{mem, thread};
 
 use hastmon_core::time::Duration;
+use hastmon_sys::sync::lock;
 use rustix::event::{PollFd, PollFlags, poll};
 
 /// The queue size in bytes, a few hundred lines. A burst fits, and a stuck reader costs little memory.
@@ -67,7 +68,7 @@ impl Queue {
 
     /// Starts the thread unless it is running. If that fails, the lines stay queued and the next line tries again.
     pub(super) fn start_thread(&self, stays: bool) {
-        let mut state = self.shared.lock();
+        let mut state = lock(&self.shared.state);
         if state.has_thread {
             return;
         }
@@ -82,12 +83,12 @@ impl Queue {
 
     /// Frees the memory of a thread that has exited.
     pub(super) fn reap_thread(&self) {
-        self.shared.lock().join_ended();
+        lock(&self.shared.state).join_ended();
     }
 
     /// Adds a line that ends with a newline, or counts it as lost if the queue is full.
     pub(super) fn push(&self, line: &[u8]) {
-        let mut state = self.shared.lock();
+        let mut state = lock(&self.shared.state);
         if state.pending.len() + line.len() <= PENDING_BYTES_MAX {
             state.pending.extend_from_slice(line);
         } else {
@@ -102,25 +103,18 @@ impl Queue {
     /// Waits until all lines are written, at most for `limit`.
     pub(super) fn flush(&self, limit: Duration) {
         let waiting = |state: &mut State| state.writing || !state.is_empty();
-        if waiting(&mut self.shared.lock()) {
+        if waiting(&mut lock(&self.shared.state)) {
             // Starting a thread for the last line may have failed.
             self.start_thread(false);
         }
-        let _ = self.shared.changed.wait_timeout_while(self.shared.lock(), limit, waiting);
+        let _ = self.shared.changed.wait_timeout_while(lock(&self.shared.state), limit, waiting);
     }
 }
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.shared.lock().closed = true;
+        lock(&self.shared.state).closed = true;
         self.shared.changed.notify_all();
-    }
-}
-
-impl Shared {
-    /// Nothing that holds the lock can leave the state half changed, so a panic elsewhere does not matter.
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -131,7 +125,7 @@ fn write_while_lines_come(shared: &Shared, mut out: impl Write + AsFd, idle: Dur
     let mut lost = 0;
     loop {
         let has_nothing = |state: &mut State| state.is_empty() && !state.closed;
-        let waited = shared.changed.wait_timeout_while(shared.lock(), idle, has_nothing);
+        let waited = shared.changed.wait_timeout_while(lock(&shared.state), idle, has_nothing);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if state.is_empty() {
             state.has_thread = false;
@@ -151,7 +145,7 @@ fn write_while_lines_come(shared: &Shared, mut out: impl Write + AsFd, idle: Dur
         if lost > 0 && write_whole(&mut out, note_of_lost(lost).as_bytes()) {
             lost = 0;
         }
-        shared.lock().writing = false;
+        lock(&shared.state).writing = false;
         shared.changed.notify_all();
     }
 }

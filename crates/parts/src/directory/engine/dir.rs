@@ -15,6 +15,7 @@ use rustix::io::Errno;
 
 use super::index::{mix, short_mix};
 use super::time_of_day;
+use crate::shared::kept::bound::Disk;
 
 /// A standby leaves a fiftieth of its disk free, or this many bytes if that is less. The state directory or a database
 /// may be on the same disk.
@@ -190,8 +191,8 @@ impl Dir {
     /// Fails unless `bytes` can be written without filling the disk.
     pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
         let disk = fs::fstatvfs(self)?;
-        let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / RESERVE_DIVISOR).min(MAX_RESERVE);
-        let fits = disk.f_blocks == 0 || disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes.saturating_add(reserve);
+        let Disk { size, free } = Disk::from(&disk);
+        let fits = size == 0 || free >= bytes.saturating_add((size / RESERVE_DIVISOR).min(MAX_RESERVE));
         let has_inodes = disk.f_ffree >= (disk.f_files / RESERVE_DIVISOR).min(MAX_RESERVED_INODES);
         if fits && has_inodes { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }

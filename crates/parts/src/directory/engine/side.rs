@@ -292,9 +292,7 @@ impl Inventory {
             let Some(dir) = if_present(side.enter(category.name(), false))? else { continue };
             let (path, mut all, mut sum) = (side.path.join(category.name()), batches(&dir)?, Amount::default());
             all.retain(|(name, _)| has_files(&dir, name));
-            let found = fstatvfs(&dir)?;
-            let [size, free] = [found.f_blocks, found.f_bavail].map(|blocks| blocks.saturating_mul(found.f_frsize));
-            let (disk, mut folders) = (Disk { size, free }, Vec::new());
+            let (disk, mut folders) = (Disk::from(&fstatvfs(&dir)?), Vec::new());
             let needs_sizes = category == KeptCategory::Deleted && crowds(disk, u64::MAX);
             for (name, age) in &all {
                 let known = if needs_sizes { None } else { earlier.amounts.get(&path.join(name)) };

@@ -133,9 +133,8 @@ fn copy_aside(shared: &Shared, peer: &Peer, directory: &Key) -> io::Result<()> {
 /// because they would lead a server on the copy to the files of the running one.
 fn copy(access: &mut Access, directory: &Key, files: &[(Key, Entry)], place: &Dir, peer: &Peer) -> io::Result<()> {
     let sizes = files.iter().filter_map(|(key, _)| Some(access.stat(key).ok()??.allocated()));
-    let (bytes, found) = (sizes.fold(0, u64::saturating_add), fstatvfs(place)?);
-    let [size, free] = [found.f_blocks, found.f_bavail].map(|blocks| blocks.saturating_mul(found.f_frsize));
-    if size > 0 && !bound::has_room(&[], Disk { size, free }, bytes) {
+    let (bytes, disk) = (sizes.fold(0, u64::saturating_add), Disk::from(&fstatvfs(place)?));
+    if disk.size > 0 && !bound::has_room(&[], disk, bytes) {
         return Err(ErrorKind::StorageFull.into());
     }
     let make = |access: &mut Access, key: &Key, parent: &Dir, name: &[u8]| {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use hastmon_sys::program::now;
+use hastmon_sys::sync::lock;
 
 use super::catalog::Catalog;
 use super::change::{Cause, Change, Extent, Place};
@@ -12,7 +13,6 @@ use super::table_name::TableFile;
 use super::{Comparison, Progress, Reading, SERVICE, changed, definition, journal, unlogged};
 use crate::mariadb::client::{Error, Session};
 use crate::mariadb::instance::Instance;
-use crate::mariadb::link::locked;
 use crate::mariadb::proof::row::time_of_day;
 use crate::mariadb::record::Damage;
 use crate::shared::channel::Channel;
@@ -48,7 +48,7 @@ type Difference = (String, Change);
 
 impl Rounds {
     fn with<T>(&self, instance: &Instance, work: impl FnOnce(&mut Catalog) -> Result<T, String>) -> Result<T, String> {
-        let mut slot = locked(&self.0);
+        let mut slot = lock(&self.0);
         let catalog = match &mut *slot {
             Some(catalog) => catalog,
             none => none.insert(Catalog::load(instance)?),
@@ -94,7 +94,7 @@ impl Rounds {
             Some(Err(why)) => eprintln!("cannot update the list of tables: {why}"),
             Some(Ok(())) => {}
         }
-        let mut slot = locked(&self.0);
+        let mut slot = lock(&self.0);
         let Some(catalog) = slot.as_mut() else { return Ok(true) };
         unlogged::note(instance, session, catalog, Place::FormerPrimary)?;
         if is_logged { journal::write(instance, session, catalog) } else { Ok(true) }

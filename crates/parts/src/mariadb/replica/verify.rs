@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hastmon_sys::program::now;
+use hastmon_sys::sync::lock;
 
 use crate::mariadb::client::Session;
 use crate::mariadb::compare::round::{Compared, Peer, Rounds};
 use crate::mariadb::compare::{Progress, digest};
 use crate::mariadb::instance::Instance;
-use crate::mariadb::link::{Order, locked};
+use crate::mariadb::link::Order;
 use crate::mariadb::observe::Observation;
 use crate::mariadb::proof::Proof;
 use crate::mariadb::proof::row::read_row;
@@ -96,7 +97,7 @@ impl Verifier {
         }
         // After a crash, the checks do not wait for a test commit.
         let has_crashed = self.has_crashed == Some(true);
-        locked(&self.progress).is_hurried = is_moving || has_crashed;
+        lock(&self.progress).is_hurried = is_moving || has_crashed;
         let Some(order) = order else { return };
         if self.job.is_some() || self.damage.is_some() {
             return;
@@ -139,7 +140,7 @@ impl Verifier {
         self.is_unfinished = matches!(checked, Checked::Compared(Compared::Unfinished));
         // Further tables may have changed during a long check, so its warning lasts until the next has ended.
         if now() < self.began + WARN_AFTER && !self.is_unfinished {
-            (self.unconfirmed_since, *locked(&self.progress)) = (None, Progress::default());
+            (self.unconfirmed_since, *lock(&self.progress)) = (None, Progress::default());
         }
         let time = self.last_begun.map_or(0, |proof| proof.time);
         match checked {
@@ -167,7 +168,7 @@ impl Verifier {
     }
 
     pub(super) fn warning(&self) -> Option<String> {
-        let progress = locked(&self.progress);
+        let progress = lock(&self.progress);
         self.unconfirmed_since.filter(|since| progress.is_suspect || now() >= *since + WARN_AFTER)?;
         Some(match (&self.error, &progress.table) {
             (Some(why), _) => format!("its tables cannot be compared with the primary's: {why}"),

@@ -4,8 +4,9 @@
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use hastmon_sys::sync::lock;
 use rustix::process::Pid;
 
 static ABANDONED: Mutex<Vec<Attempt>> = Mutex::new(Vec::new());
@@ -43,14 +44,14 @@ impl Drop for PendingLogin {
         if let Some(attempt) = self.0.take() {
             // The backend exits as soon as it reads, unless it has done so already.
             let _ = attempt.stream.shutdown(Shutdown::Write);
-            ABANDONED.lock().unwrap_or_else(PoisonError::into_inner).push(attempt);
+            lock(&ABANDONED).push(attempt);
         }
     }
 }
 
 /// The target of each abandoned login that the server still has.
 pub(super) fn targets(server: Pid) -> Vec<String> {
-    let mut all = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = lock(&ABANDONED);
     all.retain_mut(Attempt::has_backend);
     all.iter().filter(|attempt| attempt.server == server).map(|attempt| attempt.target.clone()).collect()
 }

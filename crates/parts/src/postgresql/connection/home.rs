@@ -4,11 +4,12 @@
 //! PostgreSQL does not drop, rename, move or copy a database that has a session. The lasting session notices such a
 //! statement, and chooses another database for all threads.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use hastmon_sys::poll;
 use hastmon_sys::program::now;
+use hastmon_sys::sync::lock;
 use rustix::process::Pid;
 
 use super::{Connection, RELOADED_AT, USUAL_DATABASE};
@@ -104,8 +105,4 @@ impl Home {
 
 fn find(server: Pid) -> Option<Arc<Shared>> {
     lock(&HOMES).iter().filter(|(pid, _)| *pid == server).find_map(|(_, home)| home.upgrade())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -55,9 +55,8 @@ fn start(
         return Ok(Some(format!("it cannot write to its logfile {}", log.display())));
     }
     let socket = Path::new(&settings.socket()).with_file_name(format!("hm{}.test", settings.port()));
-    let mut random = [0; 16];
-    getrandom::fill(&mut random).map_err(|error| format!("cannot create a password: {error}"))?;
-    let mut text = settings.launch_text(config, &format!("{:032x}", u128::from_le_bytes(random)), None) + WITHOUT_FILES;
+    let random = hastmon_sys::random::token().map_err(|error| format!("cannot create a password: {error}"))?;
+    let mut text = settings.launch_text(config, &random, None) + WITHOUT_FILES;
     text +=
         &format!("unixsocket {}\npidfile \"\"\nlogfile \"\"\nsyslog-enabled no\n", quote(&socket.to_string_lossy()));
     let other_port = |name, default| (settings.get(name).unwrap_or(default) != "0").then(free_port).transpose();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rustix::fs::StatVfs;
+
 /// The number of redundant entries. They only serve to examine the last few failovers.
 const MAX_REDUNDANT: usize = 3;
 /// The number of all entries. `status` lists each one.
@@ -42,6 +44,15 @@ pub(crate) struct Facts {
 pub(crate) struct Disk {
     pub(crate) size: u64,
     pub(crate) free: u64,
+}
+
+impl From<&StatVfs> for Disk {
+    fn from(found: &StatVfs) -> Self {
+        Self {
+            size: found.f_blocks.saturating_mul(found.f_frsize),
+            free: found.f_bavail.saturating_mul(found.f_frsize),
+        }
+    }
 }
 
 impl Disk {
