@@ -53,6 +53,15 @@ pub fn replace_file(path: &Path, content: impl AsRef<[u8]>, how: Replace) -> io:
     StagedFile::new(path, content.as_ref(), how)?.commit()
 }
 
+/// Like [`replace_file`], but creates the directory, and leaves a file with this text alone. Returns whether it wrote.
+pub fn update_file(path: &Path, text: &str, how: Replace) -> io::Result<bool> {
+    if read_text(path).is_ok_and(|found| found == text) {
+        return Ok(false);
+    }
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    replace_file(path, text, how).map(|()| true)
+}
+
 /// A complete new file that has not replaced the old one yet. Dropping it removes it.
 pub struct StagedFile {
     temporary: PathBuf,

@@ -28,6 +28,12 @@ pub fn run_in(path: &OsStr, arguments: &[&str], within: Option<Duration>) -> io:
     program::run(command(arguments).env("PATH", path), within)
 }
 
+/// Like [`run`], for a command that must succeed. The error has `prefix` before the reason that systemctl gives.
+pub fn require(prefix: &str, arguments: &[&str], within: Option<Duration>) -> Result<(), String> {
+    let ran = run(arguments, within).map_err(|error| format!("cannot run systemctl: {error}"))?;
+    if ran.succeeded() { Ok(()) } else { Err(format!("{prefix}{}", ran.reason())) }
+}
+
 /// Whether systemd is shutting the host down. Waits for its answer without a time limit.
 pub fn is_host_stopping() -> bool {
     run(&["is-system-running"], None).is_ok_and(|ran| ran.output.trim() == "stopping")

@@ -1,6 +1,5 @@
 //! The files under /run through which the replica helper, the hooks and DRBD's fence-peer handler inform each other.
 
-use std::fs;
 use std::path::PathBuf;
 
 use hastmon_sys::files::{self, Replace};
@@ -53,8 +52,7 @@ impl Notes {
     /// Writes a note, or removes it if there is no text.
     pub(super) fn set(&self, note: Note, text: Option<&str>) -> Result<(), String> {
         let path = self.path(note);
-        let write =
-            |text| fs::create_dir_all(DIRECTORY).and_then(|()| files::replace_file(&path, text, Replace::UNSYNCED));
+        let write = |text| files::update_file(&path, text, Replace::UNSYNCED).map(drop);
         text.map_or_else(|| files::remove(&path), write)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))
     }

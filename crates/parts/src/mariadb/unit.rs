@@ -1,10 +1,9 @@
 //! Turns the distribution's mariadb.service into a stand-in. It starts no server, also at boot, but passes stops and
 //! restarts on to hastmon. Package upgrades and units that require it therefore keep working.
 
-use std::fs;
 use std::path::Path;
 
-use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::files::{self, Replace, update_file};
 
 use super::instance::{Instance, Mark};
 use super::settings::{Line, PRINT_TIMEOUT, Settings};
@@ -37,22 +36,13 @@ pub(super) fn check_socket() -> Result<(), String> {
 }
 
 fn systemctl(arguments: &[&str]) -> Result<(), String> {
-    match hastmon_sys::systemctl::run(arguments, Some(PRINT_TIMEOUT)) {
-        Ok(ran) if ran.succeeded() => Ok(()),
-        Ok(ran) => Err(format!("systemctl: {}", ran.reason())),
-        Err(error) => Err(format!("cannot run systemctl: {error}")),
-    }
+    hastmon_sys::systemctl::require("systemctl: ", arguments, Some(PRINT_TIMEOUT))
 }
 
 /// Returns whether the file has changed.
 fn write(path: &str, text: &str) -> Result<bool, String> {
-    let file = Path::new(path);
-    if files::read_text(file).is_ok_and(|found| found == text) {
-        return Ok(false);
-    }
-    let directory = file.parent().map_or(Ok(()), fs::create_dir_all);
-    let written = directory.and_then(|()| replace_file(file, text, Replace { mode: 0o644, ..Replace::DURABLE }));
-    written.map(|()| true).map_err(|error| format!("cannot write {path}: {error}"))
+    update_file(Path::new(path), text, Replace { mode: 0o644, ..Replace::DURABLE })
+        .map_err(|error| format!("cannot write {path}: {error}"))
 }
 
 /// Call this while no server runs.
@@ -91,9 +81,5 @@ pub(super) fn give_back() -> Result<(), String> {
         files::remove(Path::new(DROP_IN)).map_err(|error| format!("cannot remove {DROP_IN}: {error}"))?;
     }
     systemctl(&["daemon-reload"])?;
-    match hastmon_sys::systemctl::run(&["enable", "--now", UNIT], None) {
-        Ok(ran) if ran.succeeded() => Ok(()),
-        Ok(ran) => Err(format!("cannot start {UNIT}: {}", ran.reason())),
-        Err(error) => Err(format!("cannot run systemctl: {error}")),
-    }
+    hastmon_sys::systemctl::require(&format!("cannot start {UNIT}: "), &["enable", "--now", UNIT], None)
 }

@@ -1,11 +1,9 @@
 //! Makes `systemctl reload postgresql` and `restart` reach a server that hastmon runs. Debian's postgresql.service only
 //! passes them on to the units that it has started. The drop-ins are gone after a boot.
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use hastmon_sys::files::{Replace, replace_file};
+use hastmon_sys::files::{Replace, update_file};
 
 use super::archive::shell::quote;
 use super::files;
@@ -52,13 +50,11 @@ fn write_drop_ins(name: &str, resource: &str) -> Result<(), String> {
         ),
         format!("# Written by hastmon.\n[Service]\nExecStartPre={run} refuse\n"),
     ];
-    let outdated: Vec<_> = paths.iter().zip(texts).filter(|(path, text)| files::text(path) != *text).collect();
-    for (path, text) in &outdated {
-        let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
-        let how = Replace { mode: 0o644, ..Replace::UNSYNCED };
-        directory.and_then(|()| replace_file(path, text, how)).map_err(files::cannot("write", path))?;
+    let (how, mut has_changed) = (Replace { mode: 0o644, ..Replace::UNSYNCED }, false);
+    for (path, text) in paths.iter().zip(texts) {
+        has_changed |= update_file(path, &text, how).map_err(files::cannot("write", path))?;
     }
-    if outdated.is_empty() { Ok(()) } else { reload_systemd() }
+    if has_changed { reload_systemd() } else { Ok(()) }
 }
 
 pub(super) fn remove_drop_ins(name: &str) -> Result<(), String> {
@@ -66,13 +62,5 @@ pub(super) fn remove_drop_ins(name: &str) -> Result<(), String> {
 }
 
 fn reload_systemd() -> Result<(), String> {
-    systemctl(&["daemon-reload"], TOOL_TIMEOUT)
-}
-
-pub(super) fn systemctl(arguments: &[&str], within: Duration) -> Result<(), String> {
-    match hastmon_sys::systemctl::run(arguments, Some(within)) {
-        Ok(ran) if ran.succeeded() => Ok(()),
-        Ok(ran) => Err(ran.reason()),
-        Err(error) => Err(format!("cannot run systemctl: {error}")),
-    }
+    hastmon_sys::systemctl::require("", &["daemon-reload"], Some(TOOL_TIMEOUT))
 }

@@ -9,7 +9,7 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::files::{self, Replace, update_file};
 
 use crate::shared::names::{file_name, resource_directory};
 
@@ -274,16 +274,10 @@ fn escaped(path: &Path) -> String {
 
 /// Writes a drop-in atomically. Returns whether it changed.
 fn replace(path: &Path, text: &str, unit: &str) -> Result<bool, String> {
-    if fs::read_to_string(path).is_ok_and(|now| now == text) {
-        return Ok(false);
-    }
     // The daemon and a worker may write the same drop-in at once.
     let how = Replace { mode: 0o644, concurrent: true, ..Replace::UNSYNCED };
-    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
-    directory
-        .and_then(|()| replace_file(path, text, how))
-        .map_err(|error| format!("{} cannot be written, so others may start {unit}: {error}", path.display()))?;
-    Ok(true)
+    update_file(path, text, how)
+        .map_err(|error| format!("{} cannot be written, so others may start {unit}: {error}", path.display()))
 }
 
 #[cfg(test)]

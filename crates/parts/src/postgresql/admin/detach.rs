@@ -53,7 +53,7 @@ pub(super) fn carry_out(instance: &Instance) -> Result<(), String> {
     match unit {
         Some(name) => {
             debian::remove_drop_ins(&name)?;
-            debian::systemctl(&["start", &format!("postgresql@{name}")], START_TIMEOUT)?;
+            hastmon_sys::systemctl::require("", &["start", &format!("postgresql@{name}")], Some(START_TIMEOUT))?;
         }
         None if instance.account.act(|| Ok(Postmaster::find(instance).is_some()))? => {}
         None => instance.account.act(|| start(instance))?,
