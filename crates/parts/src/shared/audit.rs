@@ -15,7 +15,7 @@ use hastmon_replica::{Audit, CopyState, Evidence, Finding, Report};
 use hastmon_sys::program::now;
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::address::{Handshake, connect_through, not_listening};
+pub(crate) use self::address::{Handshake, connect_through, not_listening, try_address};
 pub(crate) use self::next_start::{Inputs, NextStart, START_TIMEOUT, free_port};
 pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
 pub(crate) use self::waits::Waits;

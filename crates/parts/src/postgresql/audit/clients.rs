@@ -19,7 +19,7 @@ use crate::postgresql::instance::Instance;
 use crate::postgresql::leader::WAITS_FOR_WAL;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::wal::parse_lsn;
-use crate::shared::audit::{Handshake, Memory, TRY_TIMEOUT, Tried, Waits, connect_through, not_listening};
+use crate::shared::audit::{Handshake, Memory, TRY_TIMEOUT, Tried, Waits, not_listening, try_address};
 
 /// The default of `busy_timeout`: how long a commit may wait, or a catalog stay locked, without a report.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -190,7 +190,7 @@ pub(super) fn test(
     is_pending |= rota.run(Check::Address, &addresses, |address| {
         let last = memory.logins.remove(address).filter(|(seen, at)| *seen == state && now() < *at + LOGIN_INTERVAL);
         let logs_in = usual.is_some_and(|database| is_full == "t" || (last.is_none() && !database.has_limit));
-        let tried = try_address(postmaster, address, logs_in, &cluster.password);
+        let tried = try_port(postmaster, address, logs_in, &cluster.password);
         if usual.is_some() && matches!(&tried, Tried::Done(found) if found.is_empty()) {
             memory.logins.insert(address.to_owned(), last.unwrap_or_else(|| (state.clone(), now())));
         }
@@ -277,9 +277,11 @@ fn try_database(
 }
 
 /// Tests the port. If `logs_in`, also logs in as the replication role, which has no reserved connection.
-fn try_address(postmaster: &Postmaster, address: &str, logs_in: bool, password: &str) -> Tried {
-    let Ok(parsed) = address.parse() else { return Tried::Done(Vec::new()) };
+fn try_port(postmaster: &Postmaster, address: &str, logs_in: bool, password: &str) -> Tried {
     let port = postmaster.port.unwrap_or_default();
+    if !logs_in {
+        return try_address((address, port, Handshake::Half), |_| Some(Ok(())));
+    }
     let log_in = |stream| -> Result<(), QueryError> {
         let mut connection = Connection::open_as(stream, ROLE, password)?.counted(postmaster, address)?;
         let result = connection.finish(TRY_TIMEOUT).map(drop);
@@ -288,16 +290,9 @@ fn try_address(postmaster: &Postmaster, address: &str, logs_in: bool, password: 
         connection.close();
         if is_excused { Ok(()) } else { result }
     };
-    let error = match connect_through(parsed, port, if logs_in { Handshake::Whole } else { Handshake::Half }) {
-        Ok(None) => return Tried::TooEarly,
-        Ok(Some(_)) if !logs_in => None,
-        Ok(Some(_)) if !may_try(postmaster, address) => return Tried::TooEarly,
-        Ok(Some(stream)) => log_in(stream).err(),
-        Err(error) => Some(QueryError::Failed(format!("{error}; check the firewall"))),
-    };
-    let finding =
-        |why| Finding::new(Check::Address, address, format!("at {address}, port {port}: {}", String::from(why)));
-    Tried::Done(error.map(finding).into_iter().collect())
+    try_address((address, port, Handshake::Whole), |stream| {
+        may_try(postmaster, address).then(|| log_in(stream).map_err(String::from))
+    })
 }
 
 /// The places in which the server looks for libraries. They are not loaded, because a faulty one would crash the server.

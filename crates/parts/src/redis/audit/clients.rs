@@ -1,6 +1,7 @@
 //! Tries the server as a client would: logs in through each address, and writes. A replica is tried as far as it can be.
 
 use std::net::IpAddr;
+use std::os::unix::net::UnixStream;
 
 use hastmon_replica::{Check, Finding};
 use hastmon_sys::program::now;
@@ -8,7 +9,7 @@ use hastmon_sys::program::now;
 use crate::redis::client::{Client, Error, Info};
 use crate::redis::instance::Instance;
 use crate::redis::settings::{CONTROL_USER, TEST_KEYS};
-use crate::shared::audit::{Handshake, Rota, TRY_TIMEOUT, Tried, connect_through, not_listening};
+use crate::shared::audit::{Handshake, Rota, TRY_TIMEOUT, not_listening, try_address};
 use crate::shared::replica::ReplicaSetup;
 
 /// The server refuses this like any other write. The key does not exist, so nothing is stored or replicated.
@@ -35,7 +36,9 @@ pub(super) fn test(
     let is_plain = client.setting("port")?.is_some_and(|plain| plain == port.to_string());
     let addresses = setup.addresses.iter().filter(|address| is_plain && !unheard.contains(address));
     let addresses = addresses.map(|address| (address.to_string(), String::new())).collect();
-    let is_pending = rota.run(Check::Address, &addresses, |address| try_address(instance, address, port));
+    let is_pending = rota.run(Check::Address, &addresses, |address| {
+        try_address((address, port, Handshake::Whole), |stream| Some(log_in(instance, stream)))
+    });
     findings.extend(rota.finish());
     client.deadline = now() + TRY_TIMEOUT;
     match write(&mut client) {
@@ -60,20 +63,13 @@ fn write(client: &mut Client) -> Result<(), Error> {
     client.ask_if_allowed(&["PING"]).map(drop)
 }
 
-fn try_address(instance: &Instance, address: &str, port: u16) -> Tried {
-    let Ok(parsed) = address.parse() else { return Tried::Done(Vec::new()) };
-    let error = match connect_through(parsed, port, Handshake::Whole) {
-        Ok(None) => return Tried::TooEarly,
-        Ok(Some(stream)) => {
-            let login = Client::new(stream, now() + TRY_TIMEOUT).map_err(Error::Io);
-            // The replica reports a password that no longer works.
-            let error = login.and_then(|mut client| instance.log_in(&mut client)).err();
-            error.filter(|error| !error.is_wrong_password()).map(String::from)
-        }
-        Err(error) => Some(format!("{error}; check the firewall")),
-    };
-    let finding = |why| Finding::new(Check::Address, address, format!("at {address}, port {port}: {why}"));
-    Tried::Done(error.map(finding).into_iter().collect())
+fn log_in(instance: &Instance, stream: UnixStream) -> Result<(), String> {
+    let client = Client::new(stream, now() + TRY_TIMEOUT).map_err(Error::Io);
+    match client.and_then(|mut client| instance.log_in(&mut client)) {
+        // The replica reports a password that no longer works.
+        Err(error) if !error.is_wrong_password() => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Whether this replica would refuse writes after the loss of the primary.

@@ -6,11 +6,12 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use hastmon_replica::{Check, Finding};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with, sockopt};
 
-use super::rota::TRY_TIMEOUT;
+use super::rota::{TRY_TIMEOUT, Tried};
 use crate::address::connections::listeners;
 
 /// How much of TCP's handshake a test completes.
@@ -59,6 +60,21 @@ pub(crate) fn connect_through(address: IpAddr, port: u16, handshake: Handshake) 
         Err(Errno::TIMEDOUT) => Err(io::ErrorKind::TimedOut.into()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Tries an address as a client would. `log_in` gets the connection, and returns `None` if it is too early for a login.
+pub(crate) fn try_address(
+    (address, port, handshake): (&str, u16, Handshake),
+    log_in: impl FnOnce(UnixStream) -> Option<Result<(), String>>,
+) -> Tried {
+    let Ok(parsed) = address.parse() else { return Tried::Done(Vec::new()) };
+    let result = match connect_through(parsed, port, handshake) {
+        Ok(stream) => stream.and_then(log_in),
+        Err(error) => Some(Err(format!("{error}; check the firewall"))),
+    };
+    let Some(result) = result else { return Tried::TooEarly };
+    let finding = |why| Finding::new(Check::Address, address, format!("at {address}, port {port}: {why}"));
+    Tried::Done(result.err().map(finding).into_iter().collect())
 }
 
 /// The addresses at which no socket would accept connections to `port`, if this host had them. Only Linux tells.
