@@ -14,7 +14,7 @@ use super::client::{Error, Session};
 use super::record::{RECORD, Record};
 use super::settings::Line;
 use crate::process::{Launcher, Owner, Server};
-use crate::shared::names::{file_name, resource_directory, run_directory};
+use crate::shared::marks::{self, failed};
 
 /// `STOP SLAVE` may have to roll a large transaction back, and a table without a key is compared in one query.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -73,7 +73,7 @@ pub(super) struct Instance {
 
 impl Instance {
     pub(super) fn new(line: Line, resource: &str, node: &str, launcher: Launcher) -> Self {
-        let directory = resource_directory(run_directory(), resource).join(format!("mariadb@{}", file_name(node)));
+        let directory = marks::directory("mariadb", resource, node);
         Self { line, resource: resource.to_owned(), node: node.to_owned(), directory, launcher }
     }
 
@@ -102,10 +102,6 @@ impl Instance {
         })
     }
 
-    fn failed(&self, error: &io::Error) -> String {
-        format!("{}: {error}", self.directory.display())
-    }
-
     pub(super) fn has(&self, mark: Mark) -> bool {
         self.path(mark).exists()
     }
@@ -115,23 +111,21 @@ impl Instance {
     }
 
     pub(super) fn write(&self, mark: Mark, text: &str) -> Result<(), String> {
-        fs::write(self.path(mark), text).map_err(|error| self.failed(&error))
+        fs::write(self.path(mark), text).map_err(failed(&self.directory))
     }
 
     pub(super) fn remove(&self, mark: Mark) -> Result<(), String> {
-        files::remove(&self.path(mark)).map_err(|error| self.failed(&error))
+        files::remove(&self.path(mark)).map_err(failed(&self.directory))
     }
 
     pub(super) fn remove_marks(&self) -> Result<(), String> {
-        remove_files(&self.directory, "").map_err(|error| self.failed(&error))
+        remove_files(&self.directory, "").map_err(failed(&self.directory))
     }
 
     /// Keeps a promotion and the replica's actions apart, until the file is closed.
     pub(super) fn lock(&self) -> Result<File, String> {
-        let opened = fs::create_dir_all(&self.directory).and_then(|()| File::open(&self.directory));
-        let file = opened.map_err(|error| self.failed(&error))?;
-        flock(&file, FlockOperation::LockExclusive).map_err(|error| self.failed(&error.into()))?;
-        Ok(file)
+        fs::create_dir_all(&self.directory).map_err(failed(&self.directory))?;
+        marks::lock(&self.directory)
     }
 
     pub(super) fn is_locked(&self) -> bool {

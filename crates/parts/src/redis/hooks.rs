@@ -13,6 +13,7 @@ use super::instance::{
 };
 use super::settings::RedisLine;
 use crate::process::Launcher;
+use crate::shared::marks;
 use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
@@ -176,7 +177,7 @@ impl Part for Redis {
     fn start(&self) -> Result<(), String> {
         let main = self.0.server.main()?.filter(|_| !self.0.has(TRIAL));
         main.ok_or("the server is not running, so there is nothing to promote")?;
-        let _lock = self.0.lock()?;
+        let _lock = marks::lock(&self.0.directory)?;
         self.0.remove(HUNG);
         if self.0.has(SUSPENDED) || self.0.has(DEMOTING) {
             // With the second mark, the replica helper undoes the first steps of the interrupted demotion.

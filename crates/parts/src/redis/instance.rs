@@ -12,7 +12,6 @@ use hastmon_replica::{Approval, Report};
 use hastmon_sys::account::Account;
 use hastmon_sys::files::{self, Replace, replace_file};
 use hastmon_sys::program::{last_lines, now};
-use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -21,7 +20,7 @@ use super::client::{Client, DETACH, Error};
 use super::settings::{RedisLine, Settings, WITHOUT_FILES, quote, split};
 use super::storage::Storage;
 use crate::process::{Launcher, Owner, Server};
-use crate::shared::names::{file_name, resource_directory, run_directory};
+use crate::shared::marks::{self, failed};
 use crate::shared::replica::ReplicaSetup;
 use crate::shared::role_signal::RoleSignal;
 use crate::unit;
@@ -72,12 +71,12 @@ pub(super) struct Instance {
     pub(super) line: RedisLine,
     pub(super) server: Server,
     pub(super) resource: String,
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
 }
 
 impl Instance {
     pub(super) fn new(line: RedisLine, resource: &str, node: &str, launcher: Launcher) -> Self {
-        let directory = resource_directory(run_directory(), resource).join(format!("redis@{}", file_name(node)));
+        let directory = marks::directory("redis", resource, node);
         Self {
             line,
             server: Server::new(Owner { resource, node, number: 1 }, launcher),
@@ -90,16 +89,12 @@ impl Instance {
         RoleSignal::new(&self.directory)
     }
 
-    fn failed(&self, error: &io::Error) -> String {
-        format!("{}: {error}", self.directory.display())
-    }
-
     pub(super) fn has(&self, file: &str) -> bool {
         self.directory.join(file).exists()
     }
 
     pub(super) fn write(&self, file: &str, text: &str) -> Result<(), String> {
-        fs::write(self.directory.join(file), text).map_err(|error| self.failed(&error))
+        fs::write(self.directory.join(file), text).map_err(failed(&self.directory))
     }
 
     pub(super) fn read_json<T: DeserializeOwned>(&self, file: &str) -> Option<T> {
@@ -109,7 +104,7 @@ impl Instance {
     pub(super) fn write_json(&self, file: &str, value: &impl Serialize) -> Result<(), String> {
         let how = Replace { concurrent: true, ..Replace::UNSYNCED };
         let bytes = serde_json::to_vec(value).map_err(io::Error::from);
-        bytes.and_then(|bytes| replace_file(&self.directory.join(file), bytes, how)).map_err(|why| self.failed(&why))
+        bytes.and_then(|bytes| replace_file(&self.directory.join(file), bytes, how)).map_err(failed(&self.directory))
     }
 
     /// The observation of a replica helper that is running.
@@ -147,13 +142,6 @@ impl Instance {
         self.has(PROMOTED) || !self.has(ACCESS)
     }
 
-    /// Keeps a promotion and a change of the upstream apart, until the file is closed.
-    pub(super) fn lock(&self) -> Result<File, String> {
-        let file = File::open(&self.directory).map_err(|error| self.failed(&error))?;
-        flock(&file, FlockOperation::LockExclusive).map_err(|error| self.failed(&error.into()))?;
-        Ok(file)
-    }
-
     fn access(&self) -> io::Result<[String; 4]> {
         split(&fs::read_to_string(self.directory.join(ACCESS))?).try_into().map_err(|_| ErrorKind::InvalidData.into())
     }
@@ -181,7 +169,7 @@ impl Instance {
             // The server was launched with a user for hastmon alone.
             return Ok(());
         }
-        let [socket, user, password, port] = self.access().map_err(|error| self.failed(&error))?;
+        let [socket, user, password, port] = self.access().map_err(failed(&self.directory))?;
         let settings = self.line.load()?.0;
         let (new_user, new_password) = settings.login("");
         if settings.takes_users() || (new_user, new_password) == (user.as_str(), password.as_str()) {
@@ -192,7 +180,7 @@ impl Instance {
         // This fails for a user without the rights of an administrator.
         client.call(&["CLIENT", "LIST", "TYPE", "master"])?;
         let text = [socket.as_str(), new_user, new_password, port.as_str()].map(quote).join(" ");
-        replace_file(&self.directory.join(ACCESS), text, Replace::UNSYNCED).map_err(|error| self.failed(&error))
+        replace_file(&self.directory.join(ACCESS), text, Replace::UNSYNCED).map_err(failed(&self.directory))
     }
 
     /// Leaves a demotion on the socket of a suspended server, which reads it when it continues.
@@ -226,19 +214,19 @@ impl Instance {
         let (user, password) = settings.login(&random);
         let parent = self.directory.parent().map_or(Ok(()), fs::create_dir_all);
         let created = parent.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&self.directory));
-        created.map_err(|error| self.failed(&error))?;
+        created.map_err(failed(&self.directory))?;
         self.write(ACCESS, &[&settings.socket(), user, password, &settings.port().to_string()].map(quote).join(" "))?;
         let mut text = settings.launch_text(&self.line.config, &random, setup.password.as_deref());
         if is_trial {
             text += WITHOUT_FILES;
             self.write(TRIAL, "")?;
         } else {
-            files::remove(&self.directory.join(TRIAL)).map_err(|error| self.failed(&error))?;
+            files::remove(&self.directory.join(TRIAL)).map_err(failed(&self.directory))?;
         }
         self.write("config", &text)?;
         self.write_json(STORAGE, &Storage::new(&settings, account.clone()))?;
         [PROMOTED, BLOCKED, DEMOTING, SUSPENDED, BY_HAND, OBSERVED].iter().for_each(|file| self.remove(file));
-        let input = File::open(self.directory.join("config")).map_err(|error| self.failed(&error))?;
+        let input = File::open(self.directory.join("config")).map_err(failed(&self.directory))?;
         self.server.launch(&[program, "-".to_owned()], Some(&account), |command| _ = command.stdin(input))
     }
 

@@ -27,6 +27,7 @@ use super::storage::Storage;
 use super::tls;
 use crate::shared::audit::Auditor;
 use crate::shared::idle::Idle;
+use crate::shared::marks;
 use crate::shared::replica::ReplicaSetup;
 use crate::shared::role_signal::RoleSignal;
 use crate::shared::write_counter::fork_from_primary;
@@ -229,7 +230,7 @@ impl RedisReplica {
     }
 
     fn step_suspended(&mut self, goal: &Goal) -> Result<Report, String> {
-        let _lock = self.instance.lock()?;
+        let _lock = marks::lock(&self.instance.directory)?;
         if !self.instance.has(SUSPENDED) {
             return Ok(self.last.clone());
         }
@@ -494,7 +495,7 @@ impl RedisReplica {
     }
 
     fn unless_promoted<E: Into<String>>(&self, change: impl FnOnce() -> Result<(), E>) -> Result<(), String> {
-        let _lock = self.instance.lock()?;
+        let _lock = marks::lock(&self.instance.directory)?;
         if self.instance.has(PROMOTED) { Ok(()) } else { change().map_err(Into::into) }
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod job;
 pub mod journal;
 pub(crate) mod kept;
 pub mod lockout;
+pub(crate) mod marks;
 pub(crate) mod named;
 pub(crate) mod names;
 #[cfg(target_os = "linux")]
