@@ -66,6 +66,11 @@ impl Postmaster {
         ["select", "epoll", "ep_poll"].iter().any(|name| place.contains(name))
     }
 
+    /// Whether the newest child has set its title. A backend does that once it has read its client's first message.
+    pub(super) fn has_started_newest_child(&self) -> bool {
+        children(self.pid).pop().is_some_and(|pid| files::text(&proc_file(pid, "cmdline")).starts_with("postgres: "))
+    }
+
     /// Kills the postmaster and the children that the kernel lists for it.
     pub(super) fn kill(&self) {
         kill_with_children(self.pid);
@@ -207,9 +212,14 @@ impl Server {
 }
 
 pub(super) fn kill_with_children(pid: Pid) {
-    let children = files::text(&proc_file(pid, &format!("task/{pid}/children")));
+    let children = children(pid);
     signal(&[pid], Signal::KILL);
-    signal(&children.split_whitespace().filter_map(parse_pid).collect::<Vec<_>>(), Signal::KILL);
+    signal(&children, Signal::KILL);
+}
+
+/// The children of a process, oldest first. Some kernels list none.
+fn children(pid: Pid) -> Vec<Pid> {
+    files::text(&proc_file(pid, &format!("task/{pid}/children"))).split_whitespace().filter_map(parse_pid).collect()
 }
 
 /// Whether a process has exited or has a pending SIGKILL. It then never leaves the kernel again.

@@ -180,7 +180,8 @@ impl Session {
     }
 
     /// A ping costs a fork and a line of `log_connections`, so a postmaster that is seen to be ready gets none. One whose
-    /// `accept` fails also sleeps in `select`, but leaves its clients waiting.
+    /// `accept` fails also sleeps in `select`, but leaves its clients waiting. So does one whose backends hang at their start,
+    /// for example on a blocked log.
     fn needs_ping(&mut self, postmaster: &Postmaster) -> bool {
         let file = postmaster.socket.as_ref().and_then(|path| path.metadata().ok());
         let socket = file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()));
@@ -190,6 +191,7 @@ impl Session {
             || self.unanswered_since.or(self.silent_since).is_some()
             || has_abandoned_login(postmaster)
             || !postmaster.awaits_connections()
+            || !postmaster.has_started_newest_child()
             || !postmaster.port.is_some_and(has_no_queue)
     }
 }

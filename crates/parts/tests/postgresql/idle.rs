@@ -62,3 +62,20 @@ fn postmaster_that_waits_for_connections_but_can_get_none_has_failed() {
     until(&mut [&mut b], hangs);
     [a, b].iter().for_each(|node| node.part.kill(LIMIT).unwrap());
 }
+
+#[test]
+fn postmaster_is_pinged_while_its_newest_backend_has_not_started() {
+    let mut a = Node::with_database("a");
+    a.configure("log_connections = on");
+    a.lead_alone();
+    until(&mut [&mut a], |a| a.report.audit.scheme != 0 && !a.report.audit.is_pending);
+    // A ping ends before the login.
+    let pings = |node: &Node| {
+        let log = node.side_file("server.log");
+        log.matches("connection received").count().saturating_sub(log.matches("connection authorized").count())
+    };
+    let before = pings(&a);
+    // From outside, the backend of a silent client looks like one that waits for a blocked log.
+    let _client = TcpStream::connect(("127.0.0.1", a.port)).unwrap();
+    until(&mut [&mut a], |a| pings(a) >= before + 5);
+}
