@@ -66,6 +66,11 @@ impl Postmaster {
         ["select", "epoll", "ep_poll"].iter().any(|name| place.contains(name))
     }
 
+    /// How often the postmaster has slept. Zero if the kernel does not say.
+    pub(super) fn sleeps(&self) -> u64 {
+        hastmon_sys::proc_stat::sleeps(&files::text(&proc_file(self.pid, "status"))).unwrap_or_default()
+    }
+
     /// Whether the newest child has set its title. A backend does that once it has read its client's first message.
     pub(super) fn has_started_newest_child(&self) -> bool {
         children(self.pid).pop().is_some_and(|pid| files::text(&proc_file(pid, "cmdline")).starts_with("postgres: "))

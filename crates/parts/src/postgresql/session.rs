@@ -19,6 +19,9 @@ use crate::address::connections::listeners;
 pub(super) const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between two tests of the postmaster.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// A postmaster whose `accept` fails sleeps ten times a second. With fewer sleeps between two tests, it has no such fault.
+/// A sound one that reaches this number has so many new clients that a ping adds little.
+const RESTLESS_SLEEPS: u64 = 8;
 /// The time between two searches for a statement that needs the session's database. Such a statement fails after 5 s.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A session without an answer for this long may be waiting for a lock, so another database is tried.
@@ -43,6 +46,8 @@ pub(super) struct Session {
     next_ping: Duration,
     /// The inode and the time of change of the Unix socket, at the last test of the postmaster.
     socket: Option<(u64, i64, i64)>,
+    /// [`Postmaster::sleeps`] at the same test.
+    sleeps: u64,
 }
 
 impl Session {
@@ -61,6 +66,7 @@ impl Session {
             unanswered_since: None,
             next_ping,
             socket: None,
+            sleeps: 0,
         }
     }
 
@@ -179,14 +185,16 @@ impl Session {
         self.unanswered_since.is_some_and(|since| now() > since + HANG_TIMEOUT)
     }
 
-    /// A ping costs a fork and a line of `log_connections`, so a postmaster that is seen to be ready gets none. One whose
-    /// `accept` fails also sleeps in `select`, but leaves its clients waiting. So does one whose backends hang at their start,
-    /// for example on a blocked log.
+    /// A ping costs a fork and a line of `log_connections`, so a postmaster that is seen to be ready gets none. Waiting
+    /// in `select` is not enough: its `accept` may fail, or its backends may hang at their start, for example on a blocked log.
+    /// Only the queues of TCP sockets are read, so the sleeps show a failing `accept` on the Unix socket.
     fn needs_ping(&mut self, postmaster: &Postmaster) -> bool {
         let file = postmaster.socket.as_ref().and_then(|path| path.metadata().ok());
         let socket = file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()));
         let has_no_queue = |port| listeners(port).is_ok_and(|all| all.iter().all(|listener| listener.waiting == 0));
+        let earlier_sleeps = std::mem::replace(&mut self.sleeps, postmaster.sleeps());
         std::mem::replace(&mut self.socket, socket) != socket
+            || self.sleeps >= earlier_sleeps + RESTLESS_SLEEPS
             || socket.is_none()
             || self.unanswered_since.or(self.silent_since).is_some()
             || has_abandoned_login(postmaster)

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use hastmon_sys::proc_stat::StatLine;
+use hastmon_sys::proc_stat::{StatLine, sleeps};
 use rustix::process::Pid;
 
 use super::instance::HUNG_AFTER;
@@ -24,8 +24,7 @@ impl Usage {
         let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/task/{pid}/{file}")).ok();
         let (stat, status) = (read("stat")?, read("status")?);
         let ticks = StatLine::parse(stat.as_bytes())?.ticks()?;
-        let waits = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
-        Some(Self { ticks, waits: waits.trim().parse().ok()? })
+        Some(Self { ticks, waits: sleeps(&status)? })
     }
 }
 

@@ -63,19 +63,37 @@ fn postmaster_that_waits_for_connections_but_can_get_none_has_failed() {
     [a, b].iter().for_each(|node| node.part.kill(LIMIT).unwrap());
 }
 
-#[test]
-fn postmaster_is_pinged_while_its_newest_backend_has_not_started() {
+/// A sound server that logs its connections.
+fn logging_server() -> Node {
     let mut a = Node::with_database("a");
     a.configure("log_connections = on");
     a.lead_alone();
     until(&mut [&mut a], |a| a.report.audit.scheme != 0 && !a.report.audit.is_pending);
-    // A ping ends before the login.
-    let pings = |node: &Node| {
-        let log = node.side_file("server.log");
-        log.matches("connection received").count().saturating_sub(log.matches("connection authorized").count())
-    };
+    a
+}
+
+/// A ping ends before the login.
+fn pings(node: &Node) -> usize {
+    let log = node.side_file("server.log");
+    log.matches("connection received").count().saturating_sub(log.matches("connection authorized").count())
+}
+
+#[test]
+fn postmaster_is_pinged_while_its_newest_backend_has_not_started() {
+    let mut a = logging_server();
     let before = pings(&a);
     // From outside, the backend of a silent client looks like one that waits for a blocked log.
     let _client = TcpStream::connect(("127.0.0.1", a.port)).unwrap();
     until(&mut [&mut a], |a| pings(a) >= before + 5);
+}
+
+#[test]
+fn postmaster_is_pinged_while_it_wakes_as_often_as_one_whose_accept_fails() {
+    let mut a = logging_server();
+    let before = pings(&a);
+    until(&mut [&mut a], |a| {
+        // The postmaster finds no request behind this signal, and sleeps again.
+        a.shell("for _ in 1 2 3; do kill -USR1 $(head -n 1 \"$PGDATA/postmaster.pid\"); sleep 0.01; done");
+        pings(a) >= before + 5
+    });
 }
