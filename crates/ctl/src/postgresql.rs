@@ -276,15 +276,27 @@ fn await_service(db: &Database, before: Option<&Before>) -> Result<(), ControlEr
     crate::verdict::wait(name, std::time::Duration::ZERO, look).map_err(failed)
 }
 
+/// Orders the standbys' rebuilds, and describes the result of the restore.
+fn end_restore(db: &Database, record: &Record) -> Result<String, ControlError> {
+    let nodes = standbys::rebuild_all(db)?.join(" and ");
+    let command = format!("hastmonctl replica rebuild {}", db.settings.name);
+    if nodes.is_empty() {
+        Ok("The backup is restored, and the standbys are being rebuilt; see: hastmonctl cluster\n".into())
+    } else if record.is_other_database {
+        Err(Refused(format!(
+            "the backup is restored and runs, but the old database stays on {nodes}. Run there: {command}"
+        )))
+    } else {
+        Ok(format!(
+            "The backup is restored. No rebuild could be ordered on {nodes}. If that copy then needs a decision, run there: {command}\n"
+        ))
+    }
+}
+
 /// Reports a task that has succeeded, and fails unless the database passes its checks.
 fn report(db: &Database, record: &Record, before: &Before, has_all_nodes: bool) -> Result<(), ControlError> {
-    if record.is_other_database {
-        standbys::rebuild_all(db)?;
-    }
     print(&match record.task {
-        Maintenance::Restore => {
-            "The backup is restored, and the standbys are being rebuilt; see: hastmonctl cluster\n".into()
-        }
+        Maintenance::Restore => end_restore(db, record)?,
         Maintenance::Upgrade if has_all_nodes => "The database is upgraded.\n".into(),
         Maintenance::Upgrade => {
             "The database is upgraded. It has NO STANDBY until you run the same command on the other data nodes.\n"

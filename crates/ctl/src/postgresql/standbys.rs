@@ -64,18 +64,15 @@ pub(super) fn upgrade_this(db: &Database, wanted: &PostgresqlArgs) -> Result<u8,
     done("This node now clones the primary, and keeps its old data. After the last standby, run: hastmonctl apply\n")
 }
 
-/// Has the standbys replace their copies of another database, which they would keep otherwise.
-pub(super) fn rebuild_all(db: &Database) -> Result<(), ControlError> {
-    let (detail, name) = (db.detail()?, &db.settings.name);
-    let mut left: Vec<&str> = copies(&detail).map(|copy| &*copy.node).filter(|node| *node != detail.node).collect();
+/// Has the standbys replace their copies after a restore. They would keep them otherwise, because the backup lacks writes
+/// that were acknowledged. Returns the standbys that did not take the order.
+pub(super) fn rebuild_all(db: &Database) -> Result<Vec<String>, ControlError> {
+    let detail = db.detail()?;
+    // A copy that is in sync already has the restored data.
+    let outdated = copies(&detail).filter(|copy| copy.node != detail.node && !copy.is_in_sync);
+    let mut left: Vec<String> = outdated.map(|copy| copy.node.clone()).collect();
     left.retain(|node| once_noticed(|| db.command_copy(Some(node), ReplicaCommand::Rebuild)).is_err());
-    let advice = format!("Run there: hastmonctl replica rebuild {name}");
-    match left.join(" and ") {
-        none if none.is_empty() => Ok(()),
-        nodes => {
-            Err(Refused(format!("the backup is restored and runs, but the old database stays on {nodes}. {advice}")))
-        }
-    }
+    Ok(left)
 }
 
 /// The standbys of an upgrade with `--all-nodes`.

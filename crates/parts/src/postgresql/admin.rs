@@ -35,7 +35,7 @@ pub enum Task {
 pub struct Prepared {
     /// The consequences that the operator has to confirm.
     pub warning: String,
-    /// The backup is not of the database that the other nodes have, so they do not replace theirs by themselves.
+    /// The backup is not of the database that the other nodes have.
     pub is_other_database: bool,
 }
 
