@@ -254,6 +254,8 @@ mod slow {
         ["a", "w"].iter().for_each(|node| start(cluster, node));
         write(cluster, "a", "keys/key", "the key");
         wait_for("the service runs", || !stored(cluster).is_empty());
+        // A reload restarts a service that is still starting.
+        wait_shown(cluster, "a", "status", "state: run");
         start(cluster, "b");
         for (round, lines) in [&["uploads"][..], &["keys", "uploads"], &["uploads max_lag=3s"]].iter().enumerate() {
             configure(cluster, lines);
