@@ -130,6 +130,12 @@ pub(crate) fn restore_roles(cluster: &Cluster) {
             wait_for("job moves", || cluster.order(target, &format!("switchover job {target}")) == Some(0));
         }
     }
+    // A move right after a crash of the service counts as a failed start on the old node.
+    wait_for("the cluster is OK, once the operator has confirmed such a repair", || {
+        pause(ASK_INTERVAL);
+        let view = cluster.view("a");
+        cluster.confirm_repairs(&view).is_empty() && view["level"] == "ok"
+    });
     cluster.wait_until_healthy();
 }
 
