@@ -349,17 +349,17 @@ mod slow {
         let Some(cluster) = Cluster::start(&chaos::settings()) else { return };
         let primary = roles(&cluster, "shop").0.name;
         let replicas = cluster.site.nodes().filter(|node| node.name != primary);
-        // The first changes only a checksum, and the second only a definition.
         let sabotages = [
-            ("INSERT INTO written VALUES (-1)", "DELETE FROM written WHERE id = -1"),
-            ("CREATE INDEX stray ON written (id)", "DROP INDEX stray ON written"),
+            ("INSERT INTO written VALUES (-1)", "the checksum of written differs"),
+            ("CREATE INDEX stray ON written (id)", "the definition of written differs"),
         ];
-        for (replica, (damage, repair)) in replicas.zip(sabotages) {
-            let unlogged = |sql| replica.shell(&format!("mariadb app -e 'SET sql_log_bin = 0; {sql}'"));
-            unlogged(damage);
-            let limits = Limits { service: SHORT * 3, ..Limits::PATIENT };
-            assert_failed(&[Check::CopiesDiffer], chaos::copies::compare(&cluster, limits).err().as_slice());
-            unlogged(repair);
+        for (replica, (damage, difference)) in replicas.zip(sabotages) {
+            replica.shell(&format!("mariadb app -e 'SET sql_log_bin = 0; {damage}'"));
+            // hastmon may find the change itself, so the false OK has to be simulated.
+            let limits = Limits { service: SHORT, ..Limits::PATIENT };
+            let found = chaos::copies::compare_under(&cluster, limits, || serde_json::json!({"level": "ok"}));
+            assert!(matches!(&found, Err((Check::CopiesDiffer, why)) if why.contains(difference)), "{found:?}");
+            assert_eq!(cluster.order(replica.name, "replica rebuild --yes shop"), Some(0));
             chaos::copies::compare(&cluster, Limits::PATIENT).unwrap();
         }
     }

@@ -11,6 +11,7 @@ use hastmon_harness::cluster::shop::Mariadb;
 use hastmon_harness::cluster::{ASK_INTERVAL, Cluster, describe};
 use hastmon_harness::time::{WAIT_TIMEOUT, pause};
 use hastmon_harness::waiting::now;
+use serde_json::Value;
 
 /// A read that takes longer is repeated.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,10 +23,15 @@ type Contents = BTreeMap<String, String>;
 ///
 /// A replica may lag under an OK, or may not have compared the latest change yet. So an OK is false only if it lasts.
 pub(crate) fn compare(cluster: &Cluster, limits: Limits) -> Result<String, Finding> {
+    compare_under(cluster, limits, || cluster.view("a"))
+}
+
+/// Like [`compare`], with `view` in the place of `hastmonctl cluster`.
+pub(crate) fn compare_under(cluster: &Cluster, limits: Limits, view: impl Fn() -> Value) -> Result<String, Finding> {
     cluster.clients.brake.during(|| {
         let (began, mut ok_since) = (now(), now());
         loop {
-            let (asked, view) = (now(), cluster.view("a"));
+            let (asked, view) = (now(), view());
             if view["level"] == "ok" {
                 match count_equal(cluster) {
                     Ok(count) => return Ok(format!("{count} checksums equal after {}", seconds(now() - began))),
