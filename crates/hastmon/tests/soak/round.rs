@@ -54,7 +54,9 @@ impl Round {
         let span_ms = if first.harm == Harm::Command { command.span_ms / 2 } else { command.span_ms * 11 / 10 };
         let delay = random.ms(0, span_ms).min(random.ms(0, span_ms));
         let mut faults = vec![(first, delay), (second, random.ms(0, MAX_GAP_MS))];
-        if random.below(100) >= settings.two_faults_percent || first.harm == Harm::Job || second.harm == Harm::Job {
+        // A primary that fails right after its binary log has closed keeps commits for an operator; see docs/mariadb.md.
+        let comes_alone = |fault: &Fault| fault.harm == Harm::Job || fault.name == "log-closes";
+        if random.below(100) >= settings.two_faults_percent || comes_alone(first) || comes_alone(second) {
             faults.pop();
         }
         let victim = settings.pick_resource(&mut random, &["db", "db", "cache", "wiki", "shop", "vip", "stack", "job"]);
