@@ -11,6 +11,7 @@ use hastmon_core::types::Role;
 use crate::cluster::{Cluster, Node};
 use crate::event_queue::Time;
 use crate::extras::Extra;
+use crate::kernel::faults::Fault;
 use crate::kernel::ids::HostId;
 use crate::kernel::scripts::ScriptProfile;
 use crate::kernel::store::SILENT_PERIODS;
@@ -154,9 +155,19 @@ fn wait_until_healthy(world: &mut World, admin: &Admin) -> Result<(), String> {
         if reported.is_none() {
             break;
         }
+        admin.voters.iter().for_each(|host| confirm_repair(world, *host));
         world.run_for(beat);
     }
     reported.map_or(Ok(()), Err)
+}
+
+/// A move right after a crash of the service counts as a failed start. The administrator then runs the advised command.
+fn confirm_repair(world: &mut World, host: HostId) {
+    const WARNING: &str = "cannot take over: its last start has failed: status: the resource exited unexpectedly";
+    let mut problems = world.status(host).into_iter().flat_map(|detail| detail.problems);
+    if problems.any(|problem| problem.text.to_string().starts_with(WARNING)) {
+        world.apply(Fault::SetRole(host, Role::Secondary));
+    }
 }
 
 /// The first unexpected problem that `status` reports on a host.
@@ -174,7 +185,7 @@ fn first_problem(world: &mut World, admin: &Admin, host: HostId) -> Option<Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kernel::faults::{Fault, FaultMode, StoreFault};
+    use crate::kernel::faults::{FaultMode, StoreFault};
     use crate::lease_runs::count_in_runs;
 
     #[test]
