@@ -83,17 +83,11 @@ impl Server {
         node.shell(&format!("ls -d {top}/*/set-aside-databases/*/2* 2>/dev/null || true")).lines().count()
     }
 
-    /// Makes the standby miss some commits, cuts the primary's power, and follows the advice to query its last ones.
-    fn query_lost_commits(&self) {
-        let (stores, cluster) = (&self.stores, &self.stores.cluster);
-        let (old, new) = stores.roles();
-        let (arrived, helper) = (stores.await_steps(old, new), helper(cluster, new.name));
-        // The standby has set aside all that it had of its own once it has installed a moment.
-        for node in [old, new] {
-            node.shell(&format!("rm -rf /var/lib/hastmon/files-{NAME}/trees/*/set-aside*/*"));
-        }
-        let view = cluster.ctl(new.name, &["cluster"]).stdout;
-        assert!(view.contains(" (files "), "{view}");
+    /// Makes the standby miss some commits, and cuts the primary's power. Returns the primary's number of commits, and the
+    /// standby's verdict.
+    fn lose_commits(&self, old: &Machine, new: &Machine) -> (u64, Verdict) {
+        let stores = &self.stores;
+        let helper = helper(&stores.cluster, new.name);
         process::freeze(helper);
         let sent = stores.tallies(old)[0];
         let committed =
@@ -102,6 +96,21 @@ impl Server {
             old.power_off();
             process::signal(helper, Signal::CONT);
         });
+        (committed, verdict)
+    }
+
+    /// Loses some commits in a failover, and follows the advice to query them on the old primary.
+    fn query_lost_commits(&self) {
+        let (stores, cluster) = (&self.stores, &self.stores.cluster);
+        let (old, new) = stores.roles();
+        let arrived = stores.await_steps(old, new);
+        // The standby has set aside all that it had of its own once it has installed a moment.
+        for node in [old, new] {
+            node.shell(&format!("rm -rf /var/lib/hastmon/files-{NAME}/trees/*/set-aside*/*"));
+        }
+        let view = cluster.ctl(new.name, &["cluster"]).stdout;
+        assert!(view.contains(" (files "), "{view}");
+        let (committed, verdict) = self.lose_commits(old, new);
         stores.assert_one_moment(&verdict, &arrived);
         start(cluster, old.name);
         let says = |text: &str| cluster.ctl(new.name, &["cluster"]).stdout.contains(text);
@@ -214,7 +223,7 @@ mod slow {
         server.query_lost_commits();
         let (old, new) = stores.roles();
         stores.await_steps(old, new);
-        stores.verdict_after(new, || old.power_off());
+        server.lose_commits(old, new);
         start(cluster, old.name);
         wait_for("the database is set aside", || Server::set_aside(old) == 1);
         stores.switch_over();
