@@ -65,6 +65,8 @@ pub(crate) struct PeerObservation<'a> {
     pub(crate) answered: Instant,
     /// The peer's latest reply, while it is connected.
     pub(crate) reply: Option<&'a HeartbeatReply>,
+    /// The `lease` that this node last announced, if the peer has answered that heartbeat.
+    pub(crate) confirmed_lease: Option<Duration>,
 }
 
 impl MissReports {
@@ -77,7 +79,7 @@ impl MissReports {
     ) -> Self {
         let mut reports = Self::default();
 
-        for PeerObservation { node, connected_at, answered, reply } in others {
+        for PeerObservation { node, connected_at, answered, reply, .. } in others {
             reports.answered.push((node.to_string(), answered));
             let Some(reply) = reply else { continue };
 
@@ -128,6 +130,8 @@ struct FencePeer {
     hold: Duration,
     /// The `lease` in the peer's configuration, after which it would fence this node.
     lease: Duration,
+    /// This node's `lease`, as far as the peer is known to have heard it.
+    confirmed_lease: Option<Duration>,
 }
 
 impl FencePeer {
@@ -145,7 +149,11 @@ impl FencePeer {
 
     /// How long the peer must be silent before it may be fenced.
     fn silence_limit(&self, settings: &Resource) -> Duration {
-        with_drift(settings.lease + self.extra_hold(settings))
+        // With two nodes, a peer that has missed a longer lease still fences by the earlier times. This node must keep
+        // its head start.
+        let expected = self.confirmed_lease.filter(|_| is_pair(settings.nodes.len()) && self.epoch.is_none());
+        let lease = expected.map_or(settings.lease, |confirmed| settings.lease.min(confirmed.max(self.lease)));
+        with_drift(lease + self.extra_hold(settings))
     }
 }
 
@@ -341,8 +349,9 @@ impl Fence {
         settings: &Resource,
         others: impl Iterator<Item = PeerObservation<'a>>,
     ) {
-        for PeerObservation { node, answered, reply, .. } in others {
+        for PeerObservation { node, answered, reply, confirmed_lease, .. } in others {
             if let Some((other, reply)) = self.peers.get_mut(node).zip(reply) {
+                other.confirmed_lease = confirmed_lease.or(other.confirmed_lease);
                 other.only_votes = reply.is_pinned && (reply.role == Role::Init || reply.state == State::Stopped);
             }
             self.on_heard(answered, node, false);
@@ -531,7 +540,8 @@ impl Fence {
         // If the peer goes first, it fences this host for a two-node resource, using that resource's times. Wait for
         // that.
         let done_after = view.shared.fences_within(node).filter(|_| goes_first == Some(false));
-        let peer_delay = done_after.unwrap_or_default().saturating_sub(with_drift(view.settings.lease));
+        let waited = self.peers.get(node).map_or(Duration::ZERO, |other| other.silence_limit(view.settings));
+        let peer_delay = done_after.unwrap_or_default().saturating_sub(waited);
         if !is_pair(view.voters.len()) {
             return peer_delay
                 + view.settings.heartbeat_interval * FENCE_STAGGER_BEATS * if view.is_holder { 0 } else { view.rank };

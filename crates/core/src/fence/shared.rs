@@ -72,6 +72,13 @@ impl SharedFence {
         }
     }
 
+    /// Records that the peer's times for a resource are longer than the local ones by `extra`. Follows `set_holder`.
+    pub(crate) fn add_wait(&mut self, resource: &str, extra: Duration) {
+        if let Some(held) = self.held.get_mut(resource) {
+            held.fences_within += extra;
+        }
+    }
+
     fn held(&self, other: &str, held_by_peer: bool) -> impl Iterator<Item = &PairResource> {
         self.held.values().filter(move |held| held.peer == other && held.held_by_peer == held_by_peer)
     }

@@ -131,7 +131,13 @@ fn node_is_not_fenced_if_heard_released_or_never_voted_for() {
         |node| node.fence.on_heard(node.now, "b", true),
         |node| node.may_fence = false,
         |node| {
-            let b = PeerObservation { node: "b", connected_at: START, answered: node.now + s(9), reply: None };
+            let b = PeerObservation {
+                node: "b",
+                connected_at: START,
+                answered: node.now + s(9),
+                reply: None,
+                confirmed_lease: None,
+            };
             node.fence.note_replies(node.now, &node.settings, [b].into_iter());
         },
         |node| node.reports.missed.clear(),
@@ -314,13 +320,25 @@ fn after_an_outage_a_report_counts_once_the_peer_is_connected_for_a_lease() {
     peer.missing_peers = vec![MissedNode { node: "b".to_string(), epoch: 4, is_being_fenced: false }];
     let heard = peer.answer(1, None);
     let of = |heard: &HeartbeatReply, after| {
-        let peer_view = PeerObservation { node: "c", connected_at: START, answered: START + after, reply: Some(heard) };
+        let peer_view = PeerObservation {
+            node: "c",
+            connected_at: START,
+            answered: START + after,
+            reply: Some(heard),
+            confirmed_lease: None,
+        };
         let reports =
             MissReports::collect(START + after, &settings, Voters::of(&settings).digest(), [peer_view].into_iter());
         reports.missed.get("b").map(|by| (by.nodes.len(), by.reliable.len()))
     };
     assert_eq!((of(&heard, ms(2_999)), of(&heard, s(3))), (Some((1, 0)), Some((1, 1))));
-    let old = PeerObservation { node: "c", connected_at: START, answered: START + s(10), reply: Some(&heard) };
+    let old = PeerObservation {
+        node: "c",
+        connected_at: START,
+        answered: START + s(10),
+        reply: Some(&heard),
+        confirmed_lease: None,
+    };
     let stale = MissReports::collect(START + ms(11_501), &settings, Voters::of(&settings).digest(), [old].into_iter());
     assert!(stale.missed.is_empty(), "what was said long ago may not be so any more");
     assert_eq!(of(&HeartbeatReply { voters: 77, ..heard.clone() }, s(3)), None, "it counts other nodes");

@@ -164,6 +164,9 @@ impl Supervisor {
             .map(String::as_str)
             .find(|node| is_fenced_pair(settings) && *node != self.inbound.me());
         cx.common.shared_fence.set_holder(settings, peer.zip(holder).filter(|_| !self.leaving));
+        if let Some(peer) = peer {
+            cx.common.shared_fence.add_wait(&settings.name, self.inbound.fence.extra_wait(settings, peer));
+        }
         let left = self.inbound.pair.left().map(String::from);
         let Some((me, voters, fence)) = self.inbound.fence_and_voters() else { return };
         for node in voters.iter().filter(|node| is_pair(voters.len()) && *node != me) {

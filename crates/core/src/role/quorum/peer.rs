@@ -14,7 +14,7 @@ use crate::reason::{NoContact, Reason};
 use crate::role::action::Action;
 use crate::role::quorum::unreachable::Unreachable;
 use crate::role::shared::RoleShared;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use crate::types::Role;
 use crate::wire::peer::{HeartbeatReply, PeerMessage};
 
@@ -47,6 +47,8 @@ pub(super) struct QuorumPeer {
     /// The digest of the voter set last announced on this session, and the number of the first heartbeat that announced
     /// it.
     pub(super) announced_voters: Option<(u64, u64)>,
+    /// The same for this node's `lease`.
+    pub(super) announced_lease: Option<(Duration, u64)>,
     /// The session was opened with settings that are no longer in effect. It stays in use until its replacement is
     /// established.
     pub(super) is_outdated: bool,
@@ -65,6 +67,13 @@ pub(super) enum PeerSession {
     Up { id: SessionId, seq: u64, waits_since: Option<Instant> },
 }
 
+/// Records that heartbeat number `seq` carries `value`, unless an earlier heartbeat of the session has carried it.
+fn announce<T: PartialEq>(announced: &mut Option<(T, u64)>, value: T, seq: u64) {
+    if seq == 1 || announced.as_ref().is_none_or(|(earlier, _)| *earlier != value) {
+        *announced = Some((value, seq));
+    }
+}
+
 impl QuorumPeer {
     pub(super) fn new(address: Address, is_friend: bool) -> Self {
         Self {
@@ -79,6 +88,7 @@ impl QuorumPeer {
             is_friend,
             has_shared_config: false,
             announced_voters: None,
+            announced_lease: None,
             is_outdated: false,
             replacement: None,
             handover_request: None,
@@ -120,10 +130,8 @@ impl QuorumPeer {
         if let PeerSession::Up { id, seq, waits_since } = &mut self.session {
             *seq += 1;
             waits_since.get_or_insert(now);
-            self.announced_voters = self
-                .announced_voters
-                .filter(|(announced, _)| *announced == voters && *seq > 1)
-                .or(Some((voters, *seq)));
+            announce(&mut self.announced_voters, voters, *seq);
+            announce(&mut self.announced_lease, base.resource.lease, *seq);
             let shared = (!core::mem::replace(&mut self.has_shared_config, true)).then(|| base.resource.shared.clone());
             let (state, pause) = (base.state, base.pause.message(now));
             let message = PeerMessage::Heartbeat {
@@ -245,7 +253,10 @@ impl QuorumPeer {
 
     pub(super) fn observer(&self) -> Option<PeerObservation<'_>> {
         let (connected_at, answered) = self.contact?;
-        Some(PeerObservation { node: self.node.as_deref()?, connected_at, answered, reply: self.reply.as_ref() })
+        let reply = self.reply.as_ref();
+        let is_answered = |(_, seq): &(Duration, u64)| reply.is_some_and(|reply| reply.seq >= *seq);
+        let confirmed_lease = self.announced_lease.filter(is_answered).map(|(lease, _)| lease);
+        Some(PeerObservation { node: self.node.as_deref()?, connected_at, answered, reply, confirmed_lease })
     }
 
     /// The peer's name and the logged reason why it is unreachable.

@@ -226,21 +226,87 @@ fn predicted_takeover_time_includes_the_peers_longer_hold() {
     assert_eq!(promised(s(60)) - promised(s(0)), ms(60_600));
 }
 
-#[test]
-fn holder_fences_first_if_a_shorter_time_hides_its_longer_lease() {
+/// Changes of the times while two hosts lose contact. In each, a goes first.
+mod changed_times {
+    use super::*;
     use crate::testing::net::{A, B, Net};
+    use crate::time::Duration;
 
-    let file = |times: &str| {
+    /// Node a holds `RESOURCE`. `more` has further resources.
+    fn file(times: &str, more: &str) -> String {
         let nodes = "secret \"a text that is long enough\"\nnode a 10.0.0.1\nnode b 10.0.0.2";
-        alloc::format!("{nodes}\nfence /off\nstop_timeout 1\n{times}\nresource {RESOURCE} {{\nexec /r\n}}")
-    };
-    let before = file("lease 3\nfence_timeout 30");
-    let mut net = Net::of([before.as_str(); 2]);
-    net.until(s(30), |net| net.runs(A, RESOURCE));
-    net.reload(A, &file("lease 23\nfence_timeout 10"));
-    net.wait(s(10));
-    net.cut_off(A);
-    let fences = |net: &Net, at| net.count(at, |action| matches!(action, Action::Fence { .. })) > 0;
-    net.until(s(60), |net| fences(net, A) || fences(net, B));
-    assert!(!fences(&net, B));
+        alloc::format!("{nodes}\nfence /off\nstop_timeout 1\n{times}\nresource {RESOURCE} {{\nexec /r\n}}\n{more}")
+    }
+
+    fn pair(times: &str, more: &str) -> Net {
+        let mut net = Net::of([file(times, more).as_str(); 2]);
+        net.until(s(30), |net| net.runs(A, RESOURCE));
+        net.wait(s(10));
+        net
+    }
+
+    fn fences(net: &Net, at: usize) -> bool {
+        net.count(at, |action| matches!(action, Action::Fence { .. })) > 0
+    }
+
+    /// Returns how long it took until a began to fence.
+    #[track_caller]
+    fn assert_head_start(net: &mut Net) -> Duration {
+        let took = net.until(s(60), |net| fences(net, A) || fences(net, B));
+        assert!(fences(net, A));
+        net.wait(net.resource(A, RESOURCE).settings().fence_delay);
+        assert!(!fences(net, B));
+        took
+    }
+
+    #[test]
+    fn shorter_time_hides_a_longer_lease() {
+        let mut net = pair("lease 3\nfence_timeout 30", "");
+        net.reload(A, &file("lease 23\nfence_timeout 10", ""));
+        net.wait(s(10));
+        net.cut_off(A);
+        assert!(assert_head_start(&mut net) > s(20), "a confirmed lease counts");
+    }
+
+    #[test]
+    fn standby_has_not_heard_of_the_longer_lease() {
+        for (before, after) in [
+            ("lease 3", "lease 10"),
+            ("heartbeat_interval 1\ncomplaint_count 3", "heartbeat_interval 2\ncomplaint_count 5"),
+        ] {
+            for cut_for in [s(0), ms(500), s(2)] {
+                let mut net = pair(before, "");
+                net.cut_off(A);
+                net.wait(cut_for);
+                net.reload(A, &file(after, ""));
+                assert_head_start(&mut net);
+            }
+        }
+    }
+
+    #[test]
+    fn second_host_holds_another_resource() {
+        for reloaded in [&[A][..], &[A, B]] {
+            let other = "resource other {\nexec /o\nnodes b a\n}";
+            let mut net = pair("lease 3", other);
+            assert!(net.runs(B, "other"));
+            net.reload(A, &file("lease 10", other));
+            net.wait(s(10));
+            net.cut_off(A);
+            reloaded.iter().for_each(|at| net.reload(*at, &file("lease 10", other)));
+            assert_head_start(&mut net);
+        }
+    }
+
+    #[test]
+    fn heartbeat_that_is_longer_than_the_earlier_lease_fences_nobody() {
+        for order in [[A, B], [B, A]] {
+            let mut net = pair("lease 3", "");
+            for at in order {
+                net.reload(at, &file("heartbeat_interval 5\nlease 25", ""));
+                net.wait(s(60));
+            }
+            assert!(!fences(&net, A) && !fences(&net, B) && net.runs(A, RESOURCE));
+        }
+    }
 }
