@@ -98,7 +98,8 @@ pub trait Part: Sync {
         Vec::new()
     }
 
-    /// Ensures that only hastmon starts and stops the part on this node. Called at each role change; idempotent.
+    /// Ensures that only hastmon starts and stops the part on this node. Called when the node becomes a primary or a
+    /// standby; idempotent.
     ///
     /// # Errors
     /// If something else may still start it.

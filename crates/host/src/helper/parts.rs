@@ -409,6 +409,8 @@ fn act(
             None => Ok(()),
             // In the role init hastmon does nothing by itself, so administrators may control the part.
             Some(role) if role == Role::Init.as_str() => part.release(),
+            // A witness never runs the resource. A unit or a database of the same name there is the host's own.
+            Some(role) if role == Role::Witness.as_str() => Ok(()),
             Some(_) => part.take_control(),
         };
         let charged = parts.iter().filter_map(|named| named.tell(charge(&*named.part)).err());
@@ -430,6 +432,48 @@ pub fn server_lines_fault(resource: &Resource) -> Option<String> {
 mod tests {
 
     use super::*;
+
+    /// A part that fails wherever a role change would alter the host.
+    struct Untouchable;
+
+    impl hastmon_parts::Part for Untouchable {
+        fn check(&self) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn take_control(&self) -> Result<(), String> {
+            Err("control was taken".into())
+        }
+
+        fn release(&self) -> Result<(), String> {
+            Err("it was released".into())
+        }
+
+        fn start(&self) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn stop(&self, _: Duration) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn status(&self) -> PartState {
+            PartState::Stopped
+        }
+    }
+
+    #[test]
+    fn only_a_witness_leaves_the_parts_of_its_host_alone() {
+        let parts = [Named {
+            name: "own".into(),
+            part: Box::new(Untouchable),
+            journal: Journal::default(),
+            is_optional: false,
+        }];
+        let touches =
+            |role: Role| act(ROLE, (&[], &parts), Some(role.as_str()), DEFAULT_TIMEOUT, StopOptions::default()) != 0;
+        assert_eq!([Role::Witness, Role::Init, Role::Secondary, Role::Primary].map(touches), [false, true, true, true]);
+    }
 
     #[test]
     fn arguments_inside_the_quotes_of_a_program_are_diagnosed() {
