@@ -198,7 +198,7 @@ output, connections, complaints, refusals and operator commands. They are read
 from files in the state directory, so the daemon need not run. Without -s, a
 running daemon is asked which state directory it uses.
 
-T is an age (30m, 2h, 3d), a local time (01:30, 2026-11-23,
+T is an age (30m, 2h, 3d, or seconds), a local time (01:30, 2026-11-23,
 \"2026-11-23 01:30\"), or a time with a zone (2026-11-23T00:30:00Z).
 Use --node to name this node, because -n is the number of events.
 

@@ -17,7 +17,8 @@ const MAX_AGE: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 /// Parses a time into milliseconds since 1970; `None` if it is invalid.
 pub fn parse(text: &str, now: &Zoned) -> Option<u64> {
     // A date comes first, because `20261123` is also a number of seconds.
-    let time = text.parse::<Timestamp>().ok().or_else(|| civil(text, now)).or_else(|| ago(text, now))?;
+    let time = text.parse::<Timestamp>().ok().or_else(|| civil(text, now));
+    let time = time.or_else(|| with_zone_name(text, now)).or_else(|| ago(text, now))?;
     // Clamp times before 1970 to 0.
     Some(u64::try_from(time.as_millisecond()).unwrap_or(0))
 }
@@ -31,8 +32,17 @@ fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
     if text.starts_with('-') || text.contains(':') {
         return None;
     }
-    let span: Span = text.parse().ok()?;
+    // The span of `2 hours ago` is negative.
+    let span = text.parse::<Span>().ok()?.abs();
     Some(now.checked_sub(span).ok()?.timestamp())
+}
+
+/// A time as the other commands print it: followed by `UTC`, or by the abbreviation of this host's zone.
+fn with_zone_name(text: &str, now: &Zoned) -> Option<Timestamp> {
+    let (time, name) = text.rsplit_once(' ')?;
+    let zone = if name == "UTC" { TimeZone::UTC } else { now.time_zone().clone() };
+    let time = civil(time, &now.with_time_zone(zone.clone()))?;
+    (zone.to_offset_info(time).abbreviation() == name).then_some(time)
 }
 
 fn civil(text: &str, now: &Zoned) -> Option<Timestamp> {
@@ -58,7 +68,7 @@ mod tests {
 
     /// A fixed time in the zone UTC+1.
     fn now() -> Zoned {
-        "2026-11-23T01:15:00+01:00[+01:00]".parse().unwrap()
+        "2026-11-23T00:15:00Z".parse::<Timestamp>().unwrap().to_zoned(TimeZone::posix("CET-1").unwrap())
     }
 
     fn parsed(text: &str) -> Option<String> {
@@ -78,6 +88,10 @@ mod tests {
             ("1d", "2026-11-22T00:15:00Z"),
             ("1.5d", "2026-11-21T12:15:00Z"),
             ("2h30m", "2026-11-22T21:45:00Z"),
+            ("2 hours", "2026-11-22T22:15:00Z"),
+            ("2 hours ago", "2026-11-22T22:15:00Z"),
+            ("2026-11-20 12:00:01 UTC", "2026-11-20T12:00:01Z"),
+            ("2026-11-20 12:00 CET", "2026-11-20T11:00:00Z"),
             ("01:00", "2026-11-23T00:00:00Z"),
             ("23:30", "2026-11-22T22:30:00Z"),
             ("01:00:30", "2026-11-23T00:00:30Z"),
@@ -93,7 +107,7 @@ mod tests {
 
     #[test]
     fn invalid_time_is_rejected() {
-        for text in ["", "yesterday", "-2h", "25:00", "2026-13-01", "2 parsecs"] {
+        for text in ["", "yesterday", "-2h", "25:00", "2026-13-01", "2 parsecs", "2026-11-20 12:00 EST"] {
             assert_eq!(parsed(text), None, "{text}");
         }
     }
