@@ -636,6 +636,11 @@ impl Fence {
         self.peers.get(node).map_or(Duration::ZERO, |other| with_drift(other.extra_hold(settings)))
     }
 
+    /// How much later than by the local `lease` `node` would fence this host.
+    pub(crate) fn longer_lease(&self, settings: &Resource, node: &str) -> Duration {
+        self.peers.get(node).map_or(Duration::ZERO, |other| with_drift(other.lease.saturating_sub(settings.lease)))
+    }
+
     /// The time since `node` was last heard; `None` if it was never heard.
     pub(crate) fn silent_for(&self, now: Instant, node: &str) -> Option<Duration> {
         self.peers.get(node).filter(|other| other.is_known).map(|other| now.since(other.last_heard))

@@ -72,7 +72,7 @@ impl SharedFence {
         }
     }
 
-    /// Records that the peer's times for a resource are longer than the local ones by `extra`. Follows `set_holder`.
+    /// Records that the peer's lease for a resource is longer than the local one by `extra`. Follows `set_holder`.
     pub(crate) fn add_wait(&mut self, resource: &str, extra: Duration) {
         if let Some(held) = self.held.get_mut(resource) {
             held.fences_within += extra;

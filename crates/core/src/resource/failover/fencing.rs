@@ -165,7 +165,7 @@ impl Supervisor {
             .find(|node| is_fenced_pair(settings) && *node != self.inbound.me());
         cx.common.shared_fence.set_holder(settings, peer.zip(holder).filter(|_| !self.leaving));
         if let Some(peer) = peer {
-            cx.common.shared_fence.add_wait(&settings.name, self.inbound.fence.extra_wait(settings, peer));
+            cx.common.shared_fence.add_wait(&settings.name, self.inbound.fence.longer_lease(settings, peer));
         }
         let left = self.inbound.pair.left().map(String::from);
         let Some((me, voters, fence)) = self.inbound.fence_and_voters() else { return };

@@ -299,6 +299,17 @@ mod changed_times {
     }
 
     #[test]
+    fn longer_fence_timeout_of_a_dead_host_does_not_stop_the_survivors_resource() {
+        let other = "resource other {\nexec /o\nnodes b a\n}";
+        let mut net = pair("lease 3\nfence_timeout 60", other);
+        net.reload(A, &file("lease 3\nfence_timeout 180", other));
+        net.wait(s(10));
+        net.kill(A);
+        net.until(s(30), |net| fences(net, B));
+        assert!(net.runs(B, "other"));
+    }
+
+    #[test]
     fn heartbeat_that_is_longer_than_the_earlier_lease_fences_nobody() {
         for order in [[A, B], [B, A]] {
             let mut net = pair("lease 3", "");
