@@ -151,8 +151,12 @@ impl FencePeer {
     fn silence_limit(&self, settings: &Resource) -> Duration {
         // With two nodes, a peer that has missed a longer lease still fences by the earlier times. This node must keep
         // its head start.
-        let expected = self.confirmed_lease.filter(|_| is_pair(settings.nodes.len()) && self.epoch.is_none());
-        let lease = expected.map_or(settings.lease, |confirmed| settings.lease.min(confirmed.max(self.lease)));
+        let lease = match self.confirmed_lease {
+            Some(confirmed) if is_pair(settings.nodes.len()) && self.epoch.is_none() => {
+                settings.lease.min(confirmed.max(self.lease))
+            }
+            _ => settings.lease,
+        };
         with_drift(lease + self.extra_hold(settings))
     }
 }
