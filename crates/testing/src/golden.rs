@@ -1,5 +1,7 @@
-//! Reads the golden files in `crates/hastmon/tests/golden`. Never edit those of a release to make a test pass: its
-//! programs are still in use.
+//! Reads the golden files in `crates/hastmon/tests/golden`. Never edit a sample to make a test pass.
+//!
+//! The latest release has samples of all its names and messages. Samples of stored data stay for every release, and
+//! each directory has only those that its release has added.
 //!
 //! With `HASTMON_TEST_RECORD=DIRECTORY` the tests also write what the current build produces into that directory. The
 //! files of a release are that output at its commit, less the lines of `observed.txt` that depend on timing or on the
@@ -14,18 +16,18 @@ use serde_json::Value;
 
 use crate::releases;
 
-/// The lines of a golden file in all releases since the first that has it, without comments. Each release's directory
-/// has only the lines that it has added.
+/// The lines of a golden file in all releases that have it, without comments.
 pub fn lines(file: &str) -> Vec<String> {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../hastmon/tests/golden");
-    let paths: Vec<PathBuf> = releases::commits().iter().map(|release| golden.join(release).join(file)).collect();
-    let first = paths.iter().position(|path| path.exists()).unwrap_or_else(|| panic!("no release has {file}"));
+    let mut paths: Vec<PathBuf> = releases::commits().iter().map(|release| golden.join(release).join(file)).collect();
+    paths.retain(|path| path.exists());
+    assert!(!paths.is_empty(), "no release has {file}");
     let read = |path: &PathBuf| {
         let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         assert!(text.ends_with('\n'), "{} is empty or incomplete", path.display());
         text
     };
-    let text: String = paths[first..].iter().map(read).collect();
+    let text: String = paths.iter().map(read).collect();
     text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
