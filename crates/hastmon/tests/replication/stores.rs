@@ -109,7 +109,7 @@ impl Stores {
 
     /// Each program must have found its data sound, with at least these steps.
     #[track_caller]
-    pub(crate) fn assert_sound(&self, Verdict(verdict): &Verdict, least: &[u64]) {
+    fn assert_sound(&self, Verdict(verdict): &Verdict, least: &[u64]) {
         for (name, least) in self.names.iter().zip(least) {
             let Some(steps) = verdict[name]["steps"].as_u64() else { panic!("{name} is damaged: {verdict:#}") };
             assert!(steps >= *least, "{name} lacks some of the {least} steps that had arrived: {verdict:#}");
@@ -118,7 +118,7 @@ impl Stores {
 
     /// All data must also be of one moment.
     #[track_caller]
-    fn assert_one_moment(&self, verdict: &Verdict, least: &[u64]) {
+    pub(crate) fn assert_one_moment(&self, verdict: &Verdict, least: &[u64]) {
         self.assert_sound(verdict, least);
         let Verdict(verdict) = verdict;
         for name in self.names {

@@ -50,7 +50,7 @@
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
 //! | Between nodes | `wire`, `trouble`, `compare`, `recover`, `deletions` |
 //! | Data directories of servers | `databases`, `doublewrite`, `send/relations`, `send/tablespaces`, `whole` |
-//! | With a node that runs 0014a6ba | `per_file` |
+//! | Stored formats | `migrate` |
 
 mod aside;
 mod blocks;
@@ -74,11 +74,13 @@ mod key;
 mod links;
 mod log;
 mod meta;
+mod migrate;
+#[cfg(test)]
+mod model_tests;
 mod notify;
 mod open_files;
 mod packaged;
 mod pause;
-mod per_file;
 mod progress;
 mod recover;
 mod redo;

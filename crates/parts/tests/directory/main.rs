@@ -12,6 +12,7 @@ mod single;
 mod system_root;
 mod transfer;
 mod unnotified;
+mod upgrade;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -45,7 +45,7 @@ pub(crate) fn is_isolated() -> bool {
 }
 
 pub(crate) struct Pair {
-    channels: [Channel; 2],
+    pub(crate) channels: [Channel; 2],
     pub(crate) copies: [Option<Box<dyn Replica>>; 2],
     pub(crate) goals: [Goal; 2],
     pub(crate) evidence: [Evidence; 2],

@@ -1,5 +1,4 @@
-//! The upgrade of directories that a release has copied, which sent each file alone. The service keeps a SQLite database
-//! in WAL mode busy.
+//! A rolling upgrade of directories from the last release. The service keeps a SQLite database in WAL mode busy.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -15,7 +14,7 @@ use hastmon_harness::time::wait_for;
 
 use crate::stores::{FIRST, Stores, change_large_file, create_large_file};
 
-/// Files that never change. The release sends the second with rsync.
+/// Files that never change.
 const UNCHANGED: [(&str, &str); 2] = [("small", "4k"), ("archive", "9M")];
 /// Makes a folder with a file, and with a database whose row is only in its log.
 const MAKE_DRAFTS: &str = r#"mkdir /var/lib/drafts; cd /var/lib/drafts; echo text >draft
@@ -25,7 +24,7 @@ database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE notes AS SELECT 
 os._exit(0)'
 test -s notes.db-wal"#;
 
-test_releases!(directories_replicate_between_releases_and_need_no_new_copy: release_0014a6ba, release_63f291f3);
+test_releases!(directories_replicate_between_releases_and_need_no_new_copy: latest);
 fn directories_replicate_between_releases_and_need_no_new_copy(release: &str) {
     let Some(stores) = &Stores::create(&["wal"]) else { return };
     let (cluster, old) = (&stores.cluster, program_of(release, "hastmon"));
@@ -83,20 +82,14 @@ fn assert_replicates(stores: &Stores, primary: &Machine, stage: &str) -> u64 {
     let (found, standby) = stores.roles();
     assert_eq!(found.name, primary.name);
     let steps = stores.await_steps(primary, standby)[0];
-    // The release can send the tally before the database.
-    let select = format!("SELECT max(number) > {steps} FROM steps");
-    wait_for("the standby has the commits", || {
-        sqlite::query_copy(standby, &format!("{FIRST}/wal.db"), &select).is_ok_and(|answer| answer == "1\n")
-    });
     change_large_file(primary, standby);
     steps
 }
 
-/// Between two releases, the promise is that of the older one: each database is sound, but files may be of several moments.
 #[track_caller]
 fn fail_over(stores: &Stores, primary: &Machine, stage: &str) {
     let arrived = assert_replicates(stores, primary, stage);
     let verdict = stores.verdict_after(stores.roles().1, || primary.power_off());
-    stores.assert_sound(&verdict, &[arrived]);
+    stores.assert_one_moment(&verdict, &[arrived]);
     start(&stores.cluster, primary.name);
 }

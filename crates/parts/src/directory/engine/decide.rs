@@ -63,8 +63,8 @@ pub(super) struct Record {
     pub(super) added: BTreeSet<Key>,
     /// The number of redo records that have been carried out.
     pub(super) installed: u64,
-    /// The last update came from a primary that sends moments. Release 0014a6ba sends files one by one instead.
-    pub(super) has_moment: bool,
+    /// The number of steps of [`migrate`](super::migrate) that this copy has passed.
+    pub(super) format: u32,
     /// The name of the folder into which files are set aside at present.
     pub(super) incident: Option<String>,
     /// A user or group that owns files on the primary, and that this host lacks.
@@ -262,9 +262,7 @@ pub(super) fn intact_until(index: &Index) -> u64 {
 pub(super) fn may_be_unique(local: &Entry, new: Option<Version>) -> bool {
     match local.state {
         State::Changed | State::Unsent => true,
-        // Release 0014a6ba sends a SQLite database merged with its journal, so its bytes may differ from the primary's
-        // without any local change.
-        State::Touched => new == Some(local.version) && local.kind != Kind::Database,
+        State::Touched => new == Some(local.version),
         State::Clean | State::Missing => false,
     }
 }

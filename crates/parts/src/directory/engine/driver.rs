@@ -27,7 +27,7 @@ use super::side::{INCOMING, Inventory, STAGING, Side};
 use super::store::Store;
 use super::trouble::Trouble;
 use super::wire::{Hello, Link, Peer, Request};
-use super::{change, lock, per_file, random, recover, serve};
+use super::{change, lock, migrate, random, recover, serve};
 use crate::shared::job::Job;
 
 /// The longest time between two turns. An unmounted or replaced tree is noticed within it.
@@ -146,7 +146,6 @@ impl Driver {
 
     /// Carries out the latest order and reports on it, again and again, until the handle is dropped.
     pub(super) fn run(mut self, mailbox: &Mailbox) {
-        per_file::remove_leftover_images();
         while !lock(&mailbox.desk).is_closed {
             let (order, mut due) = (lock(&mailbox.desk).order.clone(), now() + TICK);
             if let Some(order) = order {
@@ -265,6 +264,7 @@ impl Driver {
             self.promote(&mut store, &order.goal);
         }
         self.finish_installation(&mut store);
+        migrate::index(&mut store);
         if self.is_halted() {
             self.answers.full_pass = self.pass.take().map(|pass| pass.number).or(self.answers.full_pass);
         } else {
@@ -442,9 +442,10 @@ impl Driver {
         let (shared, earlier) = (Arc::clone(&self.shared), self.inventory.clone());
         let is_full = self.troubles(&shared.store()).iter().any(|(_, trouble)| *trouble == Trouble::Full);
         Job::start(move || {
+            // Errors are ignored, because the next upkeep tries again.
+            let _ = migrate::kept_files(&shared);
             let (mut access, mut inventory) = (shared.store().access(), Inventory::default());
             for root in shared.roots.0.iter() {
-                // Errors are ignored, because the next upkeep tries again.
                 if let Ok(side) = Side::open(&mut access, &root.key, &shared.setup.state_dir, false) {
                     let _ = side.clear(if is_serving { STAGING } else { INCOMING });
                     let _ = inventory.add(&earlier, root, &side, is_full);

@@ -21,9 +21,7 @@ use super::shared::Shared;
 use super::stage::Stage;
 use super::store::{MAX_CHANGED, Store};
 use super::trouble::{Failure, PATIENCE, Trouble};
-use super::upstream::{
-    ChangeSignal, Common, Connection, Follow, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone,
-};
+use super::upstream::{ChangeSignal, Common, Connection, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone};
 use super::wire::{End, Hello, Link, Listed, MomentRequest, Peer, Rename, Request};
 use super::{lock, random, whole};
 use crate::shared::job::Job;
@@ -201,8 +199,7 @@ impl Receiver {
 
     /// Adds a name to the next request, with the version that this node has of it.
     fn want(&mut self, store: &Store, key: Key) {
-        let has =
-            store.index.present(&key).map(|own| if is_trusted(store, &own) { own.version } else { Version::default() });
+        let has = store.index.present(&key).map(|own| if is_trusted(&own) { own.version } else { Version::default() });
         let has = has.or_else(|| self.stage.has_leftover(&key).then(Version::default));
         self.wants.insert(key, has);
     }
@@ -265,9 +262,7 @@ impl Receiver {
             if own.state == State::Unsent {
                 store.set(&key, Some(Entry { state: State::Clean, ..own }));
             }
-            if !may_be_image(store, &own) {
-                return;
-            }
+            return;
         }
         if !self.common.includes(&key, is_directory) {
             return;
@@ -280,15 +275,9 @@ impl Receiver {
     }
 }
 
-/// Whether the file may have come from 0014a6ba. That release sends a SQLite database merged with its journal, so the
-/// bytes can differ from the primary's file of the same version.
-fn may_be_image(store: &Store, own: &Entry) -> bool {
-    own.kind == Kind::Database && !store.record.has_moment
-}
-
 /// Whether a file has the content of its version, and can be reused for another name.
-fn is_trusted(store: &Store, own: &Entry) -> bool {
-    matches!(own.state, State::Clean | State::Unsent) && !own.is_linked && !may_be_image(store, own)
+const fn is_trusted(own: &Entry) -> bool {
+    matches!(own.state, State::Clean | State::Unsent) && !own.is_linked
 }
 
 enum Work {
@@ -383,14 +372,13 @@ impl Follower {
         self.not_before = now() + pause;
         self.due = self.not_before;
     }
-}
 
-impl Follow for Follower {
-    fn hello(&self) -> &Hello {
+    pub(super) const fn hello(&self) -> &Hello {
         &self.hello
     }
 
-    fn wake_descriptor(&self) -> Option<BorrowedFd<'_>> {
+    /// A descriptor that becomes readable when a turn is due before [`next_due`](Self::next_due).
+    pub(super) fn wake_descriptor(&self) -> Option<BorrowedFd<'_>> {
         match &self.work {
             Work::Running { alive, .. } => Some(alive.as_fd()),
             Work::Idle(_) if self.due > self.not_before => Some(self.signal.descriptor()),
@@ -398,11 +386,12 @@ impl Follow for Follower {
         }
     }
 
-    fn next_due(&self) -> Duration {
+    pub(super) const fn next_due(&self) -> Duration {
         if matches!(self.work, Work::Running { .. }) { Duration::MAX } else { self.due }
     }
 
-    fn turn(&mut self, shared: &Arc<Shared>) -> io::Result<()> {
+    /// After an error, the follower is unusable.
+    pub(super) fn turn(&mut self, shared: &Arc<Shared>) -> io::Result<()> {
         if let Work::Running { job, began, alive } = &mut self.work {
             let wait = if alive.read(&mut [0]).is_ok() { POLL_INTERVAL } else { Duration::ZERO };
             let Some(ended) = job.result(wait) else { return Ok(()) };
@@ -430,12 +419,14 @@ impl Follow for Follower {
         Ok(())
     }
 
-    fn troubles(&self) -> Vec<(Key, Trouble)> {
+    /// The files that the operator should know of.
+    pub(super) fn troubles(&self) -> Vec<(Key, Trouble)> {
         let reported = self.lack.iter().filter(|(_, _, at)| now() >= *at);
         reported.map(|(key, trouble, _)| (key.clone(), trouble.clone())).collect()
     }
 
-    fn awaits_moment(&self) -> bool {
+    /// See [`hastmon_replica::FilesReport::awaits_moment`].
+    pub(super) const fn awaits_moment(&self) -> bool {
         match &self.lack {
             Some((_, trouble, _)) => trouble.is_busy(),
             None => self.has_paused && !matches!(self.work, Work::Failed),

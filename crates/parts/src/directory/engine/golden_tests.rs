@@ -19,7 +19,7 @@ use super::log::{Line, Log};
 use super::redo::Redo;
 use super::roots::{Access, Root, Roots};
 use super::side::{Inventory, Side};
-use super::wire::{Answer, Changes, Frame, Hello, Request};
+use super::wire::{Frame, Hello, Request};
 use crate::directory::Tree;
 
 /// An index with every kind of line. Each character of a name stands for one byte.
@@ -126,17 +126,40 @@ fn rewrite_redo(old: &Value) -> Result<Value, String> {
     Ok(serde_json::from_str(json).unwrap())
 }
 
+/// Whether a sample is a message of the protocol that copied files one by one.
+fn is_retired(name: &str, sample: &Value) -> bool {
+    let has_request = ["List", "Fetch", "Rsync", "Verify"].iter().any(|request| sample.get(request).is_some());
+    matches!(name, "changes" | "answer") || (name == "request" && (has_request || sample == "Changes"))
+}
+
+/// Copies the member `has_moment` of each record from `old` to `new`. The migration of the index makes it needless.
+fn restore_dropped_member(new: &mut Value, old: &Value) {
+    for (name, member) in old.as_object().into_iter().flatten() {
+        match new.get_mut(name) {
+            Some(inner) => restore_dropped_member(inner, member),
+            None if name == "has_moment" => new[name] = member.clone(),
+            None => {}
+        }
+    }
+}
+
 #[test]
 fn released_messages_are_read_and_written() {
     assert_eq!(super::wire::SERVICE, "directory");
-    assert_rewritten("directory.txt", |name, old| match name {
-        "request" => rewrite::<Request>(old),
-        "hello" => rewrite::<Hello>(old),
-        "changes" => rewrite::<Changes>(old),
-        "answer" => rewrite::<Answer>(old),
-        "frame" => rewrite::<Frame>(old),
-        "index_line" => rewrite::<Line>(old),
-        "redo" => rewrite_redo(old),
-        _ => Err("unknown kind of sample".to_owned()),
+    assert_rewritten("directory.txt", |name, old| {
+        let mut new = match name {
+            _ if is_retired(name, old) => {
+                assert!(rewrite::<Request>(old).is_err(), "{old}");
+                old.clone()
+            }
+            "request" => rewrite::<Request>(old)?,
+            "hello" => rewrite::<Hello>(old)?,
+            "frame" => rewrite::<Frame>(old)?,
+            "index_line" => rewrite::<Line>(old)?,
+            "redo" => rewrite_redo(old)?,
+            _ => return Err("unknown kind of sample".to_owned()),
+        };
+        restore_dropped_member(&mut new, old);
+        Ok(new)
     });
 }

@@ -49,8 +49,8 @@ fn open(setup: ReplicaSetup, trees: &[Tree]) -> io::Result<Handle> {
     record.added.retain(|tree| roots.of(tree).is_ok());
     let (mark, streams) = (mark(&setup.resource, &setup.node), setup.channel.listen(SERVICE));
     let store = Mutex::new(Store::new(roots.clone(), record.clone(), log));
-    let (scanner, staging, progress, offers) = Default::default();
-    let shared = Arc::new(Shared { setup, roots, mark, store, scanner, staging, progress, offers });
+    let (scanner, staging, progress) = Default::default();
+    let shared = Arc::new(Shared { setup, roots, mark, store, scanner, staging, progress });
     let desk =
         Mutex::new(Desk { report: summarize(&record, shared.is_serving()), reported_at: now(), ..Desk::default() });
     let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;

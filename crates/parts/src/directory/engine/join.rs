@@ -13,9 +13,9 @@ use super::follow::Follower;
 use super::key::Key;
 use super::shared::Shared;
 use super::store::Changed;
-use super::upstream::{Connection, Follow, POLL_INTERVAL};
+use super::upstream::{Connection, POLL_INTERVAL};
 use super::wire::Peer;
-use super::{per_file, random, whole};
+use super::{random, whole};
 use crate::shared::backoff::Backoff;
 use crate::shared::job::Job;
 
@@ -26,7 +26,7 @@ const RETRY: Backoff = Backoff { first: Duration::from_millis(50), max: Duration
 pub(super) struct Pull {
     pub(super) primary: Upstream,
     pub(super) peer: Arc<Peer>,
-    pub(super) follower: Option<Box<dyn Follow>>,
+    pub(super) follower: Option<Follower>,
     pub(super) refused: Option<Refusal>,
     pub(super) failure: Option<String>,
     /// The files must be compared with the primary's, because they have no common history.
@@ -151,10 +151,7 @@ impl Pull {
         drop(store);
         self.needs_comparison = false;
         let peer = Arc::clone(&self.peer);
-        self.follower = Some(match connection.hello.sends_moments {
-            true => Box::new(Follower::new(shared, peer, connection, joining.approval)),
-            false => Box::new(per_file::Follower::new(shared, peer, connection, joining.approval)),
-        });
+        self.follower = Some(Follower::new(shared, peer, connection, joining.approval));
         Ok(Some(joining.approval))
     }
 }

@@ -21,15 +21,13 @@ use super::key::{Key, SHARED_MEMORY};
 use super::meta::{Meta, Owners};
 use super::roots::Access;
 use super::shared::Shared;
-use super::side::{INCOMING, KeptCategory, OLDER, Side, batches, has_files};
+use super::side::{INCOMING, KeptCategory, MAX_DEPTH, Side, batches, has_files};
 use super::staged::Staged;
 use super::store::{Cause, MAX_CHANGED, PAGE, Store};
 use super::whole;
 use super::wire::{Body, Link, Peer, Request, describe};
 use crate::directory::servers;
 
-/// Deeper directories are left to the operator. That bounds the stack and the open files.
-const MAX_DEPTH: usize = 100;
 /// A preview names this many of the files that would come back.
 const MAX_PREVIEWED: usize = 20;
 
@@ -62,7 +60,7 @@ fn check_service(shared: &Shared, replaces: bool) -> io::Result<()> {
     }
 }
 
-/// The primary's side of [`Request::Put`] and [`Request::Restore`]: stores one file, or a database with its journals.
+/// The primary's side of [`Request::Restore`]: stores one file, or a database with its journals.
 /// An existing file is replaced only with `replaces`, and is then kept.
 pub(super) fn accept(
     shared: &Shared,
@@ -95,7 +93,7 @@ pub(super) fn accept(
         meta.localize(&mut Owners::default())?;
         let file = match body {
             Body::Directory => None,
-            _ => Some(Staged::create(side.enter(INCOMING, true)?, &meta, &body, &mut link.input, true)?),
+            _ => Some(Staged::create(side.enter(INCOMING, true)?, &meta, &body, &mut link.input)?),
         };
         staged.push((key, meta, file));
     }
@@ -262,23 +260,20 @@ impl History {
             }
         }
         for (node, _) in &shared.setup.peers {
-            if !matches!(history.ask_node(shared, node, &keys), Ok(true)) {
+            if history.ask_node(shared, node, &keys).is_err() {
                 history.unknown.push(node.clone());
             }
         }
         Ok(history)
     }
 
-    /// Returns `false` if the node runs a release that does not remember deletions.
-    fn ask_node(&mut self, shared: &Shared, node: &str, keys: &[Key]) -> io::Result<bool> {
+    fn ask_node(&mut self, shared: &Shared, node: &str, keys: &[Key]) -> io::Result<()> {
         let mut link = Peer::new(&shared.setup.channel, node).connect()?;
         for page in keys.chunks(MAX_CHANGED) {
-            let Some(found) = link.try_call::<Vec<Option<u64>>>(&Request::Deletions(page.to_vec()))? else {
-                return Ok(false);
-            };
+            let found: Vec<Option<u64>> = link.call(&Request::Deletions(page.to_vec()))?;
             self.add_deleted(page, &found);
         }
-        Ok(true)
+        Ok(())
     }
 
     fn add_present(&mut self, keys: &[Key], found: &[Option<u64>]) {
@@ -340,7 +335,7 @@ impl Recovery<'_> {
             let (key, Some(stat)) = (key.join(&name), dir.stat(&name)?) else { continue };
             let mut group = key.family();
             group.retain(|member| *member == key || (stat.kind().is_file() && is_file(member)));
-            if String::from_utf8_lossy(&name).contains(OLDER) || key.names().count() > MAX_DEPTH {
+            if key.names().count() > MAX_DEPTH {
                 self.conflicts.add(&key);
             } else if stat.kind().is_dir() {
                 if self.mode != Mode::Preview && !self.history.is_deleted(&key) {
@@ -451,12 +446,7 @@ impl Recovery<'_> {
         }
         let is_directory = matches!(files.first(), Some((_, _, Body::Directory)));
         let replaces = self.mode == Mode::Replace;
-        // A single file is sent with `Put`, because release 0014a6ba does not know `Restore`.
-        let request = match files.as_slice() {
-            [(key, meta, body)] if !replaces => Request::Put(key.clone(), meta.clone(), body.clone()),
-            _ => Request::Restore { files, replaces },
-        };
-        if !self.link.call::<bool>(&request)? {
+        if !self.link.call::<bool>(&Request::Restore { files, replaces })? {
             return Ok(false);
         }
         contents.iter().try_for_each(|(file, layout)| layout.read(file, &mut self.link.output))?;

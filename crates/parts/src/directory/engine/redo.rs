@@ -62,6 +62,7 @@ pub(super) struct Reached {
     pub(super) offset: u64,
     /// See [`Record::whole`].
     pub(super) whole: Option<u64>,
+    /// Written as `true`, and never read. The stored format requires it.
     pub(super) is_moment: bool,
     pub(super) unknown_owner: Option<String>,
 }
@@ -69,7 +70,6 @@ pub(super) struct Reached {
 impl Reached {
     pub(super) fn enter(&self, record: &mut Record) {
         record.advance(&self.primary, self.offset, self.whole);
-        record.has_moment = self.is_moment;
         record.unknown_owner.clone_from(&self.unknown_owner);
     }
 }

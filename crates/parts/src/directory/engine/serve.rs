@@ -11,8 +11,8 @@ use super::key::Key;
 use super::send::Sender;
 use super::shared::Shared;
 use super::store::{Feed, PAGE, superseded};
-use super::wire::{Hello, Link, Listed, Request};
-use super::{compare, per_file, random, recover};
+use super::wire::{Hello, Link, Listed, OLDEST_PEER, Request};
+use super::{compare, random, recover};
 use crate::shared::channel::Stream;
 
 pub(super) fn accept(streams: &Receiver<Stream>, shared: &Weak<Shared>) {
@@ -41,11 +41,17 @@ struct Session {
 }
 
 impl Session {
-    /// Answers requests until the stream ends, or becomes a signal or an rsync transfer.
+    /// Answers requests until the stream ends, or becomes a signal.
     fn run(&mut self) -> io::Result<()> {
         let (shared, mut sender) = (&*self.shared, Sender::new(&self.shared, self.feed));
         loop {
-            match serde_json::from_slice(&self.link.line()?)? {
+            let Ok(request) = serde_json::from_slice(&self.link.line()?) else {
+                return Err(io::Error::other(format!(
+                    "it does not know a request of this node. If this node runs hastmon before {OLDEST_PEER}, upgrade \
+                     it to that release first"
+                )));
+            };
+            match request {
                 Request::Hello => self.link.reply(&self.hello()?)?,
                 Request::ChangeSignal(feed) => {
                     let signal = self.link.socket.try_clone()?;
@@ -63,13 +69,6 @@ impl Session {
                 }
                 Request::Restore { files, replaces } => recover::accept(shared, &mut self.link, files, replaces)?,
                 Request::Deletions(keys) => self.link.reply(&recover::own_deletions(shared, &keys)?)?,
-                Request::Changes => self.link.reply(&per_file::changes(shared, self.feed)?)?,
-                Request::List(cursor) => self.link.reply(&per_file::list(shared, cursor.as_ref())?)?,
-                Request::Fetch { source, lane, asks } => per_file::send(shared, &mut self.link, source, lane, &asks)?,
-                Request::Rsync { ticket, is_sparse } => {
-                    return per_file::run_rsync(shared, &mut self.link, ticket, is_sparse);
-                }
-                Request::Verify { .. } => return Err(io::ErrorKind::InvalidData.into()),
             }
         }
     }

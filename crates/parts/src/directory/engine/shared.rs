@@ -1,9 +1,7 @@
 //! The state that the threads of a copy share.
 
-use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 
 use super::lock;
 use super::progress::Transfers;
@@ -26,8 +24,6 @@ pub(super) struct Shared {
     pub(super) staging: Mutex<()>,
     /// The progress of the files that this standby is receiving.
     pub(super) progress: Mutex<Transfers>,
-    /// The open files that standbys are about to fetch with rsync, by ticket.
-    pub(super) offers: Mutex<BTreeMap<u64, Arc<File>>>,
 }
 
 impl Shared {

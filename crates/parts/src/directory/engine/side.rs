@@ -17,7 +17,7 @@ use std::time::Duration;
 use hastmon_replica::Kept;
 use hastmon_sys::program::now;
 use jiff::Timestamp;
-use rustix::fs::{Mode, fchmod, fstatvfs, syncfs};
+use rustix::fs::{Mode, fchmod, fstatvfs};
 use rustix::process::geteuid;
 
 use super::dir::{Dir, Stat, if_present};
@@ -32,7 +32,7 @@ pub(super) const STAGING: &str = "staging";
 pub(super) const INCOMING: &str = "incoming";
 pub(super) const SET_ASIDE_DATABASES: &str = "set-aside-databases";
 pub(super) const REPLACED_DATABASES: &str = "replaced-databases";
-/// Marks the older of two deleted files that have the same name. 0014a6ba has also used it for set-aside files.
+/// Marks the older of two deleted files that have the same name.
 pub(super) const OLDER: &str = ".hastmon-older-";
 /// Deleted files are grouped into this many folders for each `keep`, and a folder expires as a whole.
 const BATCHES: u32 = 8;
@@ -42,6 +42,8 @@ const INCIDENT_TIME: Duration = Duration::from_secs(24 * 3600);
 const GRACE_TIME: Duration = Duration::from_secs(3600);
 /// The size of a folder of kept files is measured again after this multiple of the time that measuring took.
 const MEASURE_PAUSE_FACTOR: u32 = 5000;
+/// Deeper directories of kept files are left to the operator. That bounds the stack and the open files.
+pub(super) const MAX_DEPTH: usize = 100;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const REPEATED: &str = "-repeated";
 
@@ -153,11 +155,6 @@ impl Stagings {
     pub(super) fn sync(&self) -> io::Result<()> {
         self.0.values().try_for_each(|dir| dir.file().sync_all())
     }
-
-    /// Syncs the file systems of the staging directories, which makes the content of the staged files durable.
-    pub(super) fn sync_disks(&self) -> io::Result<()> {
-        Ok(self.0.values().try_for_each(syncfs)?)
-    }
 }
 
 /// The private directory of one tree.
@@ -243,8 +240,6 @@ impl Amount {
 
     /// Counts the files below a name, and stops at `most`. Directories are not counted, unless they cannot be read.
     fn of(parent: &Dir, name: &[u8], depth: usize, most: u64) -> Self {
-        /// Bounds the stack and the open files.
-        const MAX_DEPTH: usize = 100;
         let Ok(Some(stat)) = parent.stat(name) else { return Self::default() };
         let opened = parent.enter(name).and_then(|dir| Ok((dir.names()?, dir)));
         let Some((names, dir)) = opened.ok().filter(|_| depth < MAX_DEPTH) else {

@@ -4,7 +4,7 @@
 //! that name is then a change like any other. The parent's own attributes and its other files are left alone.
 //!
 //! The tree of a file has another key than that of a directory at the same path. Two nodes that disagree about the
-//! kind, or a release that knows only directories, therefore copy nothing for that line.
+//! kind therefore copy nothing for that line.
 
 use std::os::unix::ffi::OsStrExt as _;
 

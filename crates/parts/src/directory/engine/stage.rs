@@ -254,7 +254,7 @@ impl Stage {
                 Name::Directory(label, meta)
             }
             Body::Special { .. } => {
-                Name::Special(label, Staged::create(self.staging(cx, key)?, &meta, body, &mut io::empty(), false)?)
+                Name::Special(label, Staged::create(self.staging(cx, key)?, &meta, body, &mut io::empty())?)
             }
             _ => return Err(ErrorKind::InvalidData.into()),
         };

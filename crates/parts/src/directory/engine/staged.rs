@@ -20,8 +20,8 @@ impl Staged {
         Self { dir, name: format!("{:016x}", random()).into_bytes(), stays: false }
     }
 
-    /// Creates a special file, or a regular one from `data`.
-    pub(super) fn create(dir: Dir, meta: &Meta, body: &Body, data: &mut dyn Read, syncs: bool) -> io::Result<Self> {
+    /// Creates a special file, or a regular one from `data`, which is synced.
+    pub(super) fn create(dir: Dir, meta: &Meta, body: &Body, data: &mut dyn Read) -> io::Result<Self> {
         let staged = Self::reserve(dir);
         match body {
             Body::Special { target, device } => meta.create_special(&staged.dir, &staged.name, &target.0, *device)?,
@@ -30,9 +30,7 @@ impl Staged {
                 let file = staged.dir.create(&staged.name)?;
                 layout.write(data, &file)?;
                 meta.apply(&file)?;
-                if syncs {
-                    file.sync_all()?;
-                }
+                file.sync_all()?;
             }
             _ => return Err(ErrorKind::InvalidData.into()),
         }

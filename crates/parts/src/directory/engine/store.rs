@@ -65,13 +65,6 @@ pub(super) struct Feed {
     pub(super) signal: Option<UnixStream>,
 }
 
-/// A file that could not be sent to a standby that copies file by file.
-pub(super) struct Skipped {
-    pub(super) trouble: Trouble,
-    pub(super) first: Duration,
-    pub(super) last: Duration,
-}
-
 /// The state of one copy, behind one lock.
 pub(super) struct Store {
     pub(super) roots: Roots,
@@ -88,8 +81,7 @@ pub(super) struct Store {
     pub(super) former_generation: u64,
     /// The index has all files, so other nodes may rely on it.
     pub(super) is_ready: bool,
-    /// New directories are still being read. A file that has vanished elsewhere may have moved into one of them, so a
-    /// standby must not remove it yet.
+    /// New directories are still being read. The standbys are woken when that has ended.
     pub(super) is_scanning: bool,
     /// The trees that this standby has created, and that are not watched yet.
     pub(super) new_roots: Vec<Key>,
@@ -105,7 +97,6 @@ pub(super) struct Store {
     pub(super) stranded: BTreeMap<Key, String>,
     /// See [`FilesEvidence::settled_paths`](hastmon_replica::FilesEvidence::settled_paths).
     pub(super) settled_paths: Vec<PathBuf>,
-    pub(super) skipped: BTreeMap<Key, Skipped>,
     pub(super) databases: Databases,
     /// A standby may have the present position without the middle of a large log. The last pass then raises the offset,
     /// so that the log is read whole.
@@ -159,7 +150,6 @@ impl Store {
             problems: BTreeMap::new(),
             stranded: BTreeMap::new(),
             settled_paths: Vec::new(),
-            skipped: BTreeMap::new(),
             databases: Databases::default(),
             has_skipped: false,
             has_set_aside: false,

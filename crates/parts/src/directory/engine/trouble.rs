@@ -10,13 +10,9 @@ use super::key::Key;
 /// A trouble is reported when it has lasted this long. Shorter spells are normal.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The reason why a file is not copied. `Restless`, `Locked` and `Damaged` arise only while one node runs 0014a6ba.
+/// The reason why a file is not copied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Trouble {
-    Restless,
-    Locked,
-    /// SQLite has found errors in the image of a database.
-    Damaged,
     /// The standby's disk is full.
     Full,
     Error(String),
@@ -40,12 +36,8 @@ impl Trouble {
     }
 
     pub(super) fn explain(&self, path: &str) -> String {
-        let loses = "A switchover copies it, but a failover loses its changes. Upgrade hastmon on all nodes";
         let waits = "A switchover works, but a failover may have to wait for an operator";
         match self {
-            Self::Restless => format!("cannot copy {path}: it never holds still. {loses}"),
-            Self::Locked => format!("cannot copy the SQLite database {path}: it is always locked or changing. {loses}"),
-            Self::Damaged => format!("cannot copy the SQLite database {path}: it fails PRAGMA quick_check. {loses}"),
             Self::Full => format!("cannot copy {path}: the disk of the standby is full. Free some space"),
             Self::Error(why) => format!("cannot copy {path}: {why}"),
             Self::NoMoment => format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::sync::{Arc, MutexGuard};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use super::index::Index;
@@ -11,33 +11,13 @@ use super::key::Key;
 use super::roots::Roots;
 use super::shared::Shared;
 use super::store::Store;
-use super::trouble::Trouble;
-use super::wire::{Hello, Link, Listed, Peer, Request};
+use super::wire::{Hello, Link, Listed, OLDEST_PEER, Peer, Request};
 use crate::directory::exclude::Excludes;
 
 /// An idle standby asks this often, to notice a primary that hangs.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval for polling work in the background.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Keeps a standby's trees up to date.
-pub(super) trait Follow: Send {
-    fn hello(&self) -> &Hello;
-
-    /// A descriptor that becomes readable when a turn is due before [`next_due`](Self::next_due).
-    fn wake_descriptor(&self) -> Option<BorrowedFd<'_>>;
-
-    fn next_due(&self) -> Duration;
-
-    /// After an error, the follower is unusable.
-    fn turn(&mut self, shared: &Arc<Shared>) -> io::Result<()>;
-
-    /// The files that the operator should know of.
-    fn troubles(&self) -> Vec<(Key, Trouble)>;
-
-    /// See [`hastmon_replica::FilesReport::awaits_moment`].
-    fn awaits_moment(&self) -> bool;
-}
 
 /// A stream on which the primary sends a byte when it has changes.
 pub(super) struct ChangeSignal(Link);
@@ -68,6 +48,9 @@ impl Connection {
     pub(super) fn open(peer: &Peer) -> io::Result<Self> {
         let mut link = peer.connect()?;
         let hello: Hello = link.call(&Request::Hello)?;
+        if !hello.sends_moments {
+            return Err(io::Error::other(format!("its hastmon is too old. Upgrade that node to {OLDEST_PEER} first")));
+        }
         let mut signal = peer.connect()?;
         signal.send(&Request::ChangeSignal(hello.feed))?;
         signal.output.flush()?;

@@ -30,6 +30,9 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// The time limit for a live peer, which may be hashing a huge file. The channel notices a dead one much sooner.
 const TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// The oldest release with which a node can copy directories.
+pub(super) const OLDEST_PEER: &str = "1.0.0-rc.2";
+
 /// Each request names its reply, which is sent as a `Result` with the text of a refusal.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
@@ -44,27 +47,14 @@ pub(super) enum Request {
     Moment(MomentRequest),
     /// The number of all files, and the fingerprint of each of these that exists with this size.
     Compare { files: Vec<(Key, u64)>, is_exact: bool },
-    /// Whether the name is free. If it is, the data follows, and the second reply says whether the file was created.
+    /// `Restore` of one file, without `replaces`. It is only received.
     Put(Key, Meta, Body),
-    /// Like `Put`, for a SQLite database and its journals. With `replaces`, the primary's files of these names are
-    /// replaced.
+    /// Whether the names of a file, or of a SQLite database and its journals, are free. If they are, the data follows,
+    /// and the second reply says whether the files were created. With `replaces`, the primary's files are replaced.
     Restore { files: Vec<(Key, Meta, Body)>, replaces: bool },
     /// For each name, the generation of the last term in which this node has deleted it as the primary, if any. Every
-    /// node answers, except those of 63f291f3 and earlier releases, which refuse.
+    /// node answers.
     Deletions(Vec<Key>),
-
-    // The rest is used only with a release that copies file by file.
-    /// [`Changes`].
-    Changes,
-    /// Like `Names`, but a database and its journals have one name.
-    List(Option<Key>),
-    /// One [`Answer`] for each file, from the writer of this branch.
-    Fetch { source: Option<u64>, lane: Lane, asks: Vec<Ask> },
-    /// After this request, the stream carries rsync's own protocol.
-    Rsync { ticket: u64, is_sparse: bool },
-    /// Follows a transfer by rsync. The reply is `None` if the file has not changed meanwhile, and otherwise the digest
-    /// of its first `length` bytes.
-    Verify { length: u64 },
 }
 
 /// The primary's description of its copy.
@@ -75,7 +65,7 @@ pub(super) struct Hello {
     pub(super) feed: u64,
     pub(super) files: u64,
     pub(super) excludes: BTreeMap<Key, Vec<String>>,
-    /// The primary knows [`Request::Moment`].
+    /// The primary knows [`Request::Moment`]. A standby follows no other.
     #[serde(default)]
     pub(super) sends_moments: bool,
     /// The trees that were unmounted or replaced. Moments cover only the others.
@@ -191,44 +181,6 @@ pub(super) struct Rename {
     pub(super) digest: u64,
 }
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct Changes {
-    pub(super) offset: u64,
-    pub(super) renames: Vec<Rename>,
-    pub(super) names: Vec<Listed>,
-    /// Too many names have changed, so all must be listed.
-    pub(super) has_overflowed: bool,
-    pub(super) is_serving: bool,
-    pub(super) is_scanning: bool,
-}
-
-/// Files that take long are fetched in the background, so that they do not delay an upload or each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Lane {
-    Quick,
-    /// A small file that is being written.
-    Busy,
-    Large,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Ask {
-    pub(super) key: Key,
-    /// The version of the standby's file, which is the default if that is not clean. `None` without a file.
-    pub(super) has: Option<Version>,
-    /// The standby has no content under this name. Set only for busy files.
-    #[serde(default)]
-    pub(super) is_empty: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Answer {
-    Absent,
-    Deferred(Lane),
-    Failed(Trouble),
-    Found(Label, Meta, Body),
-}
-
 /// The part of an entry that is the same on all nodes.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Label {
@@ -255,15 +207,8 @@ pub(super) enum Body {
         target: Bytes,
         device: (u32, u32),
     },
-    /// The standby has the content already.
-    Same,
     /// The data follows.
     Inline(Layout),
-    Rsync {
-        ticket: u64,
-        bytes: u64,
-        is_sparse: bool,
-    },
 }
 
 /// Describes anything but a regular file.
@@ -316,12 +261,6 @@ impl Link {
 
     pub(super) fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         serde_json::from_slice::<Result<T, String>>(&self.line()?)?.map_err(io::Error::other)
-    }
-
-    /// Like [`call`](Self::call), but a refusal gives `None`. An earlier release refuses a request that it does not know.
-    pub(super) fn try_call<T: DeserializeOwned>(&mut self, request: &Request) -> io::Result<Option<T>> {
-        self.send(request)?;
-        Ok(serde_json::from_slice::<Result<T, String>>(&self.line()?)?.ok())
     }
 
     pub(super) fn call<T: DeserializeOwned>(&mut self, request: &Request) -> io::Result<T> {

@@ -1,7 +1,5 @@
 //! Describes a copy for the daemon and the operator.
 
-use std::time::Duration;
-
 use hastmon_replica::{
     Act, Ancestry, Branch, CopyId, CopyState, DiskFault, FilesReport, Goal, Origin, Position, Refusal, Report, Warning,
     WarningKind, human_bytes,
@@ -10,19 +8,17 @@ use hastmon_sys::program::now;
 
 use super::{Driver, Order, identity};
 use crate::directory::engine::decide::Record;
+use crate::directory::engine::follow::Follower;
 use crate::directory::engine::join::Pull;
 use crate::directory::engine::key::Key;
 use crate::directory::engine::side::Amount;
 use crate::directory::engine::store::Store;
-use crate::directory::engine::trouble::{PATIENCE, Trouble};
-use crate::directory::engine::upstream::Follow;
+use crate::directory::engine::trouble::Trouble;
 use crate::directory::engine::wire::Hello;
 use crate::directory::engine::{lock, single};
 
 /// A report names at most this many files for each kind of problem, because each heartbeat carries the report.
 const MAX_NAMED: usize = 4;
-/// The primary stops warning of a file that no standby has asked for in this time.
-const SKIP_MEMORY: Duration = Duration::from_secs(60);
 
 /// The report that the record alone gives, before the trees have been examined.
 pub(in crate::directory::engine) fn summarize(record: &Record, is_serving: bool) -> Report {
@@ -102,14 +98,14 @@ impl Driver {
         self.follower().is_some_and(|follower| has_repeated_file || follower.awaits_moment())
     }
 
-    fn follower(&self) -> Option<&dyn Follow> {
-        self.pull.as_ref()?.follower.as_deref()
+    fn follower(&self) -> Option<&Follower> {
+        self.pull.as_ref()?.follower.as_ref()
     }
 
     /// The files that this standby cannot get.
     pub(super) fn troubles(&self, store: &Store) -> Vec<(Key, Trouble)> {
         let obstacle = store.obstacle.iter().filter(|_| self.pull.is_some() || store.redo.is_some());
-        let mut of_primary = self.follower().map(Follow::troubles).unwrap_or_default();
+        let mut of_primary = self.follower().map(Follower::troubles).unwrap_or_default();
         // The warning about a busy file promises that a switchover works.
         if self.too_slow_file().is_some() {
             of_primary.retain(|(_, trouble)| !trouble.is_busy());
@@ -234,15 +230,8 @@ impl Driver {
     /// Adds the problems that need an operator, but do not stop the copy.
     fn add_warnings(&self, store: &Store, order: &Order, report: &mut Report) {
         let (node, own_troubles) = (&self.shared.setup.node, self.troubles(store));
-        let lasting = store.skipped.iter().filter(|(key, it)| {
-            store.is_recording
-                && it.last >= it.first + PATIENCE
-                && now() < it.last + SKIP_MEMORY
-                && store.index.get(key).is_some()
-        });
         let troubles =
-            lasting.map(|(key, it)| (key, &it.trouble)).chain(own_troubles.iter().map(|(key, trouble)| (key, trouble)));
-        let troubles = troubles.map(|(key, trouble)| (key, trouble.explain(&store.roots.show(key)))).take(MAX_NAMED);
+            own_troubles.iter().map(|(key, trouble)| (key, trouble.explain(&store.roots.show(key)))).take(MAX_NAMED);
         let mut warn = |subject: String, text: String| {
             if report.warnings.iter().all(|warning| warning.text != text) {
                 report.add_warning(Warning { kind: WarningKind::Files, subject, text });
