@@ -14,6 +14,7 @@
 //! - `storage`: the server's data files; `snapshot` reads the header of one
 //! - `keep`: saves the data, and sets it aside
 //! - `repair`: repairs append-only files that the server rejects; `logs` reads their format
+//! - `migrate`: converts stored formats
 //! - `audit`: whether the server is ready for the primary's clients
 
 mod activity;
@@ -28,6 +29,7 @@ mod keep;
 mod lineage;
 mod logs;
 mod mark;
+mod migrate;
 #[cfg(test)]
 mod model_tests;
 mod plugin;

@@ -178,6 +178,17 @@ mod tests {
     }
 
     #[test]
+    fn file_of_3728bba6_keeps_its_meaning() {
+        let old = r#"{"id":7,"begin":100,"end":340,
+            "periods":[{"begin":100,"end":200,"count":3,"is_complete":true,"times":[900,905]}]}"#;
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("redis-changes"), old).unwrap();
+        let changes = Changes::open(directory.path());
+        assert_eq!(since(&changes, 100, 340), (3, true));
+        hastmon_testing::golden::assert_kept(old, &serde_json::json!(changes.stream));
+    }
+
+    #[test]
     fn pings_are_no_changes_and_the_record_survives_a_restart() {
         let directory = tempfile::tempdir().unwrap();
         let mut changes = Changes::open(directory.path());

@@ -8,8 +8,7 @@ mod down;
 use std::time::Duration;
 
 use hastmon_replica::{
-    Act, Approval, CopyId, CopyState, Evidence, Goal, Ground, Origin, Rebuild, Refusal, Relation, Report, Upstream,
-    authorize,
+    Act, Approval, CopyId, CopyState, Evidence, Goal, Ground, Rebuild, Refusal, Report, Upstream, authorize,
 };
 
 pub(super) use self::down::{Damage, Diagnosis, Down, Trial, wants_server};
@@ -238,7 +237,7 @@ fn follow(
         // The link stays, so that a forced promotion loses only the rejected commands.
         return with_gaps(facts).taking(detach(answer).filter(|_| index.is_none()));
     }
-    let approval = match authorize(act, &judge((goal, primary), facts, answer, evidence), evidence) {
+    let approval = match authorize(act, &judge(goal, facts, answer, evidence), evidence) {
         Ok(approval) => approval,
         Err(refusal) => {
             let state = if refusal.needs_operator() { CopyState::Failed } else { CopyState::Diverged };
@@ -298,22 +297,11 @@ fn with_gaps(facts: &Facts<'_>) -> Decision {
 }
 
 /// The facts on which the gate decides whether the primary's data may replace the server's.
-fn judge(
-    (goal, primary): (&Goal, &Upstream),
-    facts: &Facts<'_>,
-    answer: &Answer<'_>,
-    evidence: &Evidence,
-) -> hastmon_replica::Facts {
+fn judge(goal: &Goal, facts: &Facts<'_>, answer: &Answer<'_>, evidence: &Evidence) -> hastmon_replica::Facts {
     let (ancestry, position) = (&facts.last.ancestry, facts.last.position.unwrap_or_default());
-    let is_in_generation = host_index(answer.upstream, primary).is_some() && primary.generation == position.generation;
-    let relation = match ancestry.compare(position.offset, &evidence.primary, u64::MAX) {
-        // A primary of an earlier release sends no ancestry. Only that primary has written in its generation.
-        Relation::Unknown if is_in_generation && ancestry.origin == Origin::Cluster => Relation::Behind,
-        relation => relation,
-    };
     hastmon_replica::Facts {
         is_empty: ancestry.branches.is_empty() || answer.keys == 0,
-        relation,
+        relation: ancestry.compare(position.offset, &evidence.primary, u64::MAX),
         origin: ancestry.origin,
         position: facts.last.position,
         has_left_set: !matches!(goal, Goal::Follow { rebuild: Rebuild::Forbidden, .. }),

@@ -21,8 +21,6 @@ use super::storage::{Change, Fingerprint};
 const MAX_ENTRIES: usize = 64;
 /// The file with one replication ID of the cluster and its generation per line, oldest first.
 const GENERATIONS: &str = "redis-generations";
-/// The file in which earlier releases stored a recent position of the append-only file.
-const POSITION: &str = "redis-position";
 /// The file with the [`Record`].
 const RECORD: &str = "redis-lineage";
 /// The number of earlier primaries on this node that are remembered. So many may crash before one enters the in-sync set.
@@ -31,7 +29,7 @@ const MAX_PREDECESSORS: usize = 8;
 /// primary sends in five minutes.
 const MAX_UNMARKED_BYTES: u64 = 4096;
 /// Takes the place of the ID for a primary that has never had a replica. Its snapshots contain no ID.
-const NO_ID: &str = "-";
+pub(super) const NO_ID: &str = "-";
 
 /// The part that the server plays in the cluster.
 #[derive(Clone, Copy)]
@@ -106,12 +104,11 @@ pub(super) struct History {
     are_entries_saved: bool,
     record: Record,
     is_record_saved: bool,
-    marks: Marks,
+    pub(super) marks: Marks,
     /// The append-only files and the data in memory at the last call of `note_logs`.
     previous: Option<Mark>,
     /// The log was read after the position, so it may have writes beyond the mark's.
     is_mark_early: bool,
-    earlier_position: Position,
     /// How often this process has discarded the data.
     discards: u64,
 }
@@ -120,7 +117,6 @@ impl History {
     pub(super) fn open(directory: &Path) -> Self {
         let read = |file| files::read_text(&directory.join(file)).unwrap_or_default();
         let pair = |line: &str| line.split_once(' ').and_then(|(a, b)| Some((a.to_owned(), b.parse::<u64>().ok()?)));
-        let (generation, offset) = pair(read(POSITION).trim_end()).unwrap_or_default();
         Self {
             directory: directory.to_owned(),
             entries: read(GENERATIONS).lines().filter_map(pair).collect(),
@@ -130,7 +126,6 @@ impl History {
             marks: Marks::open(directory),
             previous: None,
             is_mark_early: false,
-            earlier_position: Position { generation: generation.parse().unwrap_or_default(), offset },
             discards: 0,
         }
     }
@@ -193,11 +188,15 @@ impl History {
         Lineage { origin, ..marked.unwrap_or(&record.lineage).clone().extended(files.content) }
     }
 
-    fn generation(&self, id: &str) -> Option<u64> {
+    pub(super) fn has_generations(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
+    pub(super) fn generation(&self, id: &str) -> Option<u64> {
         self.entries.iter().find(|(known, _)| known == id).map(|(_, generation)| *generation)
     }
 
-    fn latest(&self) -> u64 {
+    pub(super) fn latest(&self) -> u64 {
         self.entries.last().map_or(0, |(_, generation)| *generation)
     }
 
@@ -216,13 +215,13 @@ impl History {
         let (id, offset) = (info.id("master_replid"), info.offset());
         let known = ["master_replid", "master_replid2"].iter().find_map(|name| self.generation(info.text(name)));
         // A server with a backlog has replicated since its start, if only while hastmon was not looking.
-        let known = known.or_else(|| (info.has_backlog() && !self.entries.is_empty()).then(|| self.latest()));
+        let known = known.or_else(|| (info.has_backlog() && self.has_generations()).then(|| self.latest()));
         let (mut lineage, is_complete) = match (self.record.lineage.up_to(id, offset), known) {
             (Some(lineage), _) => (lineage, false),
             (None, Some(generation)) => (Lineage::rootless(id, Position { generation, offset }), false),
             (None, None) => match self.recognize_files(info, files) {
                 Some(recognized) => recognized,
-                None => (self.of_unknown_files(info, files, place), false),
+                None => (Self::of_unknown_files(info, files, place), false),
             },
         };
         let last = std::mem::take(&mut self.record);
@@ -292,21 +291,14 @@ impl History {
     }
 
     /// The lineage of files that match neither a replication ID of the cluster nor the mark.
-    fn of_unknown_files(&self, info: &Info, files: Fingerprint, place: Option<u64>) -> Lineage {
+    fn of_unknown_files(info: &Info, files: Fingerprint, place: Option<u64>) -> Lineage {
         if info.keys() == 0 {
             return Lineage::default();
         }
         if info.has_stream() {
             return Lineage::outside(info.id("master_replid"), Some(info.offset().max(1)));
         }
-        if self.marks.latest().is_some() || self.entries.is_empty() {
-            return Lineage::outside(place.unwrap_or(files.content), None);
-        }
-        // An earlier release has run the last server, and has left no mark.
-        let logged = self.earlier_position.max(Position { generation: self.latest(), offset: 0 });
-        let saved = Position { generation: self.generation(NO_ID).unwrap_or_default(), offset: 1 };
-        let position = if info.has_log() { logged.max(self.record.lineage.position()) } else { saved };
-        Lineage::rootless(files.content, position)
+        Lineage::outside(place.unwrap_or(files.content), None)
     }
 
     /// Follows the changes of a server that has been identified.

@@ -112,7 +112,7 @@ impl Instance {
         self.read_json::<Observation>(OBSERVED).filter(|seen| now() < seen.at + MAX_OBSERVATION_AGE)
     }
 
-    /// The user and the files of the latest server. Earlier releases did not record them.
+    /// The user and the files of the latest server. Without a record of one, they are those of the configuration.
     pub(super) fn storage(&self) -> Result<Storage, String> {
         let configured = || {
             let storage = self.configured_storage()?;

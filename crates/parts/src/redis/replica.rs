@@ -21,6 +21,7 @@ use super::decide::{
 use super::history::{Duty, History};
 use super::instance::{BLOCKED, BY_HAND, DEMOTING, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL};
 use super::keep::Keeper;
+use super::migrate;
 use super::session::Session;
 use super::settings::{REPLICATION_USER, RedisLine};
 use super::storage::Storage;
@@ -360,7 +361,9 @@ impl RedisReplica {
             _ => (CopyState::Standby, other),
         };
         if !self.history.knows(info) {
-            self.history.identify(info, storage.fingerprint(info.has_log())?, storage.place_of_logs(info));
+            let files = storage.fingerprint(info.has_log())?;
+            migrate::mark_files(&self.setup.state_dir, &mut self.history, info, files);
+            self.history.identify(info, files, storage.place_of_logs(info));
         }
         self.history.observe(info, duty);
         let state = if self.history.has_gaps() && !info.is_writable() { CopyState::Diverged } else { state };

@@ -44,7 +44,7 @@ pub(super) struct Fingerprint {
     pub(super) bytes: u64,
     /// The time of the last change, in seconds since 1970.
     pub(super) modified: u64,
-    /// `None` for a snapshot, for the single log of Redis 6, and in the records of earlier releases.
+    /// `None` if unknown, as for a snapshot and for the single log of Redis 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) end: Option<LogEnd>,
 }

@@ -8,7 +8,7 @@ use hastmon_sys::program::now;
 
 use crate::redis::client::{Client, Error, Info};
 use crate::redis::instance::Instance;
-use crate::redis::settings::{CONTROL_USER, TEST_KEYS};
+use crate::redis::migrate;
 use crate::shared::audit::{Handshake, Rota, TRY_TIMEOUT, not_listening, try_address};
 use crate::shared::replica::ReplicaSetup;
 
@@ -55,10 +55,7 @@ fn write(client: &mut Client) -> Result<(), Error> {
     if client.ask_if_allowed(&WRITE)?.is_some() {
         return Ok(());
     }
-    // An earlier release has launched the server without this right.
-    if client.ask_if_allowed(&["ACL", "WHOAMI"])?.is_some_and(|user| user.trim_end() == CONTROL_USER) {
-        client.call_if_allowed(&["ACL", "SETUSER", CONTROL_USER, TEST_KEYS])?;
-    }
+    migrate::allow_test_keys(client)?;
     // The server refuses this command too when it would refuse writes for lack of disk space.
     client.ask_if_allowed(&["PING"]).map(drop)
 }

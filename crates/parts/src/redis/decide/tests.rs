@@ -1,4 +1,4 @@
-use hastmon_replica::{Ancestry, Branch, Coverage, Member, Position};
+use hastmon_replica::{Ancestry, Branch, Coverage, Member, Origin, Position};
 
 use super::*;
 

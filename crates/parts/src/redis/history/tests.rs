@@ -70,26 +70,6 @@ const fn at(generation: u64, offset: u64) -> Position {
 }
 
 #[test]
-fn files_of_9fd4a59_keep_their_meaning() {
-    let generations = "- 2\n00000000000000a1ffffffffffffffffffffffff 3\n00000000000000a2ffffffffffffffffffffffff 7\n";
-    for (offset, more, expected) in [
-        (500, "master_replid:00000000000000a1ffffffffffffffffffffffff", at(3, 500)),
-        (900, REPLICA, at(7, 900)),
-        (0, LOG, at(7, 800)),
-        (0, "", at(2, 1)),
-    ] {
-        let mut node = Node::new();
-        let path = node.0.path().join("redis-generations");
-        fs::write(&path, generations).unwrap();
-        fs::write(node.0.path().join("redis-position"), "7 800\n").unwrap();
-        let lineage = node.start(1, offset, more, files(1));
-        assert_eq!((lineage.position(), lineage.origin), (expected, Origin::Cluster));
-        node.see(5, 950, PRIMARY, Duty::Primary(8));
-        assert_eq!(fs::read_to_string(path).unwrap(), format!("{generations}0000000000000005 8\n"));
-    }
-}
-
-#[test]
 fn outside_data_is_comparable_only_with_a_common_id_or_the_same_files() {
     let load = |id, offset, bytes| Node::new().start(id, offset, "", files(bytes));
     assert_eq!(relation(&load(1, 50, 1), &load(1, 90, 2)), Relation::Behind);
