@@ -1,6 +1,7 @@
 //! Drives a user's script that replicates, through its events `position`, `follow` and `stop`. The worker sends
 //! `promote` and `demote` (see [`Script`](crate::exec::Script)). `docs/replicating-scripts.md` has the contract.
 
+mod migrate;
 mod position;
 mod record;
 
@@ -107,7 +108,7 @@ impl ScriptReplica {
         Self {
             path,
             evidence: Evidence::default(),
-            record: Record::read(&setup.state_dir),
+            record: Record::read(&setup.state_dir).unwrap_or_else(|| migrate::first_record(&setup.state_dir)),
             saved: None,
             approval: None,
             refused: None,

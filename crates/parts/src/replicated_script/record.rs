@@ -1,8 +1,7 @@
 //! Records whether a script's copy belongs to the cluster, and gives the gate its facts.
 
-use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
-use std::time::Duration;
 
 use hastmon_replica::{
     Act, Approval, CopyId, CopyState, Evidence, Facts, Goal, Origin, Position, Rebuild, Refusal, Relation, Report,
@@ -14,10 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::position::Answer;
 
 const FILE: &str = "script-copy";
-/// The lock of the replica helper. It is the only file that earlier releases left for a script.
-const LOCK: &str = "helper.lock";
-/// An older lock was not created by this helper, which reads the record right after it has taken the lock.
-const NEW_LOCK_AGE: Duration = Duration::from_secs(2);
 
 /// How the recorded copy relates to the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +20,7 @@ enum Standing {
     /// It has never been the primary or followed it.
     #[default]
     Outside,
-    /// An earlier release has managed it.
+    /// It has been the primary or followed it, at an unknown position.
     Inherited,
     /// It has been the primary or followed it, and has reached this position.
     Joined(Position),
@@ -43,14 +38,16 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn read(directory: &Path) -> Self {
-        if let Ok(bytes) = files::read(&directory.join(FILE)) {
-            return serde_json::from_slice(&bytes).unwrap_or_default();
-        }
-        let age = fs::metadata(directory.join(LOCK)).ok().and_then(|lock| lock.modified().ok()?.elapsed().ok());
-        Self {
-            standing: if age > Some(NEW_LOCK_AGE) { Standing::Inherited } else { Standing::Outside },
-            ..Self::default()
+    /// The record of a copy that belongs to the cluster, and whose ID and position are unknown.
+    pub(super) fn inherited() -> Self {
+        Self { standing: Standing::Inherited, ..Self::default() }
+    }
+
+    /// `None` if there is no file. An unreadable one proves nothing, so the copy then counts as outside data.
+    pub(super) fn read(directory: &Path) -> Option<Self> {
+        match files::read(&directory.join(FILE)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            read => Some(serde_json::from_slice(&read.unwrap_or_default()).unwrap_or_default()),
         }
     }
 
@@ -135,6 +132,8 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use hastmon_replica::{Coverage, Ground, Member, Upstream};
 
     use super::super::position::parse_answer;
@@ -170,6 +169,7 @@ mod tests {
             (new, "offset=0", Ok(Ground::Empty)),
             (new, "branch=0 0 a\noffset=40", Ok(Ground::Redundant)),
             (joined, "", Ok(Ground::AcceptedLoss)),
+            (Record::inherited(), "", Ok(Ground::AcceptedLoss)),
             (joined, "copy=2", own),
             (Record { may_rebuild: true, ..joined }, "copy=2", Ok(Ground::Empty)),
             (joined, "origin=outside-primary", own),
@@ -185,15 +185,6 @@ mod tests {
     }
 
     #[test]
-    fn copy_of_an_earlier_release_belongs_to_the_cluster() {
-        let (dir, goal) = (tempfile::tempdir().unwrap(), follow(Rebuild::IfNeeded));
-        fs::File::create(dir.path().join("helper.lock")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
-        assert_eq!(judge(Record::read(dir.path()), &goal, ""), Ok(Ground::AcceptedLoss));
-        Record::default().write(dir.path()).unwrap();
-        assert_eq!(judge(Record::read(dir.path()), &goal, ""), Err(Refusal::OwnWrites(None)));
-    }
-
-    #[test]
     fn file_of_03cf0667_keeps_its_meaning() {
         let dir = tempfile::tempdir().unwrap();
         for (json, standing) in [
@@ -204,7 +195,7 @@ mod tests {
         ] {
             let text = format!(r#"{{"copy":7,"standing":{json},"may_rebuild":true}}"#);
             fs::write(dir.path().join("script-copy"), text).unwrap();
-            assert_eq!(Record::read(dir.path()), Record { copy: Some(CopyId(7)), standing, may_rebuild: true });
+            assert_eq!(Record::read(dir.path()), Some(Record { copy: Some(CopyId(7)), standing, may_rebuild: true }));
         }
     }
 }
