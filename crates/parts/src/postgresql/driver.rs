@@ -30,7 +30,7 @@ use super::settings::{self, Replication, Source};
 use super::side::Marks;
 use super::slots::{self, Slots};
 use super::unmanaged::{self, Unmanaged};
-use super::{check, client_writes, control, debian, files, mounts, promotion, unlogged};
+use super::{check, client_writes, control, debian, files, migrate, mounts, promotion, unlogged};
 use crate::shared::disk::DiskWatch;
 use crate::shared::idle::Idle;
 use crate::shared::kept::KeptData;
@@ -67,6 +67,8 @@ pub(super) struct Driver {
     data: Option<Data>,
     last: Report,
     has_drop_ins: bool,
+    /// The migration has succeeded, with the data in place.
+    is_migrated: bool,
 }
 
 impl Driver {
@@ -93,6 +95,7 @@ impl Driver {
             data: None,
             last: Report::default(),
             has_drop_ins: false,
+            is_migrated: false,
         }
     }
 
@@ -177,6 +180,8 @@ impl Driver {
             }
             return Ok(report(CopyState::Preparing, progress));
         }
+        // A failure must not keep the server from being observed or stopped.
+        let migrated = if self.is_migrated { Ok(()) } else { migrate::run(&self.instance, &self.cluster.node) };
         // In this order, a server that has just shut down is seen with its final position.
         let postmaster = Postmaster::find(&self.instance);
         self.disk.set_running(DISKS, &self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
@@ -195,6 +200,7 @@ impl Driver {
             return Ok(report(CopyState::Preparing, "finishing the rebuild"));
         }
         self.data = directory.data();
+        self.is_migrated = migrated.is_ok() && (self.is_migrated || self.data.is_some());
         (seen.has_data, seen.is_new) = (self.data.is_some(), marks.managed.get()?.is_none());
         seen.is_damaged = matches!(directory, Directory::Damaged(_));
         self.observe_clearance(goal, postmaster.as_ref(), &mut seen);
@@ -203,6 +209,7 @@ impl Driver {
         let evidence = &self.writes.add_count(goal, self.data.and_then(|data| data.copy), evidence);
         let (step, refused) = decide(goal, &seen, evidence);
         let mut report = self.act(step, goal, (&seen, &marks, &directory), postmaster.as_ref()).unwrap_or_else(failed);
+        report.warn(WarningKind::Record, migrated.err());
         if self.data.is_some() && may_change {
             self.archiver.step(&self.instance, matches!(report.state, CopyState::Streaming | CopyState::Writable));
             report.warn(WarningKind::Archive, self.archiver.problem());

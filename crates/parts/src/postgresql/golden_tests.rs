@@ -1,4 +1,4 @@
-//! Pins the files of 03cf0667 and 009cb54a. Nodes are upgraded and downgraded while their servers keep running.
+//! Pins the stored formats. Nodes are upgraded while their servers keep running.
 
 use std::fs;
 

@@ -16,6 +16,7 @@
 //! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
 //! - `admin`, `hold`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
 //! - `audit`: whether the server serves clients or could do so, would start again, and archives its WAL
+//! - `migrate`: converts stored formats
 //! - `connection`, `password`, `session`: queries
 
 use std::path::PathBuf;
@@ -67,6 +68,7 @@ mod launch;
 mod leader;
 mod limits;
 mod local_wal;
+mod migrate;
 mod mounts;
 mod need;
 mod origin;

@@ -78,6 +78,8 @@ impl LastRole {
             Some(line) if is_foreign(instance, &line) => Start::ByHand,
             // `pg_ctl restart` repeats hastmon's options.
             Some(_) if marks.promoted.get()?.copied() >= changed(&options) => Start::Promoted,
+            // A clone from a backup may include the primary's file.
+            Some(_) if is_rebuilt && text.is_empty() => Start::Rebuilt,
             Some(_) => Start::Managed,
         };
         let is_primary = control.was_writable() || (control.is_in_crash_recovery() && !signal.exists());
@@ -137,7 +139,7 @@ pub(super) fn was_written_by_hand(instance: &Instance, control: Control) -> Resu
 }
 
 /// The server does not sync postmaster.opts, so a power loss can leave it without a line.
-fn is_foreign(instance: &Instance, options: &[u8]) -> bool {
+pub(super) fn is_foreign(instance: &Instance, options: &[u8]) -> bool {
     options.ends_with(b"\n") && !has_own_config(instance, &String::from_utf8_lossy(options))
 }
 
@@ -153,8 +155,7 @@ const fn judge(traces: Traces) -> LastRole {
         (Record::Valid(role), _) => role,
         (Record::Missing, Start::Promoted) => LastRole::Primary,
         _ if traces.was_writable => LastRole::OutsidePrimary,
-        // Only 1.0.0-beta.1 starts a server without a record.
-        (Record::Missing, Start::Managed) | (_, Start::Rebuilt) => LastRole::Standby,
+        (_, Start::Rebuilt) => LastRole::Standby,
         _ => LastRole::OutsideStandby,
     }
 }
@@ -173,8 +174,8 @@ mod tests {
             ("existing standby", Missing, ByHand, false, OutsideStandby),
             ("base backup", OfOtherCopy, Never, false, OutsideStandby),
             ("new clone", OfOtherCopy, Rebuilt, false, Standby),
-            ("primary of the earlier release", Missing, Promoted, true, Primary),
-            ("standby of the earlier release", Missing, Managed, false, Standby),
+            ("crashed during its promotion", Missing, Promoted, true, Primary),
+            ("signal removed by hand", Missing, Managed, false, OutsideStandby),
             ("promoted by hand", Missing, Managed, true, OutsidePrimary),
             ("signal moved away and back", Valid(Primary), ByHand, true, OutsidePrimary),
             ("started read-only at boot", Valid(Primary), ByHand, false, Primary),

@@ -138,7 +138,7 @@ impl Rebuilder {
             source: if order.command.is_some() { Mark::BACKUP } else { primary.member.copy },
             node: file_name(&primary.member.node),
             stage: Stage::Saving,
-            ground: Some(approval.ground),
+            ground: approval.ground,
             fork,
             control_file: control::file_identity(instance).unwrap_or_default(),
         };
@@ -219,7 +219,7 @@ pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -
         source: Mark::BACKUP,
         node: "backup".to_owned(),
         stage: Stage::Saving,
-        ground: Some(order.approval.ground),
+        ground: order.approval.ground,
         fork: Position::default(),
         control_file: control::file_identity(instance).unwrap_or_default(),
     };

@@ -1,9 +1,9 @@
 //! hastmon's own directory beside the data, `DIR.hastmon`: the names of its entries, and the marks that steer decisions.
-//! Other releases read these files, so no name may change.
+//! The names are a stored format, so none may change.
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 
 /// Added to the name of the data directory, this names the directory of hastmon's own files.
@@ -113,11 +113,6 @@ entries! {
     UpgradeTarget = "upgrade.target",
     /// The settings that a detached server keeps.
     DetachConfig = "detach.conf",
-}
-
-/// The directory in which 1.0.0-beta.1 set the data of `database` aside.
-pub(super) fn old_data(side: &Path, database: &str) -> PathBuf {
-    side.join(format!("old-{database}"))
 }
 
 /// The result of looking for one entry.

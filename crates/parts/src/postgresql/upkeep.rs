@@ -102,8 +102,8 @@ impl Upkeep {
         let (is_first, is_promoted, role) = (!self.has_succeeded, self.is_promoted, Arc::clone(&self.role));
         self.task = Some(Job::start(move || {
             rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
-            // This needs no login, so it also takes back a setting that prevents one. An earlier release may have started
-            // the server with fewer included files.
+            // This needs no login, so it also takes back a setting that prevents one. The server may have been started
+            // with a main file that includes fewer others.
             let main = if is_first { settings::write_main(&instance).map(drop) } else { Ok(()) };
             let written = settings::write_cluster(&instance);
             if is_first || written == Ok(true) {

@@ -37,7 +37,7 @@ fn old_record_of_an_upgrade_removes_no_directory_that_was_used_since() {
 #[test]
 fn backup_of_an_earlier_restore_is_not_taken_for_one_that_has_vanished() {
     for (older, is_installed) in [("rebuilt", false), ("restore.input", true)] {
-        let marks = "cd data.hastmon; echo clone 7 0 backup >rebuilt; touch restore.input";
+        let marks = "cd data.hastmon; echo clone 7 0 backup installing ordered 0 0 >rebuilt; touch restore.input";
         let (_root, instance) = host(&format!("{marks}; touch -d 2020-01-01 {older}"));
         assert_eq!(restore::install(&instance).is_ok(), is_installed, "{older}");
     }

@@ -134,8 +134,8 @@ impl Contents {
             let (user, path) = (&instance.account.name, path.display());
             return Err(format!("the user {user} cannot move {path}: run chown -R {user}: {path}"));
         }
-        let is_linked = wal.is_symlink() || (is_repeat && instance.path(Entry::Links).join("wal").is_symlink());
-        if let Some(path) = instance.option("waldir").filter(|_| !is_linked)
+        if let Some(path) = instance.option("waldir")
+            && !wal.is_symlink()
             && !list(Path::new(path))?.is_empty()
         {
             return Err(format!("waldir={path} is not empty"));

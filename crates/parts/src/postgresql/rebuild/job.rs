@@ -21,7 +21,7 @@ use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::permissions;
-use crate::postgresql::side::{self, Entry};
+use crate::postgresql::side::Entry;
 use crate::shared::kept::Worth;
 use crate::shared::names::file_name;
 
@@ -52,11 +52,7 @@ pub(super) struct Job {
 
 /// The steps that can be taken without a new approval.
 pub(super) fn pending_cleanup(instance: &Instance, mark: &Mark) -> Vec<Cleanup> {
-    steps::cleanup(
-        mark.stage,
-        mark.ground.is_some() && instance.path(Entry::RebuildDone).exists(),
-        instance.path(Entry::Saved).exists(),
-    )
+    steps::cleanup(mark.stage, instance.path(Entry::RebuildDone).exists(), instance.path(Entry::Saved).exists())
 }
 
 impl Job {
@@ -166,15 +162,12 @@ impl Job {
         Ok(entry)
     }
 
-    /// Turns what an abandoned rebuild or 1.0.0-beta.1 has set aside into kept data.
+    /// Turns what an abandoned rebuild has set aside into kept data.
     fn keep_leftovers(&self) -> Result<(), String> {
-        let instance = &self.instance;
-        let old = side::old_data(&instance.side, &self.mark.database);
-        for (path, what) in [(old, "old data"), (instance.path(Entry::Saved), "old configuration and logs")] {
-            if path.exists() {
-                fs::rename(&path, instance.kept().create(Worth::MaybeUnique, what, 0)?)
-                    .map_err(cannot("move", &path))?;
-            }
+        let (instance, saved) = (&self.instance, self.instance.path(Entry::Saved));
+        if saved.exists() {
+            let entry = instance.kept().create(Worth::MaybeUnique, "old configuration and logs", 0)?;
+            fs::rename(&saved, entry).map_err(cannot("move", &saved))?;
         }
         if instance.marks().rebuilding.is_absent() { tree::remove(&instance.path(Entry::Links)) } else { Ok(()) }
     }
@@ -182,10 +175,6 @@ impl Job {
     /// Sets the old data aside as a data directory that is complete in itself, or deletes it.
     fn clear(&self, order: &Order) -> Result<(), String> {
         let (instance, wal) = (&self.instance, self.instance.data.join("pg_wal"));
-        // 1.0.0-beta.1 removed this link during a clone.
-        if let Some(target) = fs::read_link(instance.path(Entry::Links).join("wal")).ok().filter(|_| !wal.exists()) {
-            tree::link(&target, &wal)?;
-        }
         let old = Contents::read(instance)?;
         let entry = order.approval.keeps.then(|| self.entry_for_data(order)).transpose()?;
         let discard = |place: &Path, paths: &[PathBuf]| {

@@ -1,4 +1,4 @@
-//! The record of a rebuild. Its first line is the whole record of 1.0.0-beta.1.
+//! The record of a rebuild.
 
 use hastmon_replica::{CopyId, Facts, Ground, Origin, Position, Relation};
 
@@ -19,13 +19,12 @@ const STAGES: [(Stage, &str); 7] = [
     (Stage::Cloning, "cloning"),
     (Stage::Installing, "installing"),
 ];
-const GROUNDS: [(Option<Ground>, &str); 6] = [
-    (None, "unknown"),
-    (Some(Ground::Empty), "empty"),
-    (Some(Ground::Redundant), "redundant"),
-    (Some(Ground::Unacknowledged), "unacknowledged"),
-    (Some(Ground::AcceptedLoss), "accepted-loss"),
-    (Some(Ground::Ordered), "ordered"),
+const GROUNDS: [(Ground, &str); 5] = [
+    (Ground::Empty, "empty"),
+    (Ground::Redundant, "redundant"),
+    (Ground::Unacknowledged, "unacknowledged"),
+    (Ground::AcceptedLoss, "accepted-loss"),
+    (Ground::Ordered, "ordered"),
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,8 +35,8 @@ pub(in crate::postgresql) struct Mark {
     pub(in crate::postgresql) source: CopyId,
     pub(super) node: String,
     pub(super) stage: Stage,
-    /// Why the gate allowed the rebuild. `None` if 1.0.0-beta.1 began it.
-    pub(super) ground: Option<Ground>,
+    /// Why the gate allowed the rebuild.
+    pub(super) ground: Ground,
     /// Where the old data left the primary's history, or else where it ended.
     pub(in crate::postgresql) fork: Position,
     /// Identifies the control file of the old data. The approval holds for no other data.
@@ -87,7 +86,7 @@ impl Mark {
     pub(in crate::postgresql) fn covers_data(&self, instance: &Instance) -> Result<bool, String> {
         let Ok(control) = Control::load(instance) else { return Ok(self.is_for(instance)) };
         let Some(control) = control else { return Ok(self.stage != Stage::Cloning) };
-        Ok((self.ground.is_none() || self.is_for(instance)) && !origin::was_written_by_hand(instance, control)?)
+        Ok(self.is_for(instance) && !origin::was_written_by_hand(instance, control)?)
     }
 
     /// The ID under which an operator can order the remains to be replaced.
@@ -105,17 +104,14 @@ impl Mark {
         let known = Facts { origin: Origin::Cluster, position: Some(self.fork), ..facts };
         match self.ground {
             _ if database != self.database => Facts { relation: Relation::Unrelated, ..facts },
-            None => Facts { is_empty: facts.is_empty || !facts.has_room, ..known },
-            Some(Ground::Empty) => facts,
-            Some(Ground::Ordered) => Facts { is_ordered: true, ..facts },
-            Some(Ground::AcceptedLoss) => known,
+            Ground::Empty => facts,
+            Ground::Ordered => Facts { is_ordered: true, ..facts },
+            Ground::AcceptedLoss => known,
             // The WAL that proved this may be gone.
-            Some(Ground::Redundant | Ground::Unacknowledged) if source == self.source => {
+            Ground::Redundant | Ground::Unacknowledged if source == self.source => {
                 Facts { relation: Relation::Behind, ..known }
             }
-            Some(Ground::Redundant | Ground::Unacknowledged) => {
-                Facts { relation: Relation::Diverged(self.fork), ..known }
-            }
+            Ground::Redundant | Ground::Unacknowledged => Facts { relation: Relation::Diverged(self.fork), ..known },
         }
     }
 
@@ -137,24 +133,15 @@ impl Mark {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
-        let earlier = Self {
+        Some(Self {
             method: value(&METHODS, words.next()?)?,
             database: words.next()?.to_owned(),
             source: CopyId(u64::from_str_radix(words.next()?, 16).ok()?),
             node: words.next()?.to_owned(),
-            // That release saved the node's files and overwrote the data in place, also for a clone.
-            stage: Stage::Rewinding,
-            ground: None,
-            fork: Position { generation: u64::MAX, offset: 0 },
-            control_file: String::new(),
-        };
-        let Some(stage) = words.next() else { return Some(earlier) };
-        Some(Self {
-            stage: value(&STAGES, stage)?,
+            stage: value(&STAGES, words.next()?)?,
             ground: value(&GROUNDS, words.next()?)?,
             fork: Position { generation: words.next()?.parse().ok()?, offset: words.next()?.parse().ok()? },
             control_file: words.collect::<Vec<_>>().join(" "),
-            ..earlier
         })
     }
 }
@@ -176,14 +163,14 @@ mod tests {
     const RELEASED: &str = "rewind 7311 00000000000000ab db-1\n";
 
     #[test]
-    fn mark_extends_the_released_format() {
-        let old = Mark::parse(RELEASED).unwrap();
+    fn mark_keeps_its_format() {
+        let mark = Mark::parse(&format!("{RELEASED}saving empty 2 500")).unwrap();
         assert_eq!(
-            (old.method, &*old.database, old.source, &*old.node),
+            (mark.method, &*mark.database, mark.source, &*mark.node),
             (Method::Rewind, "7311", CopyId(0xab), "db-1")
         );
         let stages = ["saving", "rewinding", "restoring", "damaged", "clearing", "cloning", "installing"];
-        let grounds = ["unknown", "empty", "redundant", "unacknowledged", "accepted-loss", "ordered"];
+        let grounds = ["empty", "redundant", "unacknowledged", "accepted-loss", "ordered"];
         for text in
             stages.iter().flat_map(|stage| grounds.map(|ground| format!("{RELEASED}{stage} {ground} 2 500 12 1700\n")))
         {
@@ -197,8 +184,8 @@ mod tests {
         let evidence =
             Evidence { coverage: Some(Coverage { since: at(2), lossless_since: Some(at(4)) }), ..Evidence::default() };
         for (line, source, has_room, keeps) in [
-            ("", 0xab, true, Ok(true)),
-            ("", 0xab, false, Ok(false)),
+            ("rewinding accepted-loss 18446744073709551615 0", 0xab, true, Ok(true)),
+            ("rewinding accepted-loss 18446744073709551615 0", 0xab, false, Err(Refusal::NoRoom)),
             ("damaged accepted-loss 4 9", 0xab, true, Ok(true)),
             ("damaged accepted-loss 4 9", 0xab, false, Err(Refusal::NoRoom)),
             ("damaged unacknowledged 4 9", 0xcd, false, Ok(false)),

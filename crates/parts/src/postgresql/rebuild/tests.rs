@@ -8,6 +8,8 @@ use hastmon_replica::{CopyId, Evidence, Facts, authorize};
 use tempfile::TempDir;
 
 use super::*;
+use crate::postgresql::migrate;
+use crate::shared::kept::Worth;
 
 const SEGMENT: &str = "pg_wal/000000010000000000000000";
 const DATA: [&str; 3] = ["base/1", "pg_tblspc/9/PG_15_1/1", SEGMENT];
@@ -162,15 +164,27 @@ fn approval_does_not_pass_to_data_that_appears_later() {
 }
 
 #[test]
-fn files_of_the_first_beta_stay_valid() {
-    let model = Model::new();
-    model.shell("stat -c '00000000000000ab db-1 %i %W' data/global/pg_control >data/hastmon.copy");
-    assert_eq!(control::copy_id(&model.instance, "db-1", false), Ok(Some(CopyId(0xab))));
-    model.shell(
-        "cd data.hastmon; echo clone 0 0000000000000001 a >rebuilding; mkdir saved links old-0
-        ln -s $root/wal links/wal; ln -s $root/space links/tablespace-x; cp ../data/postgresql.conf saved
-        cd ../data; mv base global pg_* ../data.hastmon/old-0; printf new >postgresql.conf",
-    );
-    assert_eq!(model.complete(true), Some(Method::Clone));
-    assert!(model.keeps(&["base/1"]));
+fn files_of_the_first_beta_stay_valid_after_a_crash_at_any_step_of_their_migration() {
+    // Later releases have cleaned up after such a clone, and left the rest as it was.
+    let cleaned_up = "cp saved/* ../data; rm -r saved; echo damaged unknown 18446744073709551615 0 >>rebuilding";
+    for (count, since) in (0..=migrate::STEPS.len()).flat_map(|count| [(count, ""), (count, cleaned_up)]) {
+        let model = Model::new();
+        model.shell("stat -c '00000000000000ab db-1 %i %W' data/global/pg_control >data/hastmon.copy");
+        assert_eq!(control::copy_id(&model.instance, "db-1", false), Ok(Some(CopyId(0xab))));
+        model.shell(&format!(
+            "cd data.hastmon; echo clone 0 0000000000000001 a >rebuilding; mkdir saved links old-0; touch rebuild.done
+            ln -s $root/wal links/wal; ln -s $root/space links/tablespace-x; cp ../data/postgresql.conf saved
+            cd ../data; mv base global pg_* ../data.hastmon/old-0; printf new >postgresql.conf
+            cd ../data.hastmon; {since}"
+        ));
+        migrate::STEPS.iter().take(count).for_each(|step| step(&model.instance, "db-1").unwrap());
+        if count + 1 == migrate::STEPS.len() {
+            // The last step has created its entry, and has not moved the data yet.
+            model.instance.kept().create(Worth::MaybeUnique, "old data", 0).unwrap();
+        }
+        migrate::run(&model.instance, "db-1").unwrap();
+        assert!(model.keeps(&["base/1"]));
+        assert_eq!(model.complete(true), Some(Method::Clone));
+        assert!(model.keeps(&["base/1"]));
+    }
 }
