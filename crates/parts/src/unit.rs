@@ -8,6 +8,7 @@
 //! - `dependencies`: other units that start it or that it starts
 //! - `keep_off`: prevents a unit from starting the server of a replicating part
 //! - `timers`: the times at which persistent timers last ran
+//! - `migrate`: converts stored formats
 //! - `rc`: the operations on an rc.d service
 //! - `command`: runs the programs of both service managers
 
@@ -32,6 +33,8 @@ mod family;
 mod footprint;
 mod keep_off;
 pub mod machine;
+#[cfg(target_os = "linux")]
+mod migrate;
 // Also compiled for tests on Linux, which use a mock service(8).
 #[cfg(test)]
 mod mock_programs;
@@ -76,7 +79,7 @@ pub fn variables(name: &str, within: std::time::Duration) -> Vec<(String, String
 pub struct Claims {
     /// Identifies the daemon. A host may run several, and each releases only its own units.
     pub owner: String,
-    /// Whether units without a recorded owner are this daemon's. Earlier releases record none.
+    /// Whether units without a recorded owner are this daemon's. A worker guards a unit before its owner is recorded.
     pub takes_unowned: bool,
     /// Pairs of a resource and a unit.
     pub units: Vec<(String, String)>,

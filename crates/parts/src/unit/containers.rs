@@ -19,13 +19,8 @@ use crate::shared::container::{self, Call, Kind};
 
 /// Prefix of the recorded lines that hold the properties of a unit.
 const PROPERTY: &str = "container ";
-/// Prefix of the recorded lines that hold an `ExecStop=` command. Workers of earlier releases read and write only
-/// these.
-const COMMAND: &str = "end ";
 /// A noted line: the engine has answered a query during this run, so it may have started containers.
-const ENGINE_WORKS: &str = "engine works";
-/// The ID of a record that consists of such commands alone.
-const UNKNOWN_UNIT: &str = "-";
+pub(super) const ENGINE_WORKS: &str = "engine works";
 /// The properties with commands that may end containers.
 const STOPS: [&str; 2] = ["ExecStop", "ExecStopPost"];
 /// Errors of engines that mean that a container does not run.
@@ -57,7 +52,7 @@ pub(super) enum Ending {
 
 /// Units with containers, each reduced to the properties that are needed to end them.
 #[derive(Debug, Default)]
-pub(super) struct Containers(Vec<UnitProperties>);
+pub(super) struct Containers(pub(super) Vec<UnitProperties>);
 
 impl Containers {
     /// The containers that a family runs when it is started.
@@ -69,39 +64,23 @@ impl Containers {
     pub(super) fn parse(lines: &[String]) -> Self {
         let properties = lines.iter().filter_map(|line| line.strip_prefix(PROPERTY));
         let with_gaps = properties.flat_map(|line| [if line.starts_with("Id=") { "\n\n" } else { "\n" }, line]);
-        let mut units = UnitProperties::parse(&with_gaps.collect::<String>());
-        let commands: Vec<&str> = lines.iter().filter_map(|line| line.strip_prefix(COMMAND)).collect();
-        if units.is_empty() && !commands.is_empty() {
-            let mut unit = UnitProperties::default();
-            unit.set("Id", UNKNOWN_UNIT);
-            unit.set_commands("ExecStop", commands.into_iter());
-            units.push(unit);
-        }
-        Self(units)
+        Self(UnitProperties::parse(&with_gaps.collect::<String>()))
     }
 
     /// The record, as lines of a file.
     pub(super) fn lines(&self) -> Vec<String> {
-        let known = self.0.iter().filter(|unit| unit.id() != UNKNOWN_UNIT);
-        let properties = known.flat_map(UnitProperties::lines).map(|line| format!("{PROPERTY}{line}"));
-        let commands = self.0.iter().flat_map(|unit| unit.commands("ExecStop"));
-        properties.chain(commands.map(|line| format!("{COMMAND}{line}"))).collect()
+        self.0.iter().flat_map(UnitProperties::lines).map(|line| format!("{PROPERTY}{line}")).collect()
     }
 
     /// Adds a later record. It replaces what is known of the same units.
     pub(super) fn and(mut self, later: Self) -> Self {
-        self.0.retain(|old| later.0.iter().all(|new| old.id() != new.id() && old.id() != UNKNOWN_UNIT));
+        self.0.retain(|old| later.0.iter().all(|new| old.id() != new.id()));
         self.0.extend(later.0);
         self
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-
-    /// Whether the record is of an earlier release, and so lacks the unit's user, directory and variables.
-    pub(super) fn is_incomplete(&self) -> bool {
-        self.0.iter().any(|unit| unit.id() == UNKNOWN_UNIT)
     }
 
     /// The record of a running family. Asks the engine until it has answered once, which `noted` remembers.
@@ -115,9 +94,9 @@ impl Containers {
         self.lines().into_iter().chain(works.then(|| ENGINE_WORKS.to_owned())).collect()
     }
 
-    /// Whether these notes leave it open that the engine has worked. Earlier releases have not asked it.
+    /// Whether these notes leave it open that the engine has worked.
     pub(super) fn engine_may_have_worked(noted: &[String]) -> bool {
-        noted.iter().any(|line| line == ENGINE_WORKS) || Self::parse(noted).is_incomplete()
+        noted.iter().any(|line| line == ENGINE_WORKS)
     }
 
     /// Checks that none of them runs, and changes nothing.

@@ -1,8 +1,7 @@
 //! Prevents everybody but hastmon from starting a unit. A drop-in requires a permission file, which exists only while
 //! hastmon lets the unit run. Neither survives a reboot.
 //!
-//! A service gets a second drop-in, because systemd 254 and later do not check conditions on an automatic restart. It
-//! is a separate file, since a worker of an earlier release rewrites the first one whenever its text differs.
+//! A service gets a second drop-in, because systemd 254 and later do not check conditions on an automatic restart.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -47,6 +46,15 @@ pub(super) fn all(run: &Path) -> Vec<(String, PathBuf)> {
         Some((unit, text.lines().find_map(|line| line.strip_prefix(CONDITION))?.replace("%%", "%").into()))
     };
     fs::read_dir(run.join("systemd/system")).into_iter().flatten().flatten().filter_map(guarded).collect()
+}
+
+/// Exists while systemd has to reload. The process that has changed a drop-in may be killed before it gets that far.
+pub(super) fn reload_marker(run: &Path) -> PathBuf {
+    run.join("hastmon/reload.pending")
+}
+
+pub(super) fn set_reload_pending(run: &Path) -> Result<(), String> {
+    write_private(&reload_marker(run), "")
 }
 
 /// Writes a file that only root can read, because state files may hold a unit's environment variables.
@@ -251,7 +259,7 @@ impl UnitGuard {
     }
 
     /// The condition holds only while the first drop-in names the same permission file. So removing or replacing that
-    /// drop-in, as an administrator or a worker of an earlier release does, is enough to lift it.
+    /// drop-in, as an administrator may do, is enough to lift it.
     fn service_text(&self, unit: &str) -> String {
         let [permission, units, failure] =
             [&self.permission, &self.units, &self.failure_path(unit)].map(|path| escaped(path));
@@ -318,7 +326,7 @@ mod tests {
         assert!(may_restart());
         guard.forbid().unwrap();
         UnitGuard::new(run.path(), "web2", "nginx.service").write("nginx.service").unwrap();
-        assert!(may_restart(), "an earlier release has moved the unit to another resource");
+        assert!(may_restart(), "the unit has moved to another resource");
     }
 
     #[test]

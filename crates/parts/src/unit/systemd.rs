@@ -29,6 +29,7 @@ use super::dependencies::{self, BootChain};
 use super::drop_in::UnitGuard;
 use super::environment::declared_variables;
 use super::family::{PROPERTIES, UnitFamily, UnitProperties};
+use super::migrate;
 use crate::shared::container::CHECK_INTERVAL;
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
@@ -313,18 +314,16 @@ impl Part for Systemd {
     fn kill(&self, within: Duration) -> Result<(), String> {
         let deadlines @ [_, end, _] = stop_deadlines(within);
         let guard = self.guard()?;
-        let (mut containers, may_have_run) = (recorded_containers(&guard), containers_may_have_run(&guard));
+        let (containers, may_have_run) = (recorded_containers(&guard), containers_may_have_run(&guard));
         guard.set_pending_cleanup(&containers.lines());
         let (groups, saved) = (guard.groups(), guard.run_state());
         let forbidden = guard.forbid();
         if groups.is_empty() || !kill_groups(&groups, end) {
             return self.kill_through_systemd(&guard, containers, may_have_run, deadlines).and(forbidden);
         }
-        if containers.is_incomplete()
-            && let Ok(family) = self.query_until(Some(halfway_to(end)))
-        {
-            containers = with_containers_of(&family, containers, &guard);
-        }
+        let containers = migrate::complete(containers, || {
+            self.query_until(Some(halfway_to(end))).map(|family| Containers::of(&family)).unwrap_or_default()
+        });
         let ended = self.end_containers(&guard, &containers, Ending::Killed, end);
         // The drop-in refuses an automatic restart, but until RestartSec= is over the unit would not show as stopped.
         let (names, until) = (UnitFamily::saved_units(&saved).collect::<Vec<_>>(), halfway_to(end));
@@ -592,10 +591,7 @@ impl Systemd {
     /// Checks that no recorded container of a stopped family runs. If so, the pending cleanup of an earlier failed stop
     /// is cleared.
     fn verify_containers_gone(&self, guard: &UnitGuard, family: &UnitFamily) -> Result<(), String> {
-        let mut containers = recorded_containers(guard);
-        if containers.is_incomplete() {
-            containers = containers.and(Containers::of(family));
-        }
+        let containers = migrate::complete(recorded_containers(guard), || Containers::of(family));
         let has_pending = !guard.pending_cleanup().is_empty();
         let ending = if !containers_may_have_run(guard) && fails_to_start(family) {
             Ending::NeverStarted
@@ -821,7 +817,8 @@ fn full_name(name: &str) -> Result<String, String> {
 
 /// The containers that may run: those of this run, and those that an earlier stop failed to remove.
 fn recorded_containers(guard: &UnitGuard) -> Containers {
-    Containers::parse(&guard.pending_cleanup()).and(Containers::parse(&guard.run_state()))
+    let parse = |lines| Containers::parse(&migrate::record(lines));
+    parse(guard.pending_cleanup()).and(parse(guard.run_state()))
 }
 
 /// Adds the containers of a family that may have some, which hastmon need not have started, and records them all.
@@ -829,14 +826,14 @@ fn with_containers_of(family: &UnitFamily, recorded: Containers, guard: &UnitGua
     if recorded.is_empty() && family.state() == PartState::Stopped {
         return recorded;
     }
-    let all = recorded.and(Containers::of(family));
+    let all = migrate::complete(recorded.and(Containers::of(family)), Containers::default);
     guard.set_pending_cleanup(&all.lines());
     all
 }
 
 /// Whether the engine has been seen to work since the last start, or an earlier stop has failed.
 fn containers_may_have_run(guard: &UnitGuard) -> bool {
-    !guard.pending_cleanup().is_empty() || Containers::engine_may_have_worked(&guard.run_state())
+    !guard.pending_cleanup().is_empty() || Containers::engine_may_have_worked(&migrate::record(guard.run_state()))
 }
 
 /// Whether each unit with a container has failed, or keeps failing, without having been killed.

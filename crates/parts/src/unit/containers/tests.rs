@@ -98,18 +98,3 @@ fn containers_of_others_and_those_inside_the_unit_are_left_alone() {
     assert!(containers("", "/usr/sbin/nginx", "docker kill -s HUP web").is_empty());
     assert!(containers("", "podman run --cgroups=split --name web nginx", "podman rm -f web").is_empty());
 }
-
-#[test]
-fn records_are_shared_with_workers_of_earlier_releases() {
-    let unit = containers("User=web", "docker run --name web nginx", "docker stop web");
-    let lines = unit.lines();
-    assert!(lines.contains(&"end docker stop web".to_owned()), "{lines:?}");
-    let earlier = || Containers::parse(&["/system.slice/web.service".into(), "end docker stop web".into()]);
-    assert!(earlier().is_incomplete());
-    assert_eq!(earlier().lines(), ["end docker stop web"]);
-    assert_eq!(earlier().and(unit).lines(), lines);
-    let engine = engine();
-    engine.put("web.runs", "");
-    assert_eq!(end(&engine, &earlier(), Ending::Killed), Ok(()));
-    assert!(!runs(&engine));
-}

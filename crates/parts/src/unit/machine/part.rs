@@ -379,3 +379,14 @@ impl Part for MachineUnit {
         watch
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn note_of_3728bba6_keeps_its_fields() {
+        let old = r#"{"root":[8,1,4711],"shares_network":true,"began":{"secs":9,"nanos":5}}"#;
+        hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Run>(old).unwrap()));
+    }
+}

@@ -315,6 +315,22 @@ fn upkeep_adds_missing_drop_in_and_keeps_the_earlier_one() {
 }
 
 #[test]
+fn upkeep_reloads_after_a_crash_at_any_step_of_adding_a_drop_in() {
+    for is_written in [false, true] {
+        let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
+        programs.put("shown", ACTIVE);
+        let nginx = nginx(&programs);
+        let (guard, units) = (nginx.guard().unwrap(), vec!["nginx.service".to_owned()]);
+        guard.write("nginx.service").unwrap();
+        let shown = if is_written { UnitProperties::parse(ACTIVE) } else { Vec::new() };
+        migrate::add_service_drop_ins((&nginx.run, &guard), units, |_| Ok(shown)).unwrap();
+        assert_eq!(nginx.upkeep(&Claims { units: vec![("web".into(), "nginx".into())], ..Claims::default() }), []);
+        assert!(!guard.lacks_service_drop_in("nginx.service"));
+        assert_eq!(programs.log().matches("daemon-reload").count(), 1);
+    }
+}
+
+#[test]
 fn upkeep_releases_a_stopped_unit_that_nobody_else_guards() {
     let programs = MockPrograms::new("systemctl", "case $* in show*) cat $dir/shown ;; esac");
     programs.put("shown", INACTIVE);
@@ -322,7 +338,7 @@ fn upkeep_releases_a_stopped_unit_that_nobody_else_guards() {
     let guard = nginx.guard().unwrap();
     guard.write("nginx.service").unwrap();
     let none = Claims { owner: "ours".into(), peers_heard: true, ..Claims::default() };
-    assert_eq!(nginx.upkeep(&none), [], "it may be of another daemon of an earlier release");
+    assert_eq!(nginx.upkeep(&none), [], "it may be of another daemon");
     assert_eq!(nginx.upkeep(&Claims { units: vec![("web".into(), "nginx".into())], ..none.clone() }), []);
     assert_eq!(nginx.upkeep(&Claims { owner: "other".into(), takes_unowned: true, ..none.clone() }), []);
     assert_eq!(nginx.upkeep(&Claims { units: vec![("renamed".into(), "nginx.service".into())], ..none.clone() }), []);

@@ -1,5 +1,5 @@
-//! Brings the drop-ins of a host in line with the configuration: completes those of an earlier release, and removes
-//! those of units that have left it. It finds them on disk, so it does not matter when or how a unit has left.
+//! Removes the drop-ins of units that have left the configuration. It finds them on disk, so it does not matter when or
+//! how a unit has left.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use super::super::drop_in::{self, UnitGuard};
 use super::super::family::UnitFamily;
-use super::super::{Claims, Upkeep};
+use super::super::{Claims, Upkeep, migrate};
 use super::Systemd;
 use crate::PartState;
 
@@ -30,7 +30,8 @@ impl Systemd {
         for (permission, mut units) in found {
             let Some(guard) = UnitGuard::of_permission(&self.run, &permission) else { continue };
             let result = if configured.iter().any(|other| other.has_same_files(&guard)) {
-                self.complete(&guard, units).map(|()| Vec::new())
+                migrate::add_service_drop_ins((&self.run, &guard), units, |units| self.show(units, None))
+                    .map(|()| Vec::new())
             } else {
                 // A unit that has moved to another resource gets that resource's drop-in from its worker.
                 units.retain(|unit| !configured.iter().any(|other| other.has_same_unit(&guard) || other.is_for(unit)));
@@ -41,17 +42,6 @@ impl Systemd {
         }
         outcomes.extend(self.reload_if_pending().err().map(Upkeep::Failed));
         outcomes
-    }
-
-    /// Adds the second drop-in where a worker of an earlier release has written only the first.
-    fn complete(&self, guard: &UnitGuard, mut units: Vec<String>) -> Result<(), String> {
-        units.retain(|unit| guard.lacks_service_drop_in(unit));
-        if units.is_empty() {
-            return Ok(());
-        }
-        let shown = self.show(&units, None)?;
-        self.set_reload_pending()?;
-        shown.iter().try_for_each(|unit| guard.write_service_drop_in(unit.id(), unit.has_own_root()).map(drop))
     }
 
     fn give_back(&self, guard: &UnitGuard, units: Vec<String>, claims: &Claims) -> Result<Vec<Upkeep>, String> {
@@ -70,26 +60,16 @@ impl Systemd {
         if let Err(why) = self.verify_containers_gone(guard, &family) {
             return keep(&format!("its container may still run: {why}"));
         }
-        self.set_reload_pending()?;
+        drop_in::set_reload_pending(&self.run)?;
         units.iter().try_for_each(|unit| guard.remove(unit))?;
         guard.forbid()?;
         guard.remove_owner();
         Ok(units.into_iter().map(Upkeep::Released).collect())
     }
 
-    /// Exists while systemd has to reload. The process that has changed a drop-in may be killed before it gets that
-    /// far.
-    fn reload_marker(&self) -> PathBuf {
-        self.run.join("hastmon/reload.pending")
-    }
-
-    fn set_reload_pending(&self) -> Result<(), String> {
-        drop_in::write_private(&self.reload_marker(), "")
-    }
-
     /// A reload of systemd leaves running units alone.
     fn reload_if_pending(&self) -> Result<(), String> {
-        let marker = self.reload_marker();
+        let marker = drop_in::reload_marker(&self.run);
         if !marker.exists() {
             return Ok(());
         }
