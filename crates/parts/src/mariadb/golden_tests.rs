@@ -1,4 +1,4 @@
-//! Pins the files and the messages of the releases. Nodes are upgraded and downgraded while their servers keep running.
+//! Pins the files and the messages of the releases. Nodes are upgraded while their servers keep running.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use hastmon_testing::golden::assert_rewritten;
 use serde_json::{from_str, from_value, json};
 
+use super::compare::catalog::Catalog;
 use super::compare::digest::{Digest, Range};
 use super::instance::{Instance, Mark, read_record};
 use super::link::{Order, Status};
@@ -21,6 +22,8 @@ fn released_records_and_messages_are_read_and_written() {
                 fs::write(data.path().join("hastmon.json"), old.to_string()).unwrap();
                 read_record(data.path()).unwrap().map(|record| json!(record))
             }
+            // An entry of `pending` is also the form of a row in the journal.
+            "catalog" => from_value::<Catalog>(old.clone()).ok().map(|catalog| json!(catalog)),
             "status" => from_value::<Status>(old.clone()).ok().map(|status| json!(status)),
             "order" => from_value::<Order>(old.clone()).ok().map(|order| json!(order)),
             "range" => from_value::<Range>(old.clone()).ok().map(|range| json!(range)),
@@ -50,6 +53,7 @@ fn marks_keep_their_paths() {
         (Mark::Ending, "/ending"),
         (Mark::UnsyncedRelayLog, "/unsynced-relay-log"),
         (Mark::LogClosed, "/log-closed"),
+        (Mark::Counters, "/counters"),
         (Mark::AwaitsClone, ".awaits-clone"),
     ] {
         assert_eq!(instance.path(mark), run_directory().join(format!("hastmon/resource-db/mariadb@a{name}")));

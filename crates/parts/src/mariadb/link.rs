@@ -40,8 +40,8 @@ pub(super) struct Status {
     pub(super) passive_under: Option<u64>,
     /// The primary refuses the standby's account.
     pub(super) is_denied: bool,
-    /// The [`Proof::time`] of the last test commit that the standby has confirmed, or zero. 1.0.0-beta.4 sends none.
-    pub(super) confirmed: Option<u64>,
+    /// The [`Proof::time`] of the last test commit that the standby has confirmed, or zero.
+    pub(super) confirmed: u64,
 }
 
 /// A primary's answer.
@@ -60,7 +60,7 @@ pub(super) struct Order {
     pub(super) proof: Option<Proof>,
     /// A planned move waits for the confirmation of a test commit.
     pub(super) is_moving: bool,
-    /// The primary answers requests for definitions and partitions. 1.0.0-rc.1 would read the whole table.
+    /// The primary answers requests for definitions and partitions. It is always sent, and never read.
     pub(super) compares_definitions: bool,
 }
 

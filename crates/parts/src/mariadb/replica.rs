@@ -409,7 +409,7 @@ impl MariadbReplica {
                     .filter(|_| report.state == CopyState::Streaming),
                 passive_under: order.as_ref().filter(|_| is_passive).map(|order| order.id),
                 is_denied: DENIED.map(u64::from).contains(&seen.status.number("Last_IO_Errno")),
-                confirmed: Some(verifier.confirmed),
+                confirmed: verifier.confirmed,
             });
             report.warn(WarningKind::Comparison, verifier.warning().filter(|_| report.state == CopyState::Streaming));
         }

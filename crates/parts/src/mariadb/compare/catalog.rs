@@ -69,7 +69,7 @@ impl Catalog {
         Self { journal_read, ..Self::of_files(instance, u64::MAX)? }.write(instance)
     }
 
-    /// A copy of an earlier release has no catalog. Its tables that have changed since their last comparison count as new.
+    /// Without a readable catalog, the tables that have changed since their last comparison count as new.
     pub(in crate::mariadb) fn load(instance: &Instance) -> Result<Self, String> {
         let record = instance.record()?;
         let bytes = instance.line.act(|data| match files::read(&data.join(CATALOG)) {

@@ -39,11 +39,9 @@ pub(in crate::mariadb) struct Range {
     pub(super) until: Option<Key>,
     /// The rows are divided into this many groups by their checksum.
     pub(super) groups: u32,
-    /// The next two are only for a primary with `Order::compares_definitions`. The name is encoded like that of a file.
-    #[serde(default)]
+    /// The request is for this partition only. The name is encoded like that of a file.
     pub(super) partition: Option<String>,
     /// The request is for the definition, in place of rows.
-    #[serde(default)]
     pub(super) is_definition: bool,
 }
 
@@ -56,7 +54,6 @@ pub(in crate::mariadb) struct Digest {
     pub(super) position: History,
     /// The time of the query that has read the rows.
     pub(super) took: Duration,
-    #[serde(default)]
     pub(super) version: String,
 }
 

@@ -33,7 +33,6 @@ pub(in crate::mariadb) struct Rounds(Arc<Mutex<Option<Catalog>>>);
 pub(in crate::mariadb) struct Peer {
     pub(in crate::mariadb) channel: Channel,
     pub(in crate::mariadb) node: String,
-    pub(in crate::mariadb) compares_definitions: bool,
 }
 
 pub(in crate::mariadb) enum Compared {
@@ -123,7 +122,7 @@ impl Rounds {
                 let stream = primary.channel.connect(&primary.node, SERVICE).map_err(|error| error.to_string())?;
                 let mut comparison = Comparison::new(session, &stream.socket, progress)?;
                 comparison.is_doubt_enough = record.has_crashed;
-                let mut difference = sample_all(&mut comparison, catalog, primary.compares_definitions)?;
+                let mut difference = sample_all(&mut comparison, catalog)?;
                 if difference.is_none() {
                     difference = read_some(&mut comparison, catalog)?;
                 }
@@ -158,11 +157,7 @@ const fn reason(change: &Change) -> &'static str {
 }
 
 /// Compares the definition and the first rows of each pending table. Only those whose further rows may differ stay pending.
-fn sample_all(
-    comparison: &mut Comparison<'_>,
-    catalog: &mut Catalog,
-    compares_definitions: bool,
-) -> Result<Option<Difference>, String> {
+fn sample_all(comparison: &mut Comparison<'_>, catalog: &mut Catalog) -> Result<Option<Difference>, String> {
     let names: Vec<String> = catalog.pending.keys().cloned().collect();
     for name in names {
         let Some(change) = catalog.pending.get_mut(&name).filter(|change| !change.is_sampled) else { continue };
@@ -171,12 +166,10 @@ fn sample_all(
         let has_rows = !file.table.is_empty();
         // A table whose definition has changed has another cause.
         let may_be_redefined = !has_rows || change.cause != Cause::PartlyLogged;
-        let mut differs = compares_definitions && may_be_redefined && comparison.definition_differs(&file, &shown)?;
+        let mut differs = may_be_redefined && comparison.definition_differs(&file, &shown)?;
         differs = differs || (has_rows && comparison.first_rows_differ(&file, None)?);
-        if compares_definitions {
-            for partition in &change.partitions {
-                differs = differs || comparison.first_rows_differ(&file, Some(partition))?;
-            }
+        for partition in &change.partitions {
+            differs = differs || comparison.first_rows_differ(&file, Some(partition))?;
         }
         if differs {
             return Ok(Some((shown, change.clone())));

@@ -274,6 +274,13 @@ pub(super) fn note(
 mod tests {
     use super::*;
 
+    #[test]
+    fn counters_of_3728bba6_keep_their_fields() {
+        let old = r#"{"accounts":{"root":{"rows":10,"bytes":500,"open":2}},"tables":{"shop/orders":7},
+            "uncommitted":["shop/orders"],"void":5,"distrust":3,"streak":1}"#;
+        hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Counters>(old).unwrap()));
+    }
+
     fn root(rows: u64, bytes: u64, open: u64) -> Counters {
         Counters { accounts: [("root".to_owned(), Account { rows, bytes, open })].into(), ..Counters::default() }
     }

@@ -14,7 +14,7 @@ use crate::mariadb::instance::Instance;
 const TIMEOUT: Duration = Duration::from_secs(86_400);
 /// The errors of a table that is missing, has other columns, or is unknown to InnoDB.
 const UNUSABLE: [u16; 3] = [NO_SUCH_TABLE, 1054, 1932];
-/// The statements are logged, because a replica of 1.0.0-beta.4 does not create the table itself. The key is random,
+/// The statements are logged, so that the table and its row reach the replicas. The key is random,
 /// because a dump of the data alone may add its own row later.
 const CREATE: &str = "CREATE DATABASE IF NOT EXISTS hastmon; CREATE OR REPLACE TABLE hastmon.proof \
     (id CHAR(8) PRIMARY KEY, committed_at BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB CHARSET=ascii; \

@@ -84,11 +84,12 @@ impl Prover {
     pub(super) fn confirm(&mut self, statuses: &Statuses, members: &[Member], record: Option<&Record>) {
         let [member] = members else { return };
         let Some((_, status)) = statuses.get(&member.node) else { return };
-        let Some((_, received)) = status.streams.filter(|(copy, _)| *copy == member.copy) else { return };
-        let has_arrived = |proof: &Proof| status.confirmed.map_or(proof.number <= received, |time| proof.time == time);
+        if status.streams.is_none_or(|(copy, _)| copy != member.copy) {
+            return;
+        }
+        let has_arrived = |proof: &Proof| proof.time == status.confirmed;
         let (Some(proof), Some(record)) = (self.proofs.confirm(has_arrived), record) else { return };
         let has_changes = match record.compared_until {
-            Some(_) if status.confirmed.is_none() => false,
             Some(since) => {
                 self.instance.line.act(|data| changed::databases(data, since)).is_ok_and(|all| !all.is_empty())
             }

@@ -115,8 +115,7 @@ impl Verifier {
         self.unconfirmed_since.get_or_insert_with(now);
         let (instance, session, progress) = (instance.clone(), self.session.take(), Arc::downgrade(&self.progress));
         let (rounds, row) = (self.rounds.clone(), self.last_begun.map(|proof| proof.time));
-        let (channel, node) = (self.channel.clone(), self.primary.clone());
-        let primary = Peer { channel, node, compares_definitions: order.compares_definitions };
+        let primary = Peer { channel: self.channel.clone(), node: self.primary.clone() };
         self.job = Some(Job::start(move || {
             let is_new = session.is_none();
             let mut session = session.map_or_else(|| digest::connect(&instance), Ok)?;
