@@ -5,6 +5,7 @@
 //! too. The first node whose deliveries work is the sender. It announces each alert for one survey before it sends it,
 //! so two nodes that reach each other never both send.
 
+mod migrate;
 pub mod standbys;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -51,7 +52,7 @@ pub enum Fact {
     /// A resource, or else the cluster, has at least this many other problems.
     Problems(Option<String>, usize),
     /// The hash of a statement in an alert, such as a kind of problem or where the resources run. A detail corrects an
-    /// alert, but never causes the first one. Earlier releases cannot parse it.
+    /// alert, but never causes the first one.
     Detail(u64),
 }
 
@@ -89,11 +90,11 @@ pub struct Record {
     unix_ms: u64,
     /// The problems that the alert has shown. Empty after an all-clear.
     facts: BTreeSet<Fact>,
-    /// Further problems that the alert has shown. Only earlier releases fill this.
+    /// Only for `migrate`, which empties it.
     early: BTreeSet<Fact>,
     /// The outages that the alert has shown as a takeover in progress. They cause another alert if they last.
     passing: BTreeSet<Fact>,
-    /// The details are kept apart, so that earlier releases can read the other fields.
+    /// The details that the alert has shown.
     details: BTreeSet<Fact>,
     /// The problems that caused the last bad news, and the number of relapses in a row.
     raised: BTreeSet<Fact>,
@@ -103,12 +104,12 @@ pub struct Record {
 impl Record {
     /// Whether the alert has reported this fact as lasting.
     pub fn covers(&self, fact: &Fact) -> bool {
-        self.facts.contains(fact) || self.early.contains(fact) || self.details.contains(fact)
+        self.facts.contains(fact) || self.details.contains(fact)
     }
 
     /// All that the alert has shown. The end of each of these facts needs another alert.
     fn shown(&self) -> impl Iterator<Item = &Fact> {
-        self.facts.iter().chain(&self.early).chain(&self.passing).chain(&self.details)
+        self.facts.iter().chain(&self.passing).chain(&self.details)
     }
 
     fn is_all_clear(&self) -> bool {
@@ -186,7 +187,7 @@ pub struct Alerter {
 impl Alerter {
     /// `record` is the one that this node has stored.
     pub fn new(now: Instant, record: Record) -> Self {
-        Self { record, surveyed_at: now, starts_until: now + RECOVERY, ..Self::default() }
+        Self { record: migrate::record(record), surveyed_at: now, starts_until: now + RECOVERY, ..Self::default() }
     }
 
     /// The state for the other nodes.
@@ -221,7 +222,7 @@ impl Alerter {
     ) -> Option<Record> {
         for Peer { note, .. } in peers {
             if (note.record.serial, note.record.unix_ms) > (self.record.serial, self.record.unix_ms) {
-                (self.record, self.failure) = (note.record.clone(), None);
+                (self.record, self.failure) = (migrate::record(note.record.clone()), None);
             }
         }
         self.track(now, present);
@@ -261,10 +262,7 @@ impl Alerter {
 
     fn track(&mut self, now: Instant, present: BTreeMap<Fact, Sighting>) {
         let elapsed = now.since(core::mem::replace(&mut self.surveyed_at, now));
-        // The record of an earlier release has no details, and its alert must not be repeated for that.
-        if self.record.details.is_empty() && !self.record.is_all_clear() {
-            self.record.details.extend(present.keys().filter(|fact| fact.is_detail()).cloned());
-        }
+        migrate::add_details(&mut self.record, present.keys());
         for fact in present.keys().chain(self.record.shown()) {
             self.tracks.entry(fact.clone()).or_default().was_reported |= self.record.covers(fact);
         }

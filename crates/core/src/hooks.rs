@@ -4,6 +4,7 @@
 //! caller starts the processes and sends the signals: this module only returns [`HookAction`]s.
 
 pub mod failures;
+mod migrate;
 pub mod orphan;
 pub mod started_by;
 

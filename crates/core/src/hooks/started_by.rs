@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Program, Resource, StopDefaults};
-use crate::hooks::HookTimeouts;
+use crate::hooks::{HookTimeouts, migrate};
 use crate::time::Duration;
 
 /// Prefix of the last line, which lists the timeouts of `start`, `stop`, `status`, the other hooks and, if supported,
@@ -21,7 +21,7 @@ const TIMEOUTS_PREFIX: &str = "\nlimits_ms";
 pub struct StartedBy {
     /// The script or parts that ran `start`.
     pub exec: Program,
-    /// The hook timeouts. `None` if an earlier version of hastmon did not record them.
+    /// The hook timeouts. `None` if they are unknown.
     #[serde(rename = "limits")]
     pub timeouts: Option<HookTimeouts>,
 }
@@ -49,8 +49,7 @@ impl StartedBy {
     /// configuration declared support for it: any other script would report success and stop nothing.
     pub(crate) fn applied_to(&self, other: &Resource) -> Resource {
         let other = other.without_stop_defaults();
-        let kill = other.kill_timeout.filter(|_| self.exec.scripts().next().is_none());
-        let limits = self.timeouts.unwrap_or(HookTimeouts { kill, ..HookTimeouts::of(&other) });
+        let limits = self.timeouts.unwrap_or_else(|| migrate::timeouts(&self.exec, &other));
         Resource {
             exec: self.exec.clone(),
             start_timeout: limits.start,

@@ -257,7 +257,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         replace_file(&directory.path().join("alerts.json"), TEXT, Replace::UNSYNCED).unwrap();
         let records = load(directory.path().join(FILE)).await.unwrap();
-        assert!(records[&17].covers(&Fact::Absent("b".into())) && records[&17].covers(&Fact::Outage("web".into())));
+        let record = Alerter::new(clock::now(), records[&17].clone()).note().record;
+        assert!(record.covers(&Fact::Absent("b".into())) && record.covers(&Fact::Outage("web".into())));
         hastmon_testing::golden::assert_kept(TEXT, &serde_json::json!(records));
     }
 
