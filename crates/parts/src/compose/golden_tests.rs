@@ -1,4 +1,4 @@
-//! Pins the files of the releases. A new release stops the containers that an earlier one has started.
+//! Pins the stored formats. Containers keep running through an upgrade.
 
 use std::path::Path;
 

@@ -295,7 +295,7 @@ pub(super) fn disconnect(name: &str) -> Result<(), String> {
 }
 
 /// Gives the connection a checksum for comparing the copies, on both nodes. It is not in the file, because DRBD refuses to
-/// connect to a node without it, such as one with an earlier release.
+/// connect two nodes of which only one has it.
 pub(super) fn enable_verify(name: &str) -> Result<(), String> {
     match live(name)?.as_ref().map(|live| live.ends.as_slice()) {
         Some([local, remote]) => tool("drbdsetup", &["net-options", local, remote, "--verify-alg=crc32c"]).map(drop),

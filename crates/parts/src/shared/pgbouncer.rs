@@ -216,8 +216,7 @@ impl<'a> Console<'a> {
         Err(io::Error::other(reply.err().unwrap_or_else(|| "the database is still paused after RESUME".to_owned())))
     }
 
-    /// Ends a pause in every process at this address. Several are never held, but a second one may have started since,
-    /// or an earlier release of hastmon may have held one.
+    /// Ends a pause in every process at this address. Several are never held, but a second one may have started since.
     pub fn release(&mut self, database: &str) -> io::Result<()> {
         self.resume(database)?;
         if self.is_only_process()? {
