@@ -3,7 +3,7 @@
 use std::os::unix::fs::chown;
 
 use hastmon_parts::Part as _;
-use hastmon_replica::{CopyState, Goal, Rebuild, Refusal};
+use hastmon_replica::{CopyState, Goal, Origin, Rebuild, Refusal};
 
 use crate::node::{LIMIT, Node, until};
 use crate::{ROWS, detail, kept, pair};
@@ -71,6 +71,28 @@ mod slow {
             assert!(b.sql(ROWS) == "1" && b.report.copy != old);
         }
         kept(&mut b, "old data");
+    }
+
+    #[test]
+    fn files_of_9fd4a59_are_migrated_before_the_first_report() {
+        let (mut a, mut b) = pair();
+        let copy = b.report.copy;
+        spoil(&mut b, ": >standby.signal");
+        b.restart_helper();
+        // A standby that follows would record its role anyway.
+        b.reach(Goal::Standby, CopyState::Standby);
+        assert_eq!((b.report.copy, b.report.ancestry.origin), (copy, Origin::Cluster));
+        b.reach(Goal::Stop, CopyState::Down);
+        // That release was killed at the beginning of a clone.
+        let (database, source) = (a.report.database.clone().unwrap(), a.member().copy);
+        b.shell(&format!(
+            r#"cd "$PGDATA.hastmon"; echo clone {database} {source} a >rebuilding; mkdir saved old-{database}
+            cp "$PGDATA"/*.conf saved; rm "$PGDATA/hastmon.copy"; mv "$PGDATA"/* old-{database}"#
+        ));
+        b.restart_helper();
+        b.follow(&mut a, Rebuild::IfNeeded);
+        assert_eq!(b.sql(ROWS), "1");
+        b.shell(r#"cd "$PGDATA.hastmon"; test -f kept/1/*/global/pg_control; ! ls -d old-*"#);
     }
 
     #[test]
