@@ -5,6 +5,8 @@ mod engine;
 mod exclude;
 mod plugin;
 mod review;
+#[cfg(target_os = "linux")]
+mod running;
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only the engine examines the files of a server"))]
 mod servers;
 #[cfg(target_os = "linux")]

@@ -9,6 +9,8 @@ pub(super) const PRIVATE_NAME: &str = ".hastmon";
 struct Rule {
     pattern: Pattern,
     needs_directory: bool,
+    /// The text before the first wildcard. Searching for it is much quicker than matching the pattern.
+    start: String,
 }
 
 /// The `exclude` patterns of one tree.
@@ -26,13 +28,14 @@ impl Excludes {
             let (depth, body) = (if text.starts_with('/') { "" } else { "**/" }, text.trim_matches('/'));
             let compile = |body: &str| Pattern::new(&format!("{depth}{body}")).ok();
             let pattern = compile(body).or_else(|| compile(&Pattern::escape(body)))?;
-            Some(Rule { pattern, needs_directory: text.ends_with('/') })
+            let start = body.split(['*', '?', '[']).next().unwrap_or_default().trim_end_matches('/').to_owned();
+            Some(Rule { pattern, needs_directory: text.ends_with('/'), start })
         };
         Self { rules: patterns.iter().filter_map(rule).collect(), only: None }
     }
 
     /// Whether a path within the tree, or a directory above it, is excluded.
-    pub(super) fn covers(&self, path: &[u8], mut is_directory: bool) -> bool {
+    pub(super) fn covers(&self, path: &[u8], is_directory: bool) -> bool {
         let top = path.split(|byte| *byte == b'/').next().unwrap_or_default();
         if top == PRIVATE_NAME.as_bytes() || top == b"lost+found" {
             return true;
@@ -40,23 +43,13 @@ impl Excludes {
         if let Some(names) = &self.only {
             return !path.is_empty() && (is_directory || names.iter().all(|name| name != path));
         }
-        if self.rules.is_empty() {
-            return false;
-        }
         let how = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
         let text = String::from_utf8_lossy(path);
-        let mut rest = &*text;
-        while !rest.is_empty() {
-            if self
-                .rules
-                .iter()
-                .any(|rule| (is_directory || !rule.needs_directory) && rule.pattern.matches_with(rest, how))
-            {
-                return true;
-            }
-            (rest, is_directory) = (rest.rsplit_once('/').map_or("", |(parent, _)| parent), true);
-        }
-        false
+        self.rules.iter().filter(|rule| !text.is_empty() && text.contains(&rule.start)).any(|rule| {
+            let mut above = text.match_indices('/').filter_map(|(at, _)| text.get(..at));
+            ((is_directory || !rule.needs_directory) && rule.pattern.matches_with(&text, how))
+                || above.any(|directory| rule.pattern.matches_with(directory, how))
+        })
     }
 }
 

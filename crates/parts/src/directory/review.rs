@@ -1,5 +1,5 @@
-//! Finds `directory` lines that would replicate nothing, or the wrong files. The parser accepts them, because a
-//! configuration of an earlier release must still load, and because most of these faults show only on a host.
+//! Finds `directory` lines that would replicate nothing, or the wrong files. The parser accepts them, because most of
+//! these faults show only on a host.
 
 use std::collections::VecDeque;
 use std::os::unix::ffi::OsStrExt as _;
@@ -154,29 +154,44 @@ fn check_file(tree: &Tree) -> Result<(), String> {
 }
 
 fn check_contents(tree: &Tree) -> Result<(), String> {
-    if tree.options.allows_databases {
-        return Ok(());
+    let refuse = |file: PathBuf| {
+        if tree.options.allows_databases { log_refusal(&file) } else { servers::refusal(&tree.path, &file) }
+    };
+    find_sign(tree, refuse).map_or(Ok(()), Err)
+}
+
+/// The refusal of the server whose data directory `file` shows, if its log leaves the host.
+#[cfg(target_os = "linux")]
+fn log_refusal(file: &Path) -> Option<String> {
+    let (data, server) = servers::data_directory(file)?;
+    if servers::is_backup(&|name| data.join(name).exists()) {
+        return None;
     }
-    first_sign(tree).and_then(|file| servers::refusal(&tree.path, &file)).map_or(Ok(()), Err)
+    super::running::Running::find(data).refusal(data, server)
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn log_refusal(_: &Path) -> Option<String> {
+    None
 }
 
 /// A sentence that names a data directory which this `directory` part would copy from this host.
 #[must_use]
 pub fn first_database(part: &Part) -> Option<String> {
     let Part::Replicated { path, options, .. } = part else { return None };
-    let file = first_sign(&tree_of(path, DirectoryOptions::of(options)))?;
+    let file = find_sign(&tree_of(path, DirectoryOptions::of(options)), Some)?;
     let (data, server) = servers::data_directory(&file)?;
     Some(format!("{} is a data directory of {server}", data.display()))
 }
 
-/// The first file that shows a data directory within the tree.
-fn first_sign(tree: &Tree) -> Option<PathBuf> {
+/// The first result of `test`, which gets each file that shows a data directory within the tree.
+fn find_sign<T>(tree: &Tree, test: impl Fn(PathBuf) -> Option<T>) -> Option<T> {
     let sign = |name: &Path, is_directory: bool| {
         if is_directory || !servers::may_be_sign(name.file_name()?.as_bytes()) {
             return None;
         }
         let file = tree.path.join(name);
-        servers::data_directory(&file)?.0.starts_with(&tree.path).then(|| file.clone())
+        if servers::data_directory(&file)?.0.starts_with(&tree.path) { test(file) } else { None }
     };
     search(&tree.path, &Excludes::new(&tree.options.excludes), sign)
 }
@@ -356,6 +371,27 @@ mod tests {
         assert!(refusal.contains("add databases=allow") && refusal.contains("exclude=/18/docker"), "{refusal}");
         whole.options.allows_databases = true;
         assert_eq!((check(&whole), check(&tree(top.path(), &["/18"]))), (Ok(()), Ok(())));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn postgresql_with_an_archive_or_a_slot_is_refused_but_not_its_backup() {
+        let top = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(top.path().join(name), text).unwrap();
+        let mut tree = tree(top.path(), &[]);
+        tree.options.allows_databases = true;
+        write("PG_VERSION", "15");
+        write("postgresql.conf", "#archive_mode = on\n");
+        fs::create_dir_all(top.path().join("pg_replslot/pg_basebackup_77")).unwrap();
+        assert_eq!(check(&tree), Ok(()));
+        write("postgresql.auto.conf", "archive_mode = 'always' # for the backup\n");
+        assert!(check(&tree).is_err_and(|why| why.contains("archives its WAL") && why.contains("`postgresql` line")));
+        write("postmaster.opts", r#"/usr/bin/postgres "-D" "/data" "--archive-mode=off" "-p" "5""#);
+        assert_eq!(check(&tree), Ok(()));
+        fs::create_dir(top.path().join("pg_replslot/reports")).unwrap();
+        assert!(check(&tree).is_err_and(|why| why.contains("replication slot")));
+        write("backup_label", "");
+        assert_eq!(check(&tree), Ok(()));
     }
 
     #[test]

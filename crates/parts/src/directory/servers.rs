@@ -12,6 +12,17 @@ pub(super) enum Server {
     Mongodb,
 }
 
+impl Server {
+    /// The lines that replicate this server without losing a commit.
+    pub(super) const fn lines(self) -> &'static str {
+        match self {
+            Self::Postgresql => "a `postgresql` line",
+            Self::Mysql => "a `mariadb` or `drbd` line",
+            Self::Mongodb => "a `drbd` line",
+        }
+    }
+}
+
 impl fmt::Display for Server {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str(match self {
@@ -33,6 +44,30 @@ const SIGNS: [(&str, Server); 5] = [
     ("aria_log_control", Server::Mysql),
     ("WiredTiger.wt", Server::Mongodb),
 ];
+
+/// The patterns of the temporary files that each server deletes when it starts, and that its backup tool leaves out.
+pub(super) const TEMPORARY: [&str; 13] = [
+    "pgsql_tmp/pgsql_tmp*",
+    "base/[0-9]*/t[0-9]*_*[0-9][0-9][0-9][0-9][0-9]",
+    "PG_[0-9]*_[0-9]*/[0-9]*/t[0-9]*_*[0-9][0-9][0-9][0-9][0-9]",
+    "pg_dynshmem/mmap.*",
+    "pg_notify/[0-9A-F]*",
+    "pg_snapshots/[0-9A-F]*",
+    "pg_stat_tmp/*",
+    "ibtmp1",
+    "#innodb_temp/*.ibt",
+    "#sql-temptable-*",
+    "#sql_*",
+    "_tmp/extsort*",
+    "_tmp/spilldb",
+];
+
+/// Whether a data directory is a backup on which no server has started. `has` tests for a name in it.
+pub(super) fn is_backup(has: &dyn Fn(&str) -> bool) -> bool {
+    // Each tool adds a file, and leaves out one that the server creates when it starts. The first alone proves nothing.
+    (has("backup_label") && !has("postmaster.pid"))
+        || (has("backup-my.cnf") && !has("multi-master.info") && !has("auto.cnf"))
+}
 
 /// Whether a file of this name can make [`data_directory`] return something.
 pub(super) fn may_be_sign(name: &[u8]) -> bool {
@@ -57,11 +92,7 @@ pub(super) fn refusal(tree: &Path, file: &Path) -> Option<String> {
     let (data, server) = data_directory(file)?;
     let inner = data.strip_prefix(tree).ok()?.display().to_string();
     let remedy = if inner.is_empty() { "remove this line".to_owned() } else { format!("add exclude=/{inner}") };
-    let line = match server {
-        Server::Postgresql => "a `postgresql` line",
-        Server::Mysql => "a `mariadb` or `drbd` line",
-        Server::Mongodb => "a `drbd` line",
-    };
+    let line = server.lines();
     Some(format!(
         "{} is a data directory of {server}. If a failover may lose the commits of the last seconds, add \
          databases=allow to this line. Otherwise {remedy}, and replicate it with {line}. See docs/databases-as-files.md",
@@ -115,7 +146,9 @@ pub(super) struct Control {
     /// The server has finished its start, and has not begun to shut down.
     is_running: bool,
     /// `full_page_writes` was on at the last checkpoint.
-    pub(super) logs_whole_pages: bool,
+    logs_whole_pages: bool,
+    /// The last checkpoint was that of a shutdown, so it shows the settings of an earlier run, such as pg_upgrade's.
+    is_from_shutdown: bool,
     /// `wal_level` is above `minimal`, with which new tables are not logged.
     logs_new_tables: bool,
 }
@@ -134,8 +167,15 @@ impl Control {
         is_known.then_some(Self {
             is_running: state == IN_PRODUCTION,
             logs_whole_pages: full_page_writes == 1,
+            // Only such a checkpoint is its own redo position.
+            is_from_shutdown: start.get(32..40) == start.get(40..48),
             logs_new_tables: matches!(wal_level, 1 | 2),
         })
+    }
+
+    /// Whether the server is known to run with `full_page_writes=off`.
+    pub(super) const fn risks_torn_pages(self) -> bool {
+        self.is_running && !self.is_from_shutdown && !self.logs_whole_pages
     }
 
     /// Whether a recovery repeats every write to a table or index since the last checkpoint.

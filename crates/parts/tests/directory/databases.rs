@@ -1,7 +1,7 @@
 //! Data directories, with files that only look like those of a server.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use hastmon_replica::Rebuild;
 
@@ -11,8 +11,13 @@ use crate::transfer::Frozen;
 
 /// Writes the control file of a running PostgreSQL 15.
 fn write_control(full_page_writes: u8, wal_level: u32) {
+    write_control_after(full_page_writes, wal_level, false);
+}
+
+/// The same, where the last checkpoint may be that of a shutdown.
+fn write_control_after(full_page_writes: u8, wal_level: u32, is_shutdown: bool) {
     let mut bytes = [0; 8192];
-    for (at, number) in [(8, 1300), (16, 6), (172, wal_level)] {
+    for (at, number) in [(8, 1300), (16, 6), (32, 900), (40, if is_shutdown { 900 } else { 800 }), (172, wal_level)] {
         bytes[at..at + 4].copy_from_slice(&u32::to_ne_bytes(number));
     }
     bytes[56] = full_page_writes;
@@ -25,6 +30,20 @@ fn create_postgresql() {
     write_control(1, 1);
 }
 
+/// A process that looks like the checkpointer of the server in `a/db`. It ends when its input is closed.
+fn start_checkpointer() -> Child {
+    sh("cp /bin/bash postgres");
+    let mut command = Command::new("/run/t/postgres");
+    command.args(["-c", "read line", "postgres: checkpointer"]).current_dir("a/db");
+    command.stdin(Stdio::piped()).spawn().unwrap()
+}
+
+/// Commits until the table lags behind the log.
+fn postpone_table(pair: &mut Pair) {
+    let is_postponed = |text: String| table_after_commit(pair, &text) != text;
+    assert!((100..1000).map(|number| number.to_string()).any(is_postponed));
+}
+
 /// Changes the table and the log, and returns the standby's table in the first moment that has this log.
 #[track_caller]
 fn table_after_commit(pair: &mut Pair, text: &str) -> String {
@@ -34,15 +53,21 @@ fn table_after_commit(pair: &mut Pair, text: &str) -> String {
 }
 
 #[test]
-fn relation_waits_for_the_next_checkpoint_or_the_stop() {
+fn relation_waits_for_the_next_checkpoint_or_a_planned_move() {
     if !is_isolated() {
         return;
     }
     create_postgresql();
+    let mut server = start_checkpointer();
     let mut pair = Pair::running();
-    table_after_commit(&mut pair, "1");
+    postpone_table(&mut pair);
     let first = table_after_commit(&mut pair, "2");
     assert_eq!(table_after_commit(&mut pair, "3"), first);
+    // A switchover waits for this position before it stops the service.
+    pair.evidence[A].files.full_pass = Some(77);
+    pair.wait(|[a, b]| a.files.as_ref().unwrap().full_pass == Some(77) && a.position == b.position);
+    assert_eq!(sh("cat b/db/base/5/100"), "3");
+    postpone_table(&mut pair);
     write_control(1, 1);
     pair.converge();
     // With these settings, the recovery does not repeat all writes.
@@ -53,13 +78,62 @@ fn relation_waits_for_the_next_checkpoint_or_the_stop() {
         }
     }
     pair.says(A, "runs with full_page_writes=off");
-    write_control(1, 1);
+    // pg_upgrade runs the new server with that setting, and shuts it down.
+    write_control_after(0, 1, true);
     pair.wait(|[a, _]| a.warnings.is_empty());
+    write_control(1, 1);
     table_after_commit(&mut pair, "7");
     table_after_commit(&mut pair, "8");
     assert_ne!(table_after_commit(&mut pair, "9"), "9");
     pair.hand_over(A);
     assert_eq!(differences(), "");
+    server.wait().unwrap();
+}
+
+#[test]
+fn relation_waits_only_while_its_server_runs() {
+    if !is_isolated() {
+        return;
+    }
+    create_postgresql();
+    let mut pair = Pair::running();
+    for text in ["1", "2", "3"] {
+        assert_eq!(table_after_commit(&mut pair, text), text);
+    }
+    let mut server = start_checkpointer();
+    postpone_table(&mut pair);
+    server.wait().unwrap();
+    assert_eq!(table_after_commit(&mut pair, "4"), "4");
+}
+
+#[test]
+fn temporary_files_of_servers_stay_behind() {
+    if !is_isolated() {
+        return;
+    }
+    create_postgresql();
+    let temporary = "db/base/pgsql_tmp/pgsql_tmp7.0 db/base/pgsql_tmp/pgsql_tmp7.1.fileset/i0 db/base/5/t3_16385 \
+        space/PG_15_202209061/5/t12_16385 db/pg_stat_tmp/global.stat db/pg_notify/0000 my/ibtmp1 \
+        my/#innodb_temp/temp_1.ibt my/#sql-temptable-1-2-3.MAD mongo/_tmp/extsort-doc-group.0";
+    // The recovery of an interrupted ALTER TABLE needs its files.
+    let lasting =
+        "db/base/5/16385 my/app/#sql-alter-1-2.ibd my/app/#sql-ib25.ibd base/2026/t1_20260101.jpg _tmp/upload";
+    let mut pair = Pair::running();
+    sh(&format!("cd a; for name in {temporary} {lasting}; do mkdir -p $(dirname $name); echo 1 >$name; done"));
+    pair.wait(|[a, b]| a.position == b.position && exists("b/_tmp/upload"));
+    assert_eq!(sh(&format!("cd b; ls {lasting} >/dev/null; ls {temporary} 2>/dev/null || true")), "");
+}
+
+#[test]
+fn backups_of_data_directories_are_ordinary_files() {
+    if !is_isolated() {
+        return;
+    }
+    sh("touch databases; mkdir -p a/pg a/my; cd a; touch pg/PG_VERSION pg/backup_label my/ibdata1 my/backup-my.cnf");
+    let mut pair = Pair::running();
+    pair.fail_over(A, "echo 1 | tee a/pg/late a/my/late", "true");
+    pair.recover(A, false).unwrap();
+    assert!(exists("b/pg/late") && exists("b/my/late") && !exists("a.state/trees/app/set-aside-databases"));
 }
 
 #[test]

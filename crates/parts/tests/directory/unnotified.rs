@@ -106,6 +106,19 @@ fn write_through_a_name_outside_the_tree_belongs_to_the_next_moment() {
 }
 
 #[test]
+fn write_through_a_short_lived_link_belongs_to_the_next_moment() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; echo 0 >a/store");
+    let mut pair = Pair::running();
+    for (byte, link) in [("1", "outside"), ("2", "a/inside"), ("3", "outside")] {
+        sh(&format!("ln a/store {link}; echo {byte} >{link}; rm {link}"));
+        assert_eq!(byte_in_next_moment(&mut pair, byte), byte);
+    }
+}
+
+#[test]
 fn writes_after_the_first_name_was_removed_arrive_without_a_scan() {
     if !is_isolated() {
         return;

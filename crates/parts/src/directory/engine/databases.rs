@@ -17,6 +17,8 @@ pub(super) struct Databases {
     /// The files that InnoDB writes asynchronously. Each has the [`Entry::stamp`](super::index::Entry::stamp) at which
     /// it last got a version with no write under way.
     pub(super) tablespaces: BTreeMap<Key, Option<u32>>,
+    /// The data directories in which the last survey has found PostgreSQL running, each with its checkpointer process.
+    pub(super) checkpointers: BTreeMap<Key, i32>,
 }
 
 impl Databases {
@@ -43,14 +45,20 @@ impl Databases {
     }
 
     pub(super) fn directories(&self, index: &Index) -> BTreeMap<Key, Server> {
-        let present = self.signs.iter().filter(|(sign, _)| index.present(sign).is_some());
+        let present = self.signs.iter().filter(|(sign, (directory, _))| is_database(index, sign, directory));
         present.map(|(_, found)| found.clone()).collect()
     }
 
     /// Whether this name is a data directory, or lies in one.
     pub(super) fn contains(&self, index: &Index, key: &Key) -> bool {
-        self.signs.iter().any(|(sign, (directory, _))| key.is_within(directory) && index.present(sign).is_some())
+        self.signs.iter().any(|(sign, (directory, _))| key.is_within(directory) && is_database(index, sign, directory))
     }
+}
+
+/// Whether `sign` still exists, and its directory is no backup. A backup is ordinary files.
+fn is_database(index: &Index, sign: &Key, directory: &Key) -> bool {
+    index.present(sign).is_some()
+        && !servers::is_backup(&|name| index.present(&directory.join(name.as_bytes())).is_some())
 }
 
 /// Reads a control file of PostgreSQL. `None` if that fails, or if its format is not known.

@@ -27,7 +27,8 @@ const MAX_PENDING: usize = 100_000;
 const MAX_EVENTS: usize = 16_384;
 /// All programs of root share one limit of watches. This limit divided by this number is left to the others.
 const SPARED_WATCHES_DIVISOR: usize = 4;
-/// Files with hard links get their own watches, but at most the allowed number of watches divided by this number.
+/// Files get their own watches, but at most the allowed number of watches divided by this number. Those without hard
+/// links get half as many.
 const FILE_WATCHES_DIVISOR: usize = 4;
 
 fn allowed_watches() -> usize {
@@ -50,7 +51,7 @@ struct Pending {
     is_noted: bool,
 }
 
-/// A watched directory, or a watched file with several names.
+/// A watched directory, or a watched file.
 struct Watch {
     key: Key,
     is_file: bool,
@@ -115,15 +116,17 @@ impl Notifier {
         Ok(Arc::clone(self.inotify.insert(inotify)))
     }
 
-    /// Watches a file itself, so that writes through its names outside the tree are notified. Returns whether the watch
-    /// is new.
-    pub(super) fn watch_file(&mut self, key: &Key, dir: &Dir) -> io::Result<bool> {
-        if self.is_crowded || self.files >= self.allowed / FILE_WATCHES_DIVISOR {
+    /// Watches a file itself, so that new hard links and writes through them are notified. Returns whether the watch is
+    /// new.
+    pub(super) fn watch_file(&mut self, key: &Key, dir: &Dir, is_linked: bool) -> io::Result<bool> {
+        let (events, share) =
+            if is_linked { (WatchFlags::MODIFY | WatchFlags::CLOSE_WRITE, 1) } else { (WatchFlags::ATTRIB, 2) };
+        if self.is_crowded || self.files >= self.allowed / FILE_WATCHES_DIVISOR / share {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
         // If a directory has replaced the file meanwhile, `MASK_ADD` keeps this call from removing events from that
         // directory's watch.
-        let flags = WatchFlags::MODIFY | WatchFlags::CLOSE_WRITE | WatchFlags::DONT_FOLLOW | WatchFlags::MASK_ADD;
+        let flags = events | WatchFlags::DONT_FOLLOW | WatchFlags::MASK_ADD;
         self.add(key, &dir.path(key.split().1), flags, true)
     }
 
@@ -167,8 +170,8 @@ impl Notifier {
         (self.directories, self.files) = (0, 0);
     }
 
-    /// Ends the watches that the pass has not renewed: those of files that have left the tree or have only one name now,
-    /// and those whose end was among lost events.
+    /// Ends the watches that the pass has not renewed: those of files that have left the tree, and those
+    /// whose end was among lost events.
     pub(super) fn end_pass(&mut self) {
         self.remove_all(&|watch| !watch.is_current);
         self.is_crowded &= self.directories > self.allowed / 2;
@@ -299,7 +302,7 @@ mod tests {
         let (key, dir) = (Key::default().join(b"tree"), Dir::new(fs::File::open(top.path()).unwrap()));
         fs::write(top.path().join("linked"), "").unwrap();
         notifier.watch(&key, &dir).unwrap();
-        assert!(notifier.watch_file(&key.join(b"linked"), &dir).unwrap());
+        assert!(notifier.watch_file(&key.join(b"linked"), &dir, true).unwrap());
         // The kernel has ended this watch, and the event was lost.
         notifier.watches.insert(4711, Watch { key: key.join(b"gone"), is_file: false, is_current: false });
         notifier.begin_pass();
@@ -307,6 +310,6 @@ mod tests {
         notifier.end_pass();
         assert_eq!(Vec::from_iter(notifier.watches.values().map(|watch| &watch.key)), [&key]);
         assert_eq!((notifier.directories, notifier.files), (1, 0));
-        assert!(notifier.watch_file(&key.join(b"linked"), &dir).unwrap());
+        assert!(notifier.watch_file(&key.join(b"linked"), &dir, true).unwrap());
     }
 }

@@ -4,6 +4,7 @@
 //! writes are never notified become [`Store::silent`], and so part of each moment.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use hastmon_sys::program::now;
@@ -14,6 +15,8 @@ use super::notify::Notifier;
 use super::store::{Cause, MAX_CHANGED, Store, is_on_tmpfs};
 use super::writers::{WriteMode, Writers, Written, disks_of};
 use super::{doublewrite, processor_time};
+use crate::directory::running::Running;
+use crate::directory::servers::Server;
 use crate::shared::job::Job;
 
 /// While files change, the pause after a survey is this multiple of its processor time, and at least the minimum. It
@@ -34,13 +37,43 @@ struct OpenFile {
     is_untraceable: bool,
 }
 
+/// The findings of a survey about the database servers.
+#[derive(Default)]
+struct Servers {
+    /// The subjects and texts of the warnings.
+    warnings: Vec<(String, String)>,
+    checkpointers: BTreeMap<Key, i32>,
+}
+
+impl Servers {
+    /// Each data directory comes with its path, its server, and the inode of InnoDB's first file.
+    fn examine(directories: Vec<(Key, PathBuf, Server, Option<u32>)>, writers: &Writers) -> Self {
+        let mut found = Self::default();
+        for (key, data, server, inode) in directories {
+            let (running, path) = (Running::find(&data), data.to_string_lossy().replace(char::is_control, "?"));
+            if writers.processes_of(inode.as_slice()).into_iter().any(doublewrite::is_off) {
+                let text = format!(
+                    "the server in {path} runs without innodb_doublewrite, so a failover can leave damaged pages. Turn \
+                     it on, and restart the server"
+                );
+                found.warnings.push((path.clone(), text));
+            }
+            // The settings in a copy of a stopped PostgreSQL do no harm.
+            if server != Server::Postgresql || data.join("postmaster.pid").exists() {
+                let refusal = running.refusal(&data, server).map(|text| text.replace(char::is_control, "?"));
+                found.warnings.extend(refusal.map(|text| (format!("log of {path}"), text)));
+            }
+            found.checkpointers.extend(running.checkpointer().map(|process| (key, process)));
+        }
+        found
+    }
+}
+
 #[derive(Default)]
 pub(super) struct OpenFiles {
-    /// The running survey, which returns `unprotected` and its processor time too. It has its own thread, because /proc
-    /// can block.
-    survey: Option<Job<(Writers, Vec<Key>, Duration)>>,
-    /// The data directories whose servers run without a doublewrite buffer.
-    unprotected: Vec<Key>,
+    /// The running survey, which returns its processor time too. It has its own thread, because /proc can block.
+    survey: Option<Job<(Writers, Servers, Duration)>>,
+    server_warnings: Vec<(String, String)>,
     began: Duration,
     /// The result of the last survey. The next one reuses it for processes that have not run since, until the time
     /// `expires`.
@@ -78,13 +111,14 @@ impl OpenFiles {
             return;
         }
         let (max_lag, has_changed) = (store.roots.max_lag(), store.record.offset != self.offset);
-        if let Some(Ok((writers, unprotected, took))) = Job::finish(&mut self.survey, Duration::ZERO) {
+        if let Some(Ok((writers, servers, took))) = Job::finish(&mut self.survey, Duration::ZERO) {
             let (start, earlier) = (processor_time(), self.files.keys().cloned().collect());
             self.look_up(store, writers.files());
             self.examine(store, notifier, earlier);
             self.short_pause = ((took + processor_time().saturating_sub(start)) * PAUSE_FACTOR).max(MIN_PAUSE);
             self.long_pause = if has_changed { self.short_pause } else { (self.long_pause * 2).min(max_lag) };
-            (self.writers, self.unprotected) = (writers, unprotected);
+            (self.writers, self.server_warnings) = (writers, servers.warnings);
+            store.databases.checkpointers = servers.checkpointers;
             return;
         }
         let pause = if has_changed { self.short_pause } else { self.long_pause };
@@ -95,14 +129,16 @@ impl OpenFiles {
             let (earlier, disks) = (std::mem::take(&mut self.writers), disks_of(&mut store.access()));
             self.created_earlier.append(&mut self.created);
             self.began = now();
-            let directories = store.databases.directories(&store.index).into_keys();
-            let with_inode = |data: Key| Some((store.index.present(&data.join(b"ibdata1"))?.inode, data));
-            let mut servers: Vec<_> = directories.filter_map(with_inode).collect();
+            let describe = |(data, server): (Key, Server)| {
+                let inode = store.index.present(&data.join(b"ibdata1")).map(|entry| entry.inode);
+                Some((data.clone(), store.roots.of(&data).ok()?.path_of(&data), server, inode))
+            };
+            let directories = store.databases.directories(&store.index).into_iter().filter_map(describe).collect();
             self.survey = Some(Job::start(move || {
                 let writers = earlier.refreshed(&disks);
-                servers.retain(|(inode, _)| writers.processes_of(&[*inode]).into_iter().any(doublewrite::is_off));
+                let servers = Servers::examine(directories, &writers);
                 // The thread is new, so all of its processor time is that of the survey.
-                Ok((writers, servers.into_iter().map(|(_, data)| data).collect(), processor_time()))
+                Ok((writers, servers, processor_time()))
             }));
         }
     }
@@ -163,7 +199,7 @@ impl OpenFiles {
     /// The files that cannot be part of a moment, each with the subject and the text of its warning.
     pub(super) fn warnings(&self, store: &Store) -> Vec<(String, String)> {
         let effect = "so after a failover it can be older than the other files";
-        let mut all = Vec::new();
+        let mut all = self.server_warnings.clone();
         if let Some((key, _)) = self.silent().find(|(_, file)| file.is_untraceable) {
             let path = store.roots.show(key);
             let text = format!(
@@ -177,13 +213,6 @@ impl OpenFiles {
                 store.roots.show(key)
             );
             all.push(("mappings".to_owned(), text));
-        }
-        for path in self.unprotected.iter().map(|data| store.roots.show(data)) {
-            let text = format!(
-                "the server in {path} runs without innodb_doublewrite, so a failover can leave damaged pages. Turn it \
-                 on, and restart the server"
-            );
-            all.push((path, text));
         }
         if self.survey.is_some() && now() > self.began + store.roots.max_lag() {
             let text = "listing the open files in /proc hangs, so writes through new mappings are noticed late. Look \

@@ -15,8 +15,8 @@ use super::decide::{Identity, Record};
 use super::dir::{Dir, Stat, if_present};
 use super::key::Key;
 use super::single;
-use crate::directory::Tree;
 use crate::directory::exclude::Excludes;
+use crate::directory::{Tree, servers};
 use crate::shared::packages;
 
 pub(super) fn other_mount() -> io::Error {
@@ -49,6 +49,9 @@ impl Root {
         }
         if packages::root_of(&tree.path).is_some() {
             tree.options.excludes.extend(packages::TEMPORARY.map(str::to_owned));
+        }
+        if tree.options.allows_databases {
+            tree.options.excludes.extend(servers::TEMPORARY.map(str::to_owned));
         }
         let (key, top) = (single::key_of(&tree, false), tree.path.clone());
         Self { key, top, excludes: Excludes::new(&tree.options.excludes), tree }

@@ -122,12 +122,13 @@ impl Walk {
     }
 }
 
-/// Watches the examined files that have several names, because one of those may be outside the tree. A file for which no
-/// watch is left is covered by the surveys of open files and by full passes.
+/// Watches the examined files themselves, because a further name may be outside the tree, or short-lived. A file for which
+/// no watch is left is covered by the surveys of open files and by full passes.
 fn watch_linked_files(store: &mut Store, notifier: &mut Notifier) {
     let mut access = store.access();
     for key in std::mem::take(&mut store.to_watch) {
-        if let Ok(true) = access.locate(&key).and_then(|(dir, _)| notifier.watch_file(&key, &dir)) {
+        let is_linked = store.index.present(&key).is_some_and(|entry| entry.is_linked);
+        if let Ok(true) = access.locate(&key).and_then(|(dir, _)| notifier.watch_file(&key, &dir, is_linked)) {
             // The file may have changed before it was watched.
             let _ = store.examine(&mut access, &key, Cause::default());
             store.to_watch.remove(&key);
@@ -148,12 +149,16 @@ pub(super) struct Scanner {
     next_pass: Duration,
     /// Every change since the last full pass has caused a notification, as far as the kernel can tell.
     is_complete: bool,
+    /// The running pass was requested, as before a planned move.
+    is_requested: bool,
+    /// The number of requested passes that have ended. After each, the standbys get all that was postponed.
+    pub(super) requested_passes: u64,
 }
 
 impl Scanner {
     /// Begins a full pass, in place of a running one.
     pub(super) fn restart(&mut self) {
-        (self.pass, self.next_pass) = (None, Duration::ZERO);
+        (self.pass, self.next_pass, self.is_requested) = (None, Duration::ZERO, true);
     }
 
     /// Examines a name again, with all that is below it.
@@ -274,6 +279,10 @@ impl Scanner {
         self.next_pass = now() + if walk.is_blind { (pause / BLIND_SPEEDUP).max(MIN_BLIND_PAUSE) } else { pause };
         (self.arrivals.is_blind, self.is_complete) = (walk.is_blind, !walk.is_blind);
         self.pass = None;
+        if std::mem::take(&mut self.is_requested) {
+            self.requested_passes += 1;
+            store.has_news |= store.has_skipped;
+        }
         self.notifier.end_pass();
         self.take_events(store, Duration::MAX);
         true

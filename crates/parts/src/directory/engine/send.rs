@@ -92,12 +92,15 @@ pub(super) struct Sender {
     /// The tablespaces that have changed since the last moment. They are read after the next one.
     tablespaces: BTreeSet<Key>,
     pace: Pace,
+    /// The scanner's number of requested passes, as of the last round.
+    requested_passes: u64,
 }
 
 impl Sender {
     pub(super) fn new(shared: &Shared, feed: u64) -> Self {
         let (queue, again, files, relations, tablespaces) = Default::default();
-        Self { feed, queue, prepared: 0, again, files, relations, tablespaces, pace: Pace::new(shared.roots.max_lag()) }
+        let pace = Pace::new(shared.roots.max_lag());
+        Self { feed, queue, prepared: 0, again, files, relations, tablespaces, pace, requested_passes: 0 }
     }
 
     /// Sends the frames that answer one request: a piece or a moment.
@@ -301,9 +304,10 @@ impl Sender {
     /// Brings the index up to date, and queues the names that have changed.
     fn drain(&mut self, shared: &Shared, round: file::Round) -> io::Result<Drain> {
         let mut store = shared.writer()?;
-        // Once the service has stopped for a planned move, every log is read whole, so that an edit in its middle is
-        // not lost.
-        self.files.confirms |= !store.is_recording;
+        // A planned move sends all that was postponed: first while the service runs, and again once it has stopped.
+        let passes = shared.scanner().requested_passes;
+        let is_moving = std::mem::replace(&mut self.requested_passes, passes) != passes || !store.is_recording;
+        self.files.confirms |= is_moving;
         if self.files.confirms {
             self.again.append(&mut self.files.unconfirmed);
         }
@@ -324,7 +328,7 @@ impl Sender {
             (self.queue, self.files, self.relations) = Default::default();
             return Ok(Drain::Overflow(std::mem::take(&mut feed.renames)));
         }
-        self.relations.select(&store, &mut changed.keys, &mut again, is_sure && store.is_recording);
+        self.relations.select(&store, &mut changed.keys, &mut again, is_sure && !is_moving);
         store.has_skipped |= self.relations.is_waiting();
         if changed.is_empty() && again.is_empty() && self.queue.is_empty() && is_sure {
             store.feeds.get_mut(&self.feed).ok_or_else(superseded)?.renames.clear();

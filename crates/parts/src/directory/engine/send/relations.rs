@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hastmon_sys::proc;
+
 use crate::directory::engine::databases::read_control;
 use crate::directory::engine::index::Version;
 use crate::directory::engine::key::Key;
@@ -23,6 +25,8 @@ pub(super) struct Relations {
     waiting: Changes,
     /// For each control file, whether the recovery would repeat all writes.
     replays: BTreeMap<Key, bool>,
+    /// The data directories whose servers run. A backup has the same files, but no checkpoint ever follows.
+    running: BTreeSet<Key>,
 }
 
 impl Relations {
@@ -39,10 +43,13 @@ impl Relations {
     /// Takes the names that can wait out of `changed` and `again`. After a checkpoint, it adds all that have waited.
     /// The caller must read the names that are left.
     ///
-    /// `may_wait` must be false unless every change so far is in the index, and the service may still run.
+    /// `may_wait` must be false unless every change so far is in the index, and no planned move has asked for all files.
     pub(super) fn select(&mut self, store: &Store, changed: &mut Changes, again: &mut BTreeSet<Key>, may_wait: bool) {
-        if !may_wait || changed.keys().chain(again.iter()).any(|key| key.split().1 == CONTROL_FILE) {
-            changed.append(&mut std::mem::take(self).waiting);
+        let alive = store.databases.checkpointers.iter().filter(|(_, it)| matches!(proc::stat(it), Ok(Some(_))));
+        let running = alive.map(|(data, _)| data.clone()).collect();
+        let has_checkpoint = changed.keys().chain(again.iter()).any(|key| key.split().1 == CONTROL_FILE);
+        if !may_wait || has_checkpoint || running != self.running {
+            changed.append(&mut std::mem::replace(self, Self { running, ..Self::default() }).waiting);
         }
         if !may_wait {
             return;
@@ -69,7 +76,7 @@ impl Relations {
         }
         let base = key.parent().parent();
         let control = base.parent().join(b"global").join(CONTROL_FILE);
-        if base.is_root() || base.split().1 != b"base" || !store.databases.contains(&store.index, &control) {
+        if base.is_root() || base.split().1 != b"base" || !self.running.contains(&base.parent()) {
             return false;
         }
         let read = |control: &Key| read_control(&mut store.access(), control).is_some_and(|it| it.replays_all_writes());

@@ -15,7 +15,7 @@ use crate::directory::engine::key::{Key, SHARED_MEMORY};
 use crate::directory::engine::roots::{Access, other_mount};
 use crate::directory::engine::trouble::Trouble;
 use crate::directory::engine::{links, sqlite};
-use crate::directory::servers;
+use crate::directory::servers::{self, Control};
 
 /// The type of tmpfs, where a write through a memory mapping need not change a file's times.
 const TMPFS: i128 = 0x0102_1994;
@@ -23,6 +23,9 @@ const TMPFS: i128 = 0x0102_1994;
 /// The most files in [`Store::unnotified`]: those that have changed without a notification, and are not known to be silent.
 /// Each round of a moment examines them all, which takes a tenth of a millisecond.
 const MAX_UNNOTIFIED: usize = 32;
+
+/// Up to this many files, each one is watched for new hard links. A watch keeps about 1 kB of the kernel's memory.
+const MAX_WATCHED_FILES: u64 = 10_000;
 
 /// Files whose attributes have changed are compared with the standby's up to this total size in each interval. More
 /// would keep a standby behind after a `chown -R` of a large tree.
@@ -131,7 +134,9 @@ impl Store {
         self.note_server(access, key, seen.is_some());
         let (was, is) = (old.map(|old| old.kind), seen.map(|seen| seen.kind));
         self.note_link(access, key, is == Some(Kind::Special));
-        if seen.is_some_and(|seen| seen.is_linked && seen.kind != Kind::Special) {
+        if let Some(seen) = seen.filter(|seen| matches!(seen.kind, Kind::File | Kind::Database))
+            && (seen.is_linked || self.index.files() <= MAX_WATCHED_FILES)
+        {
             self.to_watch.insert(key.clone());
         }
         // A notified write gives a new version even if the file's times are unchanged, because their clock is too
@@ -179,7 +184,7 @@ impl Store {
         }
         let why = if !is_allowed {
             servers::refusal(&root.tree.path, &root.path_of(key))
-        } else if name == servers::CONTROL_FILE && read_control(access, key).is_some_and(|it| !it.logs_whole_pages) {
+        } else if name == servers::CONTROL_FILE && read_control(access, key).is_some_and(Control::risks_torn_pages) {
             Some(format!(
                 "PostgreSQL in {} runs with full_page_writes=off, so a failover can leave damaged pages. Turn it on, \
                  and run CHECKPOINT",
