@@ -17,6 +17,7 @@ use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cluster::groups::Groups;
+use crate::cluster::sickness::FullPool;
 use crate::command::{Output, exit_code, run};
 use crate::hosts::{self, Hosts};
 use crate::process;
@@ -94,6 +95,8 @@ pub struct Machine {
     hosts: Arc<Hosts>,
     /// The host's /var/log.
     logs: PathBuf,
+    /// The file system of this host's disk images.
+    pool: PathBuf,
     /// The paths of the disk images begin with this.
     images: String,
     disks: [Disk; DISKS.len()],
@@ -119,13 +122,16 @@ struct State {
 impl Machine {
     /// Creates a host that is off, with its logs and disk images below `directory`.
     pub fn create(name: &'static str, hosts: &Arc<Hosts>, directory: &Path) -> Self {
-        let (logs, images) = (directory.join(name), format!("{}/disks/{name}", directory.display()));
+        let (logs, cluster) = (directory.join(name), directory.file_name().unwrap().display());
+        let pool = directory.join(format!("disks/{name}.pool"));
+        let images = format!("{}/{cluster}/{name}", pool.display());
         fs::create_dir(&logs).unwrap();
+        shell(&format!("mount -t tmpfs -o X-mount.mkdir none '{0}'; mkdir '{0}/{cluster}'", pool.display()));
         let disks =
             DISKS.map(|(disk, megabytes, at)| Disk::create(format!("{images}-{disk}"), megabytes, MOUNT_OPTIONS, at));
         let groups = Groups::create(directory.file_name().unwrap().to_str().unwrap(), name);
         let (hosts, database_disk, init) = (Arc::clone(hosts), OnceLock::new(), AtomicI32::new(0));
-        Self { name, groups, hosts, logs, images, disks, database_disk, init, state: Mutex::default() }
+        Self { name, groups, hosts, logs, pool, images, disks, database_disk, init, state: Mutex::default() }
     }
 
     /// Call this before the first boot. `save_image` does not copy this disk.
@@ -252,6 +258,12 @@ impl Machine {
         for Disk { at, .. } in self.disks() {
             rustix::fs::syncfs(File::open(self.path(at)).unwrap()).unwrap();
         }
+    }
+
+    /// Makes the disk with the data and the state directory lose all writes to new blocks, like a thin volume whose pool
+    /// is full. The file system may turn read-only, so the host needs a power loss afterwards.
+    pub fn lose_writes(&self) -> FullPool {
+        FullPool::begin(&self.pool, &format!("{}-data", self.images), &self.path("/var/lib"))
     }
 
     /// Copies the disk with the data and the state directory. A running host stands still meanwhile.

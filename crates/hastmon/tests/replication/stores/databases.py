@@ -152,7 +152,7 @@ class Postgresql(Sql):
 
 
 class Mariadb(Sql):
-    OWN = ("--innodb-log-file-size=4M", "--innodb-max-dirty-pages-pct-lwm=1")
+    OWN = ("--innodb-log-file-size=4M", "--innodb-max-dirty-pages-pct-lwm=1", "--log-bin=log", "--server-id=1")
 
     def options(self):
         common = ["--no-defaults", "--user=mysql", f"--datadir={self.data}", "--innodb-buffer-pool-size=8M"]

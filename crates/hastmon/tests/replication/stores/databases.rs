@@ -5,12 +5,14 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::redis::resource::{NAME, helper, order, start, start_all};
 use hastmon_harness::cluster::settings::variable;
+use hastmon_harness::cluster::sickness::{SickDisk, Sickness};
 use hastmon_harness::process;
 use hastmon_harness::random::Random;
 use hastmon_harness::time::{WAIT_TIMEOUT, pause, wait_for, wait_some};
@@ -22,6 +24,8 @@ use super::{FIRST, SCRIPT, SECOND, Stores, Verdict};
 const SAMPLES_OF_A_ROUND: usize = 6;
 /// A short lag limit makes hastmon suspend a restless server soon, so that this way to a moment is tested too.
 const OPTIONS: &str = "databases=allow max_lag=30s";
+/// The server takes some dozen steps in this time, and makes a checkpoint.
+const SICK_TIME: Duration = Duration::from_secs(4);
 
 struct Server {
     stores: Stores,
@@ -125,6 +129,42 @@ impl Server {
         wait_for("the warning has ended", || !says("a database was set aside"));
     }
 
+    /// Waits until `cluster` has this text, and requires that `check` fails with it.
+    #[track_caller]
+    fn await_refusal(&self, primary: &Machine, text: &str) {
+        let cluster = &self.stores.cluster;
+        wait_for(text, || cluster.ctl(primary.name, &["cluster"]).stdout.contains(text));
+        let said = cluster.ctl(primary.name, &["check"]);
+        assert!(said.code != 0 && format!("{said:?}").contains(text), "{said:?}");
+    }
+
+    /// Fills a disk or makes it lose writes, first on the standby and then on the primary. A power loss of that host
+    /// follows, so that only its disk counts.
+    fn survive_sick_disks(&self, loses_writes: bool) {
+        let (stores, cluster) = (&self.stores, &self.stores.cluster);
+        let strike = |node: &Machine| {
+            let pool = loses_writes.then(|| node.lose_writes());
+            let filler = (!loses_writes).then(|| SickDisk::begin(&node.path("/var/lib"), Sickness::Full));
+            pause(SICK_TIME);
+            drop((pool, filler));
+            node.power_off();
+        };
+        let (old, new) = stores.roles();
+        stores.await_steps(old, new);
+        strike(new);
+        start(cluster, new.name);
+        stores.roles();
+        self.sample(old, new);
+        let arrived = stores.await_steps(old, new);
+        let verdict = stores.verdict_after(new, || strike(old));
+        stores.assert_one_moment(&verdict, &arrived);
+        // The server on the sick disk may have failed.
+        fs::write(cluster.site.logs().join(old.name).join("writer-errors"), "").unwrap();
+        start(cluster, old.name);
+        stores.roles();
+        self.sample(new, old);
+    }
+
     fn judge(&self) {
         let (stores, seed) = (&self.stores, variable("HASTMON_TEST_SEED").unwrap_or(1));
         let (mut random, samples) = (Random::new(seed), variable("HASTMON_DATABASE_SAMPLES").unwrap_or(54_usize));
@@ -145,6 +185,7 @@ impl Server {
             start(&stores.cluster, primary.name);
             assert!(Self::set_aside(standby) <= 4);
         }
+        [false, true].into_iter().for_each(|loses_writes| self.survive_sick_disks(loses_writes));
         self.query_lost_commits();
         stores.switch_over();
         stores.assert_no_writer_has_failed();
@@ -215,6 +256,45 @@ fn setup_states_the_losses_and_writes_the_option_only_with_consent() {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn postgresql_survives_full_disks_and_write_errors_on_either_host() {
+        let Some(server) = Server::create(&["postgresql"]) else { return };
+        [false, true].into_iter().for_each(|loses_writes| server.survive_sick_disks(loses_writes));
+    }
+
+    #[test]
+    fn postgresql_with_an_archive_or_a_replica_is_refused_and_keeps_running() {
+        let Some(server) = Server::create(&["postgresql"]) else { return };
+        let (stores, cluster) = (&server.stores, &server.stores.cluster);
+        let (primary, standby) = stores.roles();
+        stores.await_steps(primary, standby);
+        let bin = hastmon_harness::cluster::machine::postgresql_bin();
+        let client = |program: &str| format!("{}/{program} -h /run/db -U postgres", bin.display());
+        let receiver = format!("mkdir /run/wal; exec {} -n -D /run/wal", client("pg_receivewal"));
+        let receiver = primary.begin(&["sh", "-c", &receiver]);
+        server.await_refusal(primary, "has a replica or a replication slot");
+        receiver.signal(Signal::INT);
+        wait_for("the warning has ended", || !cluster.ctl(primary.name, &["cluster"]).stdout.contains("has a replica"));
+        primary.shell(&format!("{} -c 'ALTER SYSTEM SET archive_mode = on'", client("psql")));
+        stores.switch_over();
+        server.await_refusal(standby, "archives its WAL");
+        stores.await_steps(standby, primary);
+    }
+
+    #[test]
+    fn mariadb_with_a_replica_is_refused_but_not_for_its_binary_log_alone() {
+        let Some(server) = Server::create(&["mariadb"]) else { return };
+        let (stores, cluster) = (&server.stores, &server.stores.cluster);
+        let (primary, standby) = stores.roles();
+        stores.await_steps(primary, standby);
+        let said = cluster.ctl(primary.name, &["check"]);
+        assert!(!format!("{said:?}").contains("binary log"), "{said:?}");
+        let reader = "exec mariadb-binlog --no-defaults -uroot -S /run/db/socket -R --stop-never log.000001 >/dev/null";
+        let _reader = primary.begin(&["sh", "-c", reader]);
+        server.await_refusal(primary, "sends its binary log to a replica");
+        stores.await_steps(primary, standby);
+    }
 
     #[test]
     fn old_primary_keeps_a_database_that_can_be_queried_and_put_back() {
