@@ -6,8 +6,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use hastmon_replica::{
-    Check, CopyId, CopyState, DiskFault, Evidence, Finding, Goal, Initialization, Kept, Member, Position, Report,
-    Warning, WarningKind,
+    Check, CopyId, CopyState, Discard, DiskFault, Evidence, Finding, Goal, Initialization, Kept, Member, Position,
+    Report, Warning, WarningKind,
 };
 
 use crate::config::Resource;
@@ -152,6 +152,8 @@ pub enum ReplicaCommand {
     PreviewRecovery,
     /// Puts the files that this node has set aside last in place of the last primary's.
     RecoverReplacing,
+    /// Lists or discards the files that the data nodes have set aside.
+    Discard(Discard),
     /// For `setup --deploy`: lets the primary's files replace those that this node had before hastmon.
     YieldFiles,
 }

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
-use hastmon_core::replication::{CopyDetail, ReplicaCommand};
+use hastmon_core::replication::{CopyDetail, Discard, ReplicaCommand};
 use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
@@ -13,7 +13,7 @@ use hastmon_host::os::sysexits;
 use hastmon_replica::Act;
 
 use crate::cli::{CtlArgs, ReplicaAction, ReplicaArgs};
-use crate::client::{ControlError, confirm, control_in_use, status};
+use crate::client::{ControlError, confirm, control_in_use, print, status};
 use crate::forward::{ask, detail_of};
 use crate::replies::{no_resource, show_pause_reply};
 
@@ -30,6 +30,7 @@ pub(super) fn replica(args: &CtlArgs, wanted: &ReplicaArgs) -> Result<u8, Contro
             return Ok(sysexits::USAGE);
         }
         (ReplicaAction::Init, _) => return super::replica_init::run(args, resource, *yes),
+        (ReplicaAction::Discard, _) => return discard(&control_in_use(args)?, wanted),
         (ReplicaAction::Restart, _) => ReplicaCommand::Restart,
         (ReplicaAction::Rebuild, _) => ReplicaCommand::Rebuild,
         (ReplicaAction::Confirm, _) => ReplicaCommand::Confirm,
@@ -52,7 +53,7 @@ pub(super) fn replica(args: &CtlArgs, wanted: &ReplicaArgs) -> Result<u8, Contro
     }
     // Scripts run this command without `--yes`, so only a person at a terminal is asked.
     if command == ReplicaCommand::Recover && !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
-        let warning = recovery_warning(&control, resource);
+        let warning = recovery_warning(&control, resource)?;
         if !warning.is_empty() && !confirm(&warning, "you are sure", "bring the files back")? {
             return Ok(sysexits::USAGE);
         }
@@ -60,20 +61,41 @@ pub(super) fn replica(args: &CtlArgs, wanted: &ReplicaArgs) -> Result<u8, Contro
     send(&control, remote, resource, command)
 }
 
+/// The reply of this node to a command that only lists files.
+fn listing(control: &Path, resource: &str, command: ReplicaCommand) -> Result<String, ControlError> {
+    let request = Request::Replica { resource: resource.to_owned(), command };
+    let reply = ask(control, None, &request, PauseReply::decode)?;
+    reply.entries.into_iter().collect::<Result<_, _>>().map_err(ControlError::Refused)
+}
+
+/// Lists the set-aside data, asks, and discards what was listed. This node's helper passes the order to the other data
+/// nodes, on streams that a witness cannot open.
+fn discard(control: &Path, wanted: &ReplicaArgs) -> Result<u8, ControlError> {
+    let ReplicaArgs { resource, target, yes, .. } = wanted;
+    let command = |listed| ReplicaCommand::Discard(Discard { node: target.clone(), listed });
+    let listed = listing(control, resource, command(String::new()))?;
+    if listed.is_empty() {
+        print("Nothing is set aside.\n")?;
+        return Ok(sysexits::OK);
+    }
+    print(&listed.lines().map(|line| clean(line) + "\n").collect::<String>())?;
+    let warning = "This data may exist nowhere else, and will be DELETED. The files that the service uses stay.\n";
+    if !yes && !confirm(warning, "you are sure", "delete it")? {
+        return Ok(sysexits::USAGE);
+    }
+    send(control, None, resource, command(listed))
+}
+
 /// The text before the question of `replica recover`. It is empty if no file would come back.
-fn recovery_warning(control: &Path, resource: &str) -> String {
-    let request = Request::Replica { resource: resource.to_owned(), command: ReplicaCommand::PreviewRecovery };
-    let files = match ask(control, None, &request, PauseReply::decode).map(|reply| reply.entries.into_iter().next()) {
-        Ok(Some(Ok(files))) if files.is_empty() => return files,
-        Ok(Some(Ok(files))) => clean(&files),
-        // The daemon of an earlier release refuses the request, but can bring the files back.
-        Ok(Some(Err(why))) => format!("The files cannot be listed: {}", clean(&why)),
-        Ok(None) | Err(_) => "The files cannot be listed".to_owned(),
-    };
-    format!(
+fn recovery_warning(control: &Path, resource: &str) -> Result<String, ControlError> {
+    let files = clean(&listing(control, resource, ReplicaCommand::PreviewRecovery)?);
+    if files.is_empty() {
+        return Ok(files);
+    }
+    Ok(format!(
         "{files}.\nThe running service sees the files at once. That suits uploads and mail. It can DAMAGE a store whose \
          files belong together, such as a database of many files or a repository.\n"
-    )
+    ))
 }
 
 fn why_no_detail(control: &Path, resource: &str) -> ControlError {
@@ -102,7 +124,7 @@ fn remote_target<'a>(wanted: &ReplicaArgs, node: &'a str, detail: &StatusDetail)
                  switchover {resource}"
             ));
         }
-        (ReplicaAction::Restart | ReplicaAction::Init, _) => return Ok(Some(node)),
+        (ReplicaAction::Restart | ReplicaAction::Init | ReplicaAction::Discard, _) => return Ok(Some(node)),
         (ReplicaAction::Rebuild, Some(primary)) if primary == detail.node => return Ok(Some(node)),
         (ReplicaAction::Rebuild, Some(primary)) => ("rebuild", format!(" or on the primary {primary}")),
         (ReplicaAction::Rebuild, None) => ("rebuild", String::new()),
@@ -122,7 +144,8 @@ fn question(command: &ReplicaCommand, resource: &str, node: &str, detail: &Statu
         ReplicaCommand::RecoverReplacing => (
             format!(
                 "The files of {resource} that {node} has set aside REPLACE those of the last primary, which are \
-                 set aside in turn. The service then no longer sees the later changes in them.\n"
+                 set aside in turn. The service then no longer sees the later changes in them. If other files have \
+                 changed too, the command refuses, because a mix of two moments could damage the data.\n"
             ),
             format!("replace the last primary's files with those of {node}"),
         ),

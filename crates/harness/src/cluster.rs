@@ -217,8 +217,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Follows the advice to bring back the files that were set aside, and moves the conflicting ones away, as
-    /// docs/directory.md says. Deletes the databases that were set aside. Returns a note for each host on which it has acted.
+    /// Follows the advice about set-aside data: brings the files back, and later discards the rest. It first links the
+    /// remaining files elsewhere, as an operator takes what is needed. Returns a note for each command.
     pub fn recover_files(&self, view: &Value) -> Vec<String> {
         let (problems, mut notes) = (view["problems"].to_string(), Vec::new());
         for resource in self.settings.resources {
@@ -226,14 +226,19 @@ impl Cluster {
             for node in
                 self.site.nodes().filter(|node| problems.contains(&format!("{}: hastmonctl {words}", node.name)))
             {
-                let code = self.order(node.name, &words);
-                notes.push(format!("recovered on {} ({code:?})", node.name));
-                if code == Some(0) {
-                    let kept = format!("/var/lib/hastmon/files-{resource}/trees/*/set-aside/*");
-                    node.shell(&format!(
-                        "for old in {kept}; do [ ! -e $old ] || mv $old $(mktemp -dp /var/lib); done
-                         rm -rf /var/lib/hastmon/files-{resource}/trees/*/set-aside-databases/*; sync -f /var/lib"
-                    ));
+                notes.push(format!("recovered on {} ({:?})", node.name, self.order(node.name, &words)));
+            }
+            if !problems.contains(&words) && problems.contains(&format!("hastmonctl replica discard {resource}")) {
+                let save = format!(
+                    "for old in /var/lib/hastmon/files-{resource}/trees/*/set-aside/*; do
+                         [ ! -e $old ] || cp -al $old $(mktemp -dp /var/lib); done; sync -f /var/lib"
+                );
+                for node in
+                    self.site.nodes().filter(|node| problems.contains(&format!("on {} has a problem", node.name)))
+                {
+                    node.shell(&save);
+                    let code = self.order(node.name, &format!("replica discard --yes {resource} {}", node.name));
+                    notes.push(format!("discarded on {} ({code:?})", node.name));
                 }
             }
         }

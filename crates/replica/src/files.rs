@@ -17,13 +17,16 @@ pub struct FilesEvidence {
     pub full_pass: Option<u64>,
     /// An operator wants the files that this node has set aside brought back to the primary.
     pub recover: Option<u64>,
-    /// An operator wants to see which files a recovery would bring back. It is no option of `recover`, because a helper
-    /// of an earlier release would ignore that. An empty answer means that no file would come back.
+    /// An operator wants to see which files a recovery would bring back.
+    /// An empty answer means that no file would come back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preview_recovery: Option<u64>,
     /// The requested recovery puts one incident's files in place of the last primary's. The service must be stopped.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub recovery_replaces: bool,
+    /// An operator wants to list or discard the set-aside data. The answer is in [`FilesReport::recovered`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub discard: Option<(u64, Discard)>,
     /// Before the first start: the nodes with other files. The report's detail names the differences.
     pub rivals: Vec<String>,
     /// A standby's copy must not become the writer yet, because the start of the service may still fail.
@@ -32,6 +35,16 @@ pub struct FilesEvidence {
     /// The paths that other parts of the resource move, or that `local_path` marks. A link may lead there without a warning.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settled_paths: Vec<String>,
+}
+
+/// An order to list or discard the files and data directories that are set aside.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Discard {
+    /// The only node to act on. Without it, all data nodes are meant.
+    pub node: Option<String>,
+    /// The list that the operator has seen. Only the folders that still match it are discarded. If it is empty, the
+    /// answer is that list, which is empty if nothing is set aside.
+    pub listed: String,
 }
 
 /// The state of a copy of files, besides that of any copy.

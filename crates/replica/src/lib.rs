@@ -38,7 +38,7 @@ use serde::{Deserialize, Serialize};
 pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
 pub use audit::{Audit, Check, Finding};
 pub use disk::{DiskFault, human_bytes};
-pub use files::{FilesEvidence, FilesReport};
+pub use files::{Discard, FilesEvidence, FilesReport};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
 pub use warning::{Warning, WarningKind, summary};
@@ -385,7 +385,7 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Whether these are files that `replica recover` brings back. All releases begin their description in this way.
+    /// Whether `replica discard` removes this data.
     pub fn is_set_aside(&self) -> bool {
         self.what.starts_with("set-aside ")
     }

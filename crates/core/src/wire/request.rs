@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::nv::{List, nth};
 use super::operation::Operation;
 use super::v0_signature::Signature;
-use crate::replication::{Initialization, ReplicaCommand};
+use crate::replication::{Discard, Initialization, ReplicaCommand};
 use crate::time::Duration;
 use crate::types::{ErrorCode, Role};
 
@@ -40,10 +40,10 @@ const CMD_INIT_REPLICA: u8 = 44;
 const CMD_INIT_SOURCE: u8 = 45;
 const CMD_RECOVER_FILES: u8 = 46;
 const CMD_YIELD_FILES: u8 = 47;
-/// Not an option of [`CMD_RECOVER_FILES`], because an earlier release would ignore that.
 const CMD_REPLACE_FILES: u8 = 48;
 const CMD_PREVIEW_RECOVERY: u8 = 49;
 const CMD_OPERATE: u8 = 50;
+const CMD_DISCARD_FILES: u8 = 51;
 
 /// A random value that links the two connections of a handshake. Only the secondary and its primary know it.
 pub type Token = [u8; 16];
@@ -227,6 +227,7 @@ impl Request {
                     ReplicaCommand::Recover => (CMD_RECOVER_FILES, &[]),
                     ReplicaCommand::PreviewRecovery => (CMD_PREVIEW_RECOVERY, &[]),
                     ReplicaCommand::RecoverReplacing => (CMD_REPLACE_FILES, &[]),
+                    ReplicaCommand::Discard(_) => (CMD_DISCARD_FILES, &[]),
                     ReplicaCommand::YieldFiles => (CMD_YIELD_FILES, &[]),
                     ReplicaCommand::Confirm => (CMD_CONFIRM_LOSS, &[]),
                     ReplicaCommand::Init(Initialization::Replica) => (CMD_INIT_REPLICA, &[]),
@@ -235,6 +236,11 @@ impl Request {
                 let mut list = encode_control(via, cmd, None, core::slice::from_ref(resource));
                 if let ReplicaCommand::Init(Initialization::Format(kind)) = command {
                     list = list.with_str("format", kind);
+                }
+                if let ReplicaCommand::Discard(Discard { node, listed }) = command {
+                    list = list
+                        .with_str("listed", listed)
+                        .with_some(node.as_ref(), |list, node| list.with_str("node", node));
                 }
                 nodes.iter().enumerate().fold(list, |list, (at, node)| list.with_str(&nth("node", at), node))
             }
@@ -320,6 +326,10 @@ fn decode_control(list: &List) -> Result<Request, RequestError> {
         CMD_RECOVER_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::Recover },
         CMD_PREVIEW_RECOVERY => Request::Replica { resource: resource()?, command: ReplicaCommand::PreviewRecovery },
         CMD_REPLACE_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::RecoverReplacing },
+        CMD_DISCARD_FILES => {
+            let (node, listed) = (list.str("node").map(Into::into), list.str("listed").unwrap_or_default().into());
+            Request::Replica { resource: resource()?, command: ReplicaCommand::Discard(Discard { node, listed }) }
+        }
         CMD_YIELD_FILES => Request::Replica { resource: resource()?, command: ReplicaCommand::YieldFiles },
         CMD_CONFIRM_LOSS => Request::Replica { resource: resource()?, command: ReplicaCommand::Confirm },
         CMD_REBUILD_REPLICA => Request::Replica { resource: resource()?, command: ReplicaCommand::Rebuild },

@@ -1,7 +1,7 @@
 //! The help of each action of `replica` and `postgresql`, at most 80 columns wide.
 
 /// The command, the action, and the text that follows both in the usage line.
-pub(super) const ACTIONS: [(&str, &str, &str); 10] = [
+pub(super) const ACTIONS: [(&str, &str, &str); 11] = [
     (
         "replica",
         "restart",
@@ -51,7 +51,17 @@ Run it on the node that has set files aside; hastmonctl status lists them as
 the same name. At a terminal, it lists them and asks.
 
 With --replace it asks, and then puts those of one incident in place of the last
-primary's files, which are kept. First run: hastmonctl stop RESOURCE",
+primary's files, which are kept. It refuses if other files have changed too.
+First run: hastmonctl stop RESOURCE",
+    ),
+    (
+        "replica",
+        "discard",
+        "[-y] RESOURCE [NODE]
+
+Lists the files and data directories that all data nodes, or only NODE, have set
+aside. It asks, and then DELETES them, which ends their warning. They may be the
+only copies. Run it on any data node. The service's own files are not touched.",
     ),
     (
         "replica",

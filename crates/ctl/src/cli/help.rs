@@ -98,6 +98,7 @@ Actions:                                                     Run it on:
   rebuild  REPLACE a standby's data with the primary's       NODE or the primary
   confirm  accept a LOSS of data that waits for a decision   NODE
   recover  bring back the files that a node has set aside    NODE
+  discard  DELETE set-aside files and databases              any data node
   init     prepare new DRBD devices on all data nodes        any node
 
 For one action: hastmonctl help replica ACTION";

@@ -329,7 +329,7 @@ pub struct ReplicaArgs {
     /// With recover: replace the last primary's files
     #[arg(long)]
     pub replace: bool,
-    /// restart, rebuild, confirm, recover or init
+    /// restart, rebuild, confirm, recover, discard or init
     #[arg(hide_possible_values = true)]
     pub action: ReplicaAction,
     /// The resource
@@ -350,6 +350,8 @@ pub enum ReplicaAction {
     Confirm,
     /// Bring back the files that this node has set aside
     Recover,
+    /// Delete the files and databases that were set aside
+    Discard,
     /// Prepare new devices for DRBD
     Init,
 }

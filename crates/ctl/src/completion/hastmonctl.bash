@@ -66,7 +66,7 @@ _hastmonctl() {
                 choice=$(hastmonctl "${options[@]}" complete-names resources 2>/dev/null) ;;
             switchover:1|drill:1|replica:2|drain:0|undrain:0|in-sync:*) choice=$(hastmonctl "${options[@]}" complete-names nodes 2>/dev/null) ;;
             postgresql:0) choice='restore upgrade continue undo' ;;
-            replica:0) choice='restart rebuild confirm recover init' ;;
+            replica:0) choice='restart rebuild confirm recover discard init' ;;
             import:0) choice=keepalived ;;
             import:*) compopt -o default 2>/dev/null ;;
             completion:0) choice='bash zsh fish' ;;

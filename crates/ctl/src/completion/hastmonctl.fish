@@ -68,7 +68,7 @@ complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l alert -x -d 'Ma
 complete -c hastmonctl -n '__fish_seen_subcommand_from alert' -l test -d 'Send a test to each receiver'
 complete -c hastmonctl -n '__fish_seen_subcommand_from setup' -l resource -x -d 'Name of the resource'
 complete -c hastmonctl -n '__fish_seen_subcommand_from check' -l run -d 'Run status of each script, and each probe'
-complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm recover init'
+complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -a 'restart rebuild confirm recover discard init'
 complete -c hastmonctl -n '__fish_seen_subcommand_from replica' -l replace -d 'With recover: replace the files of the last primary'
 complete -c hastmonctl -n '__fish_seen_subcommand_from postgresql' -a 'restore upgrade continue undo'
 complete -c hastmonctl -n '__fish_seen_subcommand_from apply setup postgresql' -l host-is-off -x -d 'State that this unreachable primary is off'

@@ -161,9 +161,39 @@ mod slow {
         assert_ne!(cluster.ctl("a", &["replica", "rebuild", "--replace", "--yes", NAME]).code, 0);
         order(cluster, "a", &["stop"]);
         assert_ne!(cluster.ctl("a", &["replica", "recover", "--replace", NAME]).code, 0, "it has not asked");
+        let refused = cluster.ctl("a", &["replica", "recover", "--replace", "--yes", NAME]);
+        assert!(refused.code != 0 && refused.stderr.contains("A mix of two moments"), "{refused:?}");
+        // Only the uploads of the new primary are in the way.
+        cluster.site.machine("b").shell(&format!("rm {ROOT}/uploads/*$(hostname)-*"));
         order(cluster, "a", &["replica", "recover", "--replace", "--yes"]);
         order(cluster, "a", &["start"]);
         ["a", "b"].iter().for_each(|node| wait_file(cluster, node, "uploads/page", "never sent"));
+    }
+
+    #[test]
+    fn one_command_on_another_data_node_ends_the_warning() {
+        let Some(cluster) = &create(PAIR) else { return };
+        configure(cluster, &["uploads", "keys"]);
+        write(cluster, "a", "uploads/page", "first");
+        write(cluster, "a", "keys/key", "first");
+        start_all(cluster);
+        assert_eq!(assert_complete(cluster), "a");
+        ["uploads/stray", "keys/other"].iter().for_each(|name| write(cluster, "b", name, "text"));
+        wait_shown(cluster, "a", "status", "2 folders");
+        let is_kept = || !cluster.site.machine("b").shell("find /var/lib/hastmon -name stray").is_empty();
+        let unasked = cluster.ctl("a", &["replica", "discard", NAME]);
+        assert!(
+            unasked.code != 0 && unasked.stdout.contains("(stray)") && unasked.stdout.contains("(other)"),
+            "{unasked:?}"
+        );
+        assert_ne!(cluster.ctl("w", &["replica", "discard", "--yes", NAME, "b"]).code, 0);
+        assert!(is_kept());
+        let command = format!("hastmonctl -c {CONFIG} replica discard {NAME}");
+        let screen = cluster.site.machine("a").shell(&format!("echo yes | script -qec '{command}' /dev/null"));
+        println!("{screen}");
+        wait_for("the warning ends", || cluster.ctl("a", &["cluster"]).code == 0);
+        assert_eq!(order(cluster, "b", &["replica", "discard"]).trim(), "Nothing is set aside.");
+        wait_file(cluster, "b", "uploads/page", "first");
     }
 
     #[test]
@@ -336,7 +366,7 @@ mod slow {
         wait_shown(cluster, "a", "status", "hastmonctl replica recover");
         assert_eq!(wait_in_sync(cluster), "a");
         assert!(!path(cluster, "a", "uploads/late").exists());
-        wait_shown(cluster, "a", "status", &format!("run there: hastmonctl replica recover {NAME}; to remove it"));
+        wait_shown(cluster, "a", "status", &format!("hastmonctl replica discard {NAME}"));
         let refused = cluster.ctl("b", &["replica", "recover", "--replace", "--yes", NAME]);
         assert!(refused.code != 0 && refused.stderr.contains(&format!("hastmonctl stop {NAME}")), "{refused:?}");
         let asked = recover_at_terminal(cluster, "b", "no");

@@ -59,6 +59,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "mapped-writer", suits: files::suits, play: files::lose_a_mapped_writer },
     Recovery { name: "single-file", suits: files::suits, play: files::replace_a_single_file },
     Recovery { name: "recovered-files", suits: files::suits, play: files::recover_without_the_last_primary },
+    Recovery { name: "discarded-files", suits: files::suits, play: files::discard_from_the_new_primary },
     Recovery { name: "edited-script", suits: |run| run.has("wiki"), play: edit_a_script_on_one_host },
     Recovery { name: "pulled-image", suits: |run| run.has("stack") && !run.is_pair(), play: boot_with_a_new_image },
     Recovery {

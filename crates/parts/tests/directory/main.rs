@@ -8,6 +8,7 @@ mod model;
 mod moments;
 mod pair;
 mod recovery;
+mod room;
 mod single;
 mod system_root;
 mod transfer;

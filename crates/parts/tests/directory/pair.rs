@@ -9,7 +9,7 @@ use hastmon_parts::channel::Channel;
 use hastmon_parts::directory::{self, Tree};
 use hastmon_parts::disk::DiskWatch;
 use hastmon_parts::replica::ReplicaSetup;
-use hastmon_replica::{CopyState, Coverage, Evidence, Goal, Member, Rebuild, Replica, Report, Upstream};
+use hastmon_replica::{CopyState, Coverage, Discard, Evidence, Goal, Member, Rebuild, Replica, Report, Upstream};
 use rustix::event::{Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -187,6 +187,18 @@ impl Pair {
         let (files, number) = (&mut self.evidence[node].files, self.serial);
         (files.recover, files.preview_recovery) = (None, Some(number));
         self.await_recovery(node, number)
+    }
+
+    /// Returns the list of `replica discard` if `listed` is empty, and otherwise discards what it names.
+    #[track_caller]
+    pub(crate) fn discard(&mut self, node: usize, only: Option<&str>, listed: &str) -> Result<String, String> {
+        self.serial += 1;
+        let (files, order) =
+            (&mut self.evidence[node].files, Discard { node: only.map(Into::into), listed: listed.into() });
+        (files.recover, files.preview_recovery, files.discard) = (None, None, Some((self.serial, order)));
+        let answer = self.await_recovery(node, self.serial);
+        self.evidence[node].files.discard = None;
+        answer
     }
 
     #[track_caller]

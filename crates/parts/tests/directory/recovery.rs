@@ -188,13 +188,14 @@ fn each_incident_keeps_a_usable_database_that_can_replace_the_primarys() {
     assert_eq!(sh(rows), "1\n2,3");
 
     let message = pair.recover(A, false).unwrap();
-    assert!(message.contains("brought back: 1 (mail/cur/1)") && message.contains("recover --replace app"), "{message}");
+    assert!(message.contains("brought back: 1 (mail/cur/1)") && !message.contains("--replace"), "{message}");
     assert_eq!(
         sh("find b ! -name 'db*' | sort; sqlite3 b/db 'SELECT group_concat(n) FROM t'"),
         "b\nb/mail\nb/mail/cur\nb/mail/cur/1\nb/mail/tmp\n2,4"
     );
     assert!(pair.recover(A, true).unwrap_err().contains("several incidents, so nothing was replaced"));
     sh("mv a.state/trees/app/set-aside/$(ls a.state/trees/app/set-aside | head -n 1) first");
+    assert!(pair.recover(A, false).unwrap().contains("recover --replace app"));
     assert!(pair.recover(A, true).unwrap_err().contains("the resource is running"));
     // A look into the standby's database is no incident.
     sh("sqlite3 a/db 'INSERT INTO t VALUES (5)'");
@@ -311,17 +312,136 @@ fn recovery_works_without_the_other_node_and_leaves_out_what_that_had_deleted() 
     }
     sh("mkdir a; touch a/f");
     let mut pair = Pair::running();
-    pair.fail_over(A, "echo 1 | tee a/segment a/upload", "touch b/later");
-    pair.says(A, "replica recover app");
-    let remembered = || sh("stat -c %s a.state/deletions");
-    let before = remembered();
-    sh("touch b/segment; rm b/segment");
-    pair.wait(|_| remembered() != before);
+    let unsent = "cd a; echo 1 | tee early brief segment upload";
+    pair.fail_over(A, unsent, "cd b; touch early segment; rm early");
+    // The primary fails as soon as these deletions have been copied.
+    sh("cd b; touch brief later; rm brief segment");
+    pair.converge();
     pair.copies[B] = None;
     pair.promote(A);
-    assert!(pair.preview(A).unwrap().contains("The latest deletions on b are not known"));
+    pair.copies[A] = None;
+    pair.boot(A);
+    pair.reach(A, CopyState::Writable);
+    pair.says(A, "replica recover app");
     let message = pair.recover(A, false).unwrap();
     assert_eq!(sh("ls a"), "f\nlater\nupload", "{message}");
+}
+
+#[test]
+fn recovery_is_refused_while_the_deletions_of_a_node_are_not_known() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; touch a/f");
+    let mut pair = Pair::running();
+    pair.fail_over(A, "echo 1 >a/segment", "true");
+    pair.hand_over(B);
+    // As if a third node had been the last primary.
+    pair.copies = [None, None];
+    sh(r#"sed -i 's/"knows_deletions_of":"b"/"knows_deletions_of":"c"/' a.state/index"#);
+    pair.boot(A);
+    pair.says(A, "replica recover app");
+    assert!(pair.recover(A, false).unwrap_err().contains("b may have deleted some of them, and does not answer"));
+    assert_eq!(sh("ls a"), "f");
+}
+
+#[test]
+fn replacement_gives_one_whole_moment_or_changes_nothing() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a");
+    let mut pair = Pair::running();
+    let unsent = "echo unsent | tee a/journal a/new";
+    for (unsent, later, is_whole) in [
+        (unsent, "echo later >b/zone", false),
+        (unsent, "echo later >b/zone.next", false),
+        (unsent, "rm b/zone", false),
+        (unsent, "mkdir b/new", false),
+        ("echo unsent >a/journal; rm a/zone", "true", false),
+        (unsent, "echo later | tee b/journal b/new", true),
+    ] {
+        sh("rm -rf a/*; echo first | tee a/zone a/journal");
+        pair.fail_over(A, &format!("{unsent}; rm -rf moment; cp -a a moment"), later);
+        pair.demote(B);
+        let before = sh("find b -printf '%p %C@\n'");
+        let answer = pair.recover(A, true);
+        if is_whole {
+            assert_eq!(sh("diff -r moment b"), "", "{answer:?}");
+        } else {
+            assert!(answer.unwrap_err().contains("nothing was replaced, because other files"), "{later}");
+            assert_eq!(sh("find b -printf '%p %C@\n'"), before);
+        }
+        sh("rm -rf a.state/trees/app/set-aside/*");
+        pair.hand_over(B);
+        pair.follow(B, Rebuild::IfNeeded);
+    }
+}
+
+#[test]
+fn replacement_that_does_not_fit_is_refused_before_it_begins() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a b; mount -t tmpfs -o size=10m none b; echo 1 | tee a/index a/table");
+    let mut pair = Pair::running();
+    pair.fail_over(A, "echo 2 >a/index; head -c 12M /dev/urandom >a/table", "true");
+    pair.demote(B);
+    pair.recover(A, true).unwrap_err();
+    assert_eq!(sh("cat b/index b/table"), "1\n1");
+}
+
+#[test]
+fn warning_advises_recovery_until_that_has_done_all_it_can() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; echo 1 | tee a/page a/other");
+    let mut pair = Pair::running();
+    pair.fail_over(A, "echo 2 | tee a/page a/upload", "echo 3 >b/other");
+    pair.says(A, "replica recover app");
+    let message = pair.recover(A, false).unwrap();
+    assert!(message.contains("replica discard app") && !message.contains("--replace"), "{message}");
+    pair.copies[A] = None;
+    pair.boot(A);
+    pair.says(A, "then run: hastmonctl replica discard app");
+    assert!(!format!("{:?}", pair.reports[A].warnings).contains("replica recover"));
+    sh("echo 4 >stray; mv stray a");
+    pair.says(A, "replica recover app");
+}
+
+#[test]
+fn discarding_from_any_node_removes_only_what_was_listed() {
+    if !is_isolated() {
+        return;
+    }
+    sh("touch databases; mkdir -p a/db a.more b.more; echo 1 >a/db/WiredTiger.wt");
+    let mut pair = Pair::running();
+    assert_eq!(pair.discard(A, None, "").unwrap(), "");
+    pair.fail_over(A, "echo 2 | tee a/db/WiredTiger.wt a/upload a.more/key", "true");
+    pair.says(A, "a database was set aside");
+    assert_eq!(pair.discard(B, Some("b"), "").unwrap(), "");
+    assert!(pair.discard(B, Some("c"), "").unwrap_err().contains("has no copy"));
+    let listed = pair.discard(B, None, "").unwrap();
+    for part in
+        ["On a: /run/t/a.state/trees/app/set-aside/2", "files: 1 (upload)", "files: 1 (key)", "a database", "mongod"]
+    {
+        assert!(listed.contains(part), "{part} in {listed}");
+    }
+    let kept = || sh("cd a.state/trees; find */set-aside* -type f -printf '%f\n' | sort");
+    sh("echo 3 >stray; mv stray a");
+    pair.converge();
+    assert_eq!(kept(), "WiredTiger.wt\nkey\nstray\nupload");
+    assert!(pair.discard(B, None, &listed).unwrap_err().contains("files: 2 (stray, upload)"));
+    assert_eq!(kept(), "stray\nupload");
+
+    pair.copies[B] = None;
+    let listed = pair.discard(A, None, "").unwrap();
+    assert!(pair.discard(A, None, &listed).unwrap_err().contains("Nothing is discarded on b"));
+    pair.wait(|[a, _]| {
+        a.warnings.is_empty() && sh("find a.state/trees -name upload 2>/dev/null || echo busy").is_empty()
+    });
+    assert_eq!(sh("cat a/db/*"), "1");
 }
 
 #[test]

@@ -22,8 +22,10 @@ impl Daemon {
         match command {
             // A script may repeat this at every heartbeat. Each change of the set has its own event.
             ReplicaCommand::InSync(_) => {}
-            // It changes nothing.
+            // These change nothing.
             ReplicaCommand::PreviewRecovery => {}
+            ReplicaCommand::Discard(ref order) if order.listed.is_empty() => {}
+            ReplicaCommand::Discard(_) => step.log_command(Some(name), "replica discard", client),
             ReplicaCommand::Restart => step.log_command(Some(name), "replica restart", client),
             ReplicaCommand::Rebuild => step.log_command(Some(name), "replica rebuild", client),
             ReplicaCommand::Init(_) => step.log_command(Some(name), "replica init", client),

@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-use hastmon_replica::{Act, Initialization, Rebuild, Refusal};
+use hastmon_replica::{Act, Discard, Initialization, Rebuild, Refusal};
 
 use super::{Facts, Replicas};
 use crate::io::action::Action;
@@ -58,6 +58,15 @@ impl PendingCommand {
         (self.command == ReplicaCommand::PreviewRecovery).then(|| self.began.as_nanos())
     }
 
+    /// A request to list or discard set-aside data, with its number.
+    pub(super) fn discard(&self) -> Option<(u64, Discard)> {
+        if let ReplicaCommand::Discard(order) = &self.command {
+            Some((self.began.as_nanos(), order.clone()))
+        } else {
+            None
+        }
+    }
+
     pub(super) fn replaces_files(&self) -> bool {
         self.command == ReplicaCommand::RecoverReplacing
     }
@@ -107,7 +116,10 @@ impl Replicas {
             let is_for_files = replaces
                 || matches!(
                     command,
-                    ReplicaCommand::Recover | ReplicaCommand::PreviewRecovery | ReplicaCommand::YieldFiles
+                    ReplicaCommand::Recover
+                        | ReplicaCommand::PreviewRecovery
+                        | ReplicaCommand::YieldFiles
+                        | ReplicaCommand::Discard(_)
                 );
             return match facts.role {
                 _ if facts.is_paused => Err(format!("{name} is paused; first run: hastmonctl resume {name}")),
@@ -168,6 +180,7 @@ impl Replicas {
             (_, ReplicaCommand::Recover | ReplicaCommand::PreviewRecovery | ReplicaCommand::RecoverReplacing) => {
                 self.check_recovery()?
             }
+            (_, ReplicaCommand::Discard(_)) => self.check_recovery()?,
             (_, ReplicaCommand::YieldFiles) => self.yield_files(facts)?,
             (_, ReplicaCommand::Rebuild) if self.has_refused_newest_files(facts) => self.give_up_files(facts),
             (_, ReplicaCommand::Rebuild) if self.is_rebuild_for_files(facts) => self.rebuild_files(facts),
@@ -206,8 +219,7 @@ impl Replicas {
 
     fn check_recovery(&self) -> Option<Outcome> {
         let (number, outcome) = self.files_report()?.files.as_ref()?.recovered.as_ref()?;
-        let command = self.command.as_ref()?;
-        (command.recovery().or(command.preview()) == Some(*number)).then(|| outcome.clone())
+        (self.command.as_ref()?.began.as_nanos() == *number).then(|| outcome.clone())
     }
 
     /// Whether `replica rebuild` means the files beside a database, because only they wait for a decision.

@@ -249,6 +249,7 @@ impl Replicas {
             recover: self.command.as_ref().and_then(PendingCommand::recovery),
             preview_recovery: self.command.as_ref().and_then(PendingCommand::preview),
             recovery_replaces: self.command.as_ref().is_some_and(PendingCommand::replaces_files),
+            discard: self.command.as_ref().and_then(PendingCommand::discard),
             rivals: self.file_rivals(facts),
             awaits_service: self.awaits_service(facts),
             settled_paths: settled_paths(facts),

@@ -1,7 +1,5 @@
 //! The sequences for the directory of wiki.
 
-use std::time::Duration;
-
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::report::{Check, Finding};
 use hastmon_harness::cluster::settings::Settings;
@@ -89,8 +87,6 @@ pub(super) fn replace_a_single_file(scene: &mut Scene, case: &mut Case) -> Resul
 /// A failed primary has two unsent files. Its successor creates and deletes one of them, and then fails too. The
 /// recovery must bring back only the other.
 pub(super) fn recover_without_the_last_primary(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
-    /// A standby asks for the primary's deletions several times within this time.
-    const LEARNING_TIME: Duration = Duration::from_secs(15);
     let (cluster, [old, new]) = (scene.cluster, gather(scene, "wiki")?);
     let number = scene.random.below(1_000_000);
     let [draft, segment] = ["draft", "segment"].map(|name| format!("{}/{name}-{number}", wiki::TREE));
@@ -104,11 +100,43 @@ pub(super) fn recover_without_the_last_primary(scene: &mut Scene, case: &mut Cas
     require(cluster, "cluster advises the recovery", || {
         !old.path(&draft).exists() && unwrapped(cluster, new.name, "cluster").contains("replica recover wiki")
     })?;
-    pause(LEARNING_TIME);
+    pause(BEYOND_LEASE);
     fail_over(cluster, case, new, old)?;
     succeed(cluster, old.name, "replica recover wiki")?;
     match [&draft, &segment].map(|file| old.path(file).exists()) {
         [true, false] => Ok(()),
         found => Err((Check::FileLost, format!("after the recovery, {draft} and {segment} exist: {found:?}"))),
+    }
+}
+
+/// Both sides of a failover write one file. The new primary discards the old one's version, and the old one loses its
+/// power at once. The warning must end, and the service's file must stay.
+pub(super) fn discard_from_the_new_primary(scene: &mut Scene, case: &mut Case) -> Result<(), Finding> {
+    let (cluster, [old, new]) = (scene.cluster, gather(scene, "wiki")?);
+    let name = format!("page-{}", scene.random.below(1_000_000));
+    let (page, isolated) = (format!("{}/{name}", wiki::TREE), hastmon_harness::waiting::now());
+    cluster.site.hosts.isolate(old.name);
+    old.save(&page, "unsent");
+    case.risks.push(isolated..hastmon_harness::waiting::now());
+    fail_over(cluster, case, old, new)?;
+    new.save(&page, "later");
+    cluster.mend();
+    let is_advised = |words: &str| unwrapped(cluster, new.name, "cluster").contains(words);
+    require(cluster, "cluster advises the recovery", || {
+        old.read(&page) == "later" && is_advised("replica recover wiki")
+    })?;
+    succeed(cluster, old.name, "replica recover wiki")?;
+    require(cluster, "cluster advises only discarding", || {
+        is_advised("replica discard wiki") && !is_advised("replica recover wiki")
+    })?;
+    succeed(cluster, new.name, "replica discard --yes wiki")?;
+    lose(cluster, case, &[old]);
+    cluster.mend();
+    require(cluster, "the old version is gone", || {
+        old.shell(&format!("find /var/lib/hastmon -name {name} 2>&1 || true")).is_empty()
+    })?;
+    match [old, new].map(|node| node.read(&page)) {
+        found if found == ["later", "later"] => Ok(()),
+        found => Err((Check::FileLost, format!("after discarding, {page} has {found:?}"))),
     }
 }

@@ -142,25 +142,23 @@ impl<'a> Keeper<'a> {
     /// Creates the directory that takes the kept files of the tree's directory `key`.
     fn place(&mut self, category: KeptCategory, folder: &str, key: &Key) -> io::Result<Dir> {
         let side = Side::open(&mut self.access, key, self.state_dir, true)?;
-        if category == KeptCategory::Deleted {
-            side.deleted(&mut self.access, key)
-        } else {
-            side.place(&mut self.access, category, folder, key)
-        }
+        side.place(&mut self.access, category, folder, key)
     }
 
     /// A directory in which the names of the file `first` and of its journals are free, so that no kept file is
     /// overwritten.
     fn free_place(&mut self, category: KeptCategory, first: &Key) -> io::Result<Dir> {
         let (folder, parent) = (self.store.incident(), first.parent());
-        let place = self.place(category, &folder, &parent);
         let names = first.family();
         if category == KeptCategory::Deleted {
-            let place = place?;
+            let is_rollback = self.store.index.get(first).is_some_and(|old| self.store.record.may_roll_back(&old));
+            let side = Side::open(&mut self.access, first, self.state_dir, true)?;
+            let place = side.deleted(&mut self.access, &parent, is_rollback)?;
+            self.store.has_deleted = true;
             names.iter().for_each(|key| _ = KeptCategory::vacate(&place, key.split().1));
             return Ok(place);
         }
-        match place {
+        match self.place(category, &folder, &parent) {
             Ok(place) if names.iter().all(|key| !matches!(place.stat(key.split().1), Ok(Some(_)))) => Ok(place),
             Err(error) if error.kind() != ErrorKind::NotADirectory => Err(error),
             _ => {
@@ -203,7 +201,10 @@ impl<'a> Keeper<'a> {
             }
             self.kept.insert(key.clone());
         }
-        self.store.has_set_aside |= category == KeptCategory::SetAside;
+        if category == KeptCategory::SetAside {
+            self.store.has_set_aside = true;
+            (self.store.record.is_recovered, self.store.record.knows_deletions_of) = (false, None);
+        }
         self.is_bulk |= self.unsynced.len() >= FEW_FILES;
         let tree = self.access.roots.of(first)?.key.clone();
         self.unsynced.insert(if self.is_bulk { tree } else { first.clone() }, place);

@@ -172,12 +172,18 @@ fn add_parent_directories(store: &mut Store, batch: &mut Batch) -> Result<(), Fa
 /// Keeps the files that the batch would destroy and that may exist nowhere else. They are on disk when this returns.
 ///
 /// Returns the names that can simply be unlinked, without a place among the deleted files: those kept here, those whose
-/// files are reused, and journals.
+/// files are reused, journals, and the files that a database server has deleted.
 fn keep_unique_files(store: &mut Store, state_dir: &Path, batch: &Batch) -> Result<BTreeSet<Key>, Failure> {
     let (mut reused, mut kept) = (BTreeSet::new(), BTreeSet::new());
+    let mut servers = store.databases.directories(&store.index);
+    // A data directory that is deleted as a whole is still a database.
+    servers.retain(|directory, _| !matches!(batch.get(directory), Some(Change::Remove)));
     for (key, change) in batch {
         match (change, key.database()) {
             (Change::Reuse(_, reuse), _) => reused.extend(reuse.old_names.iter().cloned()),
+            (Change::Remove, _) if servers.keys().any(|directory| key.is_within(directory)) => {
+                _ = kept.insert(key.clone())
+            }
             // A journal comes and goes with each transaction, and is of no use without its database.
             (Change::Remove, Some(database)) if store.index.is(&database, Kind::Database) => {
                 kept.extend((!matches!(batch.get(&database), Some(Change::Remove))).then(|| key.clone()));

@@ -67,6 +67,13 @@ pub(super) struct Record {
     pub(super) format: u32,
     /// The name of the folder into which files are set aside at present.
     pub(super) incident: Option<String>,
+    /// `replica recover` has brought back all that it can of the files that are set aside.
+    pub(super) is_recovered: bool,
+    /// The primary of which this node remembers every deletion of a set-aside name, up to the last moment from it.
+    pub(super) knows_deletions_of: Option<String>,
+    /// The checksums of the last moments that this copy has given up for the files of a new primary; see
+    /// [`Index::checksum`].
+    pub(super) given_up: Vec<u64>,
     /// A user or group that owns files on the primary, and that this host lacks.
     pub(super) unknown_owner: Option<String>,
 }
@@ -109,6 +116,14 @@ impl Record {
         self.partial.clear();
         (self.is_replacing, self.incident, self.unknown_owner) = (false, None, None);
         (self.is_writer, self.epoch, self.source, self.whole) = (true, epoch, Some(id), self.offset);
+    }
+
+    /// Remembers the moment in `index`, which is about to be replaced by a new primary's files.
+    pub(super) fn give_up(&mut self, index: &Index) {
+        if self.partial.is_empty() {
+            self.given_up.insert(0, index.checksum(&BTreeSet::new()));
+            self.given_up.truncate(MAX_BRANCHES);
+        }
     }
 
     /// Marks all trees as partial: they hold no moment until the next one has been installed.
@@ -187,6 +202,7 @@ impl Record {
     /// position, so that nobody takes it for the old copy.
     pub(super) fn join(&mut self, primary: &Self, joining: &Joining, new_id: u64) {
         let is_rebuilt = joining.approval.act != Act::Follow;
+        self.knows_deletions_of = None;
         self.is_replacing |= joining.approval.act == Act::Clone;
         if is_rebuilt {
             (self.copy, self.incident) = (new_id, None);

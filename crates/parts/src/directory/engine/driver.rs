@@ -27,7 +27,7 @@ use super::side::{INCOMING, Inventory, STAGING, Side};
 use super::store::Store;
 use super::trouble::Trouble;
 use super::wire::{Hello, Link, Peer, Request};
-use super::{change, lock, migrate, random, recover, serve};
+use super::{change, discard, lock, migrate, random, recover, serve};
 use crate::shared::job::Job;
 
 /// The longest time between two turns. An unmounted or replaced tree is noticed within it.
@@ -41,11 +41,6 @@ const LONG_BREATH: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Kept files and problems are checked this often.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(3);
-/// A standby with set-aside files asks for the primary's deletions after this multiple of the time that the last
-/// question took, and no sooner than [`UPKEEP_INTERVAL`].
-const DELETIONS_PAUSE_FACTOR: u32 = 200;
-/// The longest pause between those questions. One that has waited for a lost primary must not delay the next for hours.
-const MAX_DELETIONS_PAUSE: Duration = Duration::from_secs(60);
 
 /// The daemon's goal for the copy, with the facts that the driver needs for it.
 #[derive(Clone, PartialEq, Eq)]
@@ -108,9 +103,6 @@ pub(super) struct Driver {
     answers: FilesReport,
     /// The running recovery, with the number of its request.
     recovery: Option<(u64, Job<String>)>,
-    /// The running question for the primary's deletions, which returns the time that it took.
-    deletions: Option<Job<Duration>>,
-    next_deletions: Duration,
     inventory: Inventory,
     upkeep: Option<Job<Inventory>>,
     next_upkeep: Duration,
@@ -134,8 +126,6 @@ impl Driver {
             pass: None,
             answers: FilesReport::default(),
             recovery: None,
-            deletions: None,
-            next_deletions: Duration::ZERO,
             inventory: Inventory::default(),
             upkeep: None,
             next_upkeep: Duration::ZERO,
@@ -372,7 +362,10 @@ impl Driver {
         }
         if owes_warning || (self.upkeep.is_none() && now() >= self.next_upkeep) {
             self.has_failed_disk = self.has_failed_disk && identity::has_failed_disk(&self.shared.store());
-            let store = self.shared.store();
+            let mut store = self.shared.store();
+            if std::mem::take(&mut store.has_deleted) {
+                self.inventory.note_deleted();
+            }
             let problems: Vec<_> = store.problems.keys().chain(store.stranded.keys()).cloned().collect();
             drop(store);
             problems.into_iter().for_each(|key| self.shared.scanner().revisit(key));
@@ -381,24 +374,6 @@ impl Driver {
         if let Some(Ok(inventory)) = Job::finish(&mut self.upkeep, if owes_warning { UPKEEP_INTERVAL } else { BREATH })
         {
             self.inventory = inventory;
-        }
-        self.learn_deletions();
-    }
-
-    /// Keeps asking the primary for its deletions while files are set aside here; see [`recover::learn_deletions`].
-    fn learn_deletions(&mut self) {
-        if let Some(took) = Job::finish(&mut self.deletions, Duration::ZERO) {
-            let pause = took.unwrap_or_default().saturating_mul(DELETIONS_PAUSE_FACTOR);
-            self.next_deletions = now() + pause.clamp(UPKEEP_INTERVAL, MAX_DELETIONS_PAUSE);
-        }
-        let Some(pull) = self.pull.as_ref().filter(|pull| pull.follower.is_some()) else { return };
-        if self.deletions.is_none() && !self.inventory.incidents.is_empty() && now() >= self.next_deletions {
-            let (shared, primary, began) = (Arc::clone(&self.shared), pull.peer.node.clone(), now());
-            self.deletions = Some(Job::start(move || {
-                // After an error, the next question makes up for this one.
-                let _ = recover::learn_deletions(&shared, &primary);
-                Ok(now().saturating_sub(began))
-            }));
         }
     }
 
@@ -411,14 +386,21 @@ impl Driver {
             (self.recovery, self.next_upkeep) = (None, Duration::ZERO);
             self.inventory.expire();
         }
-        let (number, mode) = match (asked.recover, asked.preview_recovery) {
-            (Some(number), _) => (number, if asked.recovery_replaces { Mode::Replace } else { Mode::Add }),
-            (None, Some(number)) => (number, Mode::Preview),
-            (None, None) => return,
+        let Some(number) = asked.recover.or(asked.preview_recovery).or(asked.discard.as_ref().map(|it| it.0)) else {
+            return;
         };
-        if self.recovery.is_none() && self.answers.recovered.as_ref().is_none_or(|(answered, _)| *answered != number) {
-            self.recovery = Some((number, self.start_recovery(mode)));
+        if self.recovery.is_some() || self.answers.recovered.as_ref().is_some_and(|(answered, _)| *answered == number) {
+            return;
         }
+        let job = match asked.discard.clone() {
+            Some((_, order)) => {
+                let shared = Arc::clone(&self.shared);
+                Job::start(move || discard::run(&shared, &order))
+            }
+            None if asked.recover.is_none() => self.start_recovery(Mode::Preview),
+            None => self.start_recovery(if asked.recovery_replaces { Mode::Replace } else { Mode::Add }),
+        };
+        self.recovery = Some((number, job));
     }
 
     fn start_recovery(&self, mode: Mode) -> Job<String> {
@@ -448,7 +430,11 @@ impl Driver {
             for root in shared.roots.0.iter() {
                 if let Ok(side) = Side::open(&mut access, &root.key, &shared.setup.state_dir, false) {
                     let _ = side.clear(if is_serving { STAGING } else { INCOMING });
-                    let _ = inventory.add(&earlier, root, &side, is_full);
+                    for (parent, folder) in inventory.add(&earlier, root, &side, is_full).unwrap_or_default() {
+                        let _store = shared.store();
+                        let _ = side.expire(&parent, &folder);
+                    }
+                    let _ = side.remove_expired();
                 }
             }
             Ok(inventory)

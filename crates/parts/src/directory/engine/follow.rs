@@ -23,7 +23,7 @@ use super::store::{MAX_CHANGED, Store};
 use super::trouble::{Failure, PATIENCE, Trouble};
 use super::upstream::{ChangeSignal, Common, Connection, IDLE_INTERVAL, POLL_INTERVAL, store_to_install, with_gone};
 use super::wire::{End, Hello, Link, Listed, MomentRequest, Peer, Rename, Request};
-use super::{lock, random, whole};
+use super::{lock, random, recover, whole};
 use crate::shared::job::Job;
 
 /// The pause before asking again for a moment that could not be found or used.
@@ -176,6 +176,10 @@ impl Receiver {
         let reached = Reached { primary, offset, whole, is_moment: true, unknown_owner: self.stage.owners.stranger() };
         if self.install(Some(reached))? {
             self.shared.store().obstacle = None;
+            if self.stage.set_aside.is_none() || self.shared.store().record.knows_deletions_of.is_none() {
+                // After an error, the next moment asks again.
+                self.stage.set_aside = recover::learn_deletions(&self.shared, &self.peer.node, &mut self.link).ok();
+            }
             Ok(Outcome::Current { has_paused })
         } else {
             Ok(Outcome::Unfinished(RETRY_PAUSE))

@@ -1,9 +1,10 @@
 //! The list of a node's files. An entry takes 32 bytes besides its name, so that a million files fit in memory. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::key::Key;
 
@@ -25,6 +26,11 @@ pub(super) fn mix(numbers: &[u64]) -> u64 {
 
 pub(super) fn short_mix(numbers: &[u64]) -> u32 {
     u32::try_from(mix(numbers) >> 32).unwrap_or_default()
+}
+
+/// The term that one file adds to [`Index::checksum`]. Its results are stored, so it must not change.
+pub(super) fn checksum_of(key: &Key, shape: u32) -> u64 {
+    xxh3_64_with_seed(key.bytes(), shape.into())
 }
 
 /// Identifies one state of a file on all nodes. The hard links of a file share it. The default is no version.
@@ -184,6 +190,14 @@ impl Index {
         let deeper = self.directories.range(top.with_suffix("/")..).take_while(|(key, _)| key.is_within(top));
         let all = self.directories.get_key_value(top).into_iter().chain(deeper);
         all.flat_map(|(directory, names)| names.iter().map(|(name, entry)| (directory.join(name), *entry)))
+    }
+
+    /// A hash of the names, sizes and times of all files that are not `replaced`. Directories count only if they are
+    /// among those names, because no file can replace them.
+    pub(super) fn checksum(&self, replaced: &BTreeSet<Key>) -> u64 {
+        let present = self.after(None, &|entry| entry.state != State::Missing);
+        let counted = present.filter(|(key, entry)| (entry.kind == Kind::Directory) == replaced.contains(key));
+        counted.fold(0, |sum, (key, entry)| sum.wrapping_add(checksum_of(&key, entry.shape)))
     }
 
     /// A hash of the versions of a file, or of all files below a directory. `None` unless all of them are clean.

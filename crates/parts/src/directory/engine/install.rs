@@ -35,8 +35,9 @@ pub(super) struct Installer<'a> {
     relinked: BTreeSet<u32>,
     /// The files that were changed in place.
     updated: Vec<Key>,
-    /// The tree's directory from which the last file was deleted, and the open directory that keeps its deleted files.
-    last_place: Option<(Key, Dir)>,
+    /// The tree's directory from which the last file was deleted, whether that may have been a rollback, and the open
+    /// directory that keeps such files.
+    last_place: Option<((Key, bool), Dir)>,
 }
 
 impl<'a> Installer<'a> {
@@ -228,15 +229,20 @@ impl<'a> Installer<'a> {
     /// Moves a file or directory out of the tree, to the deleted ones. Those expire, so a file that may exist nowhere
     /// else must have been set aside before.
     fn keep_deleted(&mut self, key: &Key) -> io::Result<()> {
-        let parent = key.parent();
+        let source = (key.parent(), self.store.index.get(key).is_some_and(|old| self.store.record.may_roll_back(&old)));
         let place = match self.last_place.take() {
-            Some((last, place)) if last == parent => place,
-            _ => Side::open(&mut self.access, key, self.state_dir, true)?.deleted(&mut self.access, &parent)?,
+            Some((last, place)) if last == source => place,
+            _ => Side::open(&mut self.access, key, self.state_dir, true)?.deleted(
+                &mut self.access,
+                &source.0,
+                source.1,
+            )?,
         };
+        self.store.has_deleted = true;
         let (dir, name) = self.access.locate(key)?;
         KeptCategory::vacate(&place, name)?;
         dir.rename(name, &place, name)?;
-        self.last_place = Some((parent, place));
+        self.last_place = Some((source, place));
         Ok(())
     }
 

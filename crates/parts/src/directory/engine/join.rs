@@ -12,7 +12,7 @@ use super::decide::Likeness;
 use super::follow::Follower;
 use super::key::Key;
 use super::shared::Shared;
-use super::store::Changed;
+use super::store::{Changed, Store};
 use super::upstream::{Connection, POLL_INTERVAL};
 use super::wire::Peer;
 use super::{random, whole};
@@ -139,6 +139,8 @@ impl Pull {
         });
         if store.record.source != theirs.source {
             whole::distrust_versions(&mut store);
+            let Store { record, index, .. } = &mut *store;
+            record.give_up(index);
         }
         // The marks must be on disk first. The new record no longer shows that this copy has diverged, so a restart
         // could not make them again.

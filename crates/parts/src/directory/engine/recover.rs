@@ -2,7 +2,9 @@
 //!
 //! A file stays if the primary has its name, or if a primary has deleted that name or a directory above it since
 //! the file's term began. Such a file is an outdated part of a store, such as an old log segment, and would damage it.
-//! Neither rule applies if an operator has chosen to replace the primary's files.
+//!
+//! Neither rule applies if an operator has chosen to replace the primary's files. The result must then be a moment that
+//! this node has had, because only the changed files were set aside, and those need not fit any others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -17,6 +19,7 @@ use super::compare::Examples;
 use super::content::Layout;
 use super::deletions::Event;
 use super::dir::{Dir, Stat, if_present};
+use super::index::checksum_of;
 use super::key::{Key, SHARED_MEMORY};
 use super::meta::{Meta, Owners};
 use super::roots::Access;
@@ -180,16 +183,26 @@ fn own_events(shared: &Shared, keys: &[Key]) -> io::Result<Vec<Option<Event>>> {
     deletions.find(keys)
 }
 
-/// Adds the keys of everything in a folder's directory `dir`, and the names related to them.
-fn list(dir: &Dir, key: &Key, all: &mut BTreeSet<Key>) -> io::Result<()> {
-    for name in dir.names()? {
-        let name = name?;
-        let key = key.join(&name);
-        if dir.stat(&name)?.is_some_and(|stat| stat.kind().is_dir()) && key.names().count() <= MAX_DEPTH {
-            list(&dir.enter(&name)?, &key, all)?;
+/// The reply to [`Request::Checksum`].
+pub(super) fn checksum(shared: &Shared, replaced: &BTreeSet<Key>, bytes: u64) -> io::Result<u64> {
+    let mut store = shared.writer()?;
+    shared.scanner().catch_up(&mut store);
+    for root in shared.roots.0.iter().filter(|root| replaced.iter().any(|key| key.is_within(&root.key))) {
+        if_present(store.access().directory(&root.key))?.iter().try_for_each(|top| top.check_room(bytes))?;
+    }
+    Ok(store.index.checksum(replaced))
+}
+
+/// Calls `each` for everything in a folder's directory `dir`, which was the tree's directory `key`.
+pub(super) fn visit(dir: &Dir, key: &Key, each: &mut dyn FnMut(&Key, &Stat)) -> io::Result<()> {
+    let mut names = dir.names()?.collect::<io::Result<Vec<_>>>()?;
+    names.sort();
+    for name in names {
+        let (key, Some(stat)) = (key.join(&name), dir.stat(&name)?) else { continue };
+        each(&key, &stat);
+        if stat.kind().is_dir() && key.names().count() <= MAX_DEPTH {
+            visit(&dir.enter(&name)?, &key, each)?;
         }
-        all.extend(related(&key));
-        all.insert(key);
     }
     Ok(())
 }
@@ -199,22 +212,44 @@ fn keys_of(folders: &[Folder]) -> io::Result<Vec<Key>> {
     let mut keys = BTreeSet::new();
     for folder in folders {
         keys.insert(folder.tree.clone());
-        list(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree, &mut keys)?;
+        visit(&folder.open()?, &folder.tree, &mut |key, _| keys.extend(related(key).into_iter().chain([key.clone()])))?;
     }
     Ok(Vec::from_iter(keys))
 }
 
-/// Asks the primary which of the set-aside names it has deleted, and remembers them like this node's own deletions. A
-/// recovery then leaves them out even if that primary has failed by then.
-pub(super) fn learn_deletions(shared: &Shared, primary: &str) -> io::Result<()> {
-    let (mut history, keys) = (History::default(), keys_of(&folders(shared, KeptCategory::SetAside)?)?);
-    history.ask_node(shared, primary, &keys)?;
-    let (keys, generations): (Vec<Key>, Vec<u64>) = history.deleted.into_iter().unzip();
-    if keys.is_empty() {
-        return Ok(());
+/// Whether this is a tablespace or log file of a database server, which stays in every mode.
+fn is_of_server(shared: &Shared, key: &Key) -> bool {
+    shared.roots.of(key).is_ok_and(|root| root.tree.options.allows_databases) && key.names().any(servers::is_outer_part)
+}
+
+/// Whether replacing the primary's files with those of these folders gives a moment that this node has had.
+fn restores_moment(shared: &Shared, primary: &mut Link, folders: &[Folder]) -> io::Result<bool> {
+    let (mut replaced, mut sum, mut bytes) = (BTreeSet::new(), 0_u64, 0_u64);
+    for folder in folders {
+        visit(&folder.open()?, &folder.tree, &mut |key, stat| {
+            if stat.kind().is_dir() || is_of_server(shared, key) {
+                return;
+            }
+            // A database sorts before its journals, which replace nothing without it.
+            if key.family().first() == Some(key) {
+                replaced.extend(key.family());
+            }
+            (sum, bytes) = (sum.wrapping_add(checksum_of(key, stat.shape())), bytes.saturating_add(stat.allocated()));
+        })?;
     }
-    let events = own_events(shared, &keys)?;
-    let deletions = &mut shared.store().log.deletions;
+    let others: u64 = primary.call(&Request::Checksum { replaced, bytes })?;
+    Ok(shared.store().record.given_up.contains(&others.wrapping_add(sum)))
+}
+
+/// Asks the primary which of the set-aside names it has deleted, and remembers them like this node's own deletions. A
+/// recovery then leaves them out even if that primary has failed by then. Returns the names that were asked for.
+pub(super) fn learn_deletions(shared: &Shared, primary: &str, link: &mut Link) -> io::Result<BTreeSet<Key>> {
+    shared.store().record.knows_deletions_of = None;
+    let (mut history, names) = (History::default(), keys_of(&folders(shared, KeptCategory::SetAside)?)?);
+    history.ask_node(link, &names)?;
+    let (keys, generations): (Vec<Key>, Vec<u64>) = history.deleted.into_iter().unzip();
+    let events = if keys.is_empty() { Vec::new() } else { own_events(shared, &keys)? };
+    let mut store = shared.store();
     for ((key, generation), event) in keys.iter().zip(generations).zip(events) {
         let is_news = match event {
             Some(Event::Deleted(known)) => generation > known,
@@ -222,10 +257,12 @@ pub(super) fn learn_deletions(shared: &Shared, primary: &str) -> io::Result<()> 
             None => true,
         };
         if is_news {
-            deletions.add(key, generation);
+            store.log.deletions.add(key, generation);
         }
     }
-    deletions.save()
+    store.log.deletions.save()?;
+    store.record.knows_deletions_of = Some(primary.to_owned());
+    Ok(BTreeSet::from_iter(names))
 }
 
 /// Whether the present primary has the set-aside names, and whether any primary has deleted them.
@@ -237,8 +274,6 @@ struct History {
     deleted: BTreeMap<Key, u64>,
     /// For each set-aside file, the generation of the last term in which the tree had it, if that is known.
     generations: BTreeMap<Key, u64>,
-    /// The nodes that could not say which names they have deleted.
-    unknown: Vec<String>,
 }
 
 impl History {
@@ -260,15 +295,21 @@ impl History {
             }
         }
         for (node, _) in &shared.setup.peers {
-            if history.ask_node(shared, node, &keys).is_err() {
-                history.unknown.push(node.clone());
+            let link = Peer::new(&shared.setup.channel, node).connect();
+            if let Err(error) = link.and_then(|mut link| history.ask_node(&mut link, &keys))
+                && shared.store().record.knows_deletions_of.as_ref() != Some(node)
+            {
+                return Err(io::Error::other(format!(
+                    "{node} may have deleted some of them, and does not answer ({error}). Start {node} and try again, or \
+                     copy what you need from {}",
+                    paths_of(folders)
+                )));
             }
         }
         Ok(history)
     }
 
-    fn ask_node(&mut self, shared: &Shared, node: &str, keys: &[Key]) -> io::Result<()> {
-        let mut link = Peer::new(&shared.setup.channel, node).connect()?;
+    fn ask_node(&mut self, link: &mut Link, keys: &[Key]) -> io::Result<()> {
         for page in keys.chunks(MAX_CHANGED) {
             let found: Vec<Option<u64>> = link.call(&Request::Deletions(page.to_vec()))?;
             self.add_deleted(page, &found);
@@ -298,15 +339,6 @@ impl History {
         let since = self.generations.get(key).copied().unwrap_or(0);
         let was_deleted = |name: &Key| self.deleted.get(name).is_some_and(|generation| *generation >= since);
         !self.is_taken(key) && names.any(|name| was_deleted(&name) && !self.present.contains(&name))
-    }
-
-    /// The end of a message, if some node's deletions are not known.
-    fn caveat(&self) -> String {
-        if self.unknown.is_empty() {
-            return String::new();
-        }
-        let nodes = self.unknown.join(" and ");
-        format!(". The latest deletions on {nodes} are not known, so a file that was deleted there may be among them")
     }
 }
 
@@ -354,7 +386,7 @@ impl Recovery<'_> {
 
     /// Brings back the file `key` with the others of its `group`, or counts why they stay.
     fn bring_back(&mut self, dir: &Dir, key: &Key, group: &[Key]) -> io::Result<()> {
-        if self.shared.roots.of(key)?.tree.options.allows_databases && key.names().any(servers::is_outer_part) {
+        if is_of_server(self.shared, key) {
             self.of_servers.add(key);
             return Ok(());
         }
@@ -379,7 +411,7 @@ impl Recovery<'_> {
 
     /// The text before the question. It is empty if no file would come back, so that there is nothing to ask.
     fn preview(&self) -> String {
-        let Self { returned, conflicts, deleted, previewed, history, .. } = self;
+        let Self { returned, conflicts, deleted, previewed, .. } = self;
         let more = match returned.count - previewed.len() as u64 {
             _ if returned.count == 0 => return String::new(),
             0 => String::new(),
@@ -387,17 +419,16 @@ impl Recovery<'_> {
         };
         format!(
             "These files would be added on the primary: {}{more}. Left out, because the primary has their names: \
-             {conflicts}. Left out, because the primary has deleted them: {deleted}{}",
-            previewed.join(", "),
-            history.caveat()
+             {conflicts}. Left out, because the primary has deleted them: {deleted}",
+            previewed.join(", ")
         )
     }
 
     /// The message after a recovery that adds files. `places` are the folders that still have some.
-    fn outcome(&self, places: &str) -> String {
-        let Self { returned, conflicts, deleted, history, .. } = self;
+    fn outcome(&self, places: &str, may_replace: bool) -> String {
+        let Self { returned, conflicts, deleted, .. } = self;
         let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
-        let mut text = format!("files brought back: {returned}{}", history.caveat());
+        let mut text = format!("files brought back: {returned}");
         if deleted.count > 0 {
             text += &format!(". Left out, as files that the primary has deleted: {deleted}");
         }
@@ -405,11 +436,11 @@ impl Recovery<'_> {
             text += &format!(". In conflict with a file of the primary: {conflicts}");
         }
         if deleted.count + conflicts.count > 0 {
-            text += &format!(". They stay in {places}. Take what you need from there, and then delete it");
+            text += &format!(
+                ". They stay in {places}. Take what you need from there, and then run: hastmonctl replica discard {resource}"
+            );
         }
-        // `--replace` is not suggested if the primary has deleted some of the files. They are probably outdated parts
-        // of a store, which they would damage.
-        if conflicts.count > 0 && deleted.count == 0 {
+        if may_replace {
             text += &format!(
                 ". Or use them in place of the primary's files, with three commands on {node}: first `hastmonctl stop \
                  {resource}`, then `hastmonctl replica recover --replace {resource}`, and then `hastmonctl start {resource}`"
@@ -459,23 +490,31 @@ impl Recovery<'_> {
 }
 
 /// A folder of set-aside files.
-struct Folder {
-    name: String,
+pub(super) struct Folder {
+    pub(super) name: String,
     age: Duration,
-    tree: Key,
-    parent: Dir,
-    path: PathBuf,
+    pub(super) tree: Key,
+    pub(super) parent: Dir,
+    pub(super) path: PathBuf,
+}
+
+impl Folder {
+    pub(super) fn open(&self) -> io::Result<Dir> {
+        self.parent.enter(self.name.as_bytes())
+    }
+}
+
+fn paths_of(folders: &[Folder]) -> String {
+    folders.iter().map(|folder| folder.path.display().to_string()).collect::<Vec<_>>().join(" and ")
 }
 
 /// The folders of all trees, newest first.
-fn folders(shared: &Shared, kind: KeptCategory) -> io::Result<Vec<Folder>> {
+pub(super) fn folders(shared: &Shared, kind: KeptCategory) -> io::Result<Vec<Folder>> {
     let (mut access, mut all) = (shared.store().access(), Vec::new());
     for root in shared.roots.0.iter() {
         let Some(side) = if_present(Side::open(&mut access, &root.key, &shared.setup.state_dir, false))? else {
             continue;
         };
-        // The directory `set-aside` is created, because a message tells the operator to move a folder into it.
-        side.enter(KeptCategory::SetAside.name(), true)?;
         let Some(parent) = if_present(side.enter(kind.name(), false))? else { continue };
         for (name, age) in batches(&parent)?.into_iter().rev().filter(|(name, _)| has_files(&parent, name)) {
             let path = side.path.join(kind.name()).join(&name);
@@ -495,22 +534,21 @@ fn only_incident(mut all: Vec<Folder>) -> io::Result<Vec<Folder>> {
     if all.iter().all(|folder| all.first().is_some_and(|first| first.name == folder.name)) {
         return Ok(all);
     }
-    let paths: Vec<_> = all.iter().map(|folder| folder.path.display().to_string()).collect();
     Err(io::Error::other(format!(
         "there are several incidents, so nothing was replaced. Move the folders of those that you do not want to another \
          place, and try again: {}",
-        paths.join(", ")
+        paths_of(&all)
     )))
 }
 
 /// The message if no files are set aside. It explains how to recover those that a rebuild has replaced.
 fn nothing_is_set_aside(shared: &Shared) -> io::Result<String> {
-    let hint = match folders(shared, KeptCategory::Replaced)?
-        .first()
-        .and_then(|it| Some((&it.path, it.path.parent()?.parent()?)))
-    {
-        Some((path, side)) => {
-            let (path, target) = (path.display(), side.join(KeptCategory::SetAside.name()));
+    let hint = match folders(shared, KeptCategory::Replaced)?.first() {
+        Some(Folder { path, tree, .. }) => {
+            let side = Side::open(&mut shared.store().access(), tree, &shared.setup.state_dir, false)?;
+            // The message tells the operator to move a folder into this directory.
+            side.enter(KeptCategory::SetAside.name(), true)?;
+            let (path, target) = (path.display(), side.path.join(KeptCategory::SetAside.name()));
             format!(
                 "Files that an order has replaced are in {path}. To recover them, move that folder into {}/ and try again",
                 target.display()
@@ -540,20 +578,39 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
         Mode::Replace => (History::default(), only_incident(all)?),
         Mode::Preview | Mode::Add => (History::ask(shared, &mut link, &all)?, all),
     };
+    if mode == Mode::Replace && !restores_moment(shared, &mut link, &all)? {
+        return Err(io::Error::other(format!(
+            "nothing was replaced, because other files of the primary have changed too. A mix of two moments could \
+             damage the data. Copy what you need from {}, and run: hastmonctl start {}",
+            paths_of(&all),
+            shared.setup.resource
+        )));
+    }
     let (owners, returned, conflicts, deleted, of_servers, previewed) = Default::default();
     let mut recovery =
         Recovery { shared, link, mode, history, owners, returned, conflicts, deleted, of_servers, previewed };
-    let (incident, mut places) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
+    let (incident, mut left) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
     for folder in all {
-        recovery.walk(&folder.parent.enter(folder.name.as_bytes())?, &folder.tree)?;
+        match recovery.walk(&folder.open()?, &folder.tree) {
+            Err(error) if mode == Mode::Replace && recovery.returned.count > 0 => {
+                return Err(io::Error::other(format!("{error}. Repeat the command before you start the resource")));
+            }
+            walked => walked?,
+        }
         if mode != Mode::Preview && folder.parent.remove_empty(folder.name.as_bytes()).is_err() {
-            places.push(folder.path.display().to_string());
+            left.push(folder);
         }
     }
-    let (Recovery { returned, conflicts, of_servers, .. }, places) = (&recovery, places.join(" and "));
+    let (places, mut may_replace) = (paths_of(&left), false);
+    if mode == Mode::Add {
+        shared.store().record.is_recovered = !left.is_empty();
+        may_replace = recovery.conflicts.count > 0
+            && only_incident(left).and_then(|one| restores_moment(shared, &mut recovery.link, &one)).unwrap_or(false);
+    }
+    let Recovery { returned, conflicts, of_servers, .. } = &recovery;
     let text = match mode {
         Mode::Preview => recovery.preview(),
-        Mode::Add => recovery.outcome(&places),
+        Mode::Add => recovery.outcome(&places, may_replace),
         Mode::Replace if conflicts.count == 0 => format!(
             "files brought back: {returned}, from the incident {incident}. The last primary keeps those that they have \
              replaced. Next: hastmonctl start {}",

@@ -12,7 +12,7 @@ use super::send::Sender;
 use super::shared::Shared;
 use super::store::{Feed, PAGE, superseded};
 use super::wire::{Hello, Link, Listed, OLDEST_PEER, Request};
-use super::{compare, random, recover};
+use super::{compare, discard, random, recover};
 use crate::shared::channel::Stream;
 
 pub(super) fn accept(streams: &Receiver<Stream>, shared: &Weak<Shared>) {
@@ -68,7 +68,16 @@ impl Session {
                     recover::accept(shared, &mut self.link, vec![(key, meta, body)], false)?
                 }
                 Request::Restore { files, replaces } => recover::accept(shared, &mut self.link, files, replaces)?,
-                Request::Deletions(keys) => self.link.reply(&recover::own_deletions(shared, &keys)?)?,
+                Request::Deletions(keys) => {
+                    if let Some(feed) = shared.store().feeds.get_mut(&self.feed) {
+                        feed.watched.extend(keys.iter().cloned());
+                    }
+                    self.link.reply(&recover::own_deletions(shared, &keys)?)?;
+                }
+                Request::Checksum { replaced, bytes } => {
+                    self.link.reply(&recover::checksum(shared, &replaced, bytes)?)?
+                }
+                Request::Discard(listed) => self.link.reply(&discard::here(shared, &listed)?)?,
             }
         }
     }

@@ -3,10 +3,12 @@
 //!
 //! - `staging` and `incoming`: files that are being received by a standby, and by the primary
 //! - `deleted/TIME`: files that the primary has deleted
+//! - `deleted/TIME-rollback`: files that it lost while the service was stopped, perhaps to a restore of its disk
 //! - `set-aside/TIME`: files that the primary may never have had, one folder for each incident
 //! - `set-aside/TIME-repeated`: those whose names were taken there, because they were changed on the standby again
 //! - `replaced/TIME`: such files, if an operator has chosen the other side
 //! - `set-aside-databases/PATH/TIME` and `replaced-databases/PATH/TIME`: the same for whole data directories
+//! - `expired-NUMBER`: a folder that is being removed
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -24,7 +26,7 @@ use super::dir::{Dir, Stat, if_present};
 use super::key::Key;
 use super::meta::Meta;
 use super::roots::{Access, Root, open_path};
-use super::time_of_day;
+use super::{random, time_of_day};
 use crate::directory::exclude::PRIVATE_NAME;
 use crate::shared::kept::bound::{self, Disk, Facts, Limit, Rank};
 
@@ -36,6 +38,12 @@ pub(super) const REPLACED_DATABASES: &str = "replaced-databases";
 pub(super) const OLDER: &str = ".hastmon-older-";
 /// Deleted files are grouped into this many folders for each `keep`, and a folder expires as a whole.
 const BATCHES: u32 = 8;
+/// The deleted files of all trees on a file system take at most its bytes and its inodes divided by this. Services
+/// such as OpenSearch stop writing long before a disk is full, so a new primary needs the room that the old one had.
+const BUDGET_DIVISOR: u64 = 50;
+/// A new folder for deleted files begins after this many, or after an eighth of the budget. Only the newest folder
+/// grows, and must be measured often.
+const MAX_BATCH_INODES: u64 = 10_000;
 /// Files that are changed on a standby within this time share a folder.
 const INCIDENT_TIME: Duration = Duration::from_secs(24 * 3600);
 /// If a disk is low on space but not full, deleted files still stay this long, so that a mistake can be undone.
@@ -46,6 +54,10 @@ const MEASURE_PAUSE_FACTOR: u32 = 5000;
 pub(super) const MAX_DEPTH: usize = 100;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const REPEATED: &str = "-repeated";
+const ROLLBACK: &str = "-rollback";
+const EXPIRED: &str = "expired-";
+/// The directory in the state directory that has the private directories.
+const TREES: &str = "trees";
 
 /// The reason why a file is kept outside the tree. Each category has a directory with one folder for each time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,9 +122,12 @@ fn private(parent: &Dir, name: &[u8], creates: bool) -> io::Result<Dir> {
     Ok(dir)
 }
 
+fn time_of(folder: &str) -> Option<Timestamp> {
+    folder.trim_end_matches(REPEATED).trim_end_matches(ROLLBACK).parse().ok()
+}
+
 fn age_of(folder: &str) -> Option<Duration> {
-    let made = folder.trim_end_matches(REPEATED).parse::<Timestamp>().ok()?.as_duration().unsigned_abs();
-    Some(time_of_day().saturating_sub(made))
+    Some(time_of_day().saturating_sub(time_of(folder)?.as_duration().unsigned_abs()))
 }
 
 /// The folders in the directory of a category, with their ages, oldest first.
@@ -121,7 +136,7 @@ pub(super) fn batches(parent: &Dir) -> io::Result<Vec<(String, Duration)>> {
     for name in parent.names()?.map_while(Result::ok).filter_map(|name| String::from_utf8(name).ok()) {
         all.extend(age_of(&name).map(|age| (name, age)));
     }
-    all.sort_by_cached_key(|(name, _)| name.trim_end_matches(REPEATED).parse::<Timestamp>().ok());
+    all.sort_by_cached_key(|(name, _)| time_of(name));
     Ok(all)
 }
 
@@ -170,7 +185,7 @@ impl Side {
         let roots = access.roots.clone();
         let root = roots.of(key)?;
         let is_near = Stat::of(open_path(state_dir)?)?.mount() == Stat::of(access.directory(&root.key)?)?.mount();
-        let (top, name) = if is_near { (state_dir.to_owned(), "trees") } else { (root.mount_point()?, PRIVATE_NAME) };
+        let (top, name) = if is_near { (state_dir.to_owned(), TREES) } else { (root.mount_point()?, PRIVATE_NAME) };
         let own = String::from_utf8_lossy(root.key.bytes()).replace('-', "=2d").replace("=2f", "-");
         let own = own.trim_start_matches('-');
         let own = own.get(own.len().saturating_sub(255)..).unwrap_or(own);
@@ -188,11 +203,44 @@ impl Side {
         dir.names()?.try_for_each(|name| dir.unlink(&name?))
     }
 
-    /// The directory for deleted files from the directory `key`.
-    pub(super) fn deleted(&self, access: &mut Access, key: &Key) -> io::Result<Dir> {
+    /// Takes a folder out of the kept ones, at once. The caller must hold the store's lock, so that no installation is
+    /// adding files to it.
+    pub(super) fn expire(&self, parent: &Dir, folder: &str) -> io::Result<()> {
+        parent.rename(folder.as_bytes(), &self.dir, format!("{EXPIRED}{:016x}", random()).as_bytes())?;
+        parent.file().sync_all()
+    }
+
+    /// Frees the room of the expired folders, which can take long.
+    pub(super) fn remove_expired(&self) -> io::Result<()> {
+        let mut expired = self.dir.names()?.map_while(Result::ok).filter(|name| name.starts_with(EXPIRED.as_bytes()));
+        expired.try_for_each(|name| std::fs::remove_dir_all(self.dir.path(&name)))
+    }
+
+    /// This tree's share of the budget for deleted files. The trees of other resources have their shares too.
+    fn budget(&self) -> io::Result<Amount> {
+        let children = |path: &Path| std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+        let mut homes = Vec::from_iter(self.path.parent().map(Path::to_owned));
+        if let Some(all_state) = self.path.ancestors().nth(3)
+            && homes.iter().any(|home| home.ends_with(TREES))
+        {
+            homes = children(all_state).map(|state_dir| state_dir.join(TREES)).collect();
+        }
+        let has_deleted = |side: &PathBuf| children(&side.join(KeptCategory::Deleted.name())).next().is_some();
+        let shares = homes.iter().flat_map(|home| children(home)).filter(has_deleted).count().max(1) as u64;
+        // A file system that has no fixed number of inodes, such as btrfs, reports none.
+        let share = |all: u64| if all == 0 { u64::MAX } else { all / BUDGET_DIVISOR / shares };
+        let disk = fstatvfs(&self.dir)?;
+        Ok(Amount { room: share(Disk::from(&disk).size), inodes: share(disk.f_files), ..Amount::default() })
+    }
+
+    /// The directory for deleted files from the directory `key`. Those of a rollback may be the only copies, and are
+    /// not part of the budget.
+    pub(super) fn deleted(&self, access: &mut Access, key: &Key, is_rollback: bool) -> io::Result<Dir> {
         let span = access.roots.of(key)?.tree.options.keep / BATCHES;
-        let newest = batches(&self.enter(KeptCategory::Deleted.name(), true)?)?.pop().filter(|(_, age)| *age < span);
-        self.place(access, KeptCategory::Deleted, &newest.map_or_else(KeptCategory::new_folder, |(name, _)| name), key)
+        let mut open = batches(&self.enter(KeptCategory::Deleted.name(), true)?)?;
+        open.retain(|(name, age)| *age < span && name.ends_with(ROLLBACK) == is_rollback);
+        let new = || KeptCategory::new_folder() + if is_rollback { ROLLBACK } else { "" };
+        self.place(access, KeptCategory::Deleted, &open.pop().map_or_else(new, |(name, _)| name), key)
     }
 
     /// The directory for kept files from the directory `key`. It and its parents get the owners that they have in the tree.
@@ -231,21 +279,25 @@ impl Side {
 pub(super) struct Amount {
     pub(super) files: u64,
     pub(super) bytes: u64,
+    /// The bytes and the inodes that the files and their directories take on the disk.
+    room: u64,
+    inodes: u64,
 }
 
 impl Amount {
     fn add(&mut self, other: Self) {
         (self.files, self.bytes) = (self.files + other.files, self.bytes.saturating_add(other.bytes));
+        (self.room, self.inodes) = (self.room.saturating_add(other.room), self.inodes + other.inodes);
     }
 
     /// Counts the files below a name, and stops at `most`. Directories are not counted, unless they cannot be read.
-    fn of(parent: &Dir, name: &[u8], depth: usize, most: u64) -> Self {
+    pub(super) fn of(parent: &Dir, name: &[u8], depth: usize, most: u64) -> Self {
         let Ok(Some(stat)) = parent.stat(name) else { return Self::default() };
+        let mut sum = Self { room: stat.0.stx_blocks.saturating_mul(512), inodes: 1, ..Self::default() };
         let opened = parent.enter(name).and_then(|dir| Ok((dir.names()?, dir)));
         let Some((names, dir)) = opened.ok().filter(|_| depth < MAX_DEPTH) else {
-            return Self { files: 1, bytes: stat.size() };
+            return Self { files: 1, bytes: stat.size(), ..sum };
         };
-        let mut sum = Self::default();
         for name in names.map_while(Result::ok) {
             sum.add(Self::of(&dir, &name, depth + 1, most));
             if sum.files >= most {
@@ -270,6 +322,8 @@ pub(super) struct Inventory {
     pub(super) incidents: Vec<PathBuf>,
     /// The data directories that are set aside, which also cause a warning.
     pub(super) databases: Vec<PathBuf>,
+    /// The folders that still receive deleted files.
+    growing: Vec<PathBuf>,
     /// The content of each folder, and when to measure it again.
     amounts: BTreeMap<PathBuf, (Amount, Duration)>,
 }
@@ -280,13 +334,25 @@ impl Inventory {
         self.amounts.clear();
     }
 
-    /// Measures the kept files of one tree, and removes at most one folder of each category, as [`next_removal`]
-    /// decides. `is_full`: the standby has no room for new files.
-    pub(super) fn add(&mut self, earlier: &Self, root: &Root, side: &Side, is_full: bool) -> io::Result<()> {
+    /// Makes the next inventory measure the folders again to which deleted files have been added.
+    pub(super) fn note_deleted(&mut self) {
+        self.amounts.retain(|path, _| !self.growing.contains(path));
+    }
+
+    /// Measures the kept files of one tree, and returns the folders that must go. `is_full`: the standby has no room for
+    /// new files.
+    pub(super) fn add(
+        &mut self,
+        earlier: &Self,
+        root: &Root,
+        side: &Side,
+        is_full: bool,
+    ) -> io::Result<Vec<(Dir, String)>> {
+        let mut surplus = Vec::new();
         for category in [KeptCategory::Deleted, KeptCategory::SetAside, KeptCategory::Replaced] {
             let Some(dir) = if_present(side.enter(category.name(), false))? else { continue };
             let (path, mut all, mut sum) = (side.path.join(category.name()), batches(&dir)?, Amount::default());
-            all.retain(|(name, _)| has_files(&dir, name));
+            all.retain(|(name, _)| category == KeptCategory::Deleted || has_files(&dir, name));
             let (disk, mut folders) = (Disk::from(&fstatvfs(&dir)?), Vec::new());
             let needs_sizes = category == KeptCategory::Deleted && crowds(disk, u64::MAX);
             for (name, age) in &all {
@@ -296,7 +362,7 @@ impl Inventory {
                 folders.push((name.as_str(), Facts { rank: Rank::MaybeUnique, bytes: measured.bytes, age: *age }));
             }
             if let Some((name, why)) = next_removal(category, &folders, disk, root.tree.options.keep, is_full) {
-                std::fs::remove_dir_all(dir.path(name.as_bytes()))?;
+                surplus.push((dir.clone(), name.to_owned()));
                 // The daemon logs this output as a warning. A folder that has merely expired needs none.
                 if why != Limit::Age {
                     let why = if why == Limit::Space { "the disk is almost full" } else { "too many are kept" };
@@ -304,7 +370,11 @@ impl Inventory {
                         writeln!(io::stderr(), "removed the kept files {}, because {why}", path.join(name).display());
                 }
             }
-            if !folders.is_empty() {
+            if category == KeptCategory::Deleted && !all.is_empty() {
+                let over = self.apply_budget(side.budget()?, &dir, &path, &all);
+                surplus.extend(over.into_iter().map(|name| (dir.clone(), name)));
+            }
+            if sum.files > 0 {
                 let what = format!("{} files of {}", category.name(), root.tree.path.display());
                 self.kept.push(Kept { path: path.display().to_string(), bytes: sum.bytes, what });
             }
@@ -320,7 +390,28 @@ impl Inventory {
                 self.databases.extend((category == SET_ASIDE_DATABASES).then_some(path));
             }
         }
-        Ok(())
+        Ok(surplus)
+    }
+
+    /// Returns the measured folders of deleted files that do not fit into the budget, which the newest use first. It
+    /// begins a new folder if the last one is large, so that they can go in small steps.
+    fn apply_budget(&mut self, budget: Amount, dir: &Dir, path: &Path, all: &[(String, Duration)]) -> Vec<String> {
+        let (mut left, mut over) = (budget, Vec::new());
+        for (rank, (name, _)) in all.iter().rev().filter(|(name, _)| !name.ends_with(ROLLBACK)).enumerate() {
+            let (used, _) = self.amounts.get(&path.join(name)).copied().unwrap_or_default();
+            match (left.room.checked_sub(used.room), left.inodes.checked_sub(used.inodes)) {
+                (Some(room), Some(inodes)) => (left.room, left.inodes) = (room, inodes),
+                _ => over.push(name.clone()),
+            }
+            if rank == 0 && over.is_empty() {
+                self.growing.push(path.join(name));
+                let most_inodes = MAX_BATCH_INODES.min(budget.inodes / u64::from(BATCHES));
+                if used.files > 0 && (used.room > budget.room / u64::from(BATCHES) || used.inodes > most_inodes) {
+                    let _ = dir.make(KeptCategory::new_folder().as_bytes());
+                }
+            }
+        }
+        over
     }
 
     /// The content of the folder `name` at `path`. It is counted again only if the `known` amount is outdated.

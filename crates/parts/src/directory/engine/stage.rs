@@ -92,12 +92,27 @@ pub(super) struct Stage {
     stagings: Stagings,
     chunk: Chunk,
     pub(super) owners: Owners,
+    /// The set-aside names, once the primary has been asked which of them it has deleted. Its frames show the later
+    /// deletions.
+    pub(super) set_aside: Option<BTreeSet<Key>>,
 }
 
 impl Stage {
     pub(super) fn new(seed: u64) -> Self {
-        let (names, contents, hashes, again, leftovers, stagings, chunk, owners) = Default::default();
-        Self { seed, names, contents, hashes, again, leftovers, has_leftovers: true, stagings, chunk, owners }
+        let (names, contents, hashes, again, leftovers, stagings, chunk, owners, set_aside) = Default::default();
+        Self {
+            seed,
+            names,
+            contents,
+            hashes,
+            again,
+            leftovers,
+            has_leftovers: true,
+            stagings,
+            chunk,
+            owners,
+            set_aside,
+        }
     }
 
     /// Whether the file that is staged for this name has an earlier time than `own`.
@@ -211,7 +226,13 @@ impl Stage {
     fn remove(&mut self, cx: &Context<'_>, key: Key) {
         self.again.remove(&key);
         lock(&cx.shared.progress).remove(&key);
-        match cx.shared.store().index.get(&key) {
+        let mut store = cx.shared.store();
+        let own = store.index.get(&key);
+        // The primary also answers in this way for a file that was created on this node.
+        if own.is_none_or(|own| own.state == State::Clean) && self.set_aside.iter().any(|names| names.contains(&key)) {
+            store.note_deletion(&key);
+        }
+        match own {
             Some(own) if cx.common.includes(&key, own.kind == Kind::Directory) => {
                 _ = self.names.insert(key, Name::Gone)
             }

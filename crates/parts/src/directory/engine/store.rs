@@ -61,6 +61,9 @@ impl Changed {
 pub(super) struct Feed {
     pub(super) changed: Changed,
     pub(super) renames: Vec<Rename>,
+    /// The names whose deletions the standby has asked for. It also hears of later ones, even of a file that was gone
+    /// before it got a version.
+    pub(super) watched: BTreeSet<Key>,
     /// A byte on this non-blocking socket wakes the standby.
     pub(super) signal: Option<UnixStream>,
 }
@@ -103,6 +106,8 @@ pub(super) struct Store {
     pub(super) has_skipped: bool,
     /// A file was set aside since the driver last measured the kept files.
     pub(super) has_set_aside: bool,
+    /// A deleted file was kept since then.
+    pub(super) has_deleted: bool,
     /// Why the record is not on disk, and when to try again.
     pub(super) unsaved: Option<(String, Duration)>,
     /// Some file has a new version, so the next commit raises the offset.
@@ -153,6 +158,7 @@ impl Store {
             databases: Databases::default(),
             has_skipped: false,
             has_set_aside: false,
+            has_deleted: false,
             unsaved: None,
             has_news: false,
             linked: BTreeSet::new(),
@@ -254,6 +260,10 @@ impl Store {
     pub(super) fn note_deletion(&mut self, key: &Key) {
         self.log.deletions.add(key, self.generation().max(self.lease_epoch.unwrap_or(0)));
         self.saved = None;
+        for feed in self.feeds.values_mut().filter(|feed| feed.watched.contains(key)) {
+            feed.changed.add(key, None);
+            self.has_news |= self.is_recording;
+        }
     }
 
     /// Remembers that a file of this name is being set aside. The deletions of earlier terms do not concern that file.

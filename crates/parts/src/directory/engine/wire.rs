@@ -55,6 +55,10 @@ pub(super) enum Request {
     /// For each name, the generation of the last term in which this node has deleted it as the primary, if any. Every
     /// node answers.
     Deletions(Vec<Key>),
+    /// The checksum of the writer's files without these, or a refusal if it has no room for so many more bytes.
+    Checksum { replaced: BTreeSet<Key>, bytes: u64 },
+    /// The lines that describe the node's set-aside folders. It first discards those whose lines are in this text.
+    Discard(String),
 }
 
 /// The primary's description of its copy.

@@ -211,19 +211,24 @@ impl Driver {
     }
 
     /// A heartbeat carries only the start of a long text, so the command comes before the path.
-    fn set_aside_advice(&self) -> Option<String> {
+    fn set_aside_advice(&self, store: &Store) -> Option<String> {
         let (resource, node) = (&self.shared.setup.resource, &self.shared.setup.node);
         let place = match self.inventory.incidents.as_slice() {
             [] => return None,
             [only] => only.display().to_string(),
             [.., last] => format!("{} folders, as in {}", self.inventory.incidents.len(), last.parent()?.display()),
         };
-        let Amount { files, bytes } = self.inventory.set_aside;
+        let Amount { files, bytes, .. } = self.inventory.set_aside;
         let (noun, size) = (if files == 1 { "file" } else { "files" }, human_bytes(bytes));
+        let next = match store.record.is_recovered {
+            true => "They could not be brought back. Copy what you need, then run:".to_owned(),
+            false => format!(
+                "To bring them back, run on {node}: hastmonctl replica recover {resource} (may damage a store). Or run:"
+            ),
+        };
         Some(format!(
-            "files that the primary lacks were set aside ({files} {noun}, {size}), and may be the only copies. To bring \
-             them back, run on {node}: hastmonctl replica recover {resource} (may damage a store). Or delete them. \
-             They are in {place}"
+            "files were set aside ({files} {noun}, {size}), and may be the only copies. {next} hastmonctl replica \
+             discard {resource}. They are in {place}"
         ))
     }
 
@@ -274,11 +279,11 @@ impl Driver {
         if let Some((why, _)) = &store.unsaved {
             warn("index".to_owned(), format!("cannot write to {}: {why}", self.shared.setup.state_dir.display()));
         }
-        report.warn(WarningKind::SetAside, self.set_aside_advice());
+        report.warn(WarningKind::SetAside, self.set_aside_advice(store));
         if let Some(path) = self.inventory.databases.last() {
             let text = format!(
-                "a database was set aside, and may have commits that the primary lacks. To see how to query or delete \
-                 it, run on {node}: hastmonctl replica recover {}. It is in {}",
+                "a database was set aside, and may have commits that the primary lacks. To see how to query it, and to \
+                 delete it, run: hastmonctl replica discard {}. It is in {}",
                 self.shared.setup.resource,
                 path.display()
             );
