@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hastmon_core::route::{Call, Fault, FaultKind};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -110,8 +111,8 @@ pub(super) fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
 
 /// Escapes a word for a URL.
 pub(super) fn escape(word: &str) -> String {
-    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    word.bytes().map(|byte| if is_safe(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    const UNSAFE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(word, UNSAFE).to_string()
 }
 
 #[cfg(test)]

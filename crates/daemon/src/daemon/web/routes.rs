@@ -10,6 +10,7 @@ use hastmon_host::os::clock;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONNECTION, HOST, HeaderValue};
 use hyper::{Method, Request, StatusCode, Uri};
+use percent_encoding::percent_decode_str;
 use tokio::sync::{mpsc, oneshot};
 
 use super::board::{Board, Verdict};
@@ -128,7 +129,7 @@ fn health(board: &Board, uri: &Uri) -> Option<Response> {
         return Some(respond(board.health(clock::now())));
     }
     let (endpoint, name) = uri.path().strip_prefix('/')?.split_once('/')?;
-    let resource = percent_decoded(name).and_then(|name| board.resource(&name));
+    let resource = percent_decode_str(name).decode_utf8().ok().and_then(|name| board.resource(&name));
     Some(match (endpoint, resource, max_lag(uri)) {
         ("primary" | "replica", None, _) => line(StatusCode::NOT_FOUND, "this node has no such resource"),
         ("primary", Some(resource), _) => respond(resource.primary(clock::now())),
@@ -144,15 +145,4 @@ fn max_lag(uri: &Uri) -> Option<u64> {
         None | Some("") => Some(u64::MAX),
         Some(query) => parse_size(query.strip_prefix("lag=")?),
     }
-}
-
-fn percent_decoded(text: &str) -> Option<String> {
-    let mut pieces = text.split('%');
-    let mut bytes = Vec::from(pieces.next()?);
-    for piece in pieces {
-        let (code, rest) = piece.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(code, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
 }

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hastmon_sys::files;
 use hastmon_sys::program::now;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
+use x509_cert::der::{self, Decode as _, DecodePem as _};
+use x509_cert::time::Time;
 
 #[cfg(feature = "tls")]
 use super::handshake::served_chain;
@@ -21,10 +22,6 @@ const NOTICE_DIVISOR: i32 = 4;
 const REPEAT: Duration = Duration::from_secs(600);
 /// The same during a warning, and after a failed handshake.
 const REPEAT_SOON: Duration = Duration::from_secs(60);
-
-/// The DER tags of a certificate's optional version, and of a time whose year has two digits.
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
 
 /// A local server that offers TLS.
 pub(crate) struct TlsServer<'a> {
@@ -58,10 +55,13 @@ impl Certificate {
     pub(crate) fn read(server: &TlsServer<'_>, stamp: String) -> Self {
         let served = served_chain(server.listen, server.port, server.request);
         let is_served = served.is_some();
-        let chain = match served.or_else(|| decode_pem(&files::read_text(server.file).ok()?)) {
-            Some(chain) => chain.iter().map(|der| Validity::of(der)).collect(),
-            None => vec![None],
+        let mut chain: Vec<_> = match served {
+            Some(chain) => chain.iter().map(|der| Validity::of(x509_cert::Certificate::from_der(der))).collect(),
+            None => chain_in(&files::read_text(server.file).unwrap_or_default()),
         };
+        if chain.is_empty() {
+            chain.push(None);
+        }
         let remedy =
             format!("renew {} if it is still the same, then run there: {}", server.file.display(), server.reload);
         let mut read = Self { stamp, due: now(), chain, remedy };
@@ -108,13 +108,11 @@ fn served_chain(_listen: &str, _port: u16, _request: &[u8]) -> Option<Vec<Vec<u8
     None
 }
 
-fn decode_pem(text: &str) -> Option<Vec<Vec<u8>>> {
-    let mut chain = Vec::new();
-    for block in text.split("-----BEGIN CERTIFICATE-----").skip(1) {
-        let encoded: String = block.split_once('-')?.0.split_whitespace().collect();
-        chain.push(BASE64_STANDARD.decode(encoded).ok()?);
-    }
-    if chain.is_empty() { None } else { Some(chain) }
+/// The certificates in a PEM file. `Certificate::load_pem_chain` would refuse a file that also holds the key.
+fn chain_in(text: &str) -> Vec<Option<Validity>> {
+    let blocks = text.split_inclusive("-----END CERTIFICATE-----");
+    let blocks = blocks.filter_map(|block| block.get(block.find("-----BEGIN CERTIFICATE-----")?..));
+    blocks.map(|block| Validity::of(x509_cert::Certificate::from_pem(block))).collect()
 }
 
 /// The period in which a certificate is valid, in UTC.
@@ -129,47 +127,11 @@ impl Validity {
         NOTICE.min(self.from.duration_until(self.until) / NOTICE_DIVISOR)
     }
 
-    /// Reads the dates of an X.509 certificate, which rustls does not expose.
-    fn of(mut der: &[u8]) -> Option<Self> {
-        let mut certificate = take_value(&mut der)?;
-        let mut fields = take_value(&mut certificate)?;
-        if fields.first() == Some(&VERSION) {
-            take_value(&mut fields)?;
-        }
-        let _serial = take_value(&mut fields)?;
-        let _algorithm = take_value(&mut fields)?;
-        let _issuer = take_value(&mut fields)?;
-        let mut dates = take_value(&mut fields)?;
-        Some(Self { from: take_time(&mut dates)?, until: take_time(&mut dates)? })
+    fn of(certificate: der::Result<x509_cert::Certificate>) -> Option<Self> {
+        let dates = *certificate.ok()?.tbs_certificate().validity();
+        let utc = |time: Time| DateTime::constant(1970, 1, 1, 0, 0, 0, 0).saturating_add(time.to_unix_duration());
+        Some(Self { from: utc(dates.not_before), until: utc(dates.not_after) })
     }
-}
-
-/// Removes the first DER value from `input`, and returns its content.
-fn take_value<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let all: &'a [u8] = input;
-    let (&[_tag, first], rest) = all.split_first_chunk::<2>()?;
-    let (length, rest) = if first < 0x80 {
-        (usize::from(first), rest)
-    } else {
-        let (bytes, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-        (bytes.iter().fold(0_usize, |length, byte| (length << 8) | usize::from(*byte)), rest)
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    *input = rest;
-    Some(content)
-}
-
-fn take_time(input: &mut &[u8]) -> Option<DateTime> {
-    let is_short = input.first() == Some(&UTC_TIME);
-    let text = std::str::from_utf8(take_value(input)?).ok()?;
-    let century = match is_short {
-        true if text < "50" => "20",
-        true => "19",
-        false => "",
-    };
-    let text = format!("{century}{text}");
-    let field = |at: usize| text.get(at..at + 2)?.parse::<i8>().ok();
-    DateTime::new(text.get(..4)?.parse().ok()?, field(4)?, field(6)?, field(8)?, field(10)?, field(12)?, 0).ok()
 }
 
 #[cfg(test)]
@@ -180,23 +142,29 @@ mod tests {
 
     /// Valid from 2026-12-31 to 2126-12-07, so it has both formats of a time.
     const PEM: &str = "-----BEGIN CERTIFICATE-----
-        MIIBcTCCARegAwIBAgIUe3CkmYpSum4MjxdYgU17oAhQDKkwCgYIKoZIzj0EAwIw
-        DTELMAkGA1UEAwwCZGIwIBcNMjYxMjMxMjAzMTI2WhgPMjEyNjEyMDcyMDMxMjZa
-        MA0xCzAJBgNVBAMMAmRiMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAERdvedvoO
-        73DEKR0lDJfr92cBIavl/XlhUU8ykwvudmuVUws9whRGTCBFJhRfrlcT38fuk8vm
-        FSA1vAlLDMD7xqNTMFEwHQYDVR0OBBYEFH3Q3NOWVWNnMYLOTPTIH2+ikn6oMB8G
-        A1UdIwQYMBaAFH3Q3NOWVWNnMYLOTPTIH2+ikn6oMA8GA1UdEwEB/wQFMAMBAf8w
-        CgYIKoZIzj0EAwIDSAAwRQIhALm14G9qdyRAHXpBZKkxPCCU6zcloU/p5WobNcCK
-        Wh/yAiAujmYID1ob2QexwirLxgexecOS2EFX809mj6fQyvXHXA==
-        -----END CERTIFICATE-----";
+MIIBcTCCARegAwIBAgIUe3CkmYpSum4MjxdYgU17oAhQDKkwCgYIKoZIzj0EAwIw
+DTELMAkGA1UEAwwCZGIwIBcNMjYxMjMxMjAzMTI2WhgPMjEyNjEyMDcyMDMxMjZa
+MA0xCzAJBgNVBAMMAmRiMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAERdvedvoO
+73DEKR0lDJfr92cBIavl/XlhUU8ykwvudmuVUws9whRGTCBFJhRfrlcT38fuk8vm
+FSA1vAlLDMD7xqNTMFEwHQYDVR0OBBYEFH3Q3NOWVWNnMYLOTPTIH2+ikn6oMB8G
+A1UdIwQYMBaAFH3Q3NOWVWNnMYLOTPTIH2+ikn6oMA8GA1UdEwEB/wQFMAMBAf8w
+CgYIKoZIzj0EAwIDSAAwRQIhALm14G9qdyRAHXpBZKkxPCCU6zcloU/p5WobNcCK
+Wh/yAiAujmYID1ob2QexwirLxgexecOS2EFX809mj6fQyvXHXA==
+-----END CERTIFICATE-----";
 
-    fn der() -> Vec<u8> {
-        decode_pem(PEM).unwrap().remove(0)
-    }
+    /// It lacks the version field, as do those that `openssl x509 -req` of OpenSSL 1 makes without extensions.
+    const VERSION_1: &str = "-----BEGIN CERTIFICATE-----
+MIIBATCBqAIBATAKBggqhkjOPQQDAjANMQswCQYDVQQDDAJkYjAeFw0yMDAxMDIw
+MzA0MDVaFw00MDAxMDIwMzA0MDVaMA0xCzAJBgNVBAMMAmRiMFkwEwYHKoZIzj0C
+AQYIKoZIzj0DAQcDQgAEGIBxFflcbf5wRjLEsXdNH4YnFjo9+6R9TFJIBwK6CH2D
+Ixmwt0TMzK/EgF22TrbbEiMiCGkX6+a0uRHDfnTq/TAKBggqhkjOPQQDAgNIADBF
+AiBbrZ31/GQfYHNW+4LAQO0icHIsw+C/XBYYzI+kJITa6gIhAJ/4TDaYQz7t154h
+tXLGOE69rGoE8tHIclAuRiT2JLOY
+-----END CERTIFICATE-----";
 
     #[test]
     fn warning_begins_two_weeks_before_the_expiry() {
-        let certificate = Certificate { chain: vec![Validity::of(&der())], ..Certificate::default() };
+        let certificate = Certificate { chain: chain_in(PEM), ..Certificate::default() };
         let on = |year, month, day| certificate.warning_at(date(year, month, day).at(0, 0, 0, 0));
         assert!(on(2026, 12, 31).unwrap().contains("not valid before 2026-12-31 20:31:26 UTC"));
         assert_eq!([on(2027, 1, 1), on(2126, 11, 23)], [None, None]);
@@ -222,8 +190,25 @@ mod tests {
 
     #[test]
     fn truncated_certificate_has_no_dates() {
-        let der = der();
-        assert!((0..der.len()).all(|length| Validity::of(&der[..length]).is_none()));
+        assert!(matches!(chain_in(&PEM[..200])[..], [None]));
+        assert!(matches!(chain_in(&format!("{}{}", &PEM[..220], &PEM[285..]))[..], [None]));
+    }
+
+    #[test]
+    fn certificate_of_version_1_has_dates() {
+        let parsed = x509_cert::Certificate::from_pem(VERSION_1).unwrap();
+        assert_eq!(parsed.tbs_certificate().version(), x509_cert::Version::V1);
+        let [Some(dates)] = chain_in(VERSION_1)[..] else { panic!("no dates") };
+        assert_eq!([dates.from, dates.until], [2020, 2040].map(|year| date(year, 1, 2).at(3, 4, 5, 0)));
+    }
+
+    #[test]
+    fn key_and_other_text_around_certificates_are_skipped() {
+        let key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----";
+        let file = format!("{key}\nsubject=CN = db\n{PEM}\n\n{VERSION_1}\n{key}\n");
+        for text in [file.replace('\n', "\r\n"), file] {
+            assert!(matches!(chain_in(&text)[..], [Some(_), Some(_)]), "{text}");
+        }
     }
 
     #[test]
