@@ -138,7 +138,7 @@ pub use shared::{MAX_SHARED, SharedSettings};
 pub use short::{ShortConfig, ShortenError, short};
 pub use stop_times::LONGEST_ADVISED_STOP;
 pub use stop_times::StopDefaults;
-pub use text::decode;
+pub use text::{TextError, check_text, decode};
 pub use value::{parse_duration, parse_duration_up_to, parse_size};
 
 use crate::time::Duration;

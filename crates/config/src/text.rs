@@ -1,6 +1,5 @@
-//! Decodes file bytes into text: UTF-8 or UTF-16, with or without a byte order mark, with any system's line endings.
-//! Lines and columns match those in an editor. Decoding never fails: invalid bytes are replaced by a marker, which is
-//! an error only outside of comments.
+//! Decodes file bytes into text: UTF-8, or UTF-16 with a byte order mark. Lines and columns match those in an editor.
+//! Invalid bytes are replaced by a marker, which is an error only outside of comments.
 
 use alloc::string::String;
 
@@ -8,49 +7,53 @@ use zeroize::Zeroizing;
 
 /// The marker for invalid bytes. It is a Unicode noncharacter, reserved for internal use by programs.
 pub(super) const NOT_TEXT: char = '\u{fdd0}';
-/// Indicates the encoding at the start of a file. It appears at the start of a later line if files were concatenated.
+/// Appears at the start of a later line if files were concatenated.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The text of a file, with `\n` at the end of each line. It may hold secrets, and is wiped when dropped.
+/// The text of a file, with `\n` in place of `\r\n`. It may hold secrets, and is wiped when dropped.
 pub fn decode(bytes: &[u8]) -> Zeroizing<String> {
-    match *bytes {
-        // A NUL in the first two bytes indicates UTF-16 without a byte order mark.
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => normalize(utf16(bytes, u16::from_le_bytes)),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => normalize(utf16(bytes, u16::from_be_bytes)),
-        _ => normalize(utf8(bytes)),
-    }
-}
-
-fn utf8(bytes: &[u8]) -> impl Iterator<Item = char> + Clone {
-    bytes.utf8_chunks().flat_map(|chunk| {
-        let foreign = (!chunk.invalid().is_empty()).then_some(NOT_TEXT);
-        chunk.valid().chars().chain(foreign)
-    })
-}
-
-fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> impl Iterator<Item = char> + Clone {
-    // An odd byte at the end of a truncated file becomes a lone surrogate, which is invalid too.
-    const LONE_SURROGATE: u16 = 0xd800;
-    let units = bytes.chunks(2).map(move |unit| unit.try_into().map_or(LONE_SURROGATE, number));
-    char::decode_utf16(units).map(|character| character.unwrap_or(NOT_TEXT))
-}
-
-/// Converts each line ending to `\n` and drops byte order marks. A carriage return ends a line if a newline follows it,
-/// or if the text has no newlines at all.
-fn normalize(characters: impl Iterator<Item = char> + Clone) -> Zeroizing<String> {
-    let has_newlines = characters.clone().any(|character| character == '\n');
-    // Allocate the full capacity at once: reallocation would leave copies of secrets in memory.
-    let mut text = Zeroizing::new(String::with_capacity(characters.clone().map(char::len_utf8).sum()));
-    let mut characters = characters.peekable();
-    while let Some(character) = characters.next() {
-        match character {
-            BYTE_ORDER_MARK if text.is_empty() || text.ends_with('\n') => {}
-            '\r' if !has_newlines => text.push('\n'),
-            '\r' if characters.peek() == Some(&'\n') => {}
-            _ => text.push(character),
-        }
+    // Allocate the full capacities at once: reallocation would leave copies of secrets in memory.
+    let mut decoder = encoding_rs::UTF_8.new_decoder();
+    let mut raw =
+        Zeroizing::new(String::with_capacity(decoder.max_utf8_buffer_length(bytes.len()).unwrap_or_default()));
+    let (_, _, has_invalid_bytes) = decoder.decode_to_string(bytes, &mut raw, true);
+    let mark =
+        |character| if has_invalid_bytes && character == char::REPLACEMENT_CHARACTER { NOT_TEXT } else { character };
+    let mut text = Zeroizing::new(String::with_capacity(raw.len()));
+    for piece in raw.split_inclusive('\n') {
+        let (line, ending) = piece.strip_suffix("\r\n").map_or((piece, ""), |line| (line, "\n"));
+        text.extend(line.trim_start_matches(BYTE_ORDER_MARK).chars().map(mark));
+        text.push_str(ending);
     }
     text
+}
+
+/// Why a decoded text must not be parsed. A comment would hide the settings behind it, and an error message would
+/// quote secrets that the parser has not recognized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TextError {
+    /// The line with this number has a NUL byte.
+    #[error("line {0} has a NUL byte, as in UTF-16 without a byte order mark: save the file as UTF-8")]
+    Nul(usize),
+    /// The line with this number continues after a carriage return.
+    #[error("line {0} has a carriage return (CR) without a line feed: save the file with LF or CR LF line endings")]
+    CarriageReturn(usize),
+}
+
+/// Checks that the result of [`decode`] consists of lines of text.
+///
+/// # Errors
+/// Names the first line that is none.
+pub fn check_text(text: &str) -> Result<(), TextError> {
+    for (line, number) in text.lines().zip(1..) {
+        if line.contains('\0') {
+            return Err(TextError::Nul(number));
+        }
+        if line.trim().contains('\r') {
+            return Err(TextError::CarriageReturn(number));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -73,15 +76,28 @@ mod tests {
             ("with a byte order mark", ["\u{feff}", CLEAN].concat().into_bytes()),
             ("with CR LF", windows.clone().into_bytes()),
             ("with both", marked.clone().into_bytes()),
-            ("with CR alone", CLEAN.replace('\n', "\r").into_bytes()),
             ("with CR LF and LF", CLEAN.replacen('\n', "\r\n", 2).into_bytes()),
             ("in UTF-16, little end first", in_utf16(&marked, u16::to_le_bytes)),
             ("in UTF-16, big end first", in_utf16(&marked, u16::to_be_bytes)),
-            ("in UTF-16 without a mark", in_utf16(&windows, u16::to_le_bytes)),
-            ("in UTF-16 without a mark, big end first", in_utf16(&windows, u16::to_be_bytes)),
         ] {
             assert_eq!(*decode(&bytes), CLEAN, "{how}");
         }
+    }
+
+    #[test]
+    fn text_that_would_be_misread_is_refused() {
+        let check = |bytes: &[u8]| check_text(&decode(bytes));
+        assert_eq!(check(&in_utf16(CLEAN, u16::to_le_bytes)), Err(TextError::Nul(1)));
+        assert_eq!(check(&in_utf16(CLEAN, u16::to_be_bytes)), Err(TextError::Nul(1)));
+        assert_eq!(check(b"\xff\xfe\0\0#\0\0\0"), Err(TextError::Nul(1)), "UTF-32");
+        assert_eq!(check(CLEAN.replace('\n', "\r").as_bytes()), Err(TextError::CarriageReturn(1)));
+        assert_eq!(check(b"timeout 5\n# comment\rlease 6s\n"), Err(TextError::CarriageReturn(2)));
+        assert_eq!(check(b"# caf\xe9\r\r\n\rlease 6s\r"), Ok(()));
+    }
+
+    #[test]
+    fn replacement_character_in_a_valid_file_is_kept() {
+        assert_eq!(*decode("secret \"a\u{fffd}\"".as_bytes()), "secret \"a\u{fffd}\"");
     }
 
     #[test]

@@ -85,7 +85,7 @@ pub(crate) enum ControlError {
 }
 
 impl ControlError {
-    pub(crate) const fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Load(error) => error.exit_code(),
             Self::Exists { .. } | Self::SameFile { .. } | Self::Refused(_) => sysexits::REFUSED,

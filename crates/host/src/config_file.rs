@@ -11,8 +11,8 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
 pub use hastmon_core::report::shell::shell_quote;
+use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
 
 use self::snapshot::Snapshot;
 use crate::cli::CommonArgs;
@@ -77,8 +77,9 @@ impl LoadError {
     }
 
     /// The exit code for this error.
-    pub const fn exit_code(&self) -> u8 {
+    pub fn exit_code(&self) -> u8 {
         match self {
+            Self::Unreadable { source, .. } if source.kind() == io::ErrorKind::InvalidData => sysexits::CONFIG,
             Self::Missing { .. } | Self::Unreadable { .. } => sysexits::NOINPUT,
             Self::InvalidNodeName(_) | Self::Invalid { .. } => sysexits::CONFIG,
         }

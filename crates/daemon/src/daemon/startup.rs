@@ -72,7 +72,7 @@ enum StartError {
 }
 
 impl StartError {
-    const fn exit_code(&self) -> u8 {
+    fn exit_code(&self) -> u8 {
         match self {
             Self::Load(error) => error.exit_code(),
             Self::Pidfile(error) => error.exit_code(),

@@ -75,7 +75,6 @@ fn example_parses_the_same_in_every_encoding_and_line_ending() {
     let latin1 = [b"# Gr\xf6\xdfe, \x8a\x95\n", EXAMPLE.as_bytes()].concat();
     for (how, bytes) in [
         ("with a byte order mark and CR LF", ["\u{feff}", &windows].concat().into_bytes()),
-        ("with CR", EXAMPLE.replace('\n', "\r").into_bytes()),
         ("in UTF-16", utf16(u16::to_le_bytes)),
         ("in UTF-16, big end first", utf16(u16::to_be_bytes)),
         ("with a comment in Latin-1", latin1),
@@ -89,6 +88,20 @@ fn example_parses_the_same_in_every_encoding_and_line_ending() {
         damaged.stderr.contains("this is not UTF-8 text") && damaged.stderr.contains("hastmon.conf:2:10"),
         "{damaged:?}"
     );
+}
+
+#[test]
+fn file_that_would_be_misread_is_refused_without_quoting_it() {
+    let files = Files::new();
+    let text = format!("# a comment\nauth {{ secret hunter2hunter2 }}\n{EXAMPLE}");
+    for (bytes, expected) in [
+        (text.encode_utf16().flat_map(u16::to_le_bytes).collect(), "line 1 has a NUL byte, as in UTF-16 without"),
+        (text.replace('\n', "\r").into_bytes(), "line 1 has a carriage return"),
+    ] {
+        let output = files.ctl("dump", &bytes);
+        assert_eq!((output.code, output.stderr.lines().count()), (CONFIG, 1), "{output:?}");
+        assert!(output.stderr.contains(expected), "{output:?}");
+    }
 }
 
 #[test]

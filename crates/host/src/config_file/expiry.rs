@@ -18,7 +18,7 @@ pub fn remove_old_secrets(statedir: &Path, in_effect: &Snapshot) -> Result<(), S
     for name in [PREVIOUS, REPLACED, install::UNDONE] {
         let path = statedir.join(name);
         let age = path.metadata().ok().and_then(|file| file.modified().ok()?.elapsed().ok());
-        let Some(Ok(text)) = (age > Some(SECRET_LIFETIME)).then(|| text_file::read(&path)) else { continue };
+        let Some(Ok(text)) = (age > Some(SECRET_LIFETIME)).then(|| text_file::read_unchecked(&path)) else { continue };
         if secret_words(&text).is_subset(&secret_words(in_effect.text())) {
             continue;
         }

@@ -157,7 +157,7 @@ fn cannot_write(path: &Path) -> impl Fn(io::Error) -> String {
 }
 
 fn read(path: &Path) -> Option<Zeroizing<String>> {
-    path.is_file().then(|| text_file::read(path).ok()).flatten()
+    path.is_file().then(|| text_file::read_unchecked(path).ok()).flatten()
 }
 
 fn directory(path: &Path) -> &Path {

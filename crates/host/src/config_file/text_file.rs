@@ -21,18 +21,31 @@ pub(crate) const fn max_file_size(text_len: usize) -> u64 {
 /// detect that.
 ///
 /// # Errors
-/// If the file cannot be read.
+/// If the file cannot be read, or is no text.
 pub fn read(path: &Path) -> io::Result<Zeroizing<String>> {
+    checked(read_unchecked(path)?)
+}
+
+/// Like [`read`], for a file that is saved or restored instead of parsed.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn read_unchecked(path: &Path) -> io::Result<Zeroizing<String>> {
     read_up_to(File::open(path)?, MAX_FILE_LEN)
 }
 
 /// Reads an included file that may have `max_len` bytes of text. Never blocks, even if the path has just become a pipe.
 ///
 /// # Errors
-/// If the file cannot be read.
+/// If the file cannot be read, or is no text.
 pub fn read_included(path: &Path, max_len: usize) -> io::Result<Zeroizing<String>> {
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
-    read_up_to(open(path, flags, Mode::empty())?.into(), max_len)
+    checked(read_up_to(open(path, flags, Mode::empty())?.into(), max_len)?)
+}
+
+fn checked(text: Zeroizing<String>) -> io::Result<Zeroizing<String>> {
+    config::check_text(&text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok(text)
 }
 
 fn read_up_to(file: File, text_len: usize) -> io::Result<Zeroizing<String>> {
@@ -56,6 +69,6 @@ mod tests {
 
     #[test]
     fn endless_file_is_read_only_up_to_the_limit() {
-        assert!(read(Path::new("/dev/zero")).unwrap().len() > MAX_FILE_LEN);
+        assert!(read_unchecked(Path::new("/dev/zero")).unwrap().len() > MAX_FILE_LEN);
     }
 }

@@ -97,7 +97,7 @@ impl Disk {
             return Ok(self.in_effect.clone());
         }
         let path = self.statedir.join(PREVIOUS);
-        let text = text_file::read(&path);
+        let text = text_file::read_unchecked(&path);
         let text = text.map_err(|error| format!("There is no previous configuration: {}: {error}", path.display()))?;
         Ok(Snapshot::from_text(&text))
     }
