@@ -222,9 +222,8 @@ fn left_running() -> Option<String> {
     first()?;
     crate::sleep(EXIT_GRACE);
     let process = first()?;
-    let words = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-    let words: Vec<_> = words.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
-    Some(format!("{process} ({})", words.join(" ").trim_end()))
+    let words = hastmon_sys::proc::text(process, "cmdline").replace('\0', " ");
+    Some(format!("{process} ({})", words.trim_end()))
 }
 
 impl TestRun<'_> {

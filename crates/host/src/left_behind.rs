@@ -127,8 +127,8 @@ fn stores(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> (BTr
 
 /// Whether a process has the host's root directory. The paths of a process in a container mean other files.
 fn sees_host_files(process: Pid) -> bool {
-    let identity = |path: &str| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    identity(&format!("/proc/{process}/root")) == identity("/")
+    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    identity(&hastmon_sys::proc::path(process, "root")) == identity(Path::new("/"))
 }
 
 /// The paths for the `directory` lines that the Compose stacks among `parts` lack: each stack's own directory, and the

@@ -105,7 +105,7 @@ pub fn find_ancestor(process: Pid, name: &str) -> Option<PathBuf> {
 
 /// The group of a process in version 2.
 fn group_of(process: &str) -> Option<PathBuf> {
-    let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
+    let groups = fs::read_to_string(proc::path(process, "cgroup")).ok()?;
     let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
     Some(version_2()?.join(own))
 }

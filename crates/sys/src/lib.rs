@@ -9,7 +9,6 @@ pub mod files;
 pub mod mounts;
 pub mod place;
 pub mod poll;
-#[cfg(target_os = "linux")]
 pub mod proc;
 pub mod proc_stat;
 pub mod program;

@@ -31,15 +31,15 @@ pub struct Mount {
 /// # Errors
 /// If the host lacks the /proc of Linux.
 pub fn table() -> io::Result<Vec<Mount>> {
-    table_of(Path::new("/proc/self"))
+    table_of("self")
 }
 
-/// All mounts that a process sees, given by its directory in /proc.
+/// All mounts that a process sees.
 ///
 /// # Errors
 /// If the process has exited.
-pub fn table_of(process: &Path) -> io::Result<Vec<Mount>> {
-    let table = fs::read(process.join("mountinfo"))?;
+pub fn table_of(process: impl std::fmt::Display) -> io::Result<Vec<Mount>> {
+    let table = fs::read(crate::proc::path(process, "mountinfo"))?;
     Ok(table.split(|byte| *byte == b'\n').filter_map(read_line).collect())
 }
 

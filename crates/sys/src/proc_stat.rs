@@ -49,12 +49,6 @@ impl<'a> StatLine<'a> {
     }
 }
 
-/// How often a thread has slept, from the text of its `status` file.
-#[must_use]
-pub fn sleeps(status: &str) -> Option<u64> {
-    status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?.trim().parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,13 +2,13 @@
 //! standby. The sockets show them for every kind of server, without a login.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 
 use hastmon_core::config::{Part, Resource, word};
 use hastmon_parts::plugin_of;
+use hastmon_sys::proc;
 use rustix::process::Pid;
 
 /// hastmon itself connects now and then, to read the server's certificate.
@@ -75,11 +75,6 @@ fn is_own_program(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("hastmon"))
 }
 
-fn parent_of(process: i32) -> Option<i32> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
-}
-
 /// `own` are the processes that move with the database.
 pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Option<String> {
     let database = parts.iter().find(|part| part.properties().start_only_promotes)?;
@@ -92,12 +87,11 @@ pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Optio
     let listing = Command::new("ss").arg("-Htxanp").output().ok()?;
     let listing = String::from_utf8_lossy(&listing.stdout);
     let sockets: Vec<Socket<'_>> = listing.lines().filter_map(Socket::parse).collect();
-    let link = |pid: i32, name: &str| fs::read_link(format!("/proc/{pid}/{name}")).ok();
     let mut closed = 0;
     let clients = if let Some(data) = database.data_location() {
         // All processes of such a server work in its data directory.
         let data = Path::new(data).canonicalize().ok()?;
-        let is_server = |pid: i32| link(pid, "cwd").as_ref() == Some(&data);
+        let is_server = |pid: i32| proc::link(pid, "cwd").as_ref() == Some(&data);
         closed = closed_connections(&sockets, is_server);
         local_clients(&sockets, is_server)
     } else {
@@ -107,10 +101,9 @@ pub(super) fn warning(resource: &Resource, parts: &[Part], own: &[Pid]) -> Optio
     };
     let mut programs = BTreeSet::new();
     for pid in clients.into_iter().filter(|pid| Pid::from_raw(*pid).is_some_and(|pid| !own.contains(&pid))) {
-        let Some(program) = link(pid, "exe") else { continue };
-        let program = program.to_string_lossy().trim_end_matches(" (deleted)").to_owned();
+        let Some(program) = proc::program(pid) else { continue };
         // hastmon uses MariaDB's own client program.
-        let parent = parent_of(pid).and_then(|parent| link(parent, "exe")).unwrap_or_default();
+        let parent = proc::status(pid, "PPid").and_then(|parent| proc::link(parent, "exe")).unwrap_or_default();
         let is_hastmon = is_own_program(Path::new(&program)) || is_own_program(&parent);
         if !is_hastmon && !resource.local_paths.iter().any(|path| Path::new(&program).starts_with(path)) {
             programs.insert(program);

@@ -115,7 +115,7 @@ fn by_short_name(path: &Path, work: impl FnOnce(&Path) -> io::Result<()>) -> io:
 
 /// A short name of an open file, on Linux.
 fn name_of(file: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+    hastmon_sys::proc::own_descriptor(file.as_raw_fd())
 }
 
 /// Checks that the other side is the same user. Each side tells the other what to run as root, and the directory may be

@@ -13,6 +13,7 @@ use hastmon_core::config::{Part, ProcessLine};
 use hastmon_core::time::Instant;
 use hastmon_parts::directory::copies;
 use hastmon_parts::footprint::{Footprint, Need, Sign};
+use hastmon_sys::proc;
 use nix::unistd::{Gid, Group, Uid, User};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,7 @@ use super::places::{self, Database, Mounts, head_of, is_disposable};
 use super::signs::Signs;
 use super::usual::{self, HostFiles, is_configuration};
 use super::{host_names, jobs, listeners, needs, real, references};
-use crate::os::{clock, sockets};
+use crate::os::clock;
 
 /// The first inventory reads this many names in each place. Most places have fewer, and most differences show among
 /// them.
@@ -277,7 +278,7 @@ impl Inventory {
     /// zones and keys there.
     fn add_working_directories(&mut self, footprint: &Footprint, reader: &Reader<'_>) {
         for process in footprint.processes.iter().filter(|process| super::sees_host_files(**process)) {
-            let Ok(path) = fs::read_link(format!("/proc/{process}/cwd")) else { continue };
+            let Some(path) = proc::link(process, "cwd") else { continue };
             if path.parent() == Some(Path::new("/var/cache")) && reader.is_own(&path) {
                 self.places.entry(text(&path)).or_default().evidence = Some("the service works in it".into());
             }
@@ -376,9 +377,9 @@ fn named_and_open(
     let mut all = BTreeMap::new();
     for process in footprint.processes.iter().filter(|process| super::sees_host_files(**process)) {
         // Every program inherits the first three descriptors, and some never use them.
-        let open = sockets::descriptors(*process).filter(|(number, _)| *number > 2);
-        let directory = fs::read_link(format!("/proc/{process}/cwd")).map(|path| (path, "the service works in it"));
-        for (path, why) in directory.into_iter().chain(open.map(|(_, path)| (path, "the service has it open"))) {
+        let open = proc::descriptors(process).filter(|(number, _)| *number > 2).flat_map(|(_, link)| link.read_link());
+        let directory = proc::link(process, "cwd").map(|path| (path, "the service works in it"));
+        for (path, why) in directory.into_iter().chain(open.map(|path| (path, "the service has it open"))) {
             if all.len() < MAX_OPEN_FILES && path.is_absolute() && is_wanted(&path) && path.exists() {
                 all.insert(path, why.to_owned());
             }
@@ -399,11 +400,11 @@ fn named_and_open(
 
 /// The names of the users that the service runs as, by their numbers.
 fn service_users(footprint: &Footprint) -> BTreeMap<u32, String> {
-    let running =
-        footprint.processes.iter().filter(|process| super::sees_host_files(**process)).filter_map(|process| {
-            let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-            status.lines().find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().last()?.parse().ok())
-        });
+    let running = footprint
+        .processes
+        .iter()
+        .filter(|process| super::sees_host_files(**process))
+        .filter_map(|process| proc::status(process, "Uid")?.split_whitespace().last()?.parse().ok());
     let running =
         running.collect::<BTreeSet<u32>>().into_iter().filter_map(|uid| User::from_uid(Uid::from_raw(uid)).ok()?);
     let all = footprint.users.iter().filter_map(|name| User::from_name(name).ok()?).chain(running);

@@ -66,8 +66,8 @@ pub(super) fn findings(footprint: &Footprint, parts: &[Part], local: &[PathBuf])
         && all.iter().all(|socket| socket.address.ip().is_loopback());
     let mut programs = BTreeMap::<PathBuf, Vec<Listener>>::new();
     for socket in all {
-        let Ok(program) = std::fs::read_link(format!("/proc/{}/exe", socket.process)) else { continue };
-        programs.entry(program.to_string_lossy().trim_end_matches(" (deleted)").into()).or_default().push(socket);
+        let Some(program) = hastmon_sys::proc::program(socket.process) else { continue };
+        programs.entry(program.into()).or_default().push(socket);
     }
     let mut found = Vec::new();
     for (program, sockets) in programs.iter().filter(|(program, _)| !local.iter().any(|top| program.starts_with(top))) {

@@ -103,7 +103,7 @@ pub fn default_signals_for_children() {
 
 #[cfg(target_os = "linux")]
 fn ignored_signals() -> impl Iterator<Item = i32> {
-    let mask = proc::bits("SigIgn").unwrap_or(0);
+    let mask = proc::bits("thread-self", "SigIgn").unwrap_or(0);
     (1..=LAST_SIGNAL)
         .filter(move |number| mask >> (number - 1) & 1 == 1 && *number != SignalKind::pipe().as_raw_value())
 }
@@ -146,7 +146,7 @@ const NEEDED: [(u32, &str); 8] = [
 /// The capabilities that scripts need but that this process, and thus its children, lack.
 #[cfg(target_os = "linux")]
 pub fn missing_capabilities() -> Vec<&'static str> {
-    let Some(mask) = proc::bits("CapEff") else { return Vec::new() };
+    let Some(mask) = proc::bits("thread-self", "CapEff") else { return Vec::new() };
     NEEDED.into_iter().filter(|(number, _)| mask >> number & 1 == 0).map(|(_, name)| name).collect()
 }
 
@@ -182,12 +182,12 @@ pub fn is_group_alive(group: Pid) -> bool {
 /// been reparented and its exit is still to be reported.
 #[cfg(target_os = "linux")]
 pub fn has_children_of_this_program() -> bool {
-    let Ok(own) = std::fs::read_link("/proc/self/exe") else { return false };
+    let Some(own) = proc::link("self", "exe") else { return false };
     let is_child =
         |process: Pid| proc::stat(process).ok().flatten().is_some_and(|stat| stat.parent == getpid().as_raw_pid());
     let is_meant = |process: Pid| {
         // An exiting process no longer has an executable.
-        std::fs::read_link(format!("/proc/{process}/exe"))
+        std::fs::read_link(proc::path(process, "exe"))
             .map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |program| program == own)
     };
     proc::all().into_iter().flatten().flatten().any(|process| is_child(process) && is_meant(process))

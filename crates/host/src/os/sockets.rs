@@ -1,4 +1,4 @@
-//! Lists the descriptors and the listening sockets of other processes. Systems without the /proc of Linux list none.
+//! Lists the listening sockets of other processes. Systems without the /proc of Linux list none.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use hastmon_sys::proc;
 use rustix::process::Pid;
 
 /// The states in /proc/net of a TCP socket that listens, and of a UDP socket that is not connected.
@@ -27,17 +28,12 @@ pub struct Listener {
     pub address: SocketAddr,
 }
 
-/// The descriptors of a process, each with the target of its link.
-pub fn descriptors(process: Pid) -> impl Iterator<Item = (i32, PathBuf)> {
-    let entries = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-    entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path().read_link().ok()?)))
-}
-
 /// The sockets on which these processes accept clients.
 pub fn listeners(processes: &[Pid]) -> Vec<Listener> {
     let mut owners = BTreeMap::new();
     for process in processes {
-        for (descriptor, target) in descriptors(*process) {
+        for (descriptor, link) in proc::descriptors(process) {
+            let Ok(target) = link.read_link() else { continue };
             owners.entry(target).or_insert((*process, descriptor));
         }
     }

@@ -214,7 +214,7 @@ pub(super) fn check_permission() -> Result<(), String> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    match hastmon_sys::proc::bits("CapEff") {
+    match hastmon_sys::proc::bits("thread-self", "CapEff") {
         Some(bits) if bits & NEEDED != NEEDED => Err(format!(
             "{CAPABILITIES_HINT}: root lacks one here; check CapabilityBoundingSet= of hastmon's unit, or the container's settings"
         )),

@@ -197,7 +197,7 @@ fn rootless_engines() -> BTreeSet<(u32, &'static str)> {
             b"conmon\n" => "podman",
             _ => return None,
         };
-        let uid = std::fs::metadata(format!("/proc/{process}")).ok()?.uid();
+        let uid = proc::path(process, "").metadata().ok()?.uid();
         (uid != 0).then_some((uid, engine))
     };
     proc::all().into_iter().flatten().flatten().filter_map(engine_of).collect()

@@ -92,7 +92,7 @@ fn kill_users(minor: u32) -> Result<(), String> {
 /// Whether a thread of the kernel's NFS server waits for a disk.
 fn has_blocked_nfs_thread() -> Result<bool, String> {
     for pid in proc::all().map_err(|error| format!("cannot list the processes: {error}"))?.flatten() {
-        let text = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+        let text = fs::read(proc::path(pid, "stat")).unwrap_or_default();
         if StatLine::parse(&text).is_some_and(|stat| stat.name == b"nfsd" && stat.state == b'D') {
             return Ok(true);
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) use hastmon_sys::mounts::table;
 use hastmon_sys::mounts::{Mount, table_of};
+use hastmon_sys::proc;
 use rustix::fs::{Mode, OFlags, getxattr, major, minor};
 use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, mount_change};
@@ -14,7 +15,7 @@ use rustix::process::Pid;
 
 use super::disks;
 use super::note::{MountRecord, RecordedMount};
-use super::users::{self, name, processes};
+use super::users::{self, processes};
 
 pub(super) use super::users::unfinished_command;
 
@@ -158,7 +159,7 @@ fn ids_with_copies(mounts: &[Mount]) -> HashSet<u64> {
 
 /// The mounts of all mount namespaces that have a process.
 fn all_mounts() -> impl Iterator<Item = Mount> {
-    namespaces().into_iter().flat_map(|process| table_of(&process).unwrap_or_default())
+    namespaces().into_iter().flat_map(|process| table_of(process).unwrap_or_default())
 }
 
 /// The processes that a stop may terminate because they use one of these mounts, each with its PID and name.
@@ -344,7 +345,7 @@ fn mounted_in_namespace(device: &str) -> Option<String> {
     let disk = disk(device);
     namespaces().iter().find_map(|process| {
         let location = describe_mount(&table_of(process).ok()?, device, disk)?;
-        Some(format!("{location} in the mount namespace of process {}", name(process)))
+        Some(format!("{location} in the mount namespace of process {}", proc::name(process)))
     })
 }
 
@@ -356,9 +357,9 @@ fn describe_mount(table: &[Mount], device: &str, disk: Option<(u32, u32)>) -> Op
 }
 
 /// One process of each mount namespace.
-fn namespaces() -> Vec<PathBuf> {
+fn namespaces() -> Vec<Pid> {
     let mut seen = HashSet::new();
-    processes().filter(|process| fs::read_link(process.join("ns/mnt")).is_ok_and(|space| seen.insert(space))).collect()
+    processes().filter(|process| proc::link(process, "ns/mnt").is_some_and(|space| seen.insert(space))).collect()
 }
 
 #[cfg(test)]

@@ -38,15 +38,16 @@ impl HeldFile {
 /// The mount id of a file for which statx(2) has none: before Linux 5.8, and on XFS that has been shut down.
 fn mount_id(link: &Path) -> Option<u64> {
     let file = open(link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
-    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).ok()?;
+    let info = proc::text("self", &format!("fdinfo/{}", file.as_raw_fd()));
     info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim().parse().ok()
 }
 
 /// One matching file of a process: its working or root directory, its program, or an open or mapped file.
-fn held(process: &Path, matches: impl Fn(&HeldFile) -> bool) -> Option<PathBuf> {
-    let own = ["cwd", "root", "exe"].map(|name| process.join(name));
-    let files = ["fd", "map_files"].into_iter().filter_map(|name| fs::read_dir(process.join(name)).ok());
-    let mut all = own.into_iter().chain(files.flatten().flatten().map(|entry| entry.path()));
+fn held(process: Pid, matches: impl Fn(&HeldFile) -> bool) -> Option<PathBuf> {
+    let own = ["cwd", "root", "exe"].map(|name| proc::path(process, name));
+    let mapped = fs::read_dir(proc::path(process, "map_files")).into_iter().flatten().flatten();
+    let open = proc::descriptors(process).map(|(_, link)| link);
+    let mut all = own.into_iter().chain(open).chain(mapped.map(|entry| entry.path()));
     all.find(|link| HeldFile::behind(link).is_some_and(|file| matches(&file))).and_then(|link| fs::read_link(link).ok())
 }
 
@@ -54,7 +55,7 @@ fn held(process: &Path, matches: impl Fn(&HeldFile) -> bool) -> Option<PathBuf> 
 /// processes.
 pub(super) fn describe(matches: impl Fn(&HeldFile) -> bool) -> Vec<String> {
     let with_path =
-        |process: PathBuf| Some(format!("process {} has {}", name(&process), held(&process, &matches)?.display()));
+        |process| Some(format!("process {} has {}", proc::name(process), held(process, &matches)?.display()));
     processes().filter_map(with_path).collect()
 }
 
@@ -62,28 +63,24 @@ pub(super) fn describe(matches: impl Fn(&HeldFile) -> bool) -> Vec<String> {
 pub(super) fn to_end(matches: impl Fn(&HeldFile) -> bool) -> Vec<(Pid, String)> {
     let parent = |pid: &Pid| Pid::from_raw(proc::stat(pid).ok()??.parent);
     let ancestors: Vec<Pid> = std::iter::successors(Some(getpid()), parent).take(MOST_ANCESTORS).collect();
-    let others = proc::all().into_iter().flatten().flatten().filter(|pid| !pid.is_init() && !ancestors.contains(pid));
-    let is_user = |pid: &Pid| {
-        let process = Path::new("/proc").join(pid.to_string());
-        held(&process, &matches).is_some() && !is_hastmon(&process)
-    };
+    let others = processes().filter(|pid| !pid.is_init() && !ancestors.contains(pid));
+    let is_user = |pid: &Pid| held(*pid, &matches).is_some() && !is_hastmon(*pid);
     others.filter(is_user).map(|pid| (pid, proc::name(pid))).collect()
 }
 
 /// Whether a process runs this program, or another version of it.
-fn is_hastmon(process: &Path) -> bool {
-    let program = |process: &Path| fs::metadata(process.join("exe")).ok().map(|file| (file.dev(), file.ino()));
-    fs::read_to_string(process.join("comm")).is_ok_and(|name| name.trim_end() == "hastmon")
-        || program(process).is_some_and(|other| Some(other) == program(Path::new("/proc/self")))
+fn is_hastmon(process: Pid) -> bool {
+    let identity = |program: PathBuf| fs::metadata(program).ok().map(|file| (file.dev(), file.ino()));
+    proc::text(process, "comm").trim_end() == "hastmon"
+        || identity(proc::path(process, "exe")).is_some_and(|other| Some(other) == identity(proc::path("self", "exe")))
 }
 
 /// A `mount` or `umount` of this directory that has not returned. A killed one stays in the kernel until its write-back
 /// is done, which is the only trace of a network file system at that time.
 pub(super) fn unfinished_command(directory: &Path) -> Option<String> {
-    let namespace = |process: &Path| fs::read_link(process.join("ns/mnt")).ok();
-    let ours = namespace(Path::new("/proc/self"));
-    let works_on_it = |process: &PathBuf| {
-        let command = fs::read_to_string(process.join("comm")).unwrap_or_default();
+    let ours = proc::link("self", "ns/mnt");
+    let works_on_it = |process: &Pid| {
+        let command = proc::text(process, "comm");
         // Helpers have names such as umount.nfs. FUSE servers keep the name of their mount helper, so those are left
         // out.
         if !matches!(command.trim_end().split_once('.'), Some(("umount", _)))
@@ -91,18 +88,13 @@ pub(super) fn unfinished_command(directory: &Path) -> Option<String> {
         {
             return false;
         }
-        let line = fs::read(process.join("cmdline")).unwrap_or_default();
+        let line = fs::read(proc::path(process, "cmdline")).unwrap_or_default();
         let mut words = line.split(|byte| *byte == 0).map(|word| Path::new(std::ffi::OsStr::from_bytes(word)));
-        words.any(|word| word == directory) && namespace(process) == ours
+        words.any(|word| word == directory) && proc::link(process, "ns/mnt") == ours
     };
-    processes().find(works_on_it).map(|process| name(&process))
+    processes().find(works_on_it).map(proc::name)
 }
 
-pub(super) fn processes() -> impl Iterator<Item = PathBuf> {
-    proc::all().into_iter().flatten().flatten().map(|process| Path::new("/proc").join(process.to_string()))
-}
-
-/// Number and name of a process: `1234 (nginx)`.
-pub(super) fn name(process: &Path) -> String {
-    proc::name(process.file_name().unwrap_or_default().display())
+pub(super) fn processes() -> impl Iterator<Item = Pid> {
+    proc::all().into_iter().flatten().flatten()
 }

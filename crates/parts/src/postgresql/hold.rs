@@ -35,7 +35,7 @@ impl Hold {
     }
 
     pub(super) fn describe(&self, resource: &str, node: &str) -> String {
-        if files::text(format!("/proc/{}/comm", self.pid).as_ref()).starts_with("hastmonctl") {
+        if hastmon_sys::proc::text(self.pid, "comm").starts_with("hastmonctl") {
             return format!("now {}", self.progress);
         }
         format!("interrupted while {}; run on {node}: hastmonctl postgresql continue {resource}", self.progress)

@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::proc;
 use hastmon_sys::proc_stat::StatLine;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
@@ -62,18 +63,18 @@ impl Postmaster {
 
     /// Whether the kernel shows the postmaster in the call with which it waits for connections. Some kernels hide that.
     pub(super) fn awaits_connections(&self) -> bool {
-        let place = files::text(&proc_file(self.pid, "wchan"));
+        let place = proc::text(self.pid, "wchan");
         ["select", "epoll", "ep_poll"].iter().any(|name| place.contains(name))
     }
 
     /// How often the postmaster has slept. Zero if the kernel does not say.
     pub(super) fn sleeps(&self) -> u64 {
-        hastmon_sys::proc_stat::sleeps(&files::text(&proc_file(self.pid, "status"))).unwrap_or_default()
+        proc::sleeps(self.pid).unwrap_or_default()
     }
 
     /// Whether the newest child has set its title. A backend does that once it has read its client's first message.
     pub(super) fn has_started_newest_child(&self) -> bool {
-        children(self.pid).pop().is_some_and(|pid| files::text(&proc_file(pid, "cmdline")).starts_with("postgres: "))
+        proc::children(self.pid).pop().is_some_and(|pid| proc::text(pid, "cmdline").starts_with("postgres: "))
     }
 
     /// Kills the postmaster and the children that the kernel lists for it.
@@ -131,19 +132,20 @@ pub(super) fn among(instance: &Instance, pids: &[i32]) -> Vec<Pid> {
 
 /// The server's process of one kind, and the rest of its title.
 pub(super) fn titled(instance: &Instance, kind: &str) -> Option<(Pid, String)> {
-    of_server(instance).ok()?.into_iter().find_map(|pid| {
-        Some((pid, files::text(&proc_file(pid, "cmdline")).split_once(&format!(": {kind} "))?.1.to_owned()))
-    })
+    of_server(instance)
+        .ok()?
+        .into_iter()
+        .find_map(|pid| Some((pid, proc::text(pid, "cmdline").split_once(&format!(": {kind} "))?.1.to_owned())))
 }
 
 /// Whether the title of a backend shows a wait for a lock.
 pub(super) fn waits_for_lock(pid: Pid) -> bool {
-    files::text(&proc_file(pid, "cmdline")).trim_end_matches([' ', '\0']).ends_with(" waiting")
+    proc::text(pid, "cmdline").trim_end_matches([' ', '\0']).ends_with(" waiting")
 }
 
 /// Whether a process has a WAL file open.
 pub(super) fn reads_wal(pid: Pid) -> bool {
-    let mut open = files::entries(&proc_file(pid, "fd")).flat_map(fs::read_link);
+    let mut open = proc::descriptors(pid).flat_map(|(_, link)| link.read_link());
     open.any(|path| segment_start(files::name(&path), 1).is_some())
 }
 
@@ -160,9 +162,11 @@ pub(super) fn remove_stale_locks(instance: &Instance) -> Result<(), String> {
     if names_no_process(files::text(&own_lock).as_bytes()) {
         return files::remove(&own_lock);
     }
-    let Some(old) = Postmaster::recorded(instance).filter(|old| proc_file(old.pid, "").exists()) else { return Ok(()) };
-    let is_hidden = fs::read_link(proc_file(old.pid, "cwd")).is_err_and(|why| why.kind() != ErrorKind::NotFound);
-    if is_hidden && is_postgres(old.pid) && !files::text(&proc_file(old.pid, "cmdline")).is_empty() {
+    let Some(old) = Postmaster::recorded(instance).filter(|old| proc::path(old.pid, "").exists()) else {
+        return Ok(());
+    };
+    let is_hidden = fs::read_link(proc::path(old.pid, "cwd")).is_err_and(|why| why.kind() != ErrorKind::NotFound);
+    if is_hidden && is_postgres(old.pid) && !proc::text(old.pid, "cmdline").is_empty() {
         return Ok(());
     }
     let socket_lock = old.socket.map(|socket| PathBuf::from(format!("{}.lock", socket.display())));
@@ -179,7 +183,7 @@ fn names_no_process(lock: &[u8]) -> bool {
 /// Whether PostgreSQL would refuse to replace this lock file although no server has it: the file lacks a PID, or names
 /// a process that has exited and is not reaped.
 pub(super) fn is_abandoned(lock: &[u8]) -> bool {
-    owner_of(lock).is_none_or(|pid| files::text(&proc_file(pid, "status")).contains("\nState:\tZ"))
+    owner_of(lock).is_none_or(|pid| proc::status(pid, "State").is_some_and(|state| state.starts_with('Z')))
 }
 
 /// The PID in a lock file. That of a server in single-user mode is negative.
@@ -188,8 +192,8 @@ fn owner_of(lock: &[u8]) -> Option<Pid> {
 }
 
 fn matching(wanted: impl Fn(Pid) -> bool) -> Result<Vec<Pid>, String> {
-    let all = fs::read_dir("/proc").map_err(files::cannot("read", Path::new("/proc")))?;
-    Ok(all.flatten().filter_map(|entry| parse_pid(entry.file_name().to_str()?)).filter(|pid| wanted(*pid)).collect())
+    let all = proc::all().map_err(files::cannot("read", Path::new("/proc")))?;
+    Ok(all.flatten().filter(|pid| wanted(*pid)).collect())
 }
 
 /// The marks by which a server's processes are recognized without reading its disk.
@@ -206,7 +210,7 @@ impl Server {
     }
 
     pub(super) fn has(&self, pid: Pid) -> bool {
-        fs::metadata(proc_file(pid, "")).is_ok_and(|process| process.uid() == self.uid)
+        fs::metadata(proc::path(pid, "")).is_ok_and(|process| process.uid() == self.uid)
             && (links_to(pid, "fd/0", &self.input) || (links_to(pid, "cwd", &self.data) && is_postgres(pid)))
             && is_on_this_host(pid)
     }
@@ -217,26 +221,20 @@ impl Server {
 }
 
 pub(super) fn kill_with_children(pid: Pid) {
-    let children = children(pid);
+    let children = proc::children(pid);
     signal(&[pid], Signal::KILL);
     signal(&children, Signal::KILL);
 }
 
-/// The children of a process, oldest first. Some kernels list none.
-fn children(pid: Pid) -> Vec<Pid> {
-    files::text(&proc_file(pid, &format!("task/{pid}/children"))).split_whitespace().filter_map(parse_pid).collect()
-}
-
 /// Whether a process has exited or has a pending SIGKILL. It then never leaves the kernel again.
 pub(super) fn is_killed(pid: Pid) -> bool {
-    let status = files::text(&proc_file(pid, "status"));
-    let pending = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok());
-    pending.is_some_and(|mask| mask & (1 << (Signal::KILL.as_raw() - 1)) != 0) || !proc_file(pid, "").exists()
+    let pending = proc::bits(pid, "ShdPnd");
+    pending.is_some_and(|mask| mask & (1 << (Signal::KILL.as_raw() - 1)) != 0) || !proc::path(pid, "").exists()
 }
 
 /// Whether a process, which may be a zombie, has waited for a child. The kernel then adds the child's page faults to it.
 pub(super) fn has_reaped_a_child(pid: Pid) -> bool {
-    let text = files::text(&proc_file(pid, "stat"));
+    let text = proc::text(pid, "stat");
     let Some(stat) = StatLine::parse(text.as_bytes()) else { return false };
     stat.child_faults().is_some_and(|faults| faults != 0)
 }
@@ -247,21 +245,17 @@ fn is_on_this_host(pid: Pid) -> bool {
 }
 
 fn shares_namespace(pid: Pid, link: &str) -> bool {
-    fs::read_link(proc_file(pid, link)).ok() == fs::read_link(Path::new("/proc/thread-self").join(link)).ok()
+    proc::link(pid, link) == proc::link("thread-self", link)
 }
 
 fn is_postgres(pid: Pid) -> bool {
-    matches!(files::text(&proc_file(pid, "comm")).trim_end(), "postgres" | "postmaster")
+    matches!(proc::text(pid, "comm").trim_end(), "postgres" | "postmaster")
 }
 
 /// Compares names only, because the disk may hang.
 fn links_to(pid: Pid, link: &str, path: &Path) -> bool {
-    fs::read_link(proc_file(pid, link))
-        .is_ok_and(|target| target.to_string_lossy().trim_end_matches(" (deleted)") == path.to_string_lossy())
-}
-
-fn proc_file(pid: Pid, name: &str) -> PathBuf {
-    format!("/proc/{pid}/{name}").into()
+    proc::link(pid, link)
+        .is_some_and(|target| target.to_string_lossy().trim_end_matches(" (deleted)") == path.to_string_lossy())
 }
 
 fn parse_pid(text: &str) -> Option<Pid> {

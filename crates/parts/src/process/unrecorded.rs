@@ -65,11 +65,10 @@ mod search {
     /// All live processes of all hastmon programs.
     pub(super) fn all() -> io::Result<Vec<FoundProcess>> {
         // Skip other PID namespaces: a container may run its own hastmon with the same names.
-        let space = |process: &str| fs::read_link(format!("/proc/{process}/ns/pid")).ok();
-        let own = space("self");
+        let own = hastmon_sys::proc::link("self", "ns/pid");
         let found = |entry: ProcessEntry| {
             let record = table::variable(entry.process, RECORD_VARIABLE)?.into();
-            (space(&entry.process.to_string()) == own).then_some(FoundProcess { record, entry })
+            (hastmon_sys::proc::link(entry.process, "ns/pid") == own).then_some(FoundProcess { record, entry })
         };
         Ok(table::all()?.into_iter().filter_map(found).collect())
     }

@@ -1,9 +1,9 @@
 //! Tells a server that works on a slow command from one that is frozen. Neither answers.
 
-use std::fs;
 use std::time::Duration;
 
-use hastmon_sys::proc_stat::{StatLine, sleeps};
+use hastmon_sys::proc;
+use hastmon_sys::proc_stat::StatLine;
 use rustix::process::Pid;
 
 use super::instance::HUNG_AFTER;
@@ -20,11 +20,9 @@ pub(super) struct Usage {
 impl Usage {
     /// Returns `None` without the /proc of Linux.
     pub(super) fn of(main: Pid) -> Option<Self> {
-        let pid = main.as_raw_pid();
-        let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/task/{pid}/{file}")).ok();
-        let (stat, status) = (read("stat")?, read("status")?);
+        let stat = proc::text(main, &format!("task/{main}/stat"));
         let ticks = StatLine::parse(stat.as_bytes())?.ticks()?;
-        Some(Self { ticks, waits: sleeps(&status)? })
+        Some(Self { ticks, waits: proc::sleeps(main)? })
     }
 }
 

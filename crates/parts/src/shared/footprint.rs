@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use hastmon_config::Part;
+use hastmon_sys::proc;
 use rustix::process::Pid;
 
 /// The declared data and the processes of one part.
@@ -37,7 +38,7 @@ impl Footprint {
         let has_containers = matches!(part.plain(), Part::Compose(_));
         self.container_settings.extend(if has_containers { own.settings.clone() } else { own.container_settings });
         self.positions.extend(own.processes.iter().map(|process| (process.as_raw_nonzero().get(), position)));
-        self.markers.extend(own.processes.first().map(|process| format!("/proc/{process}").into()));
+        self.markers.extend(own.processes.first().map(|process| proc::path(process, "")));
         self.markers.extend(own.markers);
         self.stores.extend(own.stores);
         self.settings.extend(own.settings);
@@ -110,11 +111,11 @@ pub fn written_files(process: Pid) -> Vec<(PathBuf, std::fs::Metadata)> {
     /// The link of a descriptor has this mode bit if it is open for writing.
     const WRITABLE: u32 = 0o200;
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten() {
-        let is_output = entry.file_name() == "1" || entry.file_name() == "2";
+    for (number, link) in proc::descriptors(process) {
+        let is_output = number == 1 || number == 2;
         if !is_output
-            && entry.metadata().is_ok_and(|link| link.mode() & WRITABLE != 0)
-            && let (Ok(path), Ok(file)) = (entry.path().read_link(), entry.path().metadata())
+            && link.symlink_metadata().is_ok_and(|link| link.mode() & WRITABLE != 0)
+            && let (Ok(path), Ok(file)) = (link.read_link(), link.metadata())
             && file.is_file()
             && file.nlink() > 0
         {

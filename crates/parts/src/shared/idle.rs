@@ -34,7 +34,7 @@ impl Idle {
     /// Records that the step has found nothing to do for as long as these processes run.
     pub(crate) fn enter(&mut self, pids: &[i32]) {
         if self.is_quiet {
-            self.processes = pids.iter().map(|pid| File::open(format!("/proc/{pid}/stat")).ok()).collect();
+            self.processes = pids.iter().map(|pid| File::open(hastmon_sys::proc::path(pid, "stat")).ok()).collect();
         }
     }
 

@@ -3,6 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::{fs, io};
 
+use hastmon_sys::proc;
 use hastmon_sys::proc_stat::StatLine;
 use rustix::process::Pid;
 
@@ -44,9 +45,8 @@ fn find(name: &str, known: Option<Pid>) -> Step<Pid> {
     {
         return Ok(pid);
     }
-    let entries = fs::read_dir("/proc").map_err(|error| Outcome::from_error("cannot read /proc", &error))?;
-    let pids: Vec<Pid> =
-        entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)).collect();
+    let entries = proc::all().map_err(|error| Outcome::from_error("cannot read /proc", &error))?;
+    let pids: Vec<Pid> = entries.flatten().collect();
     let mut stopped = None;
     // Reading the arguments of an unrelated, stuck process can hang, so that is the last resort.
     for read_arguments in [false, true] {
@@ -71,7 +71,7 @@ const fn is_running(state: u8) -> bool {
 
 /// The state letter of the process, if it has this name.
 fn state(pid: Pid, name: &str, read_arguments: bool) -> Step<Option<u8>> {
-    let (name, path) = (name.as_bytes(), |file| format!("/proc/{}/{file}", pid.as_raw_nonzero()));
+    let (name, path) = (name.as_bytes(), |file| proc::path(pid, file));
     let stat = or_empty(fs::read(path("stat")))?;
     let Some(StatLine { name: comm, state, .. }) = StatLine::parse(&stat) else { return Ok(None) };
     let is_named = |file: &[u8]| file == name || file.rsplit(|&byte| byte == b'/').next() == Some(name);

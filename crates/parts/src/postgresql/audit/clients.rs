@@ -118,7 +118,7 @@ fn list_databases(
 /// Ends the logins of other nodes that wait for a lock. Those nodes give up and try again, but each backend would stay.
 fn end_waiting_logins(connection: &mut Connection) -> Result<(), String> {
     for pid in connection.query(WAITING_LOGINS)?.concat() {
-        let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let title = hastmon_sys::proc::text(&pid, "cmdline");
         if title.contains(&format!(" {ROLE} {USUAL_DATABASE} ")) {
             connection.query(&format!("SELECT pg_terminate_backend({pid})"))?;
         }

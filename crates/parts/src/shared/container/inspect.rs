@@ -227,7 +227,7 @@ fn health_check_of(value: &Value) -> Vec<String> {
 fn state_of(value: &Value) -> State {
     let number = |pointer: &str| value.pointer(pointer).and_then(Value::as_i64);
     // An engine notices an exit late, or never if its runtime hangs.
-    let has_process = number("/State/Pid").is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists());
+    let has_process = number("/State/Pid").is_some_and(|pid| hastmon_sys::proc::path(pid, "").exists());
     match text(value, "/State/Status") {
         "created" | "configured" | "initialized" => State::Created,
         "restarting" => State::Restarting,

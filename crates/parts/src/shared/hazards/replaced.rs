@@ -1,7 +1,8 @@
 //! Finds a program or library that a server still runs although its file was replaced or removed. Only Linux shows that.
 
-use std::fs;
 use std::path::Path;
+
+use hastmon_sys::proc;
 
 /// The child processes that one round examines, so that its cost does not grow with the number of sessions.
 const CHILDREN_PER_ROUND: usize = 2;
@@ -34,8 +35,8 @@ impl Replaced {
     }
 
     fn used_by_children(&mut self, pid: &str) -> Option<String> {
-        let listed = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-        let mut children: Vec<u32> = listed.split_whitespace().flat_map(str::parse).collect();
+        let mut children: Vec<u32> =
+            proc::children(pid).iter().map(|child| child.as_raw_pid().unsigned_abs()).collect();
         // Downward, so that new sessions cannot keep the search from the old ones.
         children.sort_unstable_by_key(|child| self.next_child.wrapping_sub(*child));
         for child in children.into_iter().take(CHILDREN_PER_ROUND) {
@@ -51,8 +52,7 @@ impl Replaced {
 
 /// A program or library that the process runs, and whose file has been replaced or removed.
 pub(crate) fn used_by(pid: &str) -> Option<String> {
-    let maps = fs::read(format!("/proc/{pid}/maps")).ok()?;
-    String::from_utf8_lossy(&maps).lines().find_map(replaced_code).map(str::to_owned)
+    proc::text(pid, "maps").lines().find_map(replaced_code).map(str::to_owned)
 }
 
 /// The path in a line of `/proc/PID/maps`, if the line maps code whose file is gone.
