@@ -7,7 +7,7 @@ use alloc::string::{String, ToString as _};
 use super::lexer::is_bare;
 use super::params::{self, Scope};
 use super::text::NOT_TEXT;
-use crate::time::Duration;
+use crate::time::{Duration, seconds};
 
 /// Quotes a word if that is needed for it to be parsed as a value.
 pub fn quote(word: &str) -> Cow<'_, str> {
@@ -23,7 +23,7 @@ pub(super) fn in_quotes(word: &str) -> String {
 
 /// Formats a duration in the largest unit that gives a whole number: `500ms`, `90s`, `2m`, `1h`. Above one second it
 /// uses a fraction instead of milliseconds: `1.5s`. Anything below a millisecond is dropped.
-pub(super) fn format_duration(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
     let (unit_ms, unit) = match ms {
         0 => (1000, "s"),
@@ -31,10 +31,7 @@ pub(super) fn format_duration(duration: Duration) -> String {
         _ if ms.is_multiple_of(60_000) => (60_000, "m"),
         _ if ms.is_multiple_of(1000) => (1000, "s"),
         1..1000 => (1, "ms"),
-        _ => {
-            let text = format!("{}.{:03}", ms / 1000, ms % 1000);
-            return format!("{}s", text.trim_end_matches('0'));
-        }
+        _ => return format!("{}s", seconds(duration)),
     };
     format!("{}{unit}", ms / unit_ms)
 }
@@ -44,6 +41,11 @@ pub(super) fn format_size(bytes: u64) -> String {
     let units = [(30, "G"), (20, "M"), (10, "k")];
     let whole = units.into_iter().find(|(shift, _)| bytes != 0 && bytes.is_multiple_of(1 << shift));
     whole.map_or_else(|| bytes.to_string(), |(shift, unit)| format!("{}{unit}", bytes >> shift))
+}
+
+/// Formats each byte as two lowercase hexadecimal digits.
+pub fn hex(bytes: impl IntoIterator<Item = u8>) -> String {
+    bytes.into_iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Whether this is a control character (C0, DEL, C1), or another one that changes the direction or ends a line.

@@ -1,6 +1,8 @@
 //! Time types for the state machines. The current time is always passed in as an argument; this crate never reads a
 //! clock.
 
+use alloc::format;
+use alloc::string::String;
 use core::fmt;
 use core::ops::{Add, Sub};
 pub use core::time::Duration;
@@ -65,6 +67,23 @@ impl fmt::Display for HumanDuration {
             span => write!(f, "{span:.*?}", f.precision().unwrap_or(1)),
         }
     }
+}
+
+/// Formats an age in a single coarse unit, rounded down.
+pub fn roughly(span: Duration) -> String {
+    let s = span.as_secs();
+    match s {
+        0..60 => format!("{s} s"),
+        60..3600 => format!("{} min", s / 60),
+        3600..172_800 => format!("{} h", s / 3600),
+        _ => format!("{} d", s / 86_400),
+    }
+}
+
+/// The number of seconds without a unit, with a fraction only where there is one.
+pub fn seconds(span: Duration) -> String {
+    let text = format!("{}.{:03}", span.as_secs(), span.subsec_millis());
+    text.trim_end_matches('0').trim_end_matches('.').into()
 }
 
 /// How long to set a timer whose clock may be slewed, if `left` remains on the unslewed clock. The result is a tenth
@@ -155,9 +174,15 @@ mod tests {
     }
 
     #[test]
+    fn seconds_have_a_fraction_only_when_needed() {
+        let all = [1000, 60_000, 500, 1250, 10_010, 25].map(|ms| seconds(Duration::from_millis(ms)));
+        assert_eq!(all, ["1", "60", "0.5", "1.25", "10.01", "0.025"]);
+    }
+
+    #[test]
     fn human_duration_omits_fractions_of_a_millisecond() {
-        let display = |us| alloc::format!("{}", HumanDuration(Duration::from_micros(us)));
+        let display = |us| format!("{}", HumanDuration(Duration::from_micros(us)));
         assert_eq!([0, 292, 1_999, 12_345, 3_412_000].map(display), ["<1ms", "<1ms", "1ms", "12ms", "3.4s"]);
-        assert_eq!(alloc::format!("{:.0}", HumanDuration(Duration::from_millis(40_200))), "40s");
+        assert_eq!(format!("{:.0}", HumanDuration(Duration::from_millis(40_200))), "40s");
     }
 }

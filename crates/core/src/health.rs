@@ -97,7 +97,7 @@ impl ProbeReport {
         self.state != ProbeState::Passing && self.last_attempt_failed
     }
 
-    /// A failure in one clause, such as "check http://127.0.0.1/ fails: HTTP 503 after 12 ms".
+    /// A failure in one clause, such as "check http://127.0.0.1/ fails: HTTP 503 after 12ms".
     pub(crate) fn failure(&self) -> Message {
         self.error.iter().fold(public!("{} {} fails", self.kind, self.name), |head, error| head + ": " + error.clone())
     }
@@ -291,8 +291,8 @@ impl ProbeTracker {
             ProbeTarget::Http(http) => format!("{} {:?}", http.url, http.host),
             _ => String::new(),
         };
-        let [high, low, ..]: [u8; 32] = Sha256::digest(arguments).into();
-        format!("{} {} {high:02x}{low:02x}", self.report.kind, self.probe.target)
+        let digest = crate::config::hex(Sha256::digest(arguments).into_iter().take(2));
+        format!("{} {} {digest}", self.report.kind, self.probe.target)
     }
 
     /// Whether the first result is still worth waiting for.

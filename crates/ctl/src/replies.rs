@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use hastmon_core::time::seconds;
 use hastmon_core::types::ErrorCode;
 use hastmon_core::wire::reply::{Entry, PauseReply, Reply, ResourceStatus, RoleReply, StatusReply};
 use hastmon_host::os::{log as log_sink, sysexits};
@@ -148,12 +149,6 @@ pub(crate) fn write_status(text: &mut String, status: &ResourceStatus) -> std::f
     writeln!(text)
 }
 
-/// Seconds as hastmon 0.3 wrote them, with a fraction only where there is one.
-pub(crate) fn seconds(span: Duration) -> String {
-    let text = format!("{}.{:03}", span.as_secs(), span.subsec_millis());
-    text.trim_end_matches('0').trim_end_matches('.').to_string()
-}
-
 pub(crate) fn exit_code_of<T>(entries: &[Entry<T>]) -> u8 {
     if entries.iter().all(|entry| entry.outcome.is_ok()) { sysexits::OK } else { sysexits::REFUSED }
 }
@@ -176,14 +171,6 @@ mod tests {
             "resource wep was removed from this node's configuration and is being stopped"
         );
         assert!(message(&["x"; 1000]).ends_with("x, x and 980 more"));
-    }
-
-    #[test]
-    fn seconds_have_a_fraction_only_when_needed() {
-        for (ms, text) in [(1000, "1"), (60_000, "60"), (500, "0.5"), (1250, "1.25"), (10_010, "10.01"), (25, "0.025")]
-        {
-            assert_eq!(seconds(Duration::from_millis(ms)), text);
-        }
     }
 
     #[test]

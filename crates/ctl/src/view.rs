@@ -7,9 +7,9 @@ use std::io::{self, IsTerminal as _};
 
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
 use hastmon_core::readiness::{Cause, Verdict};
+pub(crate) use hastmon_core::time::roughly;
 use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
-pub(crate) use hastmon_host::cluster::causes::roughly;
 use hastmon_host::cluster::causes::{self, Absence, Finding};
 use hastmon_host::cluster::status::runs;
 use hastmon_host::cluster::view::{Problem, Severity};

@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-pub use hastmon_core::report::shell::shell_quote;
+pub use hastmon_core::config::shell::shell_quote;
 use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
 
 use self::snapshot::Snapshot;

@@ -7,6 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hastmon_config::time::HumanDuration;
 use hastmon_sys::program::{PATH, find, own_path_then};
 use hastmon_sys::sync::lock;
 use hastmon_sys::systemctl::PLAIN_OUTPUT;
@@ -19,7 +20,7 @@ use tokio::sync::RwLock;
 use tokio::time::{self, Instant};
 
 use crate::context::{Context, Counted};
-use crate::outcome::{Outcome, Step, human};
+use crate::outcome::{Outcome, Step};
 
 /// Bytes kept from the end of a probe command's output.
 const MAX_OUTPUT: usize = 4 << 10;
@@ -37,7 +38,7 @@ pub(crate) async fn attempt(context: &Context, words: &[String], environment: &[
     let start = Instant::now();
     let (status, output) = run(context, words.to_vec(), environment.to_vec(), MAX_OUTPUT).await?;
     let ending = match status.code() {
-        Some(0) => return Ok(format!("exit code 0 after {}", human(start.elapsed()))),
+        Some(0) => return Ok(format!("exit code 0 after {}", HumanDuration(start.elapsed()))),
         Some(code) => format!("exit code {code}"),
         None => format!("killed by signal {}", status.signal().unwrap_or_default()),
     };

@@ -7,9 +7,10 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use hastmon_config::time::HumanDuration;
 use tokio::time::{self, Instant};
 
-use crate::outcome::{Outcome, human};
+use crate::outcome::Outcome;
 
 /// Our own delay is sampled ten times per timeout, within these bounds.
 const MIN_TICK: Duration = Duration::from_millis(5);
@@ -57,7 +58,7 @@ pub(crate) async fn run(
     match answer.unwrap_or_else(|| Outcome::Failed(timed_out())) {
         // This covers more than timeouts: a server also drops a client that stalls in the middle of a request.
         Outcome::Failed(_) if longest > (timeout / 4).max(MIN_STALL) => {
-            Outcome::Skipped(format!("hastmon itself was {} late", human(longest)))
+            Outcome::Skipped(format!("hastmon itself was {} late", HumanDuration(longest)))
         }
         outcome => outcome,
     }

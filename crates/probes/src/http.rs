@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use base64::Engine as _;
+use hastmon_config::time::HumanDuration;
 use hyper::Uri;
 use hyper::http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{self, Instant};
 
 use crate::context::{Context, without_brackets};
-use crate::outcome::{Outcome, Step, human};
+use crate::outcome::{Outcome, Step};
 use crate::probe::Http;
 use crate::response::Response;
 use crate::tcp;
@@ -138,7 +139,7 @@ async fn exchange(
 
 async fn judge(mut response: Response<impl AsyncRead + Unpin>, http: &Http, start: Instant) -> Step<String> {
     let status = response.status;
-    let summary = format!("HTTP {status} after {}", human(start.elapsed()));
+    let summary = format!("HTTP {status} after {}", HumanDuration(start.elapsed()));
     let is_expected = if http.status.is_empty() { (200..400).contains(&status) } else { http.status.contains(&status) };
     if !is_expected {
         return Err(Outcome::Failed(summary));

@@ -1,7 +1,6 @@
 //! The outcome of an attempt, and its text.
 
 use std::io;
-use std::time::Duration;
 
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -65,13 +64,4 @@ pub(crate) fn is_exhaustion(error: &io::Error) -> bool {
 pub(crate) fn describe(error: &io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or_else(|| text.clone(), |(words, _)| words.to_lowercase())
-}
-
-/// "12 ms", "1 s" or "1.5 s".
-pub(crate) fn human(time: Duration) -> String {
-    match time.as_millis() {
-        ms @ ..1000 => format!("{ms} ms"),
-        ms if ms % 1000 < 100 => format!("{} s", ms / 1000),
-        ms => format!("{}.{} s", ms / 1000, ms % 1000 / 100),
-    }
 }

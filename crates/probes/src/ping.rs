@@ -3,12 +3,13 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use hastmon_config::time::HumanDuration;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::outcome::{Outcome, Step, human, is_exhaustion};
+use crate::outcome::{Outcome, Step, is_exhaustion};
 use crate::tcp::Race;
 
 /// ICMP types of an echo request and its reply.
@@ -26,7 +27,7 @@ pub(crate) async fn attempt(context: &Context, hosts: &[String]) -> Step<String>
         let (context, host) = (context.clone(), host.clone());
         race.add(async move {
             match ping_host(&context, &host).await {
-                Ok(()) => Ok(format!("{host} answered after {}", human(start.elapsed()))),
+                Ok(()) => Ok(format!("{host} answered after {}", HumanDuration(start.elapsed()))),
                 Err(Outcome::Failed(why)) => Err(Outcome::Failed(format!("{host}: {why}"))),
                 Err(other) => Err(other),
             }

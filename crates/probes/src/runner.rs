@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use hastmon_config::format_duration;
+
 use crate::context::Context;
 #[cfg(target_os = "linux")]
 use crate::linux::{Link, Process, Unit, last_restart};
-use crate::outcome::{Outcome, Step, human};
+use crate::outcome::{Outcome, Step};
 #[cfg(not(target_os = "linux"))]
 use crate::polled::{Link, Process, Unit, last_restart};
 use crate::probe::{Probe, Target};
@@ -58,7 +60,7 @@ impl Runner {
         };
         let timed_out = || {
             let lead = if context.is_resolving() { "no answer from the name server" } else { lead };
-            format!("{lead} within {}", human(*timeout))
+            format!("{lead} within {}", format_duration(*timeout))
         };
         let mut attempt = Box::pin(async { kind.attempt(context).await.map_or_else(|other| other, Outcome::Passed) });
         deadline::run(attempt.as_mut(), *timeout, || context.is_starting_program(), timed_out).await.sanitized()

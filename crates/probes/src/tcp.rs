@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use hastmon_config::time::HumanDuration;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 
 use crate::context::Context;
-use crate::outcome::{Outcome, Step, human};
+use crate::outcome::{Outcome, Step};
 
 /// Head start of each address over the next, so that a silent one does not use up the timeout. RFC 8305's minimum.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -15,7 +16,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub(crate) async fn attempt(context: &Context, host: &str, port: u16) -> Step<String> {
     let start = Instant::now();
     connect(context, host, port).await?;
-    Ok(format!("connected after {}", human(start.elapsed())))
+    Ok(format!("connected after {}", HumanDuration(start.elapsed())))
 }
 
 pub(crate) async fn connect(context: &Context, host: &str, port: u16) -> Step<TcpStream> {

@@ -228,13 +228,7 @@ pub(crate) fn verified_content(text: &str) -> Option<&str> {
 
 /// The checksum line for `verified_content`.
 pub(crate) fn checksum(content: &str) -> String {
-    let mut line = String::from(CHECKSUM_NAME);
-    for byte in Sha256::digest(content).iter().take(CHECKSUM_SIZE) {
-        // Writing to a String cannot fail.
-        let _ = write!(line, "{byte:02x}");
-    }
-    line.push('\n');
-    line
+    format!("{CHECKSUM_NAME}{}\n", crate::config::hex(Sha256::digest(content).into_iter().take(CHECKSUM_SIZE)))
 }
 
 #[cfg(test)]

@@ -20,7 +20,6 @@ pub mod replication;
 mod restriction;
 pub mod routes;
 pub mod serving;
-pub mod shell;
 pub mod standbys;
 mod standstill;
 pub mod status;

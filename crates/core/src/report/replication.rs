@@ -8,10 +8,10 @@ use hastmon_replica::WarningKind;
 pub use hastmon_replica::human_bytes;
 
 use super::best_copy::{Comparison, heard_nodes};
-use super::shell::shell_quote;
 use super::{brief, dispute, files};
 use crate::cause::CauseName;
 use crate::config::ReplicationMode;
+use crate::config::shell::shell_quote;
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::reason::message::public;

@@ -2,7 +2,6 @@
 //! and reports, and replaces a helper that dies, hangs or has outdated settings.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -142,9 +141,7 @@ fn password(resource: &Resource) -> Option<String> {
     let mut bytes = [0; 32];
     let keys = Hkdf::<Sha256>::new(Some(PASSWORD_SALT), resource.key.as_ref()?.secret.as_bytes());
     keys.expand(resource.name.as_bytes(), &mut bytes).ok()?;
-    let mut text = String::new();
-    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-    Some(text)
+    Some(hastmon_core::config::hex(bytes))
 }
 
 struct HelperTask {

@@ -2,9 +2,9 @@
 
 use hastmon_core::alert::{Fact, Record};
 use hastmon_core::config::masked_output;
+use hastmon_core::time::roughly;
 
 use super::facts::{MOVE, is_minority, is_moving, remedies};
-use crate::cluster::causes::roughly;
 use crate::cluster::view::{Cause, ClusterView, Severity, some_of};
 use crate::os::log::clean;
 

@@ -5,7 +5,7 @@
 //! witness has the cluster's secret and could pose as any node.
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -72,9 +72,7 @@ impl ApplyKey {
 
     /// The value of `apply_key`.
     pub fn public(&self) -> String {
-        let mut text = String::new();
-        self.public_bytes().iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-        text
+        hastmon_core::config::hex(self.public_bytes())
     }
 
     /// The request with a proof, if the reply of `node` asks for this key.

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use hastmon_core::cause::CauseName;
+use hastmon_core::time::roughly;
 use hastmon_core::wire::detail::{StatusDetail, TroubleKind};
 
 use super::view::{Cause, Problem, Severity, some_of};
@@ -33,17 +34,6 @@ pub struct Absence<'a> {
     pub(crate) ends_quorum: bool,
     /// Two nodes that are both up, but do not hear each other. `None` unless `nodes` is empty.
     pub(crate) cut_link: Option<[&'a str; 2]>,
-}
-
-/// Formats a duration in a single coarse unit.
-pub fn roughly(span: Duration) -> String {
-    let s = span.as_secs();
-    match s {
-        0..60 => format!("{s} s"),
-        60..3600 => format!("{} min", s / 60),
-        3600..172_800 => format!("{} h", s / 3600),
-        _ => format!("{} d", s / 86_400),
-    }
 }
 
 /// A text without the words that begin with a digit. Two texts that differ only in times or amounts become equal.

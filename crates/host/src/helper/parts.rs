@@ -259,8 +259,7 @@ fn marker(resource: &str, node: &str) -> Named {
 /// Identifies a part by its position and its line, so that a part from a changed file does not inherit the journal of
 /// another.
 fn journal_key(at: usize, line: &str) -> String {
-    let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(line));
-    format!("{}-{:08x}", at + 1, u32::from_be_bytes([a, b, c, d]))
+    format!("{}-{}", at + 1, hastmon_core::config::hex(Sha256::digest(line).into_iter().take(4)))
 }
 
 /// Why a part cannot work on this node.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use hastmon_core::config::hex;
 use sha2::{Digest, Sha256};
 
 /// The maximum length of an encoded name, in bytes. With its prefix and suffix, the file name stays below the limit of
@@ -17,18 +18,14 @@ pub fn file_name(resource: &str) -> String {
     // Assume the worst case, in which every byte is escaped.
     if resource.len() * 3 > MAX_LEN {
         // No escape starts with `%%`, so a hash cannot collide with an encoded name.
-        return Sha256::digest(resource).iter().take(HASH_SIZE).fold("%%".to_string(), |name, byte| name + &hex(*byte));
+        return format!("%%{}", hex(Sha256::digest(resource).into_iter().take(HASH_SIZE)));
     }
     resource.bytes().fold(String::new(), |name, byte| match byte {
         b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' => {
             name + char::from(byte).encode_utf8(&mut [0; 4])
         }
-        _ => name + "%" + &hex(byte),
+        _ => name + "%" + &hex([byte]),
     })
-}
-
-fn hex(byte: u8) -> String {
-    format!("{byte:02x}")
 }
 
 /// The path of a file that belongs to a pidfile or a worker's lock, and lies beside it.

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use hastmon_config::shell::single_quoted;
 use hastmon_sys::files::{self, Replace, update_file};
 
 use super::instance::{Instance, Mark};
@@ -60,10 +61,10 @@ pub(super) fn take_over(instance: &Instance) -> Result<(), String> {
     if write(DROP_IN, &drop_in)? {
         systemctl(&["daemon-reload"])?;
     }
-    let [writable, prepared, process] =
-        [Mark::Writable, Mark::Prepared, Mark::Process].map(|mark| instance.path(mark).display().to_string());
-    let resource = instance.resource.replace('\'', r"'\''");
-    let variables = format!("resource='{resource}' writable='{writable}' prepared='{prepared}' process='{process}'");
+    let [writable, prepared, process] = [Mark::Writable, Mark::Prepared, Mark::Process]
+        .map(|mark| single_quoted(&instance.path(mark).to_string_lossy()));
+    let resource = single_quoted(&instance.resource);
+    let variables = format!("resource={resource} writable={writable} prepared={prepared} process={process}");
     write(SCRIPT, &format!("{variables}\n{}", include_str!("unit.sh")))?;
     // Only an active unit notices a stop or a restart. This fails for one that is masked or is being stopped.
     let _ = systemctl(&["start", "--no-block", "--job-mode=fail", UNIT]);

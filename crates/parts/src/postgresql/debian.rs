@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use hastmon_config::shell::single_quoted;
 use hastmon_sys::files::{Replace, update_file};
 
-use super::archive::shell::quote;
 use super::files;
 use super::instance::{Instance, TOOL_TIMEOUT};
 use crate::shared::job::Job;
@@ -44,7 +44,7 @@ fn write_drop_ins(name: &str, resource: &str) -> Result<(), String> {
     let paths = paths(name);
     let run = format!("/bin/sh {}", paths[0].display()).replace('%', "%%");
     let texts = [
-        format!("cluster={} resource={}\n{}", quote(name), quote(resource), include_str!("debian.sh")),
+        format!("cluster={} resource={}\n{}", single_quoted(name), single_quoted(resource), include_str!("debian.sh")),
         format!(
             "# Written by hastmon.\n[Service]\nExecReload={run} reload\nExecStop={run} stop\nExecStart={run} start\n"
         ),

@@ -6,6 +6,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_config::shell::single_quoted;
 use hastmon_sys::account::Account;
 use hastmon_sys::files;
 use hastmon_sys::program::{self, RunOutput};
@@ -112,9 +113,8 @@ impl<'a> Environment<'a> {
 
     /// Runs a command, and kills it at `until`.
     pub(super) fn run(&self, words: &[String], until: Duration) -> Result<RunOutput, String> {
-        let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
-        let mut setup = vec![format!("unset {SETUP}"), format!("cd {} || cd /", quote(&self.directory))];
-        setup.extend(self.variables.iter().map(|(name, value)| format!("export {name}={}", quote(value))));
+        let mut setup = vec![format!("unset {SETUP}"), format!("cd {} || cd /", single_quoted(&self.directory))];
+        setup.extend(self.variables.iter().map(|(name, value)| format!("export {name}={}", single_quoted(value))));
         let script = format!("eval \"${SETUP}\"; exec \"$@\"");
         let mut all = self.change_user.iter().map(String::as_str).chain(["/bin/sh", "-c", &script, "sh"]);
         let program = all.next().unwrap_or_default();

@@ -19,7 +19,7 @@ fn the_exit_code_and_the_last_line_are_reported() {
 #[test]
 fn output_is_bounded_and_sanitized() {
     failed(run(&shell("yes | head -c 3000000; echo end; false")), "exit code 1: end");
-    failed(run(&Probe { timeout: SHORT, ..shell("yes") }), "did not exit within 300 ms");
+    failed(run(&Probe { timeout: SHORT, ..shell("yes") }), "did not exit within 300ms");
     let Outcome::Failed(text) = run(&shell(r"printf 'a\033[2J\rb%0900d' 0; false")) else { panic!() };
     assert!(text.starts_with("exit code 1: a [2J b00") && text.len() == 200, "{text}");
 }

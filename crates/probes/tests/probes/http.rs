@@ -116,7 +116,7 @@ fn servers_that_hang_drip_or_never_finish_time_out() {
         expecting("y", server("HTTP/1.1 200 OK\r\n\r\n", "x", drip)),
         server("", &"HTTP/1.1 100 Continue\r\n\r\n".repeat(10), Duration::ZERO),
     ] {
-        failed(get_briefly(http), "no answer within 300 ms");
+        failed(get_briefly(http), "no answer within 300ms");
     }
 }
 

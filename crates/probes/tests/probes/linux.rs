@@ -76,7 +76,7 @@ fn ping_passes_when_any_host_answers() {
         passed(run(&ping("::1")), "::1 answered");
         passed(run(&ping("localhost")), "localhost answered");
         passed(run(&ping("192.0.2.2 198.51.100.1 127.0.0.1")), "127.0.0.1 answered");
-        failed(run(&Probe { timeout: SHORT, ..ping("192.0.2.2") }), "no answer within 300 ms");
+        failed(run(&Probe { timeout: SHORT, ..ping("192.0.2.2") }), "no answer within 300ms");
         failed(run(&ping("198.51.100.1")), "198.51.100.1: network is unreachable");
     }
     // A raw socket on loopback receives its own request.

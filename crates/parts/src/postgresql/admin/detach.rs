@@ -3,8 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
+use hastmon_config::shell::single_quoted;
+
 use super::private::run;
-use crate::postgresql::archive::shell::quote;
 use crate::postgresql::cluster::{ROLE, SLOT_PREFIX};
 use crate::postgresql::connection::Connection;
 use crate::postgresql::instance::Instance;
@@ -87,7 +88,7 @@ pub(super) fn take_back(instance: &Instance) -> Result<(), String> {
 fn start(instance: &Instance) -> Result<(), String> {
     let mut server = Command::new("postgres");
     instance.locate(&mut server, &instance.config_file());
-    let options: Vec<_> = server.get_args().map(|word| quote(&word.to_string_lossy())).collect();
+    let options: Vec<_> = server.get_args().map(|word| single_quoted(&word.to_string_lossy())).collect();
     let mut command = instance.tool("pg_ctl")?;
     run(
         instance,

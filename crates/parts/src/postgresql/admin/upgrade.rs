@@ -5,8 +5,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use hastmon_config::shell::single_quoted;
+
 use super::private::{self, run};
-use crate::postgresql::archive::shell::quote;
 use crate::postgresql::connection::Connection;
 use crate::postgresql::debian::MANUAL_START;
 use crate::postgresql::hold::Hold;
@@ -174,7 +175,7 @@ fn pg_upgrade(old: &Instance, new: &Instance, link: bool) -> Result<std::process
             format!("--data_directory={}", of.data.display()),
         ];
         let settings: Vec<_> =
-            private::arguments(old, of.major())?.iter().chain(&places).map(|word| quote(word)).collect();
+            private::arguments(old, of.major())?.iter().chain(&places).map(|word| single_quoted(word)).collect();
         command.arg(bin).arg(of.bin(of.major())?).arg(data).arg(&of.data).arg(options).arg(settings.join(" "));
     }
     command

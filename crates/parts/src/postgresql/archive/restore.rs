@@ -6,6 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
+use hastmon_config::shell::single_quoted;
+use hastmon_sys::proc;
 use hastmon_sys::program::now;
 use rustix::process::Signal;
 
@@ -49,7 +51,7 @@ fn store(instance: &Instance, command: &str) -> Result<(), String> {
 
 /// The start of the wrapped `restore_command`.
 fn wrapper(instance: &Instance) -> String {
-    format!("/bin/sh {}", shell::quote(&instance.path(Entry::RestoreWrapper).to_string_lossy()).replace('%', "%%"))
+    format!("/bin/sh {}", single_quoted(&instance.path(Entry::RestoreWrapper).to_string_lossy()).replace('%', "%%"))
 }
 
 /// Renames the history files of later timelines of which this copy has no WAL. They come from the archive, an abandoned
@@ -83,7 +85,7 @@ pub(in crate::postgresql) fn prepare(instance: &Instance) -> Result<String, Stri
         return Ok(command);
     }
     files::replace_unsynced(&instance.path(Entry::RestoreWrapper), include_str!("restore.sh"))?;
-    let bin = shell::quote(&instance.bin(instance.major())?.to_string_lossy()).replace('%', "%%");
+    let bin = single_quoted(&instance.bin(instance.major())?.to_string_lossy()).replace('%', "%%");
     Ok(format!("{} {bin} {} %f %p %r", wrapper(instance), newest_timeline(instance)))
 }
 
@@ -91,7 +93,7 @@ pub(in crate::postgresql) fn prepare(instance: &Instance) -> Result<String, Stri
 pub(in crate::postgresql) fn interrupt(instance: &Instance) -> Result<(), String> {
     let mut calls = processes::of_server(instance)?;
     calls.retain(|pid| {
-        let line = files::text(format!("/proc/{pid}/cmdline").as_ref());
+        let line = proc::text(pid, "cmdline");
         line.starts_with("timeout\0") && line.contains(&*instance.path(Entry::RestoreCommand).to_string_lossy())
     });
     if !calls.is_empty() {

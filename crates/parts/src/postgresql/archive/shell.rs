@@ -3,18 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hastmon_config::shell::single_quoted;
 use hastmon_sys::program::{RunOutput, run};
 
 use crate::postgresql::instance::Instance;
 
-pub(in crate::postgresql) fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
+pub(in crate::postgresql) use hastmon_config::shell::single_quoted as quote;
 
 /// A script that runs `command` with its own three arguments in place of `%f`, `%p` and `%r`.
 pub(super) fn script(command: &str) -> String {
     let fill = |piece: &str| piece.replace("%f", r#"'"$1"'"#).replace("%p", r#"'"$2"'"#).replace("%r", r#"'"$3"'"#);
-    format!("exec /bin/sh -c {}\n", quote(command).split("%%").map(fill).collect::<Vec<_>>().join("%"))
+    format!("exec /bin/sh -c {}\n", single_quoted(command).split("%%").map(fill).collect::<Vec<_>>().join("%"))
 }
 
 /// Runs a [`script`] in the data directory. timeout(1) also ends its children, even if hastmon has exited by then.

@@ -27,5 +27,5 @@ fn version(image: &Value) -> String {
     for word in CONTENT.iter().filter_map(|pointer| image.pointer(pointer)?.as_array()).flatten() {
         digest.update(word.to_string());
     }
-    digest.finalize().iter().take(4).map(|byte| format!("{byte:02x}")).collect()
+    hastmon_config::hex(digest.finalize().into_iter().take(4))
 }
