@@ -112,7 +112,7 @@ fn manual_steps(pid: Option<u32>, options: &str, leaves: bool) -> String {
 
 impl Invocation {
     fn find(pid: u32) -> io::Result<Self> {
-        let of = |name: &str| PathBuf::from(format!("/proc/{pid}/{name}"));
+        let of = |name: &str| hastmon_sys::proc::path(pid, name);
         let program = std::fs::read_link(of("exe"))?;
         let replaced = program
             .as_os_str()

@@ -90,7 +90,7 @@ impl Service {
     /// unknown.
     pub(super) fn runs_installed(&self) -> Option<bool> {
         // The kernel changes the link target if the file has been replaced or removed.
-        let runs = std::fs::read_link(format!("/proc/{}/exe", self.pid?)).ok()?;
+        let runs = hastmon_sys::proc::link(self.pid?, "exe")?;
         Some(runs == std::fs::canonicalize(&self.program).ok()?)
     }
 

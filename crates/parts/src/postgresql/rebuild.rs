@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
+use hastmon_config::shell::single_quoted;
 use hastmon_replica::{Act, Approval, CopyId, Evidence, Facts, Position, Upstream, authorize};
 use hastmon_sys::program::{last_lines, now};
 use rustix::fs::{FlockOperation, OFlags, flock};
@@ -32,7 +33,6 @@ pub(super) use self::plan::Plan;
 use self::steps::Stage;
 use self::tree::Cancel;
 pub(super) use self::tree::create_directory;
-use super::archive::shell::quote;
 use super::cluster::{CONNECT_TIMEOUT, conninfo, slot_name};
 use super::hold::Hold;
 use super::instance::Instance;
@@ -204,7 +204,7 @@ pub(super) fn replace(instance: &Instance, restored: &Instance, database: u64) -
         approval: approve_restore(instance)?,
         command: Some(format!(
             "cp -al {0}/. \"$PGDATA\" 2>/dev/null || cp -a --remove-destination {0}/. \"$PGDATA\"",
-            quote(&restored.data.to_string_lossy())
+            single_quoted(&restored.data.to_string_lossy())
         )),
         bytes: 0,
         bin: restored.bin(restored.major())?,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_sys::files;
+use hastmon_sys::proc;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Statx, StatxFlags, StatxTimestamp};
 use rustix::io::Errno;
 
@@ -125,7 +126,7 @@ impl Dir {
 
     /// A path for calls that take no descriptor. It is valid while this value lives.
     pub(super) fn path(&self, name: &[u8]) -> PathBuf {
-        Path::new(&format!("/proc/self/fd/{}", self.0.as_raw_fd())).join(OsStr::from_bytes(name))
+        proc::own_descriptor(self.0.as_raw_fd()).join(OsStr::from_bytes(name))
     }
 
     /// Whether an open file was deleted, or moved to a place that is not below this directory. `name` is the name under
@@ -133,7 +134,7 @@ impl Dir {
     pub(super) fn has_lost(&self, file: &File, name: &[u8]) -> bool {
         /// The kernel adds this to the path of a file whose name was removed.
         const DELETED: &[u8] = b" (deleted)";
-        let path_of = |file: &File| std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let path_of = |file: &File| proc::own_descriptor(file.as_raw_fd()).read_link();
         let (Ok(own), Ok(path)) = (path_of(&self.0), path_of(file)) else { return false };
         !path.starts_with(own) || (path.as_os_str().as_bytes().ends_with(DELETED) && !name.ends_with(DELETED))
     }

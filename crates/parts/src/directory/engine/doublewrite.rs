@@ -10,9 +10,8 @@ const OPTION_FILES: [&str; 5] =
 /// Whether the command line or the option files of this process turn the buffer off. The files are those that the
 /// process sees, which may be in a container.
 pub(super) fn is_off(process: i32) -> bool {
-    let command = proc::read(process, "cmdline").ok().flatten().unwrap_or_default();
-    let command = String::from_utf8_lossy(&command);
-    let (words, root) = (command.split('\0').collect::<Vec<_>>(), format!("/proc/{process}/root"));
+    let command = proc::text(process, "cmdline");
+    let (words, root) = (command.split('\0').collect::<Vec<_>>(), proc::path(process, "root"));
     let named = |option: &str| words.iter().find_map(|word| word.strip_prefix(option)).map(glob::Pattern::escape);
     let mut patterns = match named("--defaults-file=") {
         Some(only) => vec![only],
@@ -20,7 +19,11 @@ pub(super) fn is_off(process: i32) -> bool {
         None => OPTION_FILES.map(str::to_owned).into(),
     };
     patterns.extend(named("--defaults-extra-file="));
-    let paths = patterns.iter().filter_map(|pattern| glob::glob(&format!("{root}{pattern}")).ok()).flatten().flatten();
+    let paths = patterns
+        .iter()
+        .filter_map(|pattern| glob::glob(&format!("{}{pattern}", root.display())).ok())
+        .flatten()
+        .flatten();
     let texts: Vec<String> = paths.filter_map(|path| files::read_text(&path).ok()).collect();
     let options = words.iter().filter_map(|word| word.strip_prefix("--"));
     texts.iter().flat_map(|text| text.lines()).chain(options).rev().find_map(is_turned_on) == Some(false)

@@ -76,7 +76,7 @@ pub(super) fn may_pause(process: i32) -> bool {
 
 /// The letter for a thread's state in /proc. `None` if the thread has exited.
 fn state_of(process: i32, thread: i32) -> Option<u8> {
-    let text = fs::read(format!("/proc/{process}/task/{thread}/stat")).ok()?;
+    let text = fs::read(proc::path(process, &format!("task/{thread}/stat"))).ok()?;
     StatLine::parse(&text).filter(|stat| !stat.is_zombie() && stat.state != b'X').map(|stat| stat.state)
 }
 
@@ -95,7 +95,7 @@ fn stop_threads(process: i32, until: Duration) -> io::Result<()> {
     let mut seized = BTreeSet::new();
     while now() < until {
         let mut is_still = true;
-        for task in fs::read_dir(format!("/proc/{process}/task"))? {
+        for task in fs::read_dir(proc::path(process, "task"))? {
             let Ok(id) = task?.file_name().to_string_lossy().parse() else { continue };
             match state_of(process, id) {
                 None => {}

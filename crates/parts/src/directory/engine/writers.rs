@@ -3,9 +3,8 @@
 //! Files are identified by their inodes. A process in a container, or with a name outside the tree, knows other paths.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::time::Duration;
-use std::{fs, io};
 
 use hastmon_sys::proc;
 use rustix::fs::OFlags;
@@ -87,26 +86,23 @@ impl Writers {
 fn files_of(process: i32, disks: &Disks) -> Written {
     let inode_of =
         |stat: Stat| (stat.kind().is_file() && disks.contains(&stat.device())).then(|| short_mix(&[stat.inode()]));
-    let text_of = |file: &str| {
-        String::from_utf8_lossy(&proc::read(process, file).ok().flatten().unwrap_or_default()).into_owned()
-    };
     let mut files = Written::new();
-    for link in fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten() {
-        if let Some(inode) = Stat::cached(&link.path()).ok().and_then(inode_of)
-            && let Some(mode) = descriptor_mode(&text_of(&format!("fdinfo/{}", link.file_name().display())))
+    for (number, link) in proc::descriptors(process) {
+        if let Some(inode) = Stat::cached(&link).ok().and_then(inode_of)
+            && let Some(mode) = descriptor_mode(&proc::text(process, &format!("fdinfo/{number}")))
         {
             files.entry(inode).and_modify(|known| *known = mode.max(*known)).or_insert(mode);
         }
     }
-    for Mapping { start, end, path, is_writable } in text_of("maps").lines().filter_map(shared_mapping) {
-        let link = PathBuf::from(format!("/proc/{process}/map_files/{start:x}-{end:x}"));
+    for Mapping { start, end, path, is_writable } in proc::text(process, "maps").lines().filter_map(shared_mapping) {
+        let link = proc::path(process, &format!("map_files/{start:x}-{end:x}"));
         // The link's own permissions show whether the file was opened for writing.
         if !is_writable && !link.symlink_metadata().is_ok_and(|link| !link.permissions().readonly()) {
             continue;
         }
         // Following a link in `map_files` needs CAP_SYS_ADMIN. Without that, the mapping's path is looked up below the
         // process's root directory.
-        let stat = Stat::cached(&link).or_else(|_| Stat::cached(Path::new(&format!("/proc/{process}/root{path}"))));
+        let stat = Stat::cached(&link).or_else(|_| Stat::cached(&proc::path(process, &format!("root{path}"))));
         if let Some(inode) = stat.ok().and_then(inode_of) {
             let mode = if is_writable { WriteMode::Mapping } else { WriteMode::Descriptor };
             files.entry(inode).and_modify(|known| *known = mode.max(*known)).or_insert(mode);

@@ -8,8 +8,6 @@ use hastmon_sys::program::{RunOutput, run};
 
 use crate::postgresql::instance::Instance;
 
-pub(in crate::postgresql) use hastmon_config::shell::single_quoted as quote;
-
 /// A script that runs `command` with its own three arguments in place of `%f`, `%p` and `%r`.
 pub(super) fn script(command: &str) -> String {
     let fill = |piece: &str| piece.replace("%f", r#"'"$1"'"#).replace("%p", r#"'"$2"'"#).replace("%r", r#"'"$3"'"#);

@@ -73,12 +73,12 @@ impl Run {
 
     /// The processes that have the container's root, and another PID namespace than the host. A `chroot` has not.
     fn processes(&self) -> Result<Vec<Pid>, String> {
-        let (own, mut found) = (fs::read_link("/proc/self/ns/pid").ok(), Vec::new());
+        let (own, mut found) = (proc::link("self", "ns/pid"), Vec::new());
         let all = proc::all().and_then(Iterator::collect::<Result<Vec<Pid>, _>>);
         for process in all.map_err(|error| format!("cannot list the processes: {error}"))? {
             if self.root.is_some()
-                && fs::read_link(format!("/proc/{process}/ns/pid")).ok() != own
-                && inode(format!("/proc/{process}/root").as_ref()) == self.root
+                && proc::link(process, "ns/pid") != own
+                && inode(&proc::path(process, "root")) == self.root
             {
                 found.push(process);
             }
@@ -92,12 +92,9 @@ impl Run {
 
     /// The network namespace of the container's first process, unless others use it too.
     fn network(&self) -> Option<File> {
-        let is_first = |process: &Pid| {
-            let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-            status.lines().any(|line| line == format!("NSpid:\t{process}\t1"))
-        };
-        let path = format!("/proc/{}/ns/net", self.processes().ok()?.into_iter().find(is_first)?);
-        let is_shared = self.shares_network || fs::read_link(&path).ok() == fs::read_link("/proc/self/ns/net").ok();
+        let is_first = |process: &Pid| proc::status(process, "NSpid") == Some(format!("{process}\t1"));
+        let path = proc::path(self.processes().ok()?.into_iter().find(is_first)?, "ns/net");
+        let is_shared = self.shares_network || fs::read_link(&path).ok() == proc::link("self", "ns/net");
         if is_shared { None } else { File::open(path).ok() }
     }
 
