@@ -49,15 +49,15 @@ impl CopyDetail {
         detail.map(|text| (WarningKind::Unknown, text)).chain(warnings.map(|warning| (warning.kind, &warning.text)))
     }
 
-    /// Describes each piece of kept data, with the commands that recover and remove it.
+    /// Describes each piece of kept data, with the command that removes it.
     pub(super) fn describe_kept<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = String> {
         self.kept.iter().map(move |kept| {
             let (size, path) = (human_bytes(kept.bytes), shell_quote(&kept.path));
-            let recovery = match self.has_files && kept.is_set_aside() {
-                true => format!("; to bring them back, run there: hastmonctl replica recover {resource}"),
-                false => String::new(),
+            let removal = match self.has_files && kept.is_set_aside() {
+                true => format!(", in {path}; to remove it, run: hastmonctl replica discard {resource}"),
+                false => format!("; to remove it, run there: rm -r {path}"),
             };
-            format!("{}: {}, {size}{recovery}; to remove it, run there: rm -r {path}", self.node, kept.what)
+            format!("{}: {}, {size}{removal}", self.node, kept.what)
         })
     }
 

@@ -46,8 +46,6 @@ const BUDGET_DIVISOR: u64 = 50;
 const MAX_BATCH_INODES: u64 = 10_000;
 /// Files that are changed on a standby within this time share a folder.
 const INCIDENT_TIME: Duration = Duration::from_secs(24 * 3600);
-/// If a disk is low on space but not full, deleted files still stay this long, so that a mistake can be undone.
-const GRACE_TIME: Duration = Duration::from_secs(3600);
 /// The size of a folder of kept files is measured again after this multiple of the time that measuring took.
 const MEASURE_PAUSE_FACTOR: u32 = 5000;
 /// Deeper directories of kept files are left to the operator. That bounds the stack and the open files.
@@ -403,8 +401,9 @@ impl Inventory {
                 (Some(room), Some(inodes)) => (left.room, left.inodes) = (room, inodes),
                 _ => over.push(name.clone()),
             }
+            // The second folder takes the place of the first if that is over the budget.
+            self.growing.extend((rank <= 1).then(|| path.join(name)));
             if rank == 0 && over.is_empty() {
-                self.growing.push(path.join(name));
                 let most_inodes = MAX_BATCH_INODES.min(budget.inodes / u64::from(BATCHES));
                 if used.files > 0 && (used.room > budget.room / u64::from(BATCHES) || used.inodes > most_inodes) {
                     let _ = dir.make(KeptCategory::new_folder().as_bytes());
@@ -454,12 +453,7 @@ fn next_removal<'a>(
     match category {
         KeptCategory::SetAside | KeptCategory::Replaced => surplus(true).or_else(|| surplus(false)),
         KeptCategory::Deleted if oldest > keep + keep / BATCHES => Some((first, Limit::Age)),
-        KeptCategory::Deleted if crowds(disk, bytes) => Some((first, Limit::Space)),
-        KeptCategory::Deleted
-            if is_full || (oldest > keep / BATCHES + GRACE_TIME && !bound::leaves_reserve(disk, 0)) =>
-        {
-            Some((first, Limit::Space))
-        }
+        KeptCategory::Deleted if is_full || crowds(disk, bytes) => Some((first, Limit::Space)),
         KeptCategory::Deleted => None,
     }
 }
