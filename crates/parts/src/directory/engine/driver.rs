@@ -429,7 +429,10 @@ impl Driver {
             let (mut access, mut inventory) = (shared.store().access(), Inventory::default());
             for root in shared.roots.0.iter() {
                 if let Ok(side) = Side::open(&mut access, &root.key, &shared.setup.state_dir, false) {
-                    let _ = side.clear(if is_serving { STAGING } else { INCOMING });
+                    // A writer whose service is stopped can be receiving the files of `replica recover --replace`.
+                    if is_serving || !shared.store().record.is_writer {
+                        let _ = side.clear(if is_serving { STAGING } else { INCOMING });
+                    }
                     for (parent, folder) in inventory.add(&earlier, root, &side, is_full).unwrap_or_default() {
                         let _store = shared.store();
                         let _ = side.expire(&parent, &folder);
