@@ -1,5 +1,6 @@
 //! The faults. To add one, add an entry to `FAULTS`. It must end by itself, or by `Cluster::mend`.
 
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -125,6 +126,8 @@ pub const FAULTS: &[Fault] = &[
     }),
     fault("server-hangs", 3, Harm::Server, MOMENT_MS, |at| at.suspend_server()),
     fault("disk-full", 3, Harm::Server, MOMENT_MS, |at| at.fill_disk()),
+    fault("write-error", 3, Harm::Server, TAKEOVER_MS, |at| at.lose_writes())
+        .only_if(|run| run.has("wiki") || run.has("stack")),
     fault("log-closes", 3, Harm::Server, CLOSED_LOG_MS, |at| {
         (at.host.is_running() && shop::close_binary_log(at.host)).then(|| at.host.name.to_owned())
     })
@@ -237,6 +240,23 @@ impl Target<'_> {
             pause(ERROR_DELAY);
             self.host.save(wiki::ERRORS, &earlier_errors);
         }
+        Some(format!("{} for {span:?}", self.host.name))
+    }
+
+    /// Makes the disk lose writes for a while. A power loss then takes the cache, which still has them.
+    fn lose_writes(&self) -> Option<String> {
+        if !self.host.is_running() {
+            return None;
+        }
+        let (span, earlier_errors) = (self.span(FULL_DISK_MS), self.host.read(wiki::ERRORS));
+        let full = self.host.lose_writes();
+        pause(span);
+        drop(full);
+        pause(ERROR_DELAY);
+        self.host.power_off();
+        // hastmon has not caused the errors that SQLite has returned on that disk.
+        let errors = Path::new(wiki::ERRORS).file_name().unwrap();
+        std::fs::write(self.cluster.site.logs().join(self.host.name).join(errors), earlier_errors).unwrap();
         Some(format!("{} for {span:?}", self.host.name))
     }
 
