@@ -23,13 +23,13 @@ impl Running {
     /// The servers work in their data directory, which they may know by another path.
     pub(super) fn find(data: &Path) -> Self {
         let identify = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-        let text = |process, file| String::from_utf8(proc::read(process, file).ok()??).ok();
         let mut all = Vec::new();
         for process in proc::all().into_iter().flatten().flatten().map(|process| process.as_raw_nonzero().get()) {
-            if text(process, "comm").is_some_and(|name| PROGRAMS.iter().any(|start| name.starts_with(start)))
-                && identify(Path::new(&format!("/proc/{process}/cwd"))).is_some_and(|it| Some(it) == identify(data))
+            let name = proc::text(process, "comm");
+            if PROGRAMS.iter().any(|start| name.starts_with(start))
+                && identify(&proc::path(process, "cwd")).is_some_and(|own| Some(own) == identify(data))
             {
-                all.push((process, text(process, "cmdline").unwrap_or_default().replace('\0', " ")));
+                all.push((process, proc::text(process, "cmdline").replace('\0', " ")));
             }
         }
         Self(all)
@@ -98,7 +98,6 @@ fn reads_binary_log(process: i32) -> bool {
         number.len() == 6 && number.iter().all(u8::is_ascii_digit) && !name.contains("relay")
     };
     // The permissions of such a link show how its file was opened.
-    let links = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-    let mut read = links.filter(|link| link.metadata().is_ok_and(|link| link.permissions().readonly()));
-    read.any(|link| fs::read_link(link.path()).is_ok_and(is_log))
+    let is_read = |link: &Path| link.symlink_metadata().is_ok_and(|link| link.permissions().readonly());
+    proc::descriptors(process).any(|(_, link)| is_read(&link) && fs::read_link(link).is_ok_and(is_log))
 }

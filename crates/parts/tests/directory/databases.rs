@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use hastmon_replica::Rebuild;
 
 use crate::exists;
+use crate::harm::{fill_pool, fsync, mount_thin};
 use crate::pair::{A, B, Pair, differences, is_isolated, sh};
 use crate::transfer::Frozen;
 
@@ -134,6 +135,22 @@ fn backups_of_data_directories_are_ordinary_files() {
     pair.fail_over(A, "echo 1 | tee a/pg/late a/my/late", "true");
     pair.recover(A, false).unwrap();
     assert!(exists("b/pg/late") && exists("b/my/late") && !exists("a.state/trees/app/set-aside-databases"));
+}
+
+#[test]
+fn postgresql_gets_its_write_errors_and_repairs_them_itself() {
+    if !is_isolated() {
+        return;
+    }
+    mount_thin("a");
+    create_postgresql();
+    let mut pair = Pair::running();
+    pair.converge();
+    fill_pool("a");
+    sh("head -c 1M /dev/urandom >>a/db/base/5/100");
+    pair.converge();
+    sh("rm /run/pool/filler");
+    assert!(fsync("a/db/base/5/100").is_err() && pair.reports[A].disk.is_none());
 }
 
 #[test]

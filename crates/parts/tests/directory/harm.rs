@@ -1,6 +1,101 @@
 //! Tests that copying harms neither files nor hosts.
 
+use std::fs::File;
+use std::io;
+
+use hastmon_replica::{CopyState, DiskFault, Rebuild};
+
 use crate::pair::{A, B, Pair, is_isolated, sh};
+
+/// Mounts a thin volume, whose pool is /run/pool.
+pub(crate) fn mount_thin(at: &str) {
+    sh(&format!(
+        "mkdir {at} /run/pool; mount -t tmpfs -o size=101m none /run/pool; truncate -s 100M /run/pool/disk
+         mkfs.ext4 -q -b 4096 /run/pool/disk; mount -o loop,noinit_itable /run/pool/disk {at}; rmdir {at}/lost+found"
+    ));
+}
+
+/// Makes all writes to new blocks of that volume fail, until /run/pool/filler is removed.
+pub(crate) fn fill_pool(at: &str) {
+    sh(&format!(
+        "sync -f {at}; fallocate -l 100M /run/pool/disk; fstrim {at}; ! cat /dev/zero >/run/pool/filler 2>/dev/null"
+    ));
+}
+
+pub(crate) fn fsync(path: &str) -> io::Result<()> {
+    File::open(path).unwrap().sync_all()
+}
+
+/// Leaves only the content that is on the disk.
+fn evict(path: &str) {
+    sh(&format!("dd if={path} iflag=nocache count=0 status=none"));
+}
+
+#[test]
+fn write_error_reaches_a_program_that_opens_the_file_later_and_the_standby_repairs_it() {
+    if !is_isolated() {
+        return;
+    }
+    mount_thin("a");
+    sh("touch a/first");
+    let mut pair = Pair::running();
+    fill_pool("a");
+    // So many files are written together.
+    sh("mkdir new; for name in $(seq 50); do head -c 9k /dev/urandom >new/$name; done; cp new/* a");
+    pair.converge();
+    pair.says(A, "the disk has lost a write to");
+    sh("rm /run/pool/filler");
+    assert_eq!(pair.reports[A].disk, Some(DiskFault::Unwritable));
+    assert!((1..=50).all(|name| fsync(&format!("a/{name}")).is_err()));
+    pair.hand_over(A);
+    pair.follow(A, Rebuild::IfNeeded);
+    pair.wait(|[a, b]| a.state == CopyState::Streaming && a.position == b.position && a.disk.is_none());
+    pair.wait(|_| {
+        (1..=50).for_each(|name| evict(&format!("a/{name}")));
+        sh("for name in $(seq 50); do cmp -s new/$name a/$name || echo $name; done").is_empty()
+    });
+}
+
+#[test]
+fn damaged_file_does_not_replace_that_of_the_standby_even_after_a_restart() {
+    if !is_isolated() {
+        return;
+    }
+    mount_thin("a");
+    sh("touch a/first; head -c 1M /dev/urandom >good");
+    let mut pair = Pair::running();
+    fill_pool("a");
+    sh("cp good a/store");
+    pair.converge();
+    pair.says(A, "the disk has lost a write to /run/t/a/store");
+    sh("rm /run/pool/filler");
+    pair.copies[A] = None;
+    evict("a/store");
+    sh("! cmp -s good a/store; echo more >>a/store");
+    pair.boot(A);
+    pair.says(B, "Replace it there with a sound file");
+    sh("cmp good b/store; cp good a/sound; mv a/sound a/store");
+    pair.converge();
+    pair.wait(|[a, b]| a.disk.is_none() && a.warnings.is_empty() && b.warnings.is_empty());
+}
+
+#[test]
+fn standby_does_not_resume_from_a_file_that_its_disk_has_lost() {
+    if !is_isolated() {
+        return;
+    }
+    mount_thin("b");
+    sh("mkdir a; touch a/first; head -c 30M /dev/urandom >large");
+    let mut pair = Pair::running();
+    pair.converge();
+    fill_pool("b");
+    sh("mv large a");
+    pair.says(B, "is full");
+    sh("rm /run/pool/filler");
+    pair.converge();
+    evict("b/large");
+    sh("cmp a/large b/large");
+}
 
 #[test]
 fn special_files_keep_their_attributes_and_a_standby_keeps_free_inodes() {

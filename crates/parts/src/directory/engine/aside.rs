@@ -106,7 +106,8 @@ impl<'a> Keeper<'a> {
         let mut is_reported = is_unique || has_unique_relative;
         if let (Some(_), Successor::File(_, Some(staged))) = (old, successor) {
             let (dir, name) = self.access.locate(key)?;
-            if content::is_equal((&dir, name), (&staged.dir, &staged.name))? {
+            // A file that cannot be read is kept.
+            if content::is_equal((&dir, name), (&staged.dir, &staged.name)).unwrap_or(false) {
                 return Ok(());
             }
             // If the standby's file is newer than its replacement, the primary's disk may have been restored from a

@@ -74,6 +74,10 @@ pub(super) struct Record {
     /// The checksums of the last moments that this copy has given up for the files of a new primary; see
     /// [`Index::checksum`].
     pub(super) given_up: Vec<u64>,
+    /// The [`Entry::inode`]s of the writer's files to which its disk has lost a write. Their content can change when it
+    /// leaves the cache, so it never replaces a standby's.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) damaged: BTreeSet<u32>,
     /// A user or group that owns files on the primary, and that this host lacks.
     pub(super) unknown_owner: Option<String>,
 }

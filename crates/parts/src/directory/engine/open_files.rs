@@ -73,7 +73,9 @@ impl Servers {
 pub(super) struct OpenFiles {
     /// The running survey, which returns its processor time too. It has its own thread, because /proc can block.
     survey: Option<Job<(Writers, Servers, Duration)>>,
-    server_warnings: Vec<(String, String)>,
+    pub(super) server_warnings: Vec<(String, String)>,
+    /// The name of one of the files in `Record::damaged`.
+    damaged: Option<Key>,
     began: Duration,
     /// The result of the last survey. The next one reuses it for processes that have not run since, until the time
     /// `expires`.
@@ -119,6 +121,7 @@ impl OpenFiles {
             self.long_pause = if has_changed { self.short_pause } else { (self.long_pause * 2).min(max_lag) };
             (self.writers, self.server_warnings) = (writers, servers.warnings);
             store.databases.checkpointers = servers.checkpointers;
+            self.look_up_damaged(store);
             return;
         }
         let pause = if has_changed { self.short_pause } else { self.long_pause };
@@ -141,6 +144,16 @@ impl OpenFiles {
                 Ok((writers, servers, processor_time()))
             }));
         }
+    }
+
+    /// Forgets the damaged files that were deleted or replaced, and finds the name of one that is left.
+    fn look_up_damaged(&mut self, store: &mut Store) {
+        if store.record.damaged.is_empty() || store.is_scanning {
+            return;
+        }
+        let found: Vec<_> = store.index.after(None, &|entry| store.record.damaged.contains(&entry.inode)).collect();
+        store.record.damaged = found.iter().map(|(_, entry)| entry.inode).collect();
+        self.damaged = found.into_iter().map(|(key, _)| key).next();
     }
 
     /// Finds the names of the written files. That reads the whole index, so it is skipped if nothing has changed.
@@ -199,7 +212,7 @@ impl OpenFiles {
     /// The files that cannot be part of a moment, each with the subject and the text of its warning.
     pub(super) fn warnings(&self, store: &Store) -> Vec<(String, String)> {
         let effect = "so after a failover it can be older than the other files";
-        let mut all = self.server_warnings.clone();
+        let mut all = Vec::new();
         if let Some((key, _)) = self.silent().find(|(_, file)| file.is_untraceable) {
             let path = store.roots.show(key);
             let text = format!(
@@ -213,6 +226,13 @@ impl OpenFiles {
                 store.roots.show(key)
             );
             all.push(("mappings".to_owned(), text));
+        }
+        if let Some(path) = self.damaged.as_ref().map(|key| store.roots.show(key)) {
+            let text = format!(
+                "the disk has lost a write to {path}, so the service moves as soon as a standby is in sync. See dmesg. \
+                 Without a standby, delete the file, or replace it with a sound one by mv"
+            );
+            all.push((path, text));
         }
         if self.survey.is_some() && now() > self.began + store.roots.max_lag() {
             let text = "listing the open files in /proc hangs, so writes through new mappings are noticed late. Look \

@@ -10,6 +10,7 @@ mod pace;
 mod relations;
 mod tablespaces;
 mod write_pattern;
+mod writeback;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
@@ -105,16 +106,29 @@ impl Sender {
 
     /// Sends the frames that answer one request: a piece or a moment.
     pub(super) fn answer(&mut self, shared: &Shared, link: &mut Link, request: MomentRequest) -> io::Result<()> {
-        let store = shared.writer()?;
+        let mut store = shared.writer()?;
         if store.record.source != request.source {
             return Err(superseded());
         }
+        self.files.writeback.exchange(&mut store);
         self.files.begin(request.seed, &request.wants);
         self.enqueue(request.wants.into_iter().map(|(key, _)| (store.index.get(&key), key)).collect());
         drop(store);
         let mut output = Output::new(link);
-        let end = if request.is_piece { self.piece(shared, &mut output)? } else { self.moment(shared, &mut output)? };
+        let end = if request.is_piece { self.piece(shared, &mut output) } else { self.moment(shared, &mut output) };
         self.files.close();
+        let mut access = shared.store().access();
+        let damaged = self.files.writeback.finish(&mut access);
+        self.files.writeback.exchange(&mut shared.store());
+        let end = match (end?, damaged.first()) {
+            (End::Moment { .. }, Some(key)) => End::NoMoment(key.clone(), Trouble::Error(writeback::DAMAGED.into())),
+            (end, _) => end,
+        };
+        self.again.extend(damaged);
+        if matches!(end, End::Moment { .. }) {
+            self.files.end_moment();
+            self.tablespaces.clear();
+        }
         output.frame(&Frame::End(end))?;
         output.flush()
     }
@@ -157,8 +171,9 @@ impl Sender {
         for _ in 0..PIECE_NAMES {
             let Some((key, entry)) = self.next_name(&mut access, output)? else { break };
             // A file that cannot be read is skipped here. The next moment tries it again, and reports it.
-            self.send(&mut access, output, &key, entry)?;
-            self.files.forget(&key);
+            if self.send(&mut access, output, &key, entry)?.is_none() {
+                self.files.forget(&key);
+            }
             if output.sent() >= PIECE_BYTES {
                 break;
             }
@@ -225,8 +240,6 @@ impl Sender {
         }
         if has_found {
             output.flush()?;
-            self.files.end_moment();
-            self.tablespaces.clear();
         } else {
             shared.store().commit();
         }
@@ -304,6 +317,7 @@ impl Sender {
     /// Brings the index up to date, and queues the names that have changed.
     fn drain(&mut self, shared: &Shared, round: file::Round) -> io::Result<Drain> {
         let mut store = shared.writer()?;
+        self.files.writeback.exchange(&mut store);
         // A planned move sends all that was postponed: first while the service runs, and again once it has stopped.
         let passes = shared.scanner().requested_passes;
         let is_moving = std::mem::replace(&mut self.requested_passes, passes) != passes || !store.is_recording;

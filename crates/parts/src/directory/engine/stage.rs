@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 
 use hastmon_sys::program::now;
 use rustix::fs::OFlags;
+use rustix::io::Errno;
 
 use super::blocks::{Cache, Chunk, Hashes, MIN_CHUNK};
 use super::content::number_of;
@@ -320,8 +321,14 @@ impl Stage {
         match file {
             Some(file) => {
                 let stat = Stat::of(&file)?;
-                hashes.read(&file, stat.size(), stat.allocated() < stat.size(), &|| cx.peer.is_open())?;
                 content = Content { version: Version::default(), size: stat.size(), block, ..content };
+                match hashes.read(&file, stat.size(), stat.allocated() < stat.size(), &|| cx.peer.is_open()) {
+                    // The disk has lost a part of the file, which is therefore fetched whole.
+                    Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
+                        (hashes, content) = (Hashes::new(self.seed, block)?, Content::default());
+                    }
+                    other => other?,
+                }
             }
             None => content = Content::default(),
         }

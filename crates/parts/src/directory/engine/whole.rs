@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{fstatvfs, syncfs};
+use rustix::fs::{Advice, fadvise, fstatvfs, syncfs};
 
 use super::content;
 use super::dir::{Dir, Stat, if_present};
@@ -38,7 +38,14 @@ const SCRATCH: &str = "/var/lib/old-database";
 /// Makes the standby compare the content of all data directories with a new primary's. The versions do not prove that
 /// they are equal: a power loss can keep an asynchronous write without its time, and a relation of PostgreSQL is read
 /// while it changes.
+///
+/// The same holds for the files with a lost write. They are dropped from the cache, which may still have that write.
 pub(super) fn distrust_versions(store: &mut Store) {
+    let (damaged, mut access) = (std::mem::take(&mut store.record.damaged), store.access());
+    store.revise(&|entry| damaged.contains(&entry.inode), &mut |store, key, entry| {
+        let _ = access.locate(key).and_then(|(dir, name)| Ok(fadvise(dir.read(name)?, 0, None, Advice::DontNeed)?));
+        store.set(key, Some(Entry { version: Version(random()), ..entry }));
+    });
     for directory in store.databases.directories(&store.index).into_keys() {
         for (key, entry) in members(store, &directory) {
             if matches!(entry.state, State::Clean | State::Unsent) && entry.kind != Kind::Directory {
@@ -74,8 +81,9 @@ pub(super) fn keep(shared: &Shared, peer: &Peer, stage: &Stage) -> Result<bool, 
         let is_replacing = store.record.is_replacing;
         drop(store);
         match copy_aside(shared, peer, &directory) {
-            // The order to rebuild is the way out of a full disk. Only the files that differ are kept then.
-            Err(error) if is_replacing && error.kind() == ErrorKind::StorageFull => continue,
+            // The order to rebuild is the way out of a full disk or an unreadable file. Only the files that differ are
+            // kept then.
+            Err(error) if is_replacing && error.kind() != ErrorKind::ConnectionAborted => continue,
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => return Err(error.into()),
             other => other.map_err(at(&directory))?,
         }

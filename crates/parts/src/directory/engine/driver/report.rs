@@ -131,7 +131,8 @@ impl Driver {
             awaits_moment: self.awaits_moment(),
             ..self.answers.clone()
         });
-        report.disk = self.has_failed_disk.then_some(DiskFault::Unwritable);
+        let has_lost_writes = store.record.is_writer && !store.record.damaged.is_empty();
+        report.disk = (self.has_failed_disk || has_lost_writes).then_some(DiskFault::Unwritable);
         report.kept = self.inventory.kept.clone();
         let follows = self.pull.as_ref().is_some_and(|pull| pull.follower.is_some() || pull.refused.is_some());
         let fault = self.fault.clone().or_else(|| identity::emptied(&store).filter(|_| !follows && !self.leads_intact));
@@ -278,6 +279,9 @@ impl Driver {
         }
         if let Some((why, _)) = &store.unsaved {
             warn("index".to_owned(), format!("cannot write to {}: {why}", self.shared.setup.state_dir.display()));
+        }
+        for (subject, text) in self.shared.scanner().open_files.server_warnings.iter().take(MAX_NAMED).cloned() {
+            report.add_warning(Warning { kind: WarningKind::Setting, subject, text });
         }
         report.warn(WarningKind::SetAside, self.set_aside_advice(store));
         if let Some(path) = self.inventory.databases.last() {

@@ -6,12 +6,12 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use hastmon_sys::program::now;
-use rustix::fs::syncfs;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::output::Output;
 use super::write_pattern::{Changes, MARGIN_CHUNKS, WritePattern};
+use super::writeback::{DAMAGED, Writeback};
 use crate::directory::engine::blocks::{Cache, Chunk, Hashes, MIN_CHUNK};
 use crate::directory::engine::content::FEW_FILES;
 use crate::directory::engine::dir::Stat;
@@ -42,9 +42,6 @@ const CHECKED_CHUNKS: u64 = 16;
 /// If a log above this size has only ever grown, its middle is assumed to be unchanged, and is compared only now and
 /// then.
 const MAX_CONFIRMED_BYTES: u64 = 16 << 20;
-/// A file that has not changed for this long needs no sync before it is sent, because the kernel has written it to the
-/// disk by then.
-const WRITEBACK_TIME: Duration = Duration::from_secs(120);
 /// The names of owners are looked up again after this time.
 const OWNERS_TIME: Duration = Duration::from_secs(10);
 
@@ -83,25 +80,12 @@ pub(super) struct Reading {
     read: BTreeSet<u64>,
 }
 
-/// The files that were sent without being synced, and that must be synced before the moment ends. Otherwise a power
-/// loss could leave the primary with other content than the standby under the same version. A sync also makes the next
-/// write through a mapping change the file's time, so that it is noticed.
-#[derive(Default)]
-struct Unsynced {
-    files: BTreeMap<u64, File>,
-    /// Once `files` is full: one open file for each tree, through which the tree's whole file system is synced.
-    trees: BTreeMap<Vec<u8>, File>,
-}
-
 /// Sends files to one standby, and remembers which content that standby has.
 #[derive(Default)]
 pub(super) struct Files {
     seed: u64,
     round: Round,
-    /// The trees whose file systems were synced in this round. `None` if the round has so few files that each is synced
-    /// alone.
-    synced_trees: Option<BTreeSet<Vec<u8>>>,
-    unsynced: Unsynced,
+    pub(super) writeback: Writeback,
     /// The version that the standby has installed under each name that has changed since its last moment.
     installed: BTreeMap<Key, Option<Version>>,
     /// The standby's names by their content, so that a renamed file is not sent again. The key is a whole version, or
@@ -173,8 +157,8 @@ impl Files {
     }
 
     pub(super) fn begin_round(&mut self, round: Round, names: usize) {
-        (self.round, self.synced_trees) = (round, (names > FEW_FILES).then(BTreeSet::new));
-        self.queued = None;
+        (self.round, self.queued) = (round, None);
+        self.writeback.begin_round(names);
     }
 
     /// Notes the version that a changed name had before. Only the first call after a moment counts, because the standby
@@ -222,21 +206,16 @@ impl Files {
         unmoved.into_iter().chain(former).chain([key]).find(|name| self.is_installed(name))
     }
 
-    /// Syncs the sent files, and forgets the standby's old versions. Call this before the end of the moment is sent.
+    /// Forgets the standby's old versions.
     pub(super) fn end_moment(&mut self) {
-        self.close();
         self.installed.clear();
         self.staged.clear();
         self.holders.clear();
         self.former_inodes.clear();
     }
 
-    /// Syncs and closes all files, because an open one would prevent an unmount. Errors are ignored: if the disk fails,
-    /// the standby needs the files all the more.
+    /// Closes all files, because an open one would prevent an unmount.
     pub(super) fn close(&mut self) {
-        let Unsynced { files, trees } = std::mem::take(&mut self.unsynced);
-        trees.values().for_each(|file| _ = syncfs(file));
-        files.values().for_each(|file| _ = file.sync_data());
         (self.readings, self.asked, self.chunk) = Default::default();
     }
 
@@ -283,23 +262,19 @@ impl Files {
         Ok(covered)
     }
 
-    /// Syncs a file before it is read, or in a short round notes it for later; see [`Unsynced`].
-    fn sync(&mut self, output: &mut Output<'_>, header: &Header, file: &File) -> io::Result<()> {
-        let tree = header.key.in_tree().0;
-        if matches!(self.round, Round::Later | Round::Paused | Round::Check) && !self.polled.contains(&header.key) {
-            if self.unsynced.files.len() < FEW_FILES {
-                self.unsynced.files.insert(header.id, file.try_clone()?);
-            } else if !self.unsynced.files.contains_key(&header.id) && !self.unsynced.trees.contains_key(tree) {
-                self.unsynced.trees.insert(tree.to_vec(), file.try_clone()?);
-            }
-        } else if let Some(synced) = &mut self.synced_trees {
-            if synced.insert(tree.to_vec()) {
-                let _ = output.wait(|_| syncfs(file));
-            }
+    /// Writes a file to the disk before it is read, or in a short round notes it for later. Fails if its content may be
+    /// damaged, and would replace the standby's.
+    fn write_back(&mut self, output: &mut Output<'_>, header: &Header, file: &File, inode: u32) -> io::Result<()> {
+        let key = &header.key;
+        if matches!(self.round, Round::Later | Round::Paused | Round::Check) && !self.polled.contains(key) {
+            self.writeback.deferred.insert(key.clone());
         } else {
-            let _ = output.wait(|_| file.sync_data());
+            output.wait(|_| self.writeback.write(key, file))?;
         }
-        Ok(())
+        let replaces = self.writeback.is_damaged(inode)
+            && self.counterpart(key, inode).is_some()
+            && (self.round == Round::Check || self.holder_of(key, header.label.version, inode).is_none());
+        if replaces { Err(io::Error::other(DAMAGED)) } else { Ok(()) }
     }
 
     /// Sends the frames for one name. Returns `false` if the file has changed since `entry` was made, and must be sent
@@ -348,6 +323,7 @@ impl Files {
             origin: Origin::Nothing,
             queued: self.queued.unwrap_or(0),
         };
+        self.write_back(output, &header, &file, entry.inode)?;
         let known = self.known.take(header.id).filter(|_| !is_doubted);
         let holder = match &known {
             Some((_, known)) if known.is_complete && known.version.has_content_of(version) => Some(&known.key),
@@ -366,9 +342,6 @@ impl Files {
             }
             output.frame(&Frame::File(Header { origin: Origin::Version(holder, version), ..header }))?;
             return output.frame(&Frame::Done(None)).map(|()| true);
-        }
-        if stat.age() < WRITEBACK_TIME {
-            self.sync(output, &header, &file)?;
         }
         // A server's table can look like a log until an old row is changed.
         let has_pages = access.roots.of(key)?.tree.options.allows_databases && servers::has_pages(name);

@@ -265,7 +265,8 @@ impl Stage {
         let users = self.users();
         let reused = self.choose_reused(&store, &users)?;
         drop(store);
-        self.write_out(shared, &users, &reused)?;
+        // A second sync would succeed although the data is not on the disk, so no transfer may resume from these files.
+        self.write_out(shared, &users, &reused).inspect_err(|_| users.keys().for_each(|id| self.discard(*id)))?;
         let mut store = store_to_install(shared, peer)?;
         if !self.check_contents(&mut store) {
             return Ok(false);
