@@ -278,6 +278,28 @@ mod slow {
     }
 
     #[test]
+    fn service_leaves_a_disk_that_loses_a_write_and_the_standby_keeps_its_file() {
+        let Some(cluster) = &create(PAIR) else { return };
+        let a = cluster.site.machine("a");
+        a.shell(&format!(
+            "mkdir /run/pool; mount -t tmpfs -o size=51m none /run/pool; truncate -s 50M /run/pool/disk
+             mkfs.ext4 -q -b 4096 /run/pool/disk; mount -o loop,noinit_itable /run/pool/disk {ROOT}/keys"
+        ));
+        write(cluster, "a", "keys/store", "sound");
+        configure(cluster, &["uploads", "keys"]);
+        start_all(cluster);
+        assert_eq!(wait_in_sync(cluster), "a");
+        a.shell(&format!(
+            "cd {ROOT}/keys; sync -f .; fallocate -l 50M /run/pool/disk; fstrim .; ! cat /dev/zero >/run/pool/filler
+             dd if=/dev/urandom of=store bs=1M seek=1 count=1"
+        ));
+        wait_for("the service runs on b", || stored(cluster).lines().any(|name| name.starts_with("b-")));
+        a.shell("rm /run/pool/filler");
+        assert_eq!(wait_in_sync(cluster), "b");
+        ["b", "a"].iter().for_each(|node| wait_file(cluster, node, "keys/store", "sound"));
+    }
+
+    #[test]
     fn lines_change_without_a_restart_and_stale_files_are_promoted_only_by_force() {
         let Some(cluster) = &create(PAIR) else { return };
         configure(cluster, &[]);

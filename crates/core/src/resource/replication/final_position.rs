@@ -119,7 +119,9 @@ impl Replicas {
             let Some(status) = self.recent_status(facts, node).or_else(older) else { continue };
             let Some(report) = status.report.as_ref().filter(|report| is_admitted(set, node, report)) else { continue };
             // A server on a hung disk sends nothing more, and its last report may still say that it is writable.
-            if report.disk == Some(DiskFault::Hung) {
+            // The files on a failed disk have had their last round, and the rest of them may be damaged.
+            let has_lost_files = report.files.is_some() && report.disk.is_some_and(DiskFault::is_failure);
+            if report.disk == Some(DiskFault::Hung) || has_lost_files {
                 continue;
             }
             // A departing primary has waited for this node before its release, and will not take the resource back.

@@ -229,8 +229,8 @@ impl OpenFiles {
         }
         if let Some(path) = self.damaged.as_ref().map(|key| store.roots.show(key)) {
             let text = format!(
-                "the disk has lost a write to {path}, so the service moves as soon as a standby is in sync. See dmesg. \
-                 Without a standby, delete the file, or replace it with a sound one by mv"
+                "the disk has lost a write to {path}, so its changes are not copied. See dmesg. Move the service away, \
+                 or delete the file, or replace it with a sound one by mv"
             );
             all.push((path, text));
         }
