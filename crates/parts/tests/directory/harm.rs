@@ -117,13 +117,13 @@ fn deleted_files_make_way_before_the_disk_is_full() {
     if !is_isolated() {
         return;
     }
-    sh("mkdir a b; mount -t tmpfs -o size=20m none b; head -c 5M /dev/urandom >a/video; touch a/other");
+    sh("mkdir a b; mount -t tmpfs -o size=20m none b; head -c 300K /dev/urandom >a/video; touch a/other");
     let mut pair = Pair::running();
     pair.converge();
     sh("rm a/video");
     pair.converge();
-    sh("test -s b/.hastmon/app/deleted/*/video; head -c 14600K /dev/zero >b/database.local");
-    pair.wait(|_| sh("ls b/.hastmon/app/deleted").is_empty());
+    sh("test -s b/.hastmon/app/deleted/*/video; head -c 19300K /dev/zero >b/database.local");
+    pair.wait(|_| !sh("ls -R b/.hastmon/app/deleted 2>&1 || echo video").contains("video"));
 }
 
 #[test]

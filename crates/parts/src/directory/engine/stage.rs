@@ -28,11 +28,10 @@ use super::wire::{Body, End, Frame, Header, Label, Link, Origin, Peer};
 
 /// An interrupted transfer of a new file above this size resumes.
 const RESUMED_BYTES: u64 = 8 << 20;
-/// The name of such a file begins with this, and then has a hash of its key.
-const RESUMED_PREFIX: &str = "part-";
 
+/// The start of the staged name of such a file.
 fn resumed_name(key: &Key) -> Vec<u8> {
-    format!("{RESUMED_PREFIX}{:016x}", number_of(key.bytes())).into_bytes()
+    format!("part-{:016x}", number_of(key.bytes())).into_bytes()
 }
 
 /// A file of the tree from which a new version takes its unchanged blocks.
@@ -149,7 +148,7 @@ impl Stage {
                 let is_alone =
                     matches!(staging.stat(&name), Ok(Some(stat)) if stat.kind().is_file() && stat.0.stx_nlink == 1);
                 let unused = match name.get(..length) {
-                    Some(start) if is_alone && name.starts_with(RESUMED_PREFIX.as_bytes()) => {
+                    Some(start) if is_alone && name.starts_with(b"part-") => {
                         self.leftovers.insert(start.to_vec(), name.clone()).filter(|earlier| *earlier != name)
                     }
                     _ => Some(name),
