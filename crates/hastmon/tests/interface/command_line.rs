@@ -149,9 +149,9 @@ fn options_and_arguments_without_an_effect_are_refused() {
 fn each_action_has_its_help() {
     use clap::CommandFactory;
     let parser = CtlArgs::command();
-    for name in ["replica", "postgresql"] {
+    for (name, count) in [("replica", 6), ("postgresql", 5)] {
         let actions = parser.find_subcommand(name).unwrap().get_positionals().next().unwrap().get_possible_values();
-        assert_eq!(actions.len(), 5);
+        assert_eq!(actions.len(), count);
         for action in actions.iter().map(|action| action.get_name()) {
             let help = ctl(&format!("hastmonctl help {name} {action}")).unwrap_err();
             assert!(
