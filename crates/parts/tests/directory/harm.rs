@@ -2,8 +2,10 @@
 
 use std::fs::File;
 use std::io;
+use std::mem::MaybeUninit;
 
 use hastmon_replica::{CopyState, DiskFault, Rebuild};
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
 use crate::pair::{A, B, Pair, is_isolated, sh};
 
@@ -77,6 +79,27 @@ fn damaged_file_does_not_replace_that_of_the_standby_even_after_a_restart() {
     sh("cmp good b/store; cp good a/sound; mv a/sound a/store");
     pair.converge();
     pair.wait(|[a, b]| a.disk.is_none() && a.warnings.is_empty() && b.warnings.is_empty());
+}
+
+#[test]
+fn service_that_watches_its_directory_is_notified_of_no_other_change() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a; touch a/first");
+    let mut pair = Pair::running();
+    let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).unwrap();
+    let reads = WatchFlags::OPEN | WatchFlags::ACCESS | WatchFlags::CLOSE_NOWRITE;
+    inotify::add_watch(&events, "a", WatchFlags::ALL_EVENTS - reads).unwrap();
+    sh("echo text >a/upload");
+    pair.converge();
+    let mut buffer = [MaybeUninit::uninit(); 4096];
+    let (mut reader, mut names) = (inotify::Reader::new(&events, &mut buffer), Vec::new());
+    while let Ok(event) = reader.next() {
+        names.push(event.file_name().unwrap().to_owned());
+    }
+    names.dedup();
+    assert_eq!(names, [c"upload".to_owned()]);
 }
 
 #[test]

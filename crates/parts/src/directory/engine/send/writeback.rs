@@ -27,6 +27,9 @@ use crate::directory::servers::Server;
 const WRITEBACK_TIME: Duration = Duration::from_secs(120);
 /// The most files in `Record::damaged`, which is saved with each change. The first one already ends the service here.
 const MAX_DAMAGED: usize = 10_000;
+/// Linux's access mode 3 permits neither reading nor writing. With write access, closing the file would notify a service
+/// that watches its directory of a written file.
+const NAMELESS: OFlags = OFlags::TMPFILE.union(OFlags::RWMODE).union(OFlags::CLOEXEC);
 
 /// The end of the message about a changed file that must not replace the standby's.
 pub(super) const DAMAGED: &str = "the primary's disk has lost a write to it. Replace it there with a sound file, by mv";
@@ -104,7 +107,7 @@ impl Writeback {
             // The sync of a new, nameless file commits the file system's journal, and flushes the disk's cache. Errors
             // are ignored: if the disk is full or fails, the standby needs the files all the more.
             let Ok(dir) = access.directory(&key) else { continue };
-            let _ = openat(dir, ".", OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()).and_then(fsync);
+            let _ = openat(dir, ".", NAMELESS, Mode::empty()).and_then(fsync);
         }
         deferred.into_iter().collect()
     }
