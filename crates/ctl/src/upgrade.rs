@@ -89,6 +89,10 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         log::error!("Nothing was done, and the daemon keeps running: hastmon {VERSION} cannot use the configuration.");
     })?;
     checked.excuse(&crate::check::ErrorKind::Lockout);
+    // No fault of a `directory` line keeps its service from running, and its remedy may need an outage.
+    for part in config.resources.iter().flat_map(|resource| resource.exec.file_parts()) {
+        checked.excuse(&crate::check::ErrorKind::Part(part.to_string()));
+    }
     if checked.has_errors() {
         print(&checked.text())?;
         log::error!("Nothing was done, and the daemon keeps running: fix the errors first.");

@@ -186,6 +186,25 @@ fn daemon_listening_on_loopback_reports_why_it_reaches_no_peer() {
     wait_for("a says why", || lab.ctl("a", &["status"]).stdout.contains("from 127.0.1.1, the `listen` address"));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn database_with_an_archive_is_refused_by_check_but_does_not_prevent_an_upgrade() {
+    let files = Files::new();
+    let data = files.0.path().join("data");
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join("PG_VERSION"), "15").unwrap();
+    fs::write(data.join("postgresql.conf"), "archive_mode = on").unwrap();
+    let text = format!(
+        "control {0}/ctl\nstatedir {0}/state\nsecret Hq2Vn9Xc4Bm6Kd7Lp3Rt8Wz5\nnode a 127.0.0.1\nnode b 127.0.0.2\n\
+         witness w 127.0.0.3\nresource web {{\n directory {0}/data databases=allow\n exec {0}/web.sh\n}}\n",
+        files.0.path().display()
+    );
+    files.assert_check(&text, CONFIG, "archives its WAL");
+    // It goes on to ask the daemon.
+    let output = files.ctl("upgrade", text.as_bytes());
+    assert!(output.code != CONFIG && output.stderr.contains("/ctl"), "{output:?}");
+}
+
 #[test]
 fn check_finds_a_volatile_or_uncreatable_state_directory() {
     let files = Files::new();
