@@ -229,8 +229,8 @@ impl OpenFiles {
         }
         if let Some(path) = self.damaged.as_ref().map(|key| store.roots.show(key)) {
             let text = format!(
-                "the disk has lost a write to {path}, so its changes are not copied. See dmesg. Move the service away, \
-                 or delete the file, or replace it with a sound one by mv"
+                "the disk has lost a write to {path}, so all copying stops when it changes. See dmesg. If the service \
+                 does not move, delete the file or replace it by mv, then restart the service"
             );
             all.push((path, text));
         }
