@@ -85,6 +85,7 @@ mod pause;
 mod progress;
 mod recover;
 mod redo;
+mod replace;
 mod roots;
 mod scan;
 mod send;

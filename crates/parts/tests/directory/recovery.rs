@@ -392,6 +392,44 @@ fn replacement_that_does_not_fit_is_refused_before_it_begins() {
 }
 
 #[test]
+fn replacement_that_fails_during_the_transfer_changes_nothing() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a b; mount -t tmpfs none b; cd a; echo 1 | tee $(seq 30)");
+    let mut pair = Pair::running();
+    pair.fail_over(A, "cd a; echo 2 | tee $(seq 30)", "true");
+    pair.says(A, "The primary has other versions");
+    pair.demote(B);
+    sh("mount -o remount,nr_inodes=$(($(df --output=iused b | tail -n 1) + 15)) b");
+    pair.recover(A, true).unwrap_err();
+    assert_eq!(sh("sort -u b/*; ls a.state/trees/app/set-aside/* | wc -l"), "1\n30");
+}
+
+#[test]
+fn replacement_that_a_crash_interrupts_is_finished_before_a_start() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir -p a/tables; echo 1 | tee a/index a/tables/one");
+    let mut pair = Pair::running();
+    pair.fail_over(A, "mkdir -p a/new/empty; echo 2 | tee a/index a/new/file a/tables/one; cp -a a moment", "true");
+    pair.demote(B);
+    sh("chattr +i b/tables");
+    pair.recover(A, true).unwrap_err();
+    assert_eq!(sh("cat b/index b/tables/one"), "2\n1");
+    pair.copies[B] = None;
+    pair.boot(B);
+    pair.reach(B, CopyState::Standby);
+    assert!(pair.reports[B].files.as_ref().unwrap().is_partial);
+    sh("chattr -i b/tables");
+    pair.wait(|[_, b]| !b.files.as_ref().unwrap().is_partial);
+    pair.promote(B);
+    pair.converge();
+    assert_eq!(sh("diff -r moment a; cd b.state/trees/app/replaced/*; cat index tables/one"), "1\n1");
+}
+
+#[test]
 fn warning_advises_recovery_until_that_has_done_all_it_can() {
     if !is_isolated() {
         return;
@@ -428,6 +466,7 @@ fn discarding_from_any_node_removes_only_what_was_listed() {
     {
         assert!(listed.contains(part), "{part} in {listed}");
     }
+    assert!(listed.contains("unless you discard it: The data directory"), "{listed}");
     let kept = || sh("cd a.state/trees; find */set-aside* -type f -printf '%f\n' | sort");
     sh("echo 3 >stray; mv stray a");
     pair.converge();

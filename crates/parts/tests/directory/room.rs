@@ -61,6 +61,22 @@ fn trees_of_other_resources_share_the_budget() {
 }
 
 #[test]
+fn bind_mounts_of_one_file_system_share_the_budget() {
+    if !is_isolated() {
+        return;
+    }
+    sh("mkdir a b disk mail; mount -t tmpfs -o size=50m none disk; mkdir disk/app disk/mail
+        mount --bind disk/app b; mount --bind disk/mail mail; mkdir again; mount --bind disk/app again
+        touch a/other; head -c 700K /dev/urandom >a/video");
+    let mut pair = Pair::running();
+    pair.converge();
+    sh("rm a/video");
+    pair.wait(|[_, b]| b.kept.iter().any(|kept| kept.bytes == 700 << 10));
+    sh("test -s b/.hastmon/app/deleted/*/video; mkdir -p mail/.hastmon/mail/deleted/20270102T120000Z");
+    await_at_most(&mut pair, "", 512);
+}
+
+#[test]
 fn files_that_may_be_the_only_copies_are_not_part_of_the_budget() {
     if !is_isolated() {
         return;

@@ -122,6 +122,12 @@ impl<'a> Keeper<'a> {
         self.keep_family(if is_reported { self.category() } else { KeptCategory::Deleted }, &family, leaves_tree)
     }
 
+    /// Keeps the file `key` and its journals, which an operator has chosen to replace.
+    pub(super) fn keep_replaced(&mut self, key: &Key) -> io::Result<()> {
+        let family = self.family(key)?;
+        self.keep_family(KeptCategory::Replaced, &family, &|_| true)
+    }
+
     /// The files that must be kept together with `key`: that file, and the SQLite database or journals that belong with
     /// it. Files that are absent or already kept are left out.
     fn family(&mut self, key: &Key) -> io::Result<Vec<(Key, Entry)>> {
@@ -203,7 +209,7 @@ impl<'a> Keeper<'a> {
             self.kept.insert(key.clone());
         }
         if category == KeptCategory::SetAside {
-            self.store.has_set_aside = true;
+            (self.store.has_set_aside, self.store.has_only_conflicts) = (true, false);
             (self.store.record.is_recovered, self.store.record.knows_deletions_of) = (false, None);
         }
         self.is_bulk |= self.unsynced.len() >= FEW_FILES;

@@ -76,10 +76,21 @@ impl HardLinks {
 pub(super) fn install(
     store: &mut Store,
     state_dir: &Path,
-    mut batch: Batch,
+    batch: Batch,
     hard_links: &mut HardLinks,
     reached: Option<Reached>,
     _: &Approval,
+) -> Result<(), Failure> {
+    install_batch(store, state_dir, batch, hard_links, reached)
+}
+
+/// Like [`install`], but also for a stopped writer whose files an operator replaces.
+pub(super) fn install_batch(
+    store: &mut Store,
+    state_dir: &Path,
+    mut batch: Batch,
+    hard_links: &mut HardLinks,
+    reached: Option<Reached>,
 ) -> Result<(), Failure> {
     let Some(first) = batch.keys().next().cloned() else {
         reached.iter().for_each(|reached| reached.enter(&mut store.record));
@@ -116,6 +127,11 @@ pub(super) fn finish(store: &mut Store, state_dir: &Path) -> Result<(), Failure>
     }
     redo.reached.iter().for_each(|reached| reached.enter(&mut store.record));
     store.record.installed += 1;
+    if store.record.is_writer {
+        // The files are a new moment. Dropping the feeds makes the standbys connect again, and compare all names.
+        store.has_news = true;
+        store.feeds.clear();
+    }
     // Until the new position is on disk, a restart repeats the steps, and needs the patches for that.
     if store.save().is_ok() {
         let (mut access, mut stagings) = (store.access(), Stagings::default());

@@ -44,7 +44,9 @@ pub(super) fn here(shared: &Shared, listed: &str) -> io::Result<Vec<String>> {
         }
     }
     if listed.is_empty() {
-        left.extend(whole::advice(shared).map(|advice| format!("On {}: {advice}", shared.setup.node)));
+        left.extend(
+            whole::advice(shared).map(|advice| format!("On {}, unless you discard it: {advice}", shared.setup.node)),
+        );
     }
     Ok(left)
 }

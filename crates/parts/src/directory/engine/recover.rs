@@ -55,7 +55,7 @@ fn related(key: &Key) -> Vec<Key> {
 
 /// Files are added only while the service runs here. They are replaced only while it is stopped, because it would go on
 /// using the old ones.
-fn check_service(shared: &Shared, replaces: bool) -> io::Result<()> {
+pub(super) fn check_service(shared: &Shared, replaces: bool) -> io::Result<()> {
     match (shared.is_serving(), replaces) {
         (false, false) => Err(io::Error::other("the resource does not run")),
         (true, true) => Err(io::Error::other("the resource is running")),
@@ -63,14 +63,13 @@ fn check_service(shared: &Shared, replaces: bool) -> io::Result<()> {
     }
 }
 
-/// The primary's side of [`Request::Restore`]: stores one file, or a database with its journals.
-/// An existing file is replaced only with `replaces`, and is then kept.
-pub(super) fn accept(
+/// Returns the names that one file or directory, or a database with its journals, needs on the primary. `None` if it
+/// cannot have them.
+pub(super) fn free_names(
     shared: &Shared,
-    link: &mut Link,
-    files: Vec<(Key, Meta, Body)>,
+    files: &[(Key, Meta, Body)],
     replaces: bool,
-) -> io::Result<()> {
+) -> io::Result<Option<(Access, Vec<Key>)>> {
     let (first, _, body) = files.first().ok_or(ErrorKind::InvalidData)?;
     let (first, is_directory) = (first.clone(), matches!(body, Body::Directory));
     let names = if is_directory { vec![first.clone()] } else { related(&first) };
@@ -88,10 +87,17 @@ pub(super) fn accept(
     let is_free = !is_of_database
         && files.iter().all(|(key, ..)| shared.roots.includes(key, is_directory))
         && !names.iter().any(|key| access.stat(key).ok().flatten().is_some_and(is_obstacle));
-    let Some((dir, _)) = if_present(access.locate(&first))?.filter(|_| is_free) else { return link.reply(&false) };
+    Ok(is_free.then_some((access, names)))
+}
+
+/// The primary's side of [`Request::Restore`]: stores one file, or a database with its journals. It replaces no file.
+pub(super) fn accept(shared: &Shared, link: &mut Link, files: Vec<(Key, Meta, Body)>) -> io::Result<()> {
+    let Some((mut access, names)) = free_names(shared, &files, false)? else { return link.reply(&false) };
+    let first = names.first().ok_or(ErrorKind::InvalidData)?;
+    let Some((dir, _)) = if_present(access.locate(first))? else { return link.reply(&false) };
     link.reply(&true)?;
     link.output.flush()?;
-    let (side, mut staged) = (Side::open(&mut access, &first, &shared.setup.state_dir, true)?, Vec::new());
+    let (side, mut staged) = (Side::open(&mut access, first, &shared.setup.state_dir, true)?, Vec::new());
     for (key, mut meta, body) in files {
         meta.localize(&mut Owners::default())?;
         let file = match body {
@@ -101,10 +107,7 @@ pub(super) fn accept(
         staged.push((key, meta, file));
     }
     let mut store = shared.writer()?;
-    check_service(shared, replaces)?;
-    if may_replace {
-        keep_replaced(&mut store, &side, &names)?;
-    }
+    check_service(shared, false)?;
     let mut is_created = true;
     // The journals are created first, so that a service which finds the database also finds them.
     for (key, meta, file) in staged.iter().rev() {
@@ -124,23 +127,6 @@ fn open_tree(shared: &Shared, key: &Key, replaces: bool) -> io::Result<Access> {
         store.create_root(tree)?;
     }
     Ok(store.access())
-}
-
-/// Moves the primary's files of these names to a folder `replaced`. The service must be stopped, and an operator must
-/// have ordered the replacement.
-fn keep_replaced(store: &mut Store, side: &Side, names: &[Key]) -> io::Result<()> {
-    let mut access = store.access();
-    let present: Vec<_> = names.iter().filter(|key| matches!(access.stat(key), Ok(Some(_)))).collect();
-    let Some(parent) = present.first().map(|key| key.parent()) else { return Ok(()) };
-    let place = side.place(&mut access, KeptCategory::Replaced, &store.incident(), &parent);
-    let is_free = |place: &Dir| names.iter().all(|key| !matches!(place.stat(key.split().1), Ok(Some(_))));
-    let place = match place.ok().filter(is_free) {
-        Some(place) => place,
-        None => side.place(&mut access, KeptCategory::Replaced, &KeptCategory::repeated_folder(), &parent)?,
-    };
-    let dir = access.directory(&parent)?;
-    present.iter().try_for_each(|key| dir.rename(key.split().1, &place, key.split().1))?;
-    place.file().sync_all()
 }
 
 /// Gives a staged file its name, or creates a directory. Returns `false`, and replaces nothing, if the name is taken.
@@ -222,8 +208,9 @@ fn is_of_server(shared: &Shared, key: &Key) -> bool {
     shared.roots.of(key).is_ok_and(|root| root.tree.options.allows_databases) && key.names().any(servers::is_outer_part)
 }
 
-/// Whether replacing the primary's files with those of these folders gives a moment that this node has had.
-fn restores_moment(shared: &Shared, primary: &mut Link, folders: &[Folder]) -> io::Result<bool> {
+/// The checksum of the moment that results if these folders replace the primary's files. `None` unless this node has
+/// had that moment.
+fn restored_moment(shared: &Shared, primary: &mut Link, folders: &[Folder]) -> io::Result<Option<u64>> {
     let (mut replaced, mut sum, mut bytes) = (BTreeSet::new(), 0_u64, 0_u64);
     for folder in folders {
         visit(&folder.open()?, &folder.tree, &mut |key, stat| {
@@ -238,14 +225,34 @@ fn restores_moment(shared: &Shared, primary: &mut Link, folders: &[Folder]) -> i
         })?;
     }
     let others: u64 = primary.call(&Request::Checksum { replaced, bytes })?;
-    Ok(shared.store().record.given_up.contains(&others.wrapping_add(sum)))
+    Ok(shared.store().record.given_up.iter().copied().find(|moment| *moment == others.wrapping_add(sum)))
+}
+
+/// Removes the files that have replaced the primary's from a folder's directory `dir`, which was the tree's `key`.
+fn remove_sent(shared: &Shared, dir: &Dir, key: &Key) -> io::Result<()> {
+    for name in dir.names()?.collect::<io::Result<Vec<_>>>()? {
+        let (key, Some(stat)) = (key.join(&name), dir.stat(&name)?) else { continue };
+        if stat.kind().is_dir() && key.names().count() <= MAX_DEPTH {
+            remove_sent(shared, &dir.enter(&name)?, &key)?;
+            let _ = dir.remove_empty(&name);
+        } else if !stat.kind().is_dir() && !is_of_server(shared, &key) {
+            dir.unlink(&name)?;
+        }
+    }
+    Ok(())
 }
 
 /// Asks the primary which of the set-aside names it has deleted, and remembers them like this node's own deletions. A
 /// recovery then leaves them out even if that primary has failed by then. Returns the names that were asked for.
 pub(super) fn learn_deletions(shared: &Shared, primary: &str, link: &mut Link) -> io::Result<BTreeSet<Key>> {
     shared.store().record.knows_deletions_of = None;
-    let (mut history, names) = (History::default(), keys_of(&folders(shared, KeptCategory::SetAside)?)?);
+    let (mut history, all, mut files) = (History::default(), folders(shared, KeptCategory::SetAside)?, Vec::new());
+    for folder in &all {
+        visit(&folder.open()?, &folder.tree, &mut |key, stat| {
+            files.extend((!stat.kind().is_dir()).then(|| key.clone()))
+        })?;
+    }
+    let names = keys_of(&all)?;
     history.ask_node(link, &names)?;
     let (keys, generations): (Vec<Key>, Vec<u64>) = history.deleted.into_iter().unzip();
     let events = if keys.is_empty() { Vec::new() } else { own_events(shared, &keys)? };
@@ -261,6 +268,8 @@ pub(super) fn learn_deletions(shared: &Shared, primary: &str, link: &mut Link) -
         }
     }
     store.log.deletions.save()?;
+    let is_taken = |key: &Key| related(key).iter().any(|name| store.index.present(name).is_some());
+    store.has_only_conflicts = !files.is_empty() && files.iter().all(is_taken);
     store.record.knows_deletions_of = Some(primary.to_owned());
     Ok(BTreeSet::from_iter(names))
 }
@@ -374,7 +383,7 @@ impl Recovery<'_> {
                     self.put(dir, &group)?;
                 }
                 self.walk(&dir.enter(&name)?, &key)?;
-                if self.mode != Mode::Preview {
+                if self.mode == Mode::Add {
                     let _ = dir.remove_empty(&name);
                 }
             } else if group.first() == Some(&key) {
@@ -464,8 +473,8 @@ impl Recovery<'_> {
         Ok((meta, body, content))
     }
 
-    /// Offers files that belong together to the primary, and returns whether it has stored them. They are removed here
-    /// only after the primary has synced them.
+    /// Offers files that belong together to the primary, and returns whether it has stored them. Added files are removed
+    /// here only after the primary has synced them.
     fn put(&mut self, dir: &Dir, group: &[Key]) -> io::Result<bool> {
         let (mut files, mut contents) = (Vec::new(), Vec::new());
         for key in group {
@@ -477,12 +486,13 @@ impl Recovery<'_> {
         }
         let is_directory = matches!(files.first(), Some((_, _, Body::Directory)));
         let replaces = self.mode == Mode::Replace;
-        if !self.link.call::<bool>(&Request::Restore { files, replaces })? {
+        let request = if replaces { Request::Stage(files) } else { Request::Restore { files, replaces } };
+        if !self.link.call::<bool>(&request)? {
             return Ok(false);
         }
         contents.iter().try_for_each(|(file, layout)| layout.read(file, &mut self.link.output))?;
         let is_stored = self.link.receive()?;
-        if is_stored && !is_directory {
+        if is_stored && !is_directory && !replaces {
             group.iter().try_for_each(|key| dir.unlink(key.split().1))?;
         }
         Ok(is_stored)
@@ -578,7 +588,8 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
         Mode::Replace => (History::default(), only_incident(all)?),
         Mode::Preview | Mode::Add => (History::ask(shared, &mut link, &all)?, all),
     };
-    if mode == Mode::Replace && !restores_moment(shared, &mut link, &all)? {
+    let moment = if mode == Mode::Replace { restored_moment(shared, &mut link, &all)? } else { None };
+    if mode == Mode::Replace && moment.is_none() {
         return Err(io::Error::other(format!(
             "nothing was replaced, because other files of the primary have changed too. A mix of two moments could \
              damage the data. Copy what you need from {}, and run: hastmonctl start {}",
@@ -590,13 +601,12 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
     let mut recovery =
         Recovery { shared, link, mode, history, owners, returned, conflicts, deleted, of_servers, previewed };
     let (incident, mut left) = (all.first().map(|folder| folder.name.clone()).unwrap_or_default(), Vec::new());
+    all.iter().try_for_each(|folder| recovery.walk(&folder.open()?, &folder.tree))?;
+    if let Some(moment) = moment {
+        recovery.link.call::<()>(&Request::Replace(moment))?;
+        all.iter().try_for_each(|folder| remove_sent(shared, &folder.open()?, &folder.tree))?;
+    }
     for folder in all {
-        match recovery.walk(&folder.open()?, &folder.tree) {
-            Err(error) if mode == Mode::Replace && recovery.returned.count > 0 => {
-                return Err(io::Error::other(format!("{error}. Repeat the command before you start the resource")));
-            }
-            walked => walked?,
-        }
         if mode != Mode::Preview && folder.parent.remove_empty(folder.name.as_bytes()).is_err() {
             left.push(folder);
         }
@@ -605,18 +615,20 @@ fn send(shared: &Shared, mut link: Link, mode: Mode, all: Vec<Folder>) -> io::Re
     if mode == Mode::Add {
         shared.store().record.is_recovered = !left.is_empty();
         may_replace = recovery.conflicts.count > 0
-            && only_incident(left).and_then(|one| restores_moment(shared, &mut recovery.link, &one)).unwrap_or(false);
+            && matches!(
+                only_incident(left).and_then(|one| restored_moment(shared, &mut recovery.link, &one)),
+                Ok(Some(_))
+            );
     }
-    let Recovery { returned, conflicts, of_servers, .. } = &recovery;
+    let Recovery { returned, of_servers, .. } = &recovery;
     let text = match mode {
         Mode::Preview => recovery.preview(),
         Mode::Add => recovery.outcome(&places, may_replace),
-        Mode::Replace if conflicts.count == 0 => format!(
+        Mode::Replace => format!(
             "files brought back: {returned}, from the incident {incident}. The last primary keeps those that they have \
              replaced. Next: hastmonctl start {}",
             shared.setup.resource
         ),
-        Mode::Replace => format!("files brought back: {returned}. Left in {places}: {conflicts}. Copy those by hand"),
     };
     if mode == Mode::Preview || of_servers.count == 0 {
         return Ok(text);

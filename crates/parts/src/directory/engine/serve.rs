@@ -8,6 +8,7 @@ use std::thread;
 
 use super::index::Entry;
 use super::key::Key;
+use super::replace::Replacement;
 use super::send::Sender;
 use super::shared::Shared;
 use super::store::{Feed, PAGE, superseded};
@@ -44,6 +45,7 @@ impl Session {
     /// Answers requests until the stream ends, or becomes a signal.
     fn run(&mut self) -> io::Result<()> {
         let (shared, mut sender) = (&*self.shared, Sender::new(&self.shared, self.feed));
+        let mut replacement = Replacement::default();
         loop {
             let Ok(request) = serde_json::from_slice(&self.link.line()?) else {
                 return Err(io::Error::other(format!(
@@ -64,10 +66,16 @@ impl Session {
                 Request::Names(cursor) => self.link.reply(&self.names(cursor.as_ref())?)?,
                 Request::Moment(request) => sender.answer(shared, &mut self.link, request)?,
                 Request::Compare { files, is_exact } => self.link.reply(&compare::answer(shared, &files, is_exact)?)?,
-                Request::Put(key, meta, body) => {
-                    recover::accept(shared, &mut self.link, vec![(key, meta, body)], false)?
+                Request::Put(key, meta, body) => recover::accept(shared, &mut self.link, vec![(key, meta, body)])?,
+                Request::Restore { files, replaces: false } => recover::accept(shared, &mut self.link, files)?,
+                Request::Restore { replaces: true, .. } => {
+                    return Err(io::Error::other("nothing was replaced. Upgrade hastmon on this node first"));
                 }
-                Request::Restore { files, replaces } => recover::accept(shared, &mut self.link, files, replaces)?,
+                Request::Stage(files) => replacement.stage(shared, &mut self.link, files)?,
+                Request::Replace(moment) => {
+                    std::mem::take(&mut replacement).install(shared, moment)?;
+                    self.link.reply(&())?;
+                }
                 Request::Deletions(keys) => {
                     if let Some(feed) = shared.store().feeds.get_mut(&self.feed) {
                         feed.watched.extend(keys.iter().cloned());

@@ -40,7 +40,9 @@ impl Shared {
     pub(super) fn writer(&self) -> io::Result<MutexGuard<'_, Store>> {
         match self.store() {
             store if !store.record.is_writer => Err(superseded()),
-            store if !store.is_ready => Err(io::Error::other("its directories are not ready: see its status")),
+            store if !store.is_ready || store.redo.is_some() => {
+                Err(io::Error::other("its directories are not ready: see its status"))
+            }
             store => Ok(store),
         }
     }

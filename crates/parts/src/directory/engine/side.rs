@@ -10,13 +10,14 @@
 //! - `set-aside-databases/PATH/TIME` and `replaced-databases/PATH/TIME`: the same for whole data directories
 //! - `expired-NUMBER`: a folder that is being removed
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_replica::Kept;
+use hastmon_sys::mounts;
 use hastmon_sys::program::now;
 use jiff::Timestamp;
 use rustix::fs::{Mode, fchmod, fstatvfs};
@@ -175,6 +176,7 @@ pub(super) struct Side {
     dir: Dir,
     /// The path of the directory for messages. It is never opened.
     pub(super) path: PathBuf,
+    state_dir: PathBuf,
 }
 
 impl Side {
@@ -188,7 +190,7 @@ impl Side {
         let own = own.trim_start_matches('-');
         let own = own.get(own.len().saturating_sub(255)..).unwrap_or(own);
         let dir = private(&private(&open_path(&top)?, name.as_bytes(), creates)?, own.as_bytes(), creates)?;
-        Ok(Self { dir, path: top.join(name).join(own) })
+        Ok(Self { dir, path: top.join(name).join(own), state_dir: state_dir.to_owned() })
     }
 
     pub(super) fn enter(&self, name: &str, creates: bool) -> io::Result<Dir> {
@@ -217,12 +219,18 @@ impl Side {
     /// This tree's share of the budget for deleted files. The trees of other resources have their shares too.
     fn budget(&self) -> io::Result<Amount> {
         let children = |path: &Path| std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
-        let mut homes = Vec::from_iter(self.path.parent().map(Path::to_owned));
-        if let Some(all_state) = self.path.ancestors().nth(3)
-            && homes.iter().any(|home| home.ends_with(TREES))
-        {
-            homes = children(all_state).map(|state_dir| state_dir.join(TREES)).collect();
-        }
+        let stat = |path: &Path| open_path(path).and_then(Stat::of).ok();
+        // Each bind mount of a file system has its own private directory, and two mounts can show the same one.
+        let table = mounts::table()?;
+        let disk_of = |stat: &Stat| table.iter().find(|mount| mount.id == stat.0.stx_mnt_id).map(|mount| mount.disk);
+        let own = disk_of(&Stat::of(&self.dir)?);
+        let tops = table.iter().filter(|mount| Some(mount.disk) == own).map(|mount| mount.directory.join(PRIVATE_NAME));
+        let near = self.state_dir.parent().into_iter().flat_map(children).map(|state_dir| state_dir.join(TREES));
+        let mut seen = BTreeSet::new();
+        let mut homes: Vec<_> = tops.chain(near).chain(self.path.parent().map(Path::to_owned)).collect();
+        homes.retain(|home| {
+            stat(home).is_some_and(|it| disk_of(&it) == own && seen.insert((it.0.stx_dev_minor, it.0.stx_ino)))
+        });
         let has_deleted = |side: &PathBuf| children(&side.join(KeptCategory::Deleted.name())).next().is_some();
         let shares = homes.iter().flat_map(|home| children(home)).filter(has_deleted).count().max(1) as u64;
         // A file system that has no fixed number of inodes, such as btrfs, reports none.

@@ -108,6 +108,8 @@ pub(super) struct Store {
     pub(super) has_set_aside: bool,
     /// A deleted file was kept since then.
     pub(super) has_deleted: bool,
+    /// The primary has the names of all set-aside files, so `replica recover` can add none.
+    pub(super) has_only_conflicts: bool,
     /// Why the record is not on disk, and when to try again.
     pub(super) unsaved: Option<(String, Duration)>,
     /// Some file has a new version, so the next commit raises the offset.
@@ -159,6 +161,7 @@ impl Store {
             has_skipped: false,
             has_set_aside: false,
             has_deleted: false,
+            has_only_conflicts: false,
             unsaved: None,
             has_news: false,
             linked: BTreeSet::new(),

@@ -50,7 +50,7 @@ pub(super) enum Request {
     /// `Restore` of one file, without `replaces`. It is only received.
     Put(Key, Meta, Body),
     /// Whether the names of a file, or of a SQLite database and its journals, are free. If they are, the data follows,
-    /// and the second reply says whether the files were created. With `replaces`, the primary's files are replaced.
+    /// and the second reply says whether the files were created. It is refused with `replaces`.
     Restore { files: Vec<(Key, Meta, Body)>, replaces: bool },
     /// For each name, the generation of the last term in which this node has deleted it as the primary, if any. Every
     /// node answers.
@@ -59,6 +59,10 @@ pub(super) enum Request {
     Checksum { replaced: BTreeSet<Key>, bytes: u64 },
     /// The lines that describe the node's set-aside folders. It first discards those whose lines are in this text.
     Discard(String),
+    /// Like `Restore`, but the files may have the names of the writer's, and wait for `Replace`.
+    Stage(Vec<(Key, Meta, Body)>),
+    /// Installs the files that this stream has staged, if the result has this checksum.
+    Replace(u64),
 }
 
 /// The primary's description of its copy.

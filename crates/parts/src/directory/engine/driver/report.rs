@@ -223,6 +223,10 @@ impl Driver {
         let (noun, size) = (if files == 1 { "file" } else { "files" }, human_bytes(bytes));
         let next = match store.record.is_recovered {
             true => "They could not be brought back. Copy what you need, then run:".to_owned(),
+            false if store.has_only_conflicts => format!(
+                "The primary has other versions. To see if you can go back, run on {node}: hastmonctl replica recover \
+                 {resource}. Or run:"
+            ),
             false => format!(
                 "To bring them back, run on {node}: hastmonctl replica recover {resource} (may damage a store). Or run:"
             ),

@@ -1,0 +1,83 @@
+//! The last primary's side of `replica recover --replace`. It stages all files first, and installs them with one redo
+//! record. A failure of either node therefore leaves the old moment or the new one.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+
+use super::aside::Keeper;
+use super::change::{self, Batch, Change, HardLinks};
+use super::index::{Version, checksum_of};
+use super::key::Key;
+use super::meta::{Meta, Owners};
+use super::random;
+use super::recover::{check_service, free_names};
+use super::shared::Shared;
+use super::side::Stagings;
+use super::staged::Staged;
+use super::wire::{Body, Label, Link};
+
+/// The files that one stream has staged. Dropping it removes them.
+#[derive(Default)]
+pub(super) struct Replacement {
+    batch: Batch,
+    stagings: Stagings,
+    /// The sum of [`checksum_of`] for the staged files.
+    sum: u64,
+}
+
+impl Replacement {
+    /// Answers [`Request::Stage`](super::wire::Request::Stage).
+    pub(super) fn stage(&mut self, shared: &Shared, link: &mut Link, files: Vec<(Key, Meta, Body)>) -> io::Result<()> {
+        let Some((mut access, names)) = free_names(shared, &files, true)? else { return link.reply(&false) };
+        link.reply(&true)?;
+        link.output.flush()?;
+        // The primary's journals do not fit the database that arrives.
+        let store = shared.store();
+        self.batch.extend(
+            names.into_iter().filter(|key| store.index.present(key).is_some()).map(|key| (key, Change::Remove)),
+        );
+        drop(store);
+        for (key, mut meta, body) in files {
+            meta.localize(&mut Owners::default())?;
+            let label = Label { version: Version(random()), offset: 0, is_linked: false };
+            if matches!(body, Body::Directory) {
+                self.batch.insert(key, Change::Directory(label, meta));
+                continue;
+            }
+            let staging = self.stagings.of(&mut access, &key, &shared.setup.state_dir)?;
+            let staged = Staged::create(staging, &meta, &body, &mut link.input)?;
+            let stat = staged.dir.stat(&staged.name)?.ok_or(io::ErrorKind::NotFound)?;
+            self.sum = self.sum.wrapping_add(checksum_of(&key, stat.shape()));
+            self.batch.insert(key, Change::Replace(label, staged));
+        }
+        link.reply(&true)
+    }
+
+    /// Installs the staged files if the result has the checksum `moment`. The old files go to a folder `replaced`.
+    pub(super) fn install(mut self, shared: &Shared, moment: u64) -> io::Result<()> {
+        let (mut store, state_dir) = (shared.writer()?, &shared.setup.state_dir);
+        check_service(shared, true)?;
+        shared.scanner().catch_up(&mut store);
+        let names: BTreeSet<Key> = self.batch.keys().cloned().collect();
+        if store.index.checksum(&names).wrapping_add(self.sum) != moment {
+            return Err(io::Error::other(
+                "nothing was replaced, because some files have changed meanwhile, or cannot replace the primary's",
+            ));
+        }
+        for change in self.batch.values_mut() {
+            if let Change::Directory(label, _) | Change::Replace(label, _) = change {
+                label.offset = store.record.offset + 1;
+            }
+        }
+        let mut keeper = Keeper::new(&mut store, state_dir);
+        names.iter().try_for_each(|key| keeper.keep_replaced(key))?;
+        keeper.finish().map_err(|failure| failure.error)?;
+        let mut hard_links = HardLinks::of(&store.index);
+        change::install_batch(&mut store, state_dir, self.batch, &mut hard_links, None).map_err(|failure| {
+            let next =
+                if store.redo.is_some() { ". The last primary finishes the replacement once it can" } else { "" };
+            let path = failure.key.map(|key| store.roots.show(&key) + ": ").unwrap_or_default();
+            io::Error::other(format!("{path}{}{next}", failure.error))
+        })
+    }
+}
