@@ -50,8 +50,8 @@ pub(super) fn shown(word: &str) -> String {
     replace(word, all_secrets(word, &mut Scanner::default()))
 }
 
-/// The word with only its [`secrets`] masked. Nodes compare this form with that of earlier releases.
-pub(super) fn masked(word: &str) -> String {
+/// The word with only its [`secrets`] masked.
+fn masked(word: &str) -> String {
     replace(word, secrets(word))
 }
 

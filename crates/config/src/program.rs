@@ -174,26 +174,6 @@ impl Program {
         matches!(self, Self::Parts(parts) if parts.iter().any(Part::has_secrets))
     }
 
-    /// Whether the displayed text hides a password that 1.0.0-beta.2 shows.
-    pub(super) fn masks_more_than_beta_2(&self) -> bool {
-        matches!(self, Self::Parts(parts) if parts.iter().any(|part| part.line_with(Masking::Options) != part.line(true)))
-    }
-
-    /// The text that 1.0.0-beta.1 shows for it. It may hold passwords, so it is only for comparison.
-    pub fn beta_display(&self) -> String {
-        match self {
-            Self::Script(path) => path.clone(),
-            Self::Parts(parts) => {
-                parts.iter().map(|part| part.line_with(Masking::Named)).collect::<Vec<_>>().join("; ")
-            }
-        }
-    }
-
-    /// Whether a daemon of any release that reports this text runs the same script or parts.
-    pub fn is_shown_as(&self, text: &str) -> bool {
-        self.to_string() == text || self.beta_display() == text
-    }
-
     /// The paths of scripts.
     pub fn scripts(&self) -> impl Iterator<Item = &str> {
         let (script, parts) = match self {
@@ -237,19 +217,6 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.line(true))
     }
-}
-
-/// Which secrets a line leaves out.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
-enum Masking {
-    Nothing,
-    /// Values of agent parameters and program options that are named like a secret. 1.0.0-beta.1 masks no more.
-    Named,
-    /// As `Named`, plus passwords in mount options, connection strings, URLs and the short options of a `process`.
-    /// 1.0.0-beta.2 masks no more.
-    Options,
-    /// As `Options`, plus passwords in any value that is a command, and tokens in URLs.
-    All,
 }
 
 impl Part {
@@ -310,17 +277,8 @@ impl Part {
 
     /// The part as a configuration line. With `masked`, possible secrets are hidden.
     pub(super) fn line(&self, masked: bool) -> String {
-        self.line_with(if masked { Masking::All } else { Masking::Nothing })
-    }
-
-    fn line_with(&self, masking: Masking) -> String {
-        let masked = masking != Masking::Nothing;
         let word = |text: &String| quote(text).into_owned();
-        let value = |text: &String| match masking {
-            Masking::Nothing | Masking::Named => word(text),
-            Masking::Options => word(&mask::masked(text)),
-            Masking::All => word(&mask::shown(text)),
-        };
+        let value = |text: &String| if masked { word(&mask::shown(text)) } else { word(text) };
         let pair = |(name, text): &(String, String)| {
             let shown = if masked && is_like_secret(name) { quote(MASK).into_owned() } else { value(text) };
             format!("{name}={shown}")
@@ -336,7 +294,7 @@ impl Part {
                 (format!("filesystem {} {}", value(device), word(directory)), last.collect())
             }
             Self::Compose(line) => return line.to_string(),
-            Self::Optional(part) => return format!("optional {}", part.line_with(masking)),
+            Self::Optional(part) => return format!("optional {}", part.line(masked)),
             Self::Unit(name) => return format!("unit {}", word(name)),
             Self::Replicated { kind, path, options } => {
                 let written = options.iter().filter(|option| ServerLine::from_option(option).is_none());
@@ -352,8 +310,7 @@ impl Part {
                     .collect(),
             ),
             Self::Process(words) => {
-                let words =
-                    if masking >= Masking::Options { mask::short_options::masked(words) } else { words.clone() };
+                let words = if masked { mask::short_options::masked(words) } else { words.clone() };
                 let mut is_secret = false;
                 let shown = |text: &String| {
                     let hidden = masked.then(|| without_secret(text, is_secret)).flatten();
@@ -617,15 +574,6 @@ mod tests {
             let Program::Parts(found) = program else { panic!("no parts") };
             assert_eq!(found[0].without_secrets("bad option hunter2"), "bad option ********", "{line}");
         }
-    }
-
-    #[test]
-    fn parts_reported_by_a_beta_daemon_are_recognized() {
-        let program = parts("filesystem //n/s /srv cifs pass=x").unwrap();
-        assert!(
-            program.is_shown_as("filesystem //n/s /srv cifs \"pass=x\"") && program.is_shown_as(&program.to_string())
-        );
-        assert!(!program.is_shown_as("filesystem //n/t /srv cifs \"pass=x\""));
     }
 
     #[test]

@@ -191,16 +191,7 @@ fn shared(file: &Section, section: &Section) -> SharedSettings {
     let layers = Layers([None, Some(section), None, Some(file)]);
     let is_derived =
         |name: Name| file.has_lines && matches!(name, Name::RoleOnStart | Name::Friends) && layers.find(name).is_none();
-    // Nodes of earlier releases must find the same values in the same file.
-    let resource = resolve_common(file, section).without_stop_defaults();
-    let Resource { heartbeat_interval, complaint_count, lease, .. } = resource;
-    // 1.0.0-beta.1 divides the default lease among the witnesses in files without `node` lines, too.
-    let beta_lease = if file.has_lines || layers.find(Name::Lease).is_some() {
-        lease
-    } else {
-        default_lease(heartbeat_interval, complaint_count, count_witnesses(section, file), resource.stop_budget())
-    };
-    SharedSettings::of(&resource, beta_lease, is_derived)
+    SharedSettings::of(&resolve_common(file, section).without_stop_defaults(), is_derived)
 }
 
 /// Resolves a resource while ignoring all `on` sections.
@@ -411,8 +402,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         proxies: section.proxies.clone(),
         local_paths: section.local_paths.clone(),
         routes: section.routes.iter().map(|(route, _)| route.clone()).collect(),
-        // Files of 0.3 and 1.0.0-alpha.1 have neither `node` lines nor parts, and their services rely on the daemon's
-        // locale.
+        // Files of 0.3 have neither `node` lines nor parts, and their services rely on the daemon's locale.
         inherit_locale: layers.switch(Name::InheritLocale, !file.has_lines && !section.has_parts),
         notify: layers.path(Name::Notify),
         key: layers.key(),

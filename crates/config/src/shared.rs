@@ -16,9 +16,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::dump;
 use super::format::format_duration;
-use super::mask::short_options;
 use super::params::{Name, PARAMETERS, Parameter, Scope, ValueKind};
-use super::program::{Part, Program};
+use super::program::Program;
 use super::{Address, Resource};
 use crate::time::Duration;
 
@@ -35,10 +34,8 @@ pub const PARTS: &str = "parts";
 /// each other at different addresses.
 const HOSTS: &str = "hosts";
 
-/// Ends the name of a setting that 1.0.0-beta.1 computes or shows differently for the same file. The plain name keeps
-/// that release's value, so that a mixed cluster reports no false difference. Nodes that both send the revised name
-/// compare it instead.
-const REVISED: &str = ".2";
+/// Ends the names of the lease and the parts on the wire.
+const SUFFIX: &str = ".2";
 
 /// Names and values in a fixed order, each followed by `END`. Clones share one string, because a daemon stores this for
 /// each resource and node.
@@ -55,36 +52,23 @@ impl SharedSettings {
     }
 
     /// The settings of a resource that was resolved without `on NODE` sections. `is_derived` selects settings that
-    /// differ per node and are not compared. `beta_lease`: the lease that 1.0.0-beta.1 derives from the same file.
-    pub(super) fn of(resource: &Resource, beta_lease: Duration, is_derived: impl Fn(Name) -> bool) -> Self {
+    /// differ per node and are not compared.
+    pub(super) fn of(resource: &Resource, is_derived: impl Fn(Name) -> bool) -> Self {
         let compared = PARAMETERS.iter().filter(|parameter| is_compared(parameter) && !is_derived(parameter.name));
         let mut pairs: Vec<(String, String)> = compared
+            .filter(|parameter| parameter.name != Name::Lease)
             .filter(|parameter| parameter.name != Name::OnCheckFailure || !resource.checks.is_empty())
             .map(|parameter| {
-                let value = match parameter.name {
-                    Name::Lease => format_duration(beta_lease),
-                    name => dump::value(resource, name).unwrap_or_else(|| "none".to_owned()),
-                };
+                let value = dump::value(resource, parameter.name).unwrap_or_else(|| "none".to_owned());
                 (parameter.keyword.to_owned(), shorten(value))
             })
             .collect();
         let mut nodes: Vec<&str> = resource.nodes.iter().map(String::as_str).collect();
         nodes.sort_unstable();
         pairs.push(("nodes".to_owned(), shorten(nodes.join(" "))));
-        pairs.push((format!("lease{REVISED}"), format_duration(resource.lease)));
-        if let Program::Parts(parts) = &resource.exec {
-            let exec = resource.exec.without_local_paths();
-            let shown = exec.to_string();
-            // The other form would reveal a password.
-            if shown == exec.beta_display() {
-                pairs.push((PARTS.to_owned(), shorten(shown.clone())));
-            }
-            // Earlier releases do not mask short options, so their value would differ.
-            let is_masked =
-                |part: &Part| matches!(part, Part::Process(words) if short_options::masked(words) != *words);
-            let again =
-                REVISED.repeat(if exec.masks_more_than_beta_2() { 2 } else { parts.iter().any(is_masked).into() });
-            pairs.push((format!("{PARTS}{REVISED}{again}"), shorten(shown)));
+        pairs.push((format!("lease{SUFFIX}"), format_duration(resource.lease)));
+        if let Program::Parts(_) = &resource.exec {
+            pairs.push((format!("{PARTS}{SUFFIX}"), shorten(resource.exec.without_local_paths().to_string())));
         }
         if !resource.checks.is_empty() || !resource.requirements.is_empty() {
             for (name, probes) in [("check", &resource.checks), ("require", &resource.requirements)] {
@@ -111,7 +95,7 @@ impl SharedSettings {
         Self::new(pairs)
     }
 
-    /// Adds the digest of the hosts. It follows the settings above, because earlier releases read only those.
+    /// Adds the digest of the hosts.
     pub(super) fn with_hosts<'a>(self, nodes: &[String], known: impl Iterator<Item = (&'a Address, &'a str)>) -> Self {
         let mut lines: BTreeSet<String> = nodes.iter().cloned().collect();
         for (address, node) in known {
@@ -157,20 +141,15 @@ impl SharedSettings {
     pub fn differences<'a>(&'a self, there: &'a Self) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
         self.iter().filter_map(move |(name, here)| {
             let (_, theirs) = there.iter().find(|(known, _)| *known == name)?;
-            let differs = here != theirs && name != HOSTS && !(self.revises(name) && there.revises(name));
-            differs.then(|| (name.trim_end_matches(REVISED), here, theirs))
+            let differs = here != theirs && name != HOSTS;
+            differs.then(|| (name.trim_end_matches(SUFFIX), here, theirs))
         })
     }
 
-    /// The `lease` of the configuration. Releases before 1.0.0-beta.2 do not report it.
+    /// The `lease` of the configuration.
     pub fn lease(&self) -> Option<Duration> {
-        let (_, value) = self.iter().find(|(name, _)| name.strip_suffix(REVISED) == Some("lease"))?;
+        let (_, value) = self.iter().find(|(name, _)| name.strip_suffix(SUFFIX) == Some("lease"))?;
         super::value::parse_duration(value)
-    }
-
-    /// Whether a revised form of the setting is present.
-    fn revises(&self, setting: &str) -> bool {
-        self.iter().any(|(name, _)| name.strip_suffix(REVISED) == Some(setting))
     }
 }
 
@@ -226,28 +205,11 @@ mod tests {
         assert_eq!(found, expected);
     }
 
-    fn of_beta(pairs: &[(&str, &str)]) -> SharedSettings {
-        SharedSettings::from_peer(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
-    }
-
     #[test]
-    fn beta_node_with_same_file_sees_same_default_lease() {
-        let file = "heartbeat_interval 1 complaint_count 12\nresource r { exec /r\n on a { remote b }\n on b { remote a }\n\
-            on w { remote a b }\n on x { remote a b } }";
-        let here = shared(file, "a");
-        assert_eq!(here.differences(&of_beta(&[("lease", "6s")])).count(), 0);
-        assert_eq!(here.differences(&of_beta(&[("lease", "7s")])).count(), 1);
-        assert_eq!(here.differences(&shared(&format!("lease 12\n{file}"), "b")).count(), 0);
-        let shorter = shared(&format!("lease 6\n{file}"), "b");
-        assert_eq!(here.differences(&shorter).collect::<Vec<_>>(), [("lease", "12s", "6s")]);
-    }
-
-    #[test]
-    fn mount_password_is_not_sent_and_causes_no_difference_with_beta() {
+    fn mount_password_is_not_sent() {
         let of = |part: &str| shared(&format!("node a 192.0.2.1\nresource r {{\n{part}\n}}"), "a");
         let here = of("filesystem //n/s /srv cifs pass=hunter2");
         assert!(here.iter().all(|(_, value)| !value.contains("hunter2")), "{here:?}");
-        assert_eq!(here.differences(&of_beta(&[(PARTS, "filesystem //n/s /srv cifs \"pass=hunter2\"")])).count(), 0);
         let other = of("filesystem //n/s /srv cifs guest");
         assert_eq!(here.differences(&other).map(|(name, ..)| name).collect::<Vec<_>>(), [PARTS]);
         assert_eq!(of("unit db").differences(&of("unit web")).count(), 1);

@@ -279,7 +279,7 @@ impl Detach {
 
     fn why_not_detach(&self, programs: &[String]) -> Option<String> {
         let name = &self.settings.name;
-        if !programs.iter().all(|program| self.settings.exec.is_shown_as(program)) {
+        if !programs.iter().all(|program| self.settings.exec.to_string() == *program) {
             return Some(format!("the file has other parts than {name} has now; first run: hastmonctl apply"));
         }
         match &self.detail.runs_on {

@@ -22,8 +22,7 @@ pub(crate) fn plan(control: &Path, config: &Config, entries: &[Entry<ResourceSta
     })
 }
 
-/// Estimates the plan for a daemon of an earlier release, or for a user who may only read the status. The status masks
-/// passwords, so their change is missed.
+/// Estimates the plan for a user who may only read the status. The status masks passwords, so their change is missed.
 fn estimate(config: &Config, entries: &[Entry<ResourceStatus>]) -> Result<Preview, String> {
     let (wanted, added) = (by_name(config), added_by_definition(config, entries));
     let mut plan = Preview::default();
@@ -38,7 +37,7 @@ fn estimate(config: &Config, entries: &[Entry<ResourceStatus>]) -> Result<Previe
         let effect = match wanted.get(name) {
             _ if detail.runs_on.as_ref() != Some(&detail.node) => continue,
             None => Effect::Stopped,
-            Some(new) if new.exec.is_shown_as(exec) => continue,
+            Some(new) if new.exec.to_string() == *exec => continue,
             Some(_) if detail.pause.is_some() => Effect::AfterPause,
             Some(new) if AddressChange::is_enough(exec, &new.exec) => Effect::Readdressed,
             Some(_) => Effect::Restarted,
@@ -99,15 +98,13 @@ fn added_warning(name: &str, new: &str, nodes: usize) -> String {
     )
 }
 
-/// The new resources in the configuration, by their script or parts as a daemon of any version shows them. One that
+/// The new resources in the configuration, by their script or parts as the daemon shows them. One that
 /// matches a removed resource suggests a rename.
 fn added_by_definition<'a>(config: &'a Config, entries: &[Entry<ResourceStatus>]) -> HashMap<String, &'a Resource> {
     let known: HashSet<&String> = entries.iter().map(|entry| &entry.resource).collect();
     // In reverse, so that the first of several equal definitions remains.
     let added = config.resources.iter().rev().filter(|resource| !known.contains(&resource.name));
-    added
-        .flat_map(|resource| [(resource.exec.to_string(), resource), (resource.exec.beta_display(), resource)])
-        .collect()
+    added.map(|resource| (resource.exec.to_string(), resource)).collect()
 }
 
 fn removed_warning(file: &str, name: &str, renamed: Option<&String>) -> String {
