@@ -86,7 +86,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     let trial = Trial::new(id, nodes.identity, nodes.me, &plan, reports, wait, &options.restart);
     let method = match trial.forecast(&standings) {
         _ if options.at_once => AT_ONCE.to_string(),
-        Ok(moves) => moves + undo_note(&standings),
+        Ok(moves) => moves + "If a healthy resource fails or the nodes lose contact, the change is undone.\n",
         Err(why) => return refuse_change(options, &found, &[why]),
     };
     let give_back = GiveBack::plan(options, reports, absent);
@@ -212,14 +212,6 @@ fn notes(config: &Config, nodes: &Nodes<'_>, reports: &BTreeMap<&str, Report>, a
         text += "warning: without `remote_apply on`, a node accepts no further apply or rollback from another node\n";
     }
     text
-}
-
-fn undo_note(standings: &Standings) -> &'static str {
-    if standings.values().all(|of| of.is_earlier) {
-        "warning: all daemons run an earlier release, so a change that fails is not undone\n"
-    } else {
-        "If a healthy resource fails or the nodes lose contact, the change is undone.\n"
-    }
 }
 
 /// A line with the place of the operator's files, if an undo has replaced them.

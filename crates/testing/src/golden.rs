@@ -70,6 +70,27 @@ pub fn assert_kept(old: &str, new: &Value) {
     assert!(contains(new, &serde_json::from_str(old).unwrap()), "{old}\n  is now written as {new}");
 }
 
+/// `new` with those fields of `old` that have one of these names. No supported release needs them, so they are no longer
+/// written, but a sample that has them must still be read.
+pub fn with_dropped(mut new: Value, old: &Value, names: &[&str]) -> Value {
+    match (&mut new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            for (key, old) in old {
+                match new.get_mut(key) {
+                    Some(new) => *new = with_dropped(new.take(), old, names),
+                    None if names.contains(&key.as_str()) => _ = new.insert(key.clone(), old.clone()),
+                    None => {}
+                }
+            }
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.iter_mut().zip(old).for_each(|(new, old)| *new = with_dropped(new.take(), old, names));
+        }
+        _ => {}
+    }
+    new
+}
+
 /// The name and the JSON of each line of a golden file.
 pub fn samples(file: &str) -> Vec<(String, Value)> {
     let sample = |line: &String| {

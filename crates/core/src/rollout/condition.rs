@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::fault::{Fault, FaultKind};
+use super::fault::Fault;
 use crate::replication::{CopyState, Finding};
 use crate::time::Duration;
 use crate::types::{Role, State};
@@ -35,7 +35,7 @@ pub struct Condition {
     pub(crate) unheard: BTreeSet<String>,
     /// One of them has a copy of the data.
     pub(crate) misses_copy: bool,
-    /// All faults. Earlier releases report only the first of each kind, in `failure`, `failed_probe` and `problem`.
+    /// All faults.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) faults: Vec<Fault>,
     /// A failed `start` or `stop`, or a crash loop.
@@ -44,11 +44,9 @@ pub struct Condition {
     pub(crate) failed_probe: Option<String>,
     /// A probe has no result yet, or its latest attempt has failed, or a route has not arrived.
     pub(crate) is_probing: bool,
-    /// A probe has neither passed nor failed. Earlier releases do not report this.
+    /// A probe has neither passed nor failed.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) awaits_probe: bool,
-    /// A problem of a running part.
-    pub(crate) problem: Option<String>,
     /// The state and the description of this node's copy, if it has one.
     pub(crate) copy: Option<(CopyState, String)>,
     /// The replicas that this node knows to be streaming and in sync.
@@ -71,7 +69,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// The facts that a status has. Earlier releases report no others.
+    /// The facts that a status has.
     pub fn of(detail: &StatusDetail) -> Self {
         let me = &detail.node;
         let own = detail.nodes.iter().find(|of| of.node == *me);
@@ -106,29 +104,12 @@ impl Condition {
             failed_probe: failed.map(ToString::to_string),
             is_probing: probes().any(|probe| !probe.is_sound()) || awaited_route.is_some(),
             awaits_probe: probes().any(|probe| !probe.is_sound() && !probe.has_failed()),
-            problem: detail.part_problems.first().or(awaited_route.as_ref()).map(ToString::to_string),
             // There is no report while the previous server is being stopped.
             copy: copy
                 .map(|copy| (copy.state.unwrap_or(CopyState::Preparing), copy.describe(is_synchronous).to_string())),
             in_sync: in_sync.map(|copy| copy.node.clone()).collect(),
             ..Self::default()
         }
-    }
-
-    /// The faults, whichever release has reported them.
-    pub(super) fn faults(&self) -> Vec<Fault> {
-        if !self.faults.is_empty() {
-            return self.faults.clone();
-        }
-        let released = [
-            (FaultKind::Hook, &self.failure),
-            (FaultKind::Probe, &self.failed_probe),
-            (FaultKind::Part, &self.problem),
-        ];
-        released
-            .into_iter()
-            .filter_map(|(kind, text)| Some(Fault { kind, subject: None, text: text.clone()? }))
-            .collect()
     }
 
     /// Whether work is in progress that may rightly take minutes.

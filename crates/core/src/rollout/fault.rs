@@ -21,7 +21,7 @@ pub(crate) enum FaultKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fault {
     pub(crate) kind: FaultKind,
-    /// The name of the hook, probe or part. It is unknown for a part that was replaced, and for earlier releases.
+    /// The name of the hook, probe or part. It is unknown for a part that was replaced.
     pub(crate) subject: Option<String>,
     pub(crate) text: String,
 }

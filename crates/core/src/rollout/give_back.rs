@@ -8,13 +8,13 @@ use crate::time::Duration;
 /// `None` while one may still run or start them.
 pub fn delay(terms: &Terms, all: &Standings, resource: &str, lease: Duration) -> Option<Duration> {
     let was_added = terms.added.contains(resource);
-    let has_undone = |of: &Standing| of.is_earlier || (of.id, of.phase) == (terms.id, Phase::Undone);
+    let has_undone = |of: &Standing| (of.id, of.phase) == (terms.id, Phase::Undone);
     let may_run = |of: &Standing| of.has_new || of.is_stopping || (was_added && of.conditions.contains_key(resource));
     if all.len() * 2 <= terms.nodes.len() || all.values().any(|of| may_run(of) || !has_undone(of)) {
         return None;
     }
     // A silent node must first lose its lease, and a resource that stays does not report the stop of a single part.
-    let is_certain = was_added && all.len() == terms.nodes.len() && terms.earlier.is_empty();
+    let is_certain = was_added && all.len() == terms.nodes.len();
     Some(if is_certain { Duration::ZERO } else { lease + GRACE })
 }
 

@@ -18,7 +18,7 @@ use crate::wire::operation::Operation;
 
 /// An undo stops rolling when a resource has been down for this long. A switchover takes less.
 const DOWN_TIME: Duration = Duration::from_secs(3);
-/// A failing action is repeated for this long. The lock of an earlier release expires well within it.
+/// A failing action is repeated for this long.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 
 /// The state that a node stores beside both sets of files.
@@ -40,8 +40,6 @@ pub struct Record {
 pub enum Act {
     /// Store the record, write the previous files, reload if [`Guard::has_new`], and call [`Guard::on_restored`].
     Restore,
-    /// Put the previous files into effect on this node of an earlier release.
-    RestoreOther(String),
     /// Ask the first node to hand the resource over to the second.
     Switchover(String, String, String),
     /// Stop or start these resources.
@@ -205,7 +203,7 @@ impl Guard {
     /// Decides from the replies to [`Self::poll`].
     pub fn step(&mut self, now: Instant, me: &str, all: &Standings) -> Option<Act> {
         let terms = &self.record.terms;
-        let mut guards = terms.nodes.iter().filter(|node| !terms.earlier.contains(*node)).map(|node| all.get(node));
+        let mut guards = terms.nodes.iter().map(|node| all.get(node));
         // Such a node has kept this change, has taken a later one, or was never asked to try this one.
         let is_over = guards.clone().flatten().any(|of| of.id != terms.id || of.phase == Phase::Kept);
         match (self.record.phase, all.values().find(|of| of.undoes(terms.id))) {
@@ -224,8 +222,7 @@ impl Guard {
     /// Updates the state that the waits of an undo depend on.
     fn observe(&mut self, now: Instant, me: &str, all: &Standings, view: &View, is_over: bool) {
         let terms = &self.record.terms;
-        let has_new =
-            |node: &&String| all.get(*node).is_some_and(|of| of.has_new && (of.is_earlier || of.phase.is_open()));
+        let has_new = |node: &&String| all.get(*node).is_some_and(|of| of.has_new && of.phase.is_open());
         let pending: Vec<_> =
             terms.nodes.iter().filter(has_new).filter(|node| !is_over || *node == me).cloned().collect();
         let last =
@@ -254,24 +251,16 @@ impl Guard {
         if !self.is_restored && (!self.has_new || self.restoring_since.is_some()) {
             return self.restore(now);
         }
-        // The command's node comes first, because it holds the lock of the earlier nodes.
-        let deputies = || [&terms.origin].into_iter().chain(&terms.nodes);
-        let deputy = deputies().find(|node| all.get(*node).is_some_and(|of| of.phase == Phase::Undoing));
-        let acts_for_earlier = deputy.is_some_and(|node| node == me) && waited < RETRY_TIME;
-        let own = self.pending.iter().filter(|node| *node == me || (acts_for_earlier && terms.earlier.contains(*node)));
-        let moves = own.filter_map(|node| Some((node.clone(), self.move_of(now, node, &view)?)));
-        let first = moves.min_by_key(|(node, _)| node != me);
-        match first {
-            Some((from, Move::Switchover { resource, to })) => return Some(Act::Switchover(from, resource, to)),
-            Some((node, _)) if node == me => return self.restore(now),
-            Some((node, _)) => return Some(Act::RestoreOther(node)),
+        let own_move = self.pending.iter().find(|node| *node == me).and_then(|node| self.move_of(now, node, &view));
+        match own_move {
+            Some(Move::Switchover { resource, to }) => return Some(Act::Switchover(me.into(), resource, to)),
+            Some(_) => return self.restore(now),
             None if !self.is_restored => return None,
             None => {}
         }
         let is_stopped = |name: &&String| may_operate && view.of(name).any(|(_, it)| it.is_stopped);
         let stopped: Vec<_> = terms.stops.iter().filter(is_stopped).cloned().collect();
-        let misses_earlier = !is_over && terms.earlier.iter().any(|node| !all.contains_key(node));
-        if waited >= RETRY_TIME || (self.pending.is_empty() && stopped.is_empty() && !misses_earlier) {
+        if waited >= RETRY_TIME || (self.pending.is_empty() && stopped.is_empty()) {
             self.record.phase = Phase::Undone;
         }
         (self.pending.is_empty() && !stopped.is_empty())

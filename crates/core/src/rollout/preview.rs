@@ -1,4 +1,4 @@
-//! The effects of a reload on one node, as that node reports them. Older releases read these values, so [`Effect`] must
+//! The effects of a reload on one node, as that node reports them. Other releases read these values, so [`Effect`] must
 //! not gain variants, and [`Preview`] may gain only optional fields.
 
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -34,8 +34,6 @@ pub struct Terms {
     pub origin: String,
     /// The nodes that take part, in the order of the plan.
     pub nodes: Vec<String>,
-    /// The nodes with an earlier release. They keep no record, so another node undoes their change.
-    pub earlier: BTreeSet<String>,
     pub(super) grace: Duration,
     /// For each node, the replicated resources that its reload interrupts.
     pub(super) restarts: BTreeMap<String, BTreeSet<String>>,
@@ -130,8 +128,6 @@ pub struct Standing {
     /// After the trial: parts that have left the configuration may still run.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub is_stopping: bool,
-    /// The node has an earlier release, and the caller has put this reply together.
-    pub is_earlier: bool,
     /// The result of [`Order::Reach`].
     pub unreached: BTreeSet<String>,
     /// The node's resources.

@@ -122,10 +122,7 @@ impl Trial {
     pub fn forecast(&self, all: &Standings) -> Result<String, String> {
         let terms = self.terms_for(all);
         for name in &self.forced {
-            let copies = || terms.before.of(name).filter(|(_, it)| it.copy.is_some());
-            if let Some((node, _)) = copies().find(|(node, _)| terms.earlier.contains(*node)) {
-                return Err(format!("--restart: {node} runs an earlier release of hastmon: upgrade it"));
-            } else if copies().filter(|(_, it)| it.may_run).count() < 2 {
+            if terms.before.of(name).filter(|(_, it)| it.copy.is_some() && it.may_run).count() < 2 {
                 return Err(format!(
                     "--restart: {name} is not a replicated resource with a standby that could take over"
                 ));
@@ -160,16 +157,11 @@ impl Trial {
 
     fn terms_for(&self, all: &Standings) -> Terms {
         let mut terms = Terms { before: view_of(all), restarts: self.changed.clone(), ..self.terms.clone() };
-        terms.earlier.extend(all.iter().filter(|(_, of)| of.is_earlier).map(|(node, _)| node.clone()));
         terms.added.retain(|name| terms.before.of(name).next().is_none());
         for (node, names) in &mut terms.restarts {
             names.retain(|name| terms.before.get(node, name).is_some_and(|it| it.copy.is_some()));
         }
         terms
-    }
-
-    fn guards(&self) -> impl Iterator<Item = &String> {
-        self.terms.nodes.iter().filter(|node| !self.terms.earlier.contains(*node))
     }
 
     fn enter(&mut self, now: Instant, stage: Stage) {
@@ -182,11 +174,7 @@ impl Trial {
             Stage::Undo(_) | Stage::End(_) => {}
             Stage::Survey | Stage::Begin if !self.is_resumed => {
                 self.enter(now, Stage::End(Err(format!("{why}\nNothing was changed."))));
-                self.rounds.push_back(each(self.guards(), &Ask::Order(Order::Cancel(self.terms.id))));
-            }
-            _ if self.guards().next().is_none() => {
-                let advice = "Daemons of an earlier release undo nothing. To go back: hastmonctl apply --rollback";
-                self.enter(now, Stage::End(Err(format!("{why}\n{advice}"))));
+                self.rounds.push_back(each(&self.terms.nodes, &Ask::Order(Order::Cancel(self.terms.id))));
             }
             _ => {
                 *shown += "The change has failed, and is being undone.\n";
@@ -206,7 +194,7 @@ impl Trial {
             return self.enter(now, Stage::End(Err(format!("{why}\nNothing was changed."))));
         }
         self.enter(now, Stage::Begin);
-        self.rounds.push_back(each(self.guards(), &Ask::Begin(Box::new(self.terms.clone()))));
+        self.rounds.push_back(each(&self.terms.nodes, &Ask::Begin(Box::new(self.terms.clone()))));
     }
 
     fn stop_removed(&mut self, now: Instant) {
@@ -289,9 +277,8 @@ impl Trial {
     }
 
     fn reload(&mut self, node: &String) {
-        let write = if self.terms.earlier.contains(node) { Step::Write } else { Step::Install };
         let forced = self.terms.restarts_on(node).filter(|name| self.forced.contains(*name));
-        let asks = [Ask::Step(write), Ask::Reload].into_iter().chain(forced.cloned().map(Ask::RestartCopy));
+        let asks = [Ask::Step(Step::Install), Ask::Reload].into_iter().chain(forced.cloned().map(Ask::RestartCopy));
         self.rounds.extend(asks.map(|ask| each([node], &ask)));
         self.pending.retain(|other| other != node);
         self.looked_at = None;
@@ -301,10 +288,10 @@ impl Trial {
     fn confirm(&mut self, now: Instant, all: &Standings) {
         let has = |of: &Standing, phase| (of.id, of.phase) == (self.terms.id, phase);
         let is_missing = |node: &&String| !all.get(*node).is_some_and(|of| has(of, Phase::Confirmed));
-        let missing = self.guards().filter(is_missing).cloned().collect::<Vec<_>>().join(", ");
+        let missing = self.terms.nodes.iter().filter(is_missing).cloned().collect::<Vec<_>>().join(", ");
         if missing.is_empty() || all.values().any(|of| has(of, Phase::Kept)) {
             self.enter(now, Stage::End(Ok(())));
-            self.rounds.push_back(each(self.guards(), &Ask::Order(Order::Keep(self.terms.id))));
+            self.rounds.push_back(each(&self.terms.nodes, &Ask::Order(Order::Keep(self.terms.id))));
         } else if now.since(self.since) >= PATIENCE {
             let text = format!(
                 "The new configuration is in effect and works, but {missing} has not confirmed it. All nodes may \
@@ -323,11 +310,10 @@ impl Trial {
         let (mut done, mut notes) = (Vec::new(), String::new());
         for node in BTreeSet::from_iter(&terms.nodes) {
             let note = match all.get(node) {
-                None if terms.earlier.contains(node) => "does not answer. When it is back, run: hastmonctl apply",
                 None => "does not answer. Its daemon undoes the change by itself, at the latest when it starts",
                 Some(Standing { postponed: Some(why), .. }) => why,
                 Some(of) if is_open(of) => "is still undoing the change. More: hastmonctl history --cluster",
-                Some(of) if of.has_new && (of.is_earlier || of.id == terms.id) => {
+                Some(of) if of.has_new && of.id == terms.id => {
                     "could NOT undo the change. More: hastmonctl history --cluster"
                 }
                 Some(_) => {
@@ -371,7 +357,6 @@ impl Trial {
         for ((node, ask), reply) in core::mem::take(&mut self.sent).into_iter().zip(replies) {
             match (ask, reply) {
                 (_, Ok(Answer::Standing(of))) => _ = all.insert(node, *of),
-                // Earlier releases return the terms without the fields that they do not know.
                 (_, Ok(Answer::Begun(_))) if !self.is_resumed => {}
                 (_, Ok(Answer::Begun(first))) => (self.terms.before, self.terms.stops) = (first.before, first.stops),
                 (_, Ok(Answer::Reloaded(changes))) => {

@@ -46,9 +46,9 @@ pub(super) fn find(
         let probe_time = if starting.contains(*name) { grace } else { Duration::ZERO };
         for (node, it) in view.of(name) {
             let before = terms.before.get(node, name).unwrap_or(&nothing);
-            for fault in it.faults() {
+            for fault in &it.faults {
                 let limit = match fault.kind {
-                    _ if is_old(&terms.before, node, name, &fault) => continue,
+                    _ if is_old(&terms.before, node, name, fault) => continue,
                     FaultKind::Hook => Duration::ZERO,
                     FaultKind::Probe => probe_time,
                     FaultKind::Part if it.runs => GRACE,
@@ -91,7 +91,7 @@ pub(super) fn find(
 /// Whether the fault existed before the change. The problem of a part, such as a full disk, moves with the resource.
 fn is_old(before: &View, node: &str, name: &str, fault: &Fault) -> bool {
     let mut places = before.of(name).filter(|(on, _)| *on == node || fault.kind == FaultKind::Part);
-    places.any(|(_, it)| it.faults().iter().any(|old| old.is_same(fault)))
+    places.any(|(_, it)| it.faults.iter().any(|old| old.is_same(fault)))
 }
 
 /// The trouble of a server that fails a check which it passed before, or is still being tested.

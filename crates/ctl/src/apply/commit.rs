@@ -65,7 +65,7 @@ pub(super) fn run(
 
 /// The present state of those of the nodes `reached` that answer.
 pub(super) fn look(nodes: &Nodes<'_>, reached: &[&str]) -> Standings {
-    let look = |node: &&str| order(nodes, node, &Order::Look, &Snapshot::default()).map(|of| (node.to_string(), of));
+    let look = |node: &&str| order(nodes, node, &Order::Look).map(|of| (node.to_string(), of));
     at_once(reached, look).into_iter().flatten().collect()
 }
 
@@ -83,15 +83,10 @@ pub(super) fn await_undo(nodes: &Nodes<'_>, reached: &[&str]) -> bool {
     true
 }
 
-fn order(nodes: &Nodes<'_>, node: &str, order: &Order, files: &Snapshot) -> Result<Standing, CallError> {
+fn order(nodes: &Nodes<'_>, node: &str, order: &Order) -> Result<Standing, CallError> {
     // The node may itself wait for others.
-    match nodes.send(node, &trial::request(order), trial::TIMEOUT * 2) {
-        Err(CallError::TooOld(_)) => {
-            let requests = trial::earlier_requests(order, files);
-            trial::earlier_standing(requests.iter().map(|it| nodes.send(node, it, TIMEOUT)).collect::<Result<_, _>>()?)
-        }
-        reply => json_of(&checked(reply?).map_err(|why| refusal(node, &why.to_string()))?),
-    }
+    let reply = nodes.send(node, &trial::request(order), trial::TIMEOUT * 2)?;
+    json_of(&checked(reply).map_err(|why| refusal(node, &why.to_string()))?)
 }
 
 /// Repeats a reload that the state of the cluster prevents. Faulty files stay faulty.
@@ -128,7 +123,7 @@ fn send(nodes: &Nodes<'_>, node: &str, ask: &Ask, files: &Snapshot, retries: u32
                 nodes.send(node, &apply::request(Step::Begin, Some(files)).with_u8s(trial::TERMS, &terms), TIMEOUT)?;
             json_of(&checked(reply).map_err(|why| refusal(node, &why.to_string()))?).map(Answer::Begun)
         }
-        Ask::Order(it) => order(nodes, node, it, files).map(|standing| Answer::Standing(standing.into())),
+        Ask::Order(it) => order(nodes, node, it).map(|standing| Answer::Standing(standing.into())),
         Ask::Switchover(name, to) => {
             let reply = request(Request::Switchover { resource: name.clone(), to: Some(to.clone()) }, trial::TIMEOUT)?;
             match SwitchoverReply::decode(&reply).map_err(unreadable)? {

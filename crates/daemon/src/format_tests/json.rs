@@ -16,7 +16,7 @@ use hastmon_host::cluster::view::ClusterView;
 use hastmon_host::route::reach::Attempt;
 use hastmon_host::{history, left_behind};
 use hastmon_parts::unit::timers::LastRuns;
-use hastmon_testing::golden::assert_rewritten;
+use hastmon_testing::golden::{assert_rewritten, with_dropped};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -48,7 +48,7 @@ fn released_json_is_read_and_written() {
     assert_rewritten("json.txt", |name, old| match name {
         "parts" => rewrite::<Vec<Part>>(old),
         "config" => rewrite::<Config>(old),
-        "event" => rewrite::<Event>(old),
+        "event" => Ok(with_dropped(rewrite::<Event>(old)?, old, &["takeover"])),
         "history" => rewrite_history(old),
         "greeting" => rewrite::<ipc::Greeting>(old),
         "to_worker" => rewrite::<ipc::ToWorker>(old),
@@ -70,9 +70,9 @@ fn released_json_is_read_and_written() {
         "fence_agent" => rewrite::<FenceAgent>(old),
         "apply_step" => rewrite::<apply::Step>(old),
         "apply_report" => rewrite::<apply::Report>(old),
-        "trial_terms" => rewrite::<rollout::Terms>(old),
+        "trial_terms" => Ok(with_dropped(rewrite::<rollout::Terms>(old)?, old, &["earlier", "problem"])),
         "trial_order" => rewrite::<rollout::Order>(old),
-        "trial_standing" => rewrite::<rollout::Standing>(old),
+        "trial_standing" => Ok(with_dropped(rewrite::<rollout::Standing>(old)?, old, &["is_earlier", "problem"])),
         "lineage" => rewrite::<rollout::Lineage>(old),
         "reload_plan" => rewrite::<Definitions>(old),
         "client_proxy" => rewrite::<ClientProxy>(old),

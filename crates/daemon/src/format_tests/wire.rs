@@ -14,7 +14,7 @@ use hastmon_core::wire::reply::{
 use hastmon_core::wire::request::{Request, Via};
 use hastmon_core::wire::v0_session::{Heartbeat, LegacyReply};
 use hastmon_host::cluster::{apply, call, trial};
-use hastmon_testing::golden::{assert_rewritten, samples};
+use hastmon_testing::golden::{assert_rewritten, samples, with_dropped};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -93,7 +93,8 @@ fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
 #[test]
 fn released_messages_are_read_and_written() {
     assert_rewritten("wire.txt", |name, old| {
-        rewrite(name, &to_list(old)).map(|new| to_sample(&new)).map_err(|error| error.to_string())
+        let new = rewrite(name, &to_list(old)).map_err(|error| error.to_string())?;
+        Ok(with_dropped(to_sample(&new), old, &["sync_forced_ms:u64"]))
     });
 }
 

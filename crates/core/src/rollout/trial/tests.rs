@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::replication::{Check, CopyState, Finding};
+use crate::rollout::fault;
 use crate::rollout::guard::{Act, Guard, Record};
 use crate::rollout::verdict::CHECK_TIME;
 use crate::rollout::{Condition, Preview};
@@ -37,7 +38,6 @@ enum Fault {
 struct Node {
     guard: Guard,
     stored: Record,
-    is_earlier: bool,
     has_files: bool,
     has_new: bool,
     dead_until: Option<Instant>,
@@ -89,20 +89,24 @@ impl World {
 
     fn standing(&self, at: usize) -> Standing {
         let (is_primary, standby, node) = (at == self.primary, 1 - self.primary, &self.nodes[at]);
+        let failure = (is_primary && self.has(at, Change::BreaksPrimary)).then(|| String::from("start failed"));
         let condition = Condition {
             is_primary,
             runs: is_primary && self.runs(),
             may_run: at < 2,
             misses_copy: (0..2).any(|other| !self.reaches(at, other)),
-            failure: (is_primary && self.has(at, Change::BreaksPrimary)).then(|| "start failed".into()),
+            faults: failure
+                .iter()
+                .map(|text| fault::Fault::new(fault::FaultKind::Hook, "start".into(), text))
+                .collect(),
+            failure,
             copy: (at < 2).then(|| (CopyState::Standby, NODES[at].into())),
             in_sync: self.is_synced(standby).then(|| NODES[standby].into()).into_iter().collect(),
             ..Condition::default()
         };
         let standing = node.guard.standing([("db".into(), condition)].into());
         let unreached = (0..3).filter(|to| !self.reaches(at, *to)).map(|to| NODES[to].into()).collect();
-        let has_new = if node.is_earlier { node.has_files || node.has_new } else { standing.has_new };
-        Standing { is_earlier: node.is_earlier, has_new, unreached, ..standing }
+        Standing { unreached, ..standing }
     }
 
     /// Counts a step of the daemon `at`, and injects its fault. Returns `None` if that daemon is dead.
@@ -185,16 +189,15 @@ impl World {
         }
         let order = order?;
         let all = (0..3).filter_map(|to| Some((NODES[to].into(), self.order(at, to, &order)?))).collect();
-        let restored = match self.nodes[at].guard.step(now, NODES[at], &all)? {
-            Act::Restore => self.store(at).map(|()| at)?,
-            Act::RestoreOther(node) => index(&node),
+        match self.nodes[at].guard.step(now, NODES[at], &all)? {
+            Act::Restore => self.store(at)?,
             Act::Switchover(.., to) => return self.step(at).is_some().then(|| self.switch_over(&to)),
             other => panic!("{other:?}"),
-        };
-        self.step(restored)?.has_files = false;
+        }
+        self.step(at)?.has_files = false;
         self.step(at)?;
-        self.load(restored, false);
-        self.nodes[restored].guard.on_restored();
+        self.load(at, false);
+        self.nodes[at].guard.on_restored();
         Some(())
     }
 
@@ -363,18 +366,6 @@ fn nodes_agree_after_a_second_fault_while_they_finish_without_the_command() {
 }
 
 #[test]
-fn node_of_an_earlier_release_is_undone_by_another() {
-    for (change, earlier) in [(Change::Works, 0), (Change::Works, 2), (Change::BreaksPrimary, 1)] {
-        let run = |faults: &[_]| {
-            let mut world = world(change, 0, faults);
-            world.nodes[earlier].is_earlier = true;
-            world.run(1).steps
-        };
-        (1..=run(&[])).for_each(|step| faults().for_each(|fault| _ = run(&[(step, fault)])));
-    }
-}
-
-#[test]
 fn repeated_command_resumes_without_another_switchover() {
     for step in 1..=World::default().run(1).steps {
         let mut world = world(Change::Works, 0, &[(step, Fault::Command)]);
@@ -398,7 +389,8 @@ fn replica_is_not_blamed_for_a_slow_switchover() {
 #[test]
 fn only_a_new_fault_counts_and_a_restarted_service_gets_time() {
     let runs = Condition { runs: true, ..Condition::default() };
-    let fails = Condition { failed_probe: Some("no".into()), ..runs.clone() };
+    let faults = [fault::Fault::new(fault::FaultKind::Probe, "http".into(), &"no")].into();
+    let fails = Condition { failed_probe: Some("no".into()), faults, ..runs.clone() };
     let slow = Condition { start_time: Some(LONG), ..fails.clone() };
     let cases = [
         (&runs, &runs, false, None),
@@ -458,7 +450,4 @@ fn old_fault_excuses_only_itself_whatever_its_text() {
         let moved = troubles(with(&[old("full")]), "b", with(&[old("full")]));
         assert_eq!(moved.is_empty(), kind == FaultKind::Part);
     }
-    let released = Condition { problem: Some("full".into()), ..with(&[]) };
-    assert_eq!(troubles(with(&[]), "a", released.clone()), ["web: on a: full"]);
-    assert!(troubles(released, "a", with(&[Fault::new(FaultKind::Part, "disk".into(), &"full")])).is_empty());
 }

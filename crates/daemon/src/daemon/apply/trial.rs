@@ -1,6 +1,7 @@
 //! Stores a configuration that is on trial, answers the orders about it, and carries out what its [`Guard`] decides.
 
 mod journal;
+mod migrate;
 mod undo;
 
 use std::cell::RefCell;

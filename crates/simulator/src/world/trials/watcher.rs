@@ -58,7 +58,6 @@ async fn advance(task: &Task, order: Order) -> Result<(), String> {
     task.log("trial", format!("{act:?}")).await;
     let (to, request) = match act {
         Act::Restore => return restore(task).await,
-        Act::RestoreOther(_) => unreachable!("no node has an earlier release"),
         Act::Switchover(from, resource, to) => {
             (task.with(move |world| world.host_named(&from)).await, Request::Switchover { resource, to: Some(to) })
         }

@@ -9,6 +9,7 @@ use hastmon_host::config_file::snapshot::Snapshot;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use super::migrate;
 use crate::daemon::part_checks::RunningParts;
 
 /// The name of the file in the state directory.
@@ -56,7 +57,7 @@ pub(super) fn read(statedir: &Path) -> Option<(Record, Sets, Vec<RunningParts>)>
 
 fn parse(text: &str) -> Option<(Record, Sets, Vec<RunningParts>)> {
     let (header, files) = text.split_once('\n')?;
-    let Header { record, lengths, adopted } = serde_json::from_slice(header.as_bytes()).ok()?;
+    let Header { record, lengths, adopted } = serde_json::from_slice(&migrate::header(header)?).ok()?;
     let (old, new) = files.split_at_checked(lengths.0).filter(|(_, new)| new.len() == lengths.1)?;
     Some((record, Sets { old: Snapshot::from_text(old), new: Snapshot::from_text(new) }, adopted))
 }
@@ -77,7 +78,12 @@ mod tests {
             save(directory.path(), &record, &sets, adopted)?;
             let text = fs::read_to_string(path).unwrap();
             let (header, files) = text.split_once('\n').unwrap();
-            Ok(serde_json::json!([serde_json::from_str::<serde_json::Value>(header).unwrap(), files]))
+            let mut new = serde_json::json!([serde_json::from_str::<serde_json::Value>(header).unwrap(), files]);
+            // All samples have the nodes a, b and w, of which w kept no record.
+            let nodes = &mut new[0]["record"]["terms"]["nodes"];
+            assert_eq!(*nodes, serde_json::json!(["a", "b"]));
+            nodes.as_array_mut().unwrap().push("w".into());
+            Ok(hastmon_testing::golden::with_dropped(new, old, &["earlier", "problem"]))
         });
     }
 }

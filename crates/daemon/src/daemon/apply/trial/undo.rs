@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use hastmon_core::event::Event;
 use hastmon_core::rollout::guard::Act;
-use hastmon_core::rollout::{Order, Phase, Report, Standing, Standings, Step, give_back};
+use hastmon_core::rollout::{Order, Phase, Standing, Standings, give_back};
 use hastmon_core::wire::request::{Request, Via};
-use hastmon_host::cluster::apply::request;
 use hastmon_host::cluster::call::{CallError, json_of};
 use hastmon_host::cluster::trial::{self, TIMEOUT};
-use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
@@ -110,7 +108,6 @@ impl Watcher {
         let (node, request) = match act {
             None => return guard.borrow().postponed().map_or(stored, |why| Err(format!("{} {why}", self.me))),
             Some(Act::Restore) => return self.restore().await,
-            Some(Act::RestoreOther(node)) => return self.restore_other(&node).await,
             Some(Act::Switchover(from, resource, to)) => (from, Request::Switchover { resource, to: Some(to) }),
             Some(Act::Operate(resources, operation)) => {
                 (self.me.clone(), Request::Operate { resources, operation, by: BY.into() })
@@ -124,10 +121,11 @@ impl Watcher {
     async fn ask_all(&self, order: &Order) -> Standings {
         let mut calls = JoinSet::new();
         for node in self.trial.guard.borrow().record().terms.nodes.iter().cloned() {
-            let (nodes, order, new) = (self.nodes.clone(), order.clone(), self.trial.sets.borrow().new.clone());
-            calls.spawn_local(
-                async move { standing(&nodes, &node, &order, &new).await.map(|standing| (node, standing)) },
-            );
+            let (nodes, request) = (self.nodes.clone(), trial::request(order));
+            calls.spawn_local(async move {
+                let standing = json_of::<Standing>(&nodes.send(&node, request, TIMEOUT).await?)?;
+                Ok::<_, CallError>((node, standing))
+            });
         }
         calls.join_all().await.into_iter().flatten().collect()
     }
@@ -141,32 +139,5 @@ impl Watcher {
         }
         self.trial.guard.borrow_mut().on_restored();
         Ok(())
-    }
-
-    /// Applies the previous files, as hastmonctl of that node's release would.
-    async fn restore_other(&self, node: &str) -> Result<(), String> {
-        let old = self.trial.sets.borrow().old.clone();
-        let ask = async |message| {
-            self.nodes.ask(node, message, RELOAD_TIMEOUT).await.map_err(|why| format!("node {node}: {why}"))
-        };
-        let report = ask(request(Step::Validate { salt: 0 }, Some(&old))).await?;
-        let Report { generation, .. } = json_of(&report).map_err(|error| error.to_string())?;
-        ask(request(Step::Lock { generation }, None)).await?;
-        ask(request(Step::Write, Some(&old))).await?;
-        ask(Request::Reload.encode(Via::ControlSocket)).await?;
-        ask(request(Step::Unlock, None)).await.map(drop)
-    }
-}
-
-async fn standing(nodes: &Nodes, node: &str, order: &Order, new: &Snapshot) -> Result<Standing, CallError> {
-    match nodes.send(node, trial::request(order), TIMEOUT).await {
-        Err(CallError::TooOld(_)) => {
-            let mut replies = Vec::new();
-            for request in trial::earlier_requests(order, new) {
-                replies.push(nodes.send(node, request, RELOAD_TIMEOUT).await?);
-            }
-            trial::earlier_standing(replies)
-        }
-        reply => json_of(&reply?),
     }
 }
