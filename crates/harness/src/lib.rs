@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `hosts`, `process`, `slow_starts` | network namespaces whose links can be cut, and their processes |
 //! | `time`, `waiting`, `random` | waits that fail the test, waits that return a result, and seeded choices |
-//! | `programs`, `released` | the programs under test, and those of earlier releases |
+//! | `programs`, `released` | the programs under test, and those of the latest release |
 //! | `command`, `status`, `terminal`, `picture` | running commands, and reading what they print |
 //! | `peer`, `recorded` | an independent implementation of protocol 0, and the traffic of legacy nodes |
 //! | `cloud`, `webhook` | mocks of providers, and a receiver of alerts |

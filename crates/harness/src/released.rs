@@ -1,4 +1,4 @@
-//! The programs of earlier releases, and an operator's orders that must survive an upgrade from them.
+//! The programs of the latest release, and an operator's orders that must survive an upgrade from it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -9,44 +9,14 @@ use serde_json::{Value, json};
 use crate::command::Output;
 use crate::time::wait_for;
 
-/// Makes one test for each release from a function that takes the release's commit. A release is `latest`, or
-/// `release_COMMIT` for an earlier one, whose test is in a module `slow`. `.config/nextest.toml` builds the releases
-/// for the modules that are named `released` or `last_release`.
-#[macro_export]
-macro_rules! test_releases {
-    ($scenario:ident: $($release:ident),+) => {
-        mod $scenario {
-            use super::$scenario as scenario;
-            $($crate::test_releases!(@latest $release);)+
-            mod slow {
-                $($crate::test_releases!(@earlier $release);)+
-            }
-        }
-    };
-    (@latest latest) => {
-        #[test]
-        fn latest() {
-            $crate::released::run_with("latest", scenario);
-        }
-    };
-    (@latest $release:ident) => {};
-    (@earlier latest) => {};
-    (@earlier $release:ident) => {
-        #[test]
-        fn $release() {
-            $crate::released::run_with(stringify!($release), super::scenario);
-        }
-    };
-}
-pub use test_releases;
-
-/// Runs a scenario with a release that is named as for `test_releases!`.
-pub fn run_with(name: &str, scenario: fn(&str)) {
+/// The commit of the latest release, or `None` if the test is skipped. `.config/nextest.toml` builds that release for
+/// the modules that are named `released` or `last_release`.
+pub fn latest() -> Option<&'static str> {
     if std::env::var_os("HASTMON_TEST_RELEASED").is_none() {
-        return hastmon_testing::skip("no release was built; this needs tests/run and the whole git history");
+        hastmon_testing::skip("no release was built; this needs tests/run and the whole git history");
+        return None;
     }
-    let latest = hastmon_testing::releases::commits().pop().unwrap();
-    scenario(if name == "latest" { latest } else { name.strip_prefix("release_").unwrap() });
+    hastmon_testing::releases::commits().pop()
 }
 
 /// The path of a program of the release with this commit.

@@ -40,7 +40,7 @@ pub struct Settings {
     pub database_disk: Option<DatabaseDisk>,
     pub has_groups: bool,
     pub has_alerts: bool,
-    /// The container of stack also runs PostgreSQL. Earlier releases refuse that.
+    /// The container of stack also runs PostgreSQL.
     pub has_database_in_stack: bool,
     /// A further line for the resources db and shop.
     pub line: String,

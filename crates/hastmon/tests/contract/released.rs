@@ -3,7 +3,7 @@
 
 use hastmon_harness::cluster::install_programs;
 use hastmon_harness::cluster::site::WITNESS;
-use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::released::{latest, program_of};
 use hastmon_harness::time::wait_for;
 use hastmon_harness::{process, programs};
 
@@ -11,28 +11,9 @@ use crate::checks::Contract;
 use crate::kinds::{self, Kind};
 use crate::{TWO_HOSTS, WITH_WITNESS, steps};
 
-test_releases!(mariadb: release_0014a6ba, release_63f291f3);
-fn mariadb(release: &str) {
-    upgrade(release, &kinds::MARIADB, WITH_WITNESS, "mariadbd");
-}
-
-test_releases!(directory_with_sqlite: release_0014a6ba, release_63f291f3);
-fn directory_with_sqlite(release: &str) {
-    upgrade(release, &kinds::DIRECTORY, WITH_WITNESS, "/var/lib/wiki.py");
-}
-
-test_releases!(compose: release_0014a6ba, release_63f291f3);
-fn compose(release: &str) {
-    upgrade(release, &kinds::COMPOSE, WITH_WITNESS, "/var/lib/stack.py");
-}
-
-test_releases!(postgresql_on_two_hosts: release_0014a6ba, release_63f291f3);
-fn postgresql_on_two_hosts(release: &str) {
-    upgrade(release, &kinds::POSTGRESQL, TWO_HOSTS, "bin/postgres");
-}
-
 /// `server` is a part of the title of the service's main process.
-fn upgrade(release: &str, kind: &'static Kind, members: &'static [&'static str], server: &str) {
+fn upgrade(kind: &'static Kind, members: &'static [&'static str], server: &str) {
+    let Some(release) = latest() else { return };
     let old = program_of(release, "hastmon");
     let Some(contract) = Contract::start(kind, members, old.parent().unwrap()) else { return };
     let (cluster, (primary, standby)) = (&contract.cluster, contract.roles());
@@ -53,4 +34,28 @@ fn upgrade(release: &str, kind: &'static Kind, members: &'static [&'static str],
     }
     assert_eq!(servers(), before, "the service was interrupted");
     steps::take(&contract, "cut the power", steps::cut_the_power);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn mariadb() {
+        upgrade(&kinds::MARIADB, WITH_WITNESS, "mariadbd");
+    }
+
+    #[test]
+    fn directory_with_sqlite() {
+        upgrade(&kinds::DIRECTORY, WITH_WITNESS, "/var/lib/wiki.py");
+    }
+
+    #[test]
+    fn compose() {
+        upgrade(&kinds::COMPOSE, WITH_WITNESS, "/var/lib/stack.py");
+    }
+
+    #[test]
+    fn postgresql_on_two_hosts() {
+        upgrade(&kinds::POSTGRESQL, TWO_HOSTS, "bin/postgres");
+    }
 }

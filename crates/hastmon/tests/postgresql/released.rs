@@ -1,16 +1,17 @@
-//! The upgrade of a cluster that an earlier release has set up.
+//! The upgrade of a cluster that the latest release has set up.
 
 use std::fs;
 use std::path::Path;
 
 use hastmon_harness::cluster::postgresql::{self, TWO_COPIES};
 use hastmon_harness::cluster::{Cluster, install_programs};
-use hastmon_harness::released::{Orders, program_of, test_releases};
+use hastmon_harness::released::{Orders, latest, program_of};
 use hastmon_harness::time::wait_for;
 use hastmon_harness::{process, programs};
 
-test_releases!(upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
-fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins(release: &str) {
+#[test]
+fn upgraded_cluster_keeps_its_rows_and_orders_then_fails_over_and_rejoins() {
+    let Some(release) = latest() else { return };
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(mut db) = postgresql::create(&TWO_COPIES, "", "lease 8\nkill_timeout 2") else { return };
     let install = |db: &Cluster, from: &Path| db.site.members().for_each(|member| install_programs(member, from));

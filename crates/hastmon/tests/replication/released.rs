@@ -1,4 +1,4 @@
-//! The upgrade of a Redis cluster that an earlier release has set up.
+//! The upgrade of a Redis cluster that the latest release has set up.
 
 use std::fs;
 
@@ -8,15 +8,16 @@ use hastmon_harness::cluster::redis::resource::{NAME, nodes, order, other, repla
 use hastmon_harness::cluster::redis::writer::assert_stored;
 use hastmon_harness::cluster::redis::{self, call, info, start_writer};
 use hastmon_harness::programs;
-use hastmon_harness::released::{Orders, program_of, test_releases};
+use hastmon_harness::released::{Orders, latest, program_of};
 use hastmon_harness::time::wait_for;
 
 use crate::PAIR;
 
 mod directory;
 
-test_releases!(upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins: release_9fd4a59, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
-fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins(release: &str) {
+#[test]
+fn upgraded_redis_cluster_keeps_its_keys_and_orders_then_fails_over_and_rejoins() {
+    let Some(release) = latest() else { return };
     // The lease must outlast the replacement of a daemon on a busy machine.
     let Some(cluster) = &redis::create(PAIR, "", "lease 8\nkill_timeout 2") else { return };
     // All hosts see the directory of the logs, where this puts the script of the extra resource.

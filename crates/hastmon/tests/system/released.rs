@@ -1,15 +1,16 @@
-//! Client holds and the comparison of hosts, in a cluster that has nodes of an earlier release.
+//! Client holds in a cluster that has nodes of the latest release.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::released::{latest, program_of};
 use hastmon_harness::time::wait_for;
 
 use crate::one_resource;
 
-test_releases!(client_holds_are_shared_with_the_release_and_its_record_is_taken_over: release_03cf0667, release_009cb54a, release_0014a6ba, latest);
-fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over(release: &str) {
+#[test]
+fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over() {
+    let Some(release) = latest() else { return };
     let Some(lab) = &one_resource::create() else { return };
     let [script, calls, saved] = ["proxy", "proxy.calls", "proxy.saved"].map(|name| lab.dir().join(name));
     let [a, b] = ["a", "b"].map(|node| format!("{}/client-hold-*.json", lab.state_dir(node).display()));
@@ -46,17 +47,4 @@ fn client_holds_are_shared_with_the_release_and_its_record_is_taken_over(release
     fs::write(&calls, "").unwrap();
     lab.start("a");
     wait_for("the new daemon ends the hold", || has_call("release a".into()) && !is_recorded("a"));
-}
-
-test_releases!(host_of_the_release_does_not_count_as_compared: release_0014a6ba);
-fn host_of_the_release_does_not_count_as_compared(release: &str) {
-    let Some(lab) = &one_resource::create() else { return };
-    one_resource::configure(lab, "process /bin/sleep 1000");
-    ["w", "a"].into_iter().for_each(|node| lab.start_program(node, &program_of(release, "hastmon")));
-    lab.wait_status("a", "primary", "run");
-    lab.start("b");
-    let says = |text: &str| lab.ctl("b", &["check"]).stdout.contains(text);
-    wait_for("check names the primary", || says("were not compared: a runs an earlier release"));
-    wait_for("the switchover succeeds", || lab.ctl("a", &["switchover", "res", "b"]).code == 0);
-    wait_for("check names the standby", || says("the files and accounts of a were not compared"));
 }

@@ -15,7 +15,7 @@ const MARK: &str = "Xq7hush";
 /// The secrets that the daemons cannot recognize when a script prints them in prose.
 const IN_PROSE: [&str; 7] = ["cluster", "hook", "argument", "variable", "probe", "stack", "unit"];
 
-/// A resource that the daemons never load, so that they record its secrets unmasked, as an earlier release would.
+/// A resource that the daemons never load, so that they record its secrets unmasked.
 const LINES: &str = r#"
 # The old password was Xq7hush-comment.
 alert https://127.0.0.1:1/Xq7hush-hook

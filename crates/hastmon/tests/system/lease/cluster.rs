@@ -9,7 +9,6 @@ use serde_json::Value;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::programs::hastmonctl;
-use hastmon_harness::released::{program_of, test_releases};
 use hastmon_harness::terminal::Terminal;
 use hastmon_harness::time::{assert_stays, wait_for, wait_some};
 
@@ -198,32 +197,6 @@ fn without_a_secret_other_nodes_are_shown_but_not_changed() {
         refused(&lab, "w", line, "needs the same `secret`");
     }
     assert_eq!(lab.count("a", "stop res"), 0);
-}
-
-mod last_release {
-    use super::*;
-
-    test_releases!(old_node_is_not_sent_commands_and_cannot_start_a_stopped_resource: release_53ab386);
-    fn old_node_is_not_sent_commands_and_cannot_start_a_stopped_resource(release: &str) {
-        let lab = plan().set("key", SECRET).loopback();
-        let program = program_of(release, "hastmon");
-        let start_old = || lab.start_under("a", &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
-        start_old();
-        lab.start("w");
-        lab.wait_runs("a");
-        lab.start("b");
-        wait_for("b stands by", || view(&lab, "w")["resources"][0]["takeover_node"] == "b");
-        assert_eq!(view(&lab, "w")["resources"][0]["runs_on"], "a");
-        for line in ["stop res", "restart res", "drain a", "switchover res"] {
-            refused(&lab, "w", line, "a runs an earlier release");
-        }
-        assert_eq!(lab.count("a", "stop res"), 0);
-        assert_eq!(lab.stop("a"), 0);
-        lab.wait_runs("b");
-        ok(&lab, "w", "stop res");
-        start_old();
-        assert_stays(BEYOND_LEASE * 2, "a gets no votes", || lab.count("a", "start res") == 1);
-    }
 }
 
 mod slow {

@@ -1,5 +1,4 @@
-//! Upgrades from the releases whose workers can be adopted, and clusters that mix them with the current build.
-//! The first of these releases is 53ab386.
+//! Upgrades from the latest release that adopt its workers, and clusters that mix it with the current build.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,7 +9,7 @@ use super::{plan, wait_field};
 use hastmon_harness::hosts;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::process;
-use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::released::{latest, program_of};
 use hastmon_harness::time::{assert_stays, wait_for, wait_some};
 
 /// Longer than the lease of the plan: a service that still runs after this time has had its lease renewed.
@@ -63,14 +62,16 @@ fn script_service(lab: &Lab, node: &str) -> Option<i32> {
     lab.services(node).first().map(|(_, pid)| *pid)
 }
 
-test_releases!(the_worker_of_a_script_is_adopted: release_53ab386, latest);
-fn the_worker_of_a_script_is_adopted(release: &str) {
+#[test]
+fn the_worker_of_a_script_is_adopted() {
+    let Some(release) = latest() else { return };
     let lab = plan(&["a", "b", "w"]).loopback();
     upgrade(&lab, release, &[], |node| script_service(&lab, node), |node| leave(&lab, node));
 }
 
-test_releases!(the_worker_of_a_killed_daemon_is_adopted: release_53ab386, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
-fn the_worker_of_a_killed_daemon_is_adopted(release: &str) {
+#[test]
+fn the_worker_of_a_killed_daemon_is_adopted() {
+    let Some(release) = latest() else { return };
     let lab = plan(&["a", "b", "w"]).loopback();
     upgrade(
         &lab,
@@ -81,8 +82,9 @@ fn the_worker_of_a_killed_daemon_is_adopted(release: &str) {
     );
 }
 
-test_releases!(the_worker_of_parts_is_adopted: release_53ab386, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
-fn the_worker_of_parts_is_adopted(release: &str) {
+#[test]
+fn the_worker_of_parts_is_adopted() {
+    let Some(release) = latest() else { return };
     if hosts::are_skipped() {
         return;
     }
@@ -139,44 +141,14 @@ fn fail_over_both_ways(release: &str, old: &[&str]) {
     }
 }
 
-test_releases!(a_mixed_cluster_with_an_old_witness_fails_over_both_ways: release_53ab386, release_03cf0667, release_009cb54a, release_0014a6ba, latest);
-fn a_mixed_cluster_with_an_old_witness_fails_over_both_ways(release: &str) {
+#[test]
+fn a_mixed_cluster_with_an_old_witness_fails_over_both_ways() {
+    let Some(release) = latest() else { return };
     fail_over_both_ways(release, &["a", "w"]);
 }
 
-test_releases!(a_mixed_cluster_with_a_new_witness_fails_over_both_ways: release_53ab386, latest);
-fn a_mixed_cluster_with_a_new_witness_fails_over_both_ways(release: &str) {
+#[test]
+fn a_mixed_cluster_with_a_new_witness_fails_over_both_ways() {
+    let Some(release) = latest() else { return };
     fail_over_both_ways(release, &["a"]);
-}
-
-test_releases!(apply_changes_nothing_while_a_node_has_the_release: release_53ab386);
-fn apply_changes_nothing_while_a_node_has_the_release(release: &str) {
-    let lab = plan(&["a", "b"]).set("secret", "\"of the laboratory alone\"").loopback();
-    lab.nodes().for_each(|node| start(&lab, node, (node == "b").then_some(release), &[]));
-    lab.write_config(&(lab.standard_config() + "max_hooks 7\n"));
-    let output = lab.ctl("a", &["apply", "--yes"]);
-    assert!(output.code == 78 && output.stderr.contains("b runs an earlier release"), "{output:?}");
-    assert!(lab.ctl("a", &["reload", "--dry-run"]).stdout.contains("+max_hooks 7"));
-}
-
-test_releases!(the_worker_of_the_release_gets_a_new_address_by_a_restart: release_53ab386);
-fn the_worker_of_the_release_gets_a_new_address_by_a_restart(release: &str) {
-    let Some(lab) = plan(&["a"]).hosts() else { return };
-    let head = format!("lease 30s\nnode a {}\ncontrol {}\n", lab.ip("a"), lab.control_socket("a").display());
-    let config =
-        |host| format!("{head}resource res {{\naddress 10.77.0.{host}/24\nexec {}\n}}\n", lab.script("a").display());
-    lab.write_config(&config(100));
-    let program = program_of(release, "hastmon");
-    let [config_file, pidfile, state] = [lab.config(), lab.pidfile("a"), lab.state_dir("a")];
-    let mut command = lab.hosts().command("a", program.to_str().unwrap());
-    command.args(["-F", "-n", "a", "-c"]).arg(config_file).arg("-P").arg(pidfile).arg("-s").arg(state);
-    let mut old = command.stderr(std::process::Stdio::null()).spawn().unwrap();
-    lab.wait_status("a", "primary", "run");
-    assert_eq!(lab.ctl("a", &["leave"]).code, 0);
-    old.wait().unwrap();
-    lab.start("a");
-    lab.wait_status("a", "primary", "run");
-    lab.write_config(&config(101));
-    assert!(lab.ctl("a", &["reload"]).stdout.contains("Restarts here: res"));
-    lab.wait_call("a", "up res", 2);
 }

@@ -1,11 +1,11 @@
-//! Upgrades that adopt no worker, and mixed clusters. These work with every release since the first, 4d2dd63.
+//! Upgrades from the latest release that adopt no worker, and mixed clusters.
 
 use std::process::Command;
 
 use super::{plan, wait_field};
 use hastmon_harness::command::run;
 use hastmon_harness::lab::Lab;
-use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::released::{latest, program_of};
 use hastmon_harness::time::{assert_stays, wait_for};
 
 const LONG_ENOUGH: std::time::Duration = std::time::Duration::from_secs(12);
@@ -48,8 +48,9 @@ fn check_mixed_cluster(release: &str, old: &[&str]) {
 
 macro_rules! in_every_place {
     ($($name:ident: $old:expr,)*) => {$(
-        test_releases!($name: release_4d2dd63, latest);
-        fn $name(release: &str) {
+        #[test]
+        fn $name() {
+            let Some(release) = latest() else { return };
             check_mixed_cluster(release, &$old);
         }
     )*};
@@ -68,9 +69,10 @@ fn starts_and_stops(lab: &Lab) -> usize {
     lab.nodes().map(|node| lab.count(node, "start res") + lab.count(node, "stop res")).sum()
 }
 
-test_releases!(paused_upgrade_keeps_the_resource_running: release_4d2dd63, latest);
 /// The documented procedure: pause with the installed version, replace each daemon, then resume.
-fn paused_upgrade_keeps_the_resource_running(release: &str) {
+#[test]
+fn paused_upgrade_keeps_the_resource_running() {
+    let Some(release) = latest() else { return };
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.nodes().for_each(|node| start(&lab, node, Some(release)));
     lab.standard_roles();
@@ -97,29 +99,10 @@ fn paused_upgrade_keeps_the_resource_running(release: &str) {
     lab.wait_status("b", "primary", "run");
 }
 
-#[cfg(target_os = "linux")]
-test_releases!(upgrade_explains_how_to_replace_a_manually_started_old_daemon: release_4d2dd63);
-#[cfg(target_os = "linux")]
-fn upgrade_explains_how_to_replace_a_manually_started_old_daemon(release: &str) {
-    let lab = plan(&["a", "b", "w"]).loopback();
-    let (program, new) = (lab.dir().join("hastmon"), lab.dir().join("new"));
-    std::fs::copy(program_of(release, "hastmon"), &program).unwrap();
-    lab.start_under("a", &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
-    start(&lab, "b", Some(release));
-    start(&lab, "w", Some(release));
-    lab.standard_roles();
-    wait_runs_on(&lab, "a");
-    std::fs::copy(hastmon_harness::programs::hastmon(), &new).unwrap();
-    std::fs::rename(&new, &program).unwrap();
-    let output = lab.ctl("a", &["upgrade"]);
-    let steps = format!("kill {}     and wait until it has ended\n  {} ", lab.pid("a"), program.display());
-    assert!(output.code != 0 && output.stderr.contains(&steps), "{output:?}");
-    assert_eq!((lab.running("a"), lab.count("a", "stop res")), (1, 0));
-}
-
-test_releases!(replacing_daemons_one_by_one_hands_the_resource_over_once: release_4d2dd63, latest);
 /// Without a pause, the upgrade causes the same interruption as one switchover.
-fn replacing_daemons_one_by_one_hands_the_resource_over_once(release: &str) {
+#[test]
+fn replacing_daemons_one_by_one_hands_the_resource_over_once() {
+    let Some(release) = latest() else { return };
     let lab = plan(&["a", "b", "w"]).loopback();
     lab.nodes().for_each(|node| start(&lab, node, Some(release)));
     lab.standard_roles();

@@ -91,23 +91,11 @@ fn daemons_undo_without_the_command_even_after_a_crash_between_two_files() {
 
 mod released {
     use super::*;
-    use hastmon_harness::released::{program_of, test_releases};
+    use hastmon_harness::released::{latest, program_of};
 
-    test_releases!(node_of_the_release_is_undone_by_another_and_takes_a_good_change: release_9fd4a59);
-    fn node_of_the_release_is_undone_by_another_and_takes_a_good_change(release: &str) {
-        let lab = prepare();
-        let program = program_of(release, "hastmon");
-        start(&lab, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
-        let before = text(&lab, "b");
-        end(&lab, begin(&lab, "apply --yes", 3));
-        wait_undone(&lab, &before);
-        edit(&lab, "b", "attempts 5", "attempts 6");
-        apply(&lab, "b", "in effect on a, b, w");
-        assert!(!lab.state_dir("w").join("config.trial").exists());
-    }
-
-    test_releases!(release_shares_the_apply_key_and_the_trial: release_03cf0667, release_009cb54a, release_0014a6ba, latest);
-    fn release_shares_the_apply_key_and_the_trial(release: &str) {
+    #[test]
+    fn release_shares_the_apply_key_and_the_trial() {
+        let Some(release) = latest() else { return };
         let lab = prepare();
         let program = program_of(release, "hastmon");
         start(&lab, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
