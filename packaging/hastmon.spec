@@ -24,6 +24,8 @@ nodes from running the service at once.
 %install
 cp -a '%{_topdir}/../files/.' '%{buildroot}'
 
+%pre -f %{packaging}/scripts/preinst
+
 %post -f %{packaging}/scripts/postinst
 
 %preun -f %{packaging}/scripts/prerm

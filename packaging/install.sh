@@ -3,7 +3,7 @@
 set -eu
 cd "$(dirname "$0")/files"
 
-[ "${1:-install}" != remove ] || ../prerm remove
+if [ "${1:-install}" = remove ]; then ../prerm remove; else ../preinst install; fi
 find . -type f | while IFS= read -r file; do
     to=/${file#./}
     if [ "${1:-install}" = remove ]; then

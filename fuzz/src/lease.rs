@@ -161,9 +161,11 @@ fn heartbeat_reply(input: &mut FuzzInput<'_>, request_seq: u64, round: u64) -> H
         waits_for_slot: input.flag(),
         is_forced: input.flag(),
         pause: None,
-        missing_peers: input.flag().then(|| {
-            Vec::from([MissedNode { node: node(input), epoch: number(input), is_being_fenced: input.flag() }])
-        }),
+        missing_peers: Vec::from_iter(input.flag().then(|| MissedNode {
+            node: node(input),
+            epoch: number(input),
+            is_being_fenced: input.flag(),
+        })),
         readiness: Default::default(),
     }
 }

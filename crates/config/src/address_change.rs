@@ -40,14 +40,7 @@ impl AddressChange {
         is_possible.then_some(Self { removed, added })
     }
 
-    /// Whether the definitions differ only in addresses. Workers of earlier releases can change nothing else.
-    pub fn is_only_addresses(old: &Program, new: &Program) -> bool {
-        let (old, new) = (parts(old), parts(new));
-        let is_other = |part: &&Part| !part.is_address();
-        old.iter().filter(is_other).eq(new.iter().filter(is_other))
-    }
-
-    /// Like [`is_only_addresses`](Self::is_only_addresses), for a definition that is known only from the text in `status`.
+    /// Whether `new` differs only in addresses from a definition that is known from the text in `status`.
     pub fn is_enough(shown: &str, new: &Program) -> bool {
         fn others(text: &str) -> impl Iterator<Item = &str> {
             let parts = text.split("; ").filter(|part| !part.starts_with("address "));

@@ -122,7 +122,7 @@ pub(super) fn top_value(config: &Config, name: Name) -> Option<String> {
         Name::History => Some(format_size(config.history_bytes)),
         Name::Metrics => Some(quote(&config.metrics.as_ref()?.text).into_owned()),
         Name::Http => Some(quote(&config.http.as_ref()?.text).into_owned()),
-        // Left out when off, so that the digest of a file equals that of earlier releases.
+        // Left out when off. The digest of a configuration is stored and compared, so it must not change.
         Name::RemoteApply => config.remote_apply.then(|| "on".to_owned()),
         Name::ApplyKey => config.apply_key.clone(),
         Name::ControlGroup => Some(quote(config.control_group.as_deref()?).into_owned()),

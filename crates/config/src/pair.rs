@@ -51,7 +51,7 @@ impl Resource {
         if self.pair.allows_address_on_both && has_only_addresses {
             return Some(PairMode::AddressOnBoth);
         }
-        // Operators of anything with data may rely on a cut-off primary stopping, as it does in earlier releases.
+        // Operators of anything with data may rely on a cut-off primary stopping.
         let needs_peer = self.pair.primary_needs_peer.unwrap_or(!has_only_addresses);
         (!needs_peer).then_some(PairMode::PrimaryContinues)
     }

@@ -1,7 +1,7 @@
 //! Writes and reads the lines in which the parts of a resource report on themselves: `NAME: MESSAGE`. The name is the
 //! part's line in the configuration, without secrets.
 //!
-//! These lines are a released format. A daemon reads those of the workers that it adopts from an earlier release, and
+//! These lines are a released format. A daemon reads those of the workers that it adopts, and
 //! nodes quote them to each other.
 
 use alloc::format;

@@ -1,7 +1,6 @@
 //! Splits the words of a `process` part into its options and its command.
 //!
-//! The options are stored among the words. A worker of an earlier release then fails to start the program, instead of
-//! starting it as root.
+//! The options are stored among the words.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -14,8 +14,7 @@ use crate::time::Duration;
 /// package.
 pub const LONGEST_ADVISED_STOP: Duration = Duration::from_secs(3600);
 
-/// Defaults for a resource made of parts that has no `stop_timeout`. Workers of earlier releases ignore them, and use
-/// the limits beside them.
+/// Defaults for a resource made of parts that has no `stop_timeout`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopDefaults {
     /// The time limit of `kill` where no `kill_timeout` is set and some part cannot be ended at once. Scripts among the
@@ -55,7 +54,7 @@ pub(super) fn resolve(
     let default_kill = if ends_at_once {
         Some(default_kill_timeout(heartbeat).min(stop_timeout))
     } else {
-        // With a `kill_timeout`, a worker of an earlier release would call scripts with `kill`.
+        // A `kill_timeout` says that the scripts know `kill`.
         defaults.kill.filter(|_| exec.scripts().next().is_none())
     };
     (stop_timeout, kill.or(default_kill), defaults)
@@ -90,8 +89,7 @@ impl Resource {
         if self.stop_defaults.least_for_agent.is_some() { LONGEST_ADVISED_STOP } else { self.stop_timeout }
     }
 
-    /// The same resource without [`StopDefaults`], as earlier releases read the same file. It has the same
-    /// [`stop_budget`](Self::stop_budget).
+    /// The same resource without [`StopDefaults`]. It has the same [`stop_budget`](Self::stop_budget).
     pub fn without_stop_defaults(&self) -> Self {
         Self {
             stop_timeout: self.stop_defaults.kill.unwrap_or(self.stop_timeout),

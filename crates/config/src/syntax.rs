@@ -169,7 +169,7 @@ struct Parser<'t, 'p> {
     after_secret: bool,
     /// Where a list was ended by what is probably a misspelt keyword.
     list_ended_at: Option<usize>,
-    /// Lists of addresses are read as 1.0.0-alpha.1 reads them: see [`alpha`].
+    /// Lists of addresses are read as in a file of 0.3: see [`alpha`].
     later_keywords_are_hosts: bool,
 }
 

@@ -158,7 +158,7 @@ pub(super) fn node_line(
         return None;
     }
     let rest: Vec<Word<'_>> = words.collect();
-    // Released versions accept words such as `check` and `http` as host names.
+    // Files of 0.3 may use words such as `check` and `http` as host names.
     let is_keyword = |word: &&Word<'_>| {
         params::find(&word.text).is_some_and(|found| found.kind != ValueKind::Probe && !found.is_likely_host())
     };

@@ -87,7 +87,7 @@ mod figures {
             is_renewed: false,
             waits_for_slot: false,
             is_forced: false,
-            missing_peers: Some(Vec::new()),
+            missing_peers: Vec::new(),
             pause: None,
             readiness: Readiness::default(),
         }

@@ -22,8 +22,8 @@ use crate::time::{Duration, HumanDuration, as_ms, as_ms_or_none};
 use crate::types::{Role, State};
 
 mod classes;
+mod migrate;
 pub mod rate_limit;
-mod reason_json;
 mod reasons;
 mod severity;
 mod text;
@@ -65,7 +65,7 @@ pub enum Event {
         /// The new role.
         new: Role,
         /// The reason for the change.
-        #[serde(with = "reason_json")]
+        #[serde(deserialize_with = "migrate::role_reason")]
         reason: RoleReason,
     },
     /// The state of the resource on this node has changed.

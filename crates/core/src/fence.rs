@@ -88,14 +88,14 @@ impl MissReports {
             if reply.has_other_voters(voters) {
                 continue;
             }
-            reports.reporters.extend(reply.missing_peers.is_some().then(|| node.to_string()));
+            reports.reporters.push(node.to_string());
             // Ignore old replies. A node that hears a primary polls only every third heartbeat, and the peer may have
             // heard the missed node since.
             if now.since(answered) > settings.heartbeat_interval * 3 / 2 {
                 continue;
             }
-            for missed in reply.missing_peers.clone().unwrap_or_else(|| missed_from_old_reply(reply, settings)) {
-                let by = reports.missed.entry(missed.node).or_default();
+            for missed in &reply.missing_peers {
+                let by = reports.missed.entry(missed.node.clone()).or_default();
                 by.epoch = by.epoch.max(missed.epoch);
                 by.nodes.push(node.to_string());
                 by.reliable.extend((now.since(connected_at) >= settings.lease).then(|| node.to_string()));
@@ -104,13 +104,6 @@ impl MissReports {
         }
         reports
     }
-}
-
-/// Derives the missed nodes from the reply of an older version, which reports only how long its vote stays bound. After
-/// a full lease time without a renewal, at most the stop budget remains.
-fn missed_from_old_reply(heard: &HeartbeatReply, settings: &Resource) -> Vec<MissedNode> {
-    let holder = heard.bound.iter().filter(|_| heard.bound_for <= settings.stop_budget());
-    holder.map(|node| MissedNode { node: node.clone(), epoch: heard.epoch, is_being_fenced: false }).collect()
 }
 
 /// The fencing state of one peer.

@@ -1,6 +1,6 @@
 //! Typed reasons. Decisions read the `kind`; the sentence comes from `Display` and may be reworded freely.
 //!
-//! Other nodes and older programs exchange these reasons as fixed sentences: see [`sentences`](crate::wire::sentences).
+//! Nodes and hastmonctl exchange these reasons as fixed sentences: see [`sentences`](crate::wire::sentences).
 
 pub mod message;
 pub(crate) mod sanitize;
@@ -59,6 +59,8 @@ impl<K: Kind> fmt::Display for Reason<K> {
 pub enum NoContact {
     /// Its daemon answered and refused the session, so its host is up. The detail is the daemon's message.
     Refused,
+    /// Its daemon answered, but its release is too old. It may run the resource.
+    TooOld,
     /// Its host is up and nothing listens on the port.
     NotListening,
     /// The two nodes do not have the same secret.
@@ -72,7 +74,7 @@ impl Kind for NoContact {
     fn describe(self, detail: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused => write!(f, "refused: {detail}"),
-            Self::NotListening | Self::SecretsDiffer | Self::Other => f.write_str(detail),
+            Self::TooOld | Self::NotListening | Self::SecretsDiffer | Self::Other => f.write_str(detail),
         }
     }
 }

@@ -38,8 +38,6 @@ pub(crate) struct Facts<'a> {
     pub(crate) program: &'a Program,
     /// The worker's parts, if it runs the resource and can change some of them meanwhile.
     pub(crate) readdressable: Option<&'a Program>,
-    /// The worker is of an earlier release, which changes no other parts in that way.
-    pub(crate) changes_only_addresses: bool,
     pub(crate) role: Role,
     pub(crate) role_on_start: Role,
     /// The resource runs here, or is starting.
@@ -101,13 +99,9 @@ pub(crate) fn plan_reload(old: &Facts<'_>, new: Option<&Definition>) -> ReloadPl
 
 /// How the worker changes to `new`.
 pub(crate) fn program_change(old: &Facts<'_>, new: &Program) -> ProgramChange {
-    let can_change = |runs: &Program| {
-        AddressChange::between(runs, new).is_some()
-            && (!old.changes_only_addresses || AddressChange::is_only_addresses(runs, new))
-    };
     if old.is_paused {
         ProgramChange::AfterPause
-    } else if old.readdressable.is_some_and(can_change) {
+    } else if old.readdressable.is_some_and(|runs| AddressChange::between(runs, new).is_some()) {
         ProgramChange::Readdress
     } else {
         ProgramChange::Restart
@@ -140,7 +134,6 @@ mod tests {
         let mut facts = Facts {
             program: &program,
             readdressable: (role == Role::Primary).then_some(&program),
-            changes_only_addresses: false,
             role,
             role_on_start: Role::Secondary,
             is_up: role == Role::Primary,

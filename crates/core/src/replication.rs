@@ -76,8 +76,6 @@ pub struct ReplicaStatus {
     pub is_forced: bool,
     /// The node hears another that `is_forced`.
     pub hears_forced: bool,
-    /// How long ago an operator forced this node, if its daemon remembers that and no other primary has followed.
-    pub forced_for: Option<Duration>,
     /// The copy has acknowledged writes that the primary lacks.
     pub is_disputed: bool,
     /// An operator has chosen this disputed copy, so the primary must stop, and no other copy may start.
@@ -92,8 +90,8 @@ pub struct ReplicaStatus {
     pub needs_operator: bool,
     /// The node's daemon is shutting down.
     pub is_departing: bool,
-    /// The departing nodes whose votes this lease holder no longer needs. `None` from a release that clears nobody.
-    pub cleared: Option<Vec<String>>,
+    /// The departing nodes whose votes this lease holder no longer needs.
+    pub cleared: Vec<String>,
 }
 
 impl ReplicaStatus {

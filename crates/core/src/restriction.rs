@@ -83,7 +83,7 @@ pub struct Restriction {
     pub node: String,
     /// The operator.
     pub by: String,
-    /// The task that has imposed the restriction, and alone lifts it. Earlier releases obey the restriction, but drop this.
+    /// The task that has imposed the restriction, and alone lifts it.
     pub maintenance: Option<Maintenance>,
 }
 

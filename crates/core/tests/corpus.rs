@@ -206,7 +206,7 @@ fn peer_messages() -> Vec<(&'static str, List)> {
         waits_for_slot: false,
         is_forced: false,
         pause: None,
-        missing_peers: Some(Vec::from([MissedNode { node: "b".to_string(), epoch, is_being_fenced: true }])),
+        missing_peers: Vec::from([MissedNode { node: "b".to_string(), epoch, is_being_fenced: true }]),
         readiness: Default::default(),
     };
     let version = "1.0".to_string();
@@ -218,7 +218,6 @@ fn peer_messages() -> Vec<(&'static str, List)> {
         role: Role::Secondary,
         priority: 10,
         voters: voters.clone(),
-        asks_holder: false,
         instance_id: None,
     };
     let release =

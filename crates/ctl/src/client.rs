@@ -139,19 +139,6 @@ pub(crate) fn about(control: &Path) -> Option<AboutReply> {
     read_reply(send(control, &Request::About, Some(ABOUT_TIMEOUT)), control, AboutReply::decode).ok()
 }
 
-/// The daemon's PID from the socket's peer credentials. Needed for the previous release, which does not report its
-/// state directory.
-#[cfg(target_os = "linux")]
-pub(crate) fn daemon_pid(control: &Path) -> Option<u32> {
-    let daemon = rustix::net::sockopt::socket_peercred(UnixStream::connect(control).ok()?).ok()?;
-    u32::try_from(daemon.pid.as_raw_pid()).ok()
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) const fn daemon_pid(_: &Path) -> Option<u32> {
-    None
-}
-
 /// Queries the status of resources without waiting for a restart, for callers that can work without a daemon.
 pub(crate) fn status(control: &Path, names: &[String]) -> Result<Vec<Entry<ResourceStatus>>, String> {
     let (request, _wait) = (Request::Status { resources: names.to_vec() }, pending::wait_for_daemon(None));
@@ -207,9 +194,7 @@ fn no_daemon_advice() -> String {
 /// Finds this node's running daemon: on a socket that the file seems to name, or else on the default socket.
 pub(crate) fn find_running_daemon(args: &CtlArgs) -> Option<PathBuf> {
     let source = ConfigSource::new(&args.common).ok()?;
-    let is_ours = |path: &String| {
-        about(Path::new(path)).and_then(|about| about.identity).is_some_and(|(node, _)| node == source.node())
-    };
+    let is_ours = |path: &String| about(Path::new(path)).is_some_and(|about| about.identity.0 == source.node());
     let named = source.control_sockets().unwrap_or_default().into_iter().take(MAX_SOCKETS_TRIED).find(is_ours);
     let default = || Some(DEFAULT_CONTROL.to_string()).filter(|path| about(Path::new(path)).is_some());
     named.or_else(default).map(PathBuf::from)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::report::replication::{human_bytes, transactions};
 use hastmon_host::cluster::call::{self, CallError, checked, json_of, with_json};
 use hastmon_host::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
-use hastmon_host::cluster::view::{Cause, ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
+use hastmon_host::cluster::view::{ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
 use hastmon_host::history::show::format_lines;
 use hastmon_host::os::log::clean;
 
@@ -107,9 +107,7 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
 }
 
 fn cause_lines(view: &ClusterView) -> Vec<Line> {
-    // A daemon of an earlier release names no causes.
-    let plain = view.problems.iter().map(|problem| Cause { problem: problem.clone(), ..Cause::default() });
-    let causes = if view.causes.is_empty() { plain.collect() } else { view.causes.clone() };
+    let causes = &view.causes;
     let mut lines = Vec::new();
     for cause in causes.iter().take(MAX_PROBLEMS) {
         let level = cause.problem.level;
@@ -125,7 +123,7 @@ fn cause_lines(view: &ClusterView) -> Vec<Line> {
     let cut = causes.iter().take(MAX_PROBLEMS).map(|cause| cause.consequences.len().saturating_sub(MAX_PROBLEMS));
     let more = causes.len().saturating_sub(MAX_PROBLEMS) + cut.sum::<usize>();
     lines.extend((more > 0).then(|| (Severity::Ok, format!("{more} more: hastmonctl cluster --json"))));
-    if causes.iter().any(|cause| !cause.name.is_empty()) {
+    if !causes.is_empty() {
         lines.extend([Line::default(), (Severity::Ok, format!("Each [name] is a heading in {GUIDE}"))]);
     }
     lines

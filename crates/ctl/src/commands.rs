@@ -124,7 +124,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::RemovalNotice => crate::detach::notice::print_notice(args),
         CtlCommand::InSync { resource, nodes } => replication::in_sync(args, resource, nodes),
         CtlCommand::TestExec { resource, yes } => crate::test_exec::test_exec(args, resource, *yes),
-        CtlCommand::Upgrade { no_pause } => crate::upgrade::upgrade(args, *no_pause),
+        CtlCommand::Upgrade { .. } => crate::upgrade::upgrade(args),
         CtlCommand::Leave { for_service } => crate::leave::leave(args, *for_service),
         CtlCommand::Man { page } => {
             let text = man::page(page).unwrap_or_default();
@@ -204,7 +204,7 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
 /// Says what the role means for each resource that has got it. The change may still be in progress.
 fn report_role(control: &Path, role: Role, reply: &RoleReply) {
     let Reply::Entries(entries) = reply else { return };
-    let node = client::about(control).and_then(|about| about.identity).map(|(node, _)| node);
+    let node = client::about(control).map(|about| about.identity.0);
     let node = node.as_deref().unwrap_or("this node");
     let changed: Vec<_> = entries.iter().filter(|entry| entry.outcome.is_ok()).collect();
     for Entry { resource, .. } in changed.iter().take(MAX_REPORTED) {

@@ -7,13 +7,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use hastmon_core::wire::reply::StatusReply;
-use hastmon_core::wire::request::Request;
+use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::sysexits;
 use hastmon_sys::systemctl;
 
 use crate::cli::CtlArgs;
-use crate::client::{ControlError, about, control_path, end_daemon, print, query};
+use crate::client::{ControlError, about, control_path, end_daemon, print, query, status};
+use crate::too_old;
 
 /// How long to wait for the daemon to exit. It flushes its history first.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,10 +41,18 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     }
     let control = control_path(args)?;
     let leaves = about(&control).is_some_and(|about| about.can_leave);
+    // A restart by the service manager cannot be refused.
+    if !for_service
+        && let Ok(entries) = status(&control, &[ALL_RESOURCES.to_string()])
+        && let Some(why) = too_old::find(&control, &entries)
+    {
+        hastmon_host::os::log::report(&format!("Nothing was done: {why}"));
+        return Ok(sysexits::REFUSED);
+    }
     if !leaves && for_service {
         log::info!(
-            "The running daemon does not answer, or is an earlier version: resources that are not paused are stopped \
-             with it."
+            "The running daemon does not answer, or runs with --legacy-peers: resources that are not paused are \
+             stopped with it."
         );
         return Ok(sysexits::OK);
     }
@@ -51,8 +60,8 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
         // If there is no daemon at all, fail with the usual error.
         query(&control, &Request::Status { resources: Vec::new() }, StatusReply::decode)?;
         log::error!(
-            "The running daemon cannot leave its resources running without a pause: it is an earlier version, or \
-             runs with --legacy-peers. Nothing was done. See: hastmonctl man hastmon"
+            "The running daemon cannot leave its resources running, because it runs with --legacy-peers. Nothing \
+             was done. See: hastmonctl man hastmon"
         );
         return Ok(sysexits::REFUSED);
     }

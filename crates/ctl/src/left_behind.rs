@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Program, Resource};
 use hastmon_core::types::Role;
-use hastmon_host::cluster::call::{CallError, checked, json_of, op, with_json};
+use hastmon_host::cluster::call::{checked, json_of, op, with_json};
 use hastmon_host::helper::parts::footprint;
 use hastmon_host::left_behind::{Entry, Inventory, OP, Order, Scope, Survey, is_compared, listed, other_files};
 use hastmon_host::os::sockets::listeners;
@@ -120,7 +120,7 @@ impl Search {
         {
             self.entries.push(entry);
         }
-        let Some(mut found) = survey.comparison else { return self.skip(&CallError::too_old(node).to_string()) };
+        let mut found = survey.comparison;
         found.entries.into_iter().for_each(|entry| self.add_entry(entry));
         self.gaps.extend(found.gaps);
         self.standbys.extend(found.standbys);
@@ -196,17 +196,4 @@ pub(crate) fn ranked(mut entries: Vec<Entry>) -> Vec<String> {
     let more = (!rest.is_empty())
         .then(|| format!("more would stay behind in a move: {}. Settle the entries above first", listed(&rest)));
     entries.into_iter().map(|entry| entry.text).chain(more).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reply_of_an_earlier_release_counts_as_not_compared() {
-        let mut search = Search { resource: "web".into(), is_compared: true, ..Search::default() };
-        search.add("a", serde_json::from_str(r#"{"data":{},"settings":{"/etc/x":"digest"}}"#).unwrap());
-        assert!(search.file_warnings().concat().contains("were not compared: a runs an earlier release"));
-        assert_eq!(search.coverage(), "web: the hosts were not compared.");
-    }
 }

@@ -33,6 +33,7 @@ mod shorten;
 mod takeover;
 mod test_exec;
 mod text;
+mod too_old;
 mod unlogged;
 mod upgrade;
 mod verdict;

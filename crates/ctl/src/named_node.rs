@@ -14,7 +14,7 @@ use crate::client::{ControlError, about, find_running_daemon};
 pub(crate) fn check(args: &CtlArgs) -> Result<(), ControlError> {
     let Some(named) = args.common.node.as_deref().filter(|_| uses_this_host(&args.command)) else { return Ok(()) };
     let control = control_socket(args);
-    let of_daemon = about(&control).and_then(|about| about.identity).map(|(node, _)| node);
+    let of_daemon = about(&control).map(|about| about.identity.0);
     match of_daemon.or_else(|| node_by_host_name(args, &control)) {
         Some(actual) if !is_same(named, &actual) => Err(ControlError::Refused(format!(
             "Nothing was done: this is {actual}, not {named}, and --node does not send a command to another host. \

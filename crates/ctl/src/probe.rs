@@ -108,7 +108,7 @@ fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> 
     Some(StatusProblem::new(CauseName::NotRunning, has_lease, text))
 }
 
-/// A daemon of an earlier release leaves out a trouble that it cannot encode, and all that follow it.
+/// A resource that is not known to run is never OK, even if the reply has no problem.
 fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !runs(status))?;
     status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.problems.is_empty())?;

@@ -1,6 +1,5 @@
 //! `hastmonctl upgrade`: checks the configuration and restarts the daemon with the installed version, without
-//! interrupting resources. A daemon that cannot leave its resources running is replaced during a pause, and only if a
-//! majority pins its votes for them. Resources paused by somebody else stay paused.
+//! interrupting resources.
 
 mod by_hand;
 mod edits;
@@ -11,25 +10,22 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_core::pause::PauseDetails;
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::reply::{Entry, PauseReply, ResourceStatus};
-use hastmon_core::wire::request::{ALL_RESOURCES, Request};
-use hastmon_core::wire::sentences::BY_UPGRADE;
+use hastmon_core::wire::reply::{Entry, ResourceStatus};
+use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_host::config_file::{ConfigSource, options};
 use hastmon_host::os::{clock, sysexits};
 use hastmon_host::store::used_by;
 
 use self::service::Service;
 use crate::cli::CtlArgs;
-use crate::client::{ControlError, about, control_path, done, operator, print, query_within, status};
+use crate::client::{ControlError, about, control_path, done, print, status};
+use crate::too_old;
 use crate::waiting::Wait;
 
 /// The version to upgrade to. hastmon and hastmonctl are installed together.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The pause expires after this time, in case this program is killed. The systemd unit gives a daemon 240 s to stop and
-/// 90 s to start.
-const PAUSE_DURATION: Duration = Duration::from_secs(600);
+const LEGACY_STOPS: &str = "with --legacy-peers, the resources here stop with hastmon, and another node may start them";
 /// How long to wait for the state to settle. The new daemon needs a heartbeat or two for its resources, and its peers
 /// must reconnect.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,11 +39,6 @@ struct ResourceSnapshot {
     role: Role,
     state: Option<State>,
     in_reach: Option<u32>,
-    is_paused: bool,
-    /// Another node whose upgrade has paused the resource and will resume it.
-    upgraded_on: Option<String>,
-    /// If the resource runs somewhere: the votes pinned for that node, and the votes needed.
-    pinned: Option<(u32, u32)>,
 }
 
 impl ResourceSnapshot {
@@ -55,18 +46,11 @@ impl ResourceSnapshot {
         let of = |entry: &Entry<ResourceStatus>| {
             let status = entry.outcome.as_ref().ok()?;
             let detail = status.detail.as_ref()?;
-            let pinned = detail
-                .runs_on
-                .as_ref()
-                .map(|_| (detail.pinned_votes.as_ref().map_or(0, |(_, pinned)| *pinned), detail.needed));
             Some(Self {
                 name: entry.resource.clone(),
                 role: status.role,
                 state: status.worker.as_ref().map(|worker| worker.state),
                 in_reach: detail.reachable,
-                is_paused: detail.pause.is_some(),
-                upgraded_on: upgraded_on(&detail.node, detail.pause.as_ref()),
-                pinned,
             })
         };
         entries.iter().filter_map(of).collect()
@@ -78,12 +62,8 @@ impl ResourceSnapshot {
     }
 }
 
-fn upgraded_on(me: &str, pause: Option<&(String, PauseDetails)>) -> Option<String> {
-    pause.filter(|(node, paused)| node != me && paused.by.ends_with(BY_UPGRADE)).map(|(node, _)| node.clone())
-}
-
-/// Runs the command and returns the process exit code. `no_pause`: do nothing if the upgrade would need a pause.
-pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError> {
+/// Runs the command and returns the process exit code.
+pub(crate) fn upgrade(args: &CtlArgs) -> Result<u8, ControlError> {
     let source = ConfigSource::new(&args.common)?;
     let (config, mut checked) = crate::check::check(&source, args.control.as_deref(), false).inspect_err(|_| {
         log::error!("Nothing was done, and the daemon keeps running: hastmon {VERSION} cannot use the configuration.");
@@ -109,7 +89,10 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
     }
     let service = service.ok_or_else(|| by_hand::RunningDaemon::at(&control));
     if let Some(what) = service.as_ref().map_or_else(by_hand::RunningDaemon::already_upgraded, already_upgraded) {
-        return done(&format!("{what}.\n{}{}", leftover_pause_notice(&entries), next_steps(&entries)));
+        return done(&format!("{what}.\n{}", next_steps(&entries)));
+    }
+    if let Some(why) = too_old::find(&control, &entries) {
+        return refuse(sysexits::REFUSED, &why);
     }
     if let Some(why) = edits::why_interrupts(&control, &config, &entries, checked.is_edited)? {
         return refuse(sysexits::REFUSED, &why);
@@ -120,24 +103,44 @@ pub(crate) fn upgrade(args: &CtlArgs, no_pause: bool) -> Result<u8, ControlError
         Ok(service) => service,
         Err(found) => return by_hand::replace(&control, found, &entries, &options(&args.common)),
     };
-    let before = ResourceSnapshot::all(&entries);
-    let code = match (service.leaves && about(&control).is_some_and(|about| about.can_leave), no_pause) {
-        (true, _) => restart(&control, service.log, &before, || service.restart())?,
-        (false, true) => {
-            return refuse(
-                sysexits::REFUSED,
-                "the running daemon can be replaced only during a pause. To allow the pause, run: hastmonctl upgrade",
-            );
+    if let Some(why) = why_restart_stops(&control, &service) {
+        return refuse(sysexits::REFUSED, &why);
+    }
+    let code = restart(&control, service.log, &ResourceSnapshot::all(&entries), || {
+        if service.leaves {
+            return service.restart();
         }
-        (false, false) => match after_other_upgrades(&control, before) {
-            Ok(before) => restart_with_pause(&control, &service, &before)?,
-            Err(why) => return refuse(sysexits::REFUSED, &why),
-        },
-    };
+        leave(&control)?;
+        service.start_after_exit()
+    })?;
     if code == sysexits::OK {
         print(&next_steps(&entries))?;
     }
     Ok(code)
+}
+
+/// Why a restart of the service would stop the resources.
+fn why_restart_stops(control: &Path, service: &Service) -> Option<String> {
+    if service.kills_workers {
+        let file = service.defined_in.display();
+        return Some(format!(
+            "a restart of {file} would stop the resources. Set KillMode=process there, then run: systemctl \
+             daemon-reload; hastmonctl upgrade"
+        ));
+    }
+    match about(control) {
+        Some(about) if about.can_leave => None,
+        Some(_) => Some(format!("{LEGACY_STOPS}:\n  {}", service.restart.join(" "))),
+        None => Some("the daemon does not answer. Repeat the command".into()),
+    }
+}
+
+/// Ends the daemon, and leaves its resources running.
+fn leave(control: &Path) -> io::Result<()> {
+    match crate::leave::request_leave(control).map_err(io::Error::other)? {
+        true => Ok(()),
+        false => Err(io::Error::other("the daemon is already shutting down")),
+    }
 }
 
 /// The message to print if the service already runs the installed version.
@@ -160,7 +163,7 @@ fn refuse(code: u8, why: &str) -> Result<u8, ControlError> {
 /// An error message if the service would start a program other than the installed version.
 fn version_mismatch(service: &Service) -> Option<String> {
     let (program, file) = (service.program.display(), service.defined_in.display());
-    match service::version_of(&service.program) {
+    match too_old::version_of(&service.program) {
         Ok(version) if version == VERSION => None,
         Ok(version) => Some(format!(
             "{file} starts {program}, which is hastmon {version}; this hastmonctl is {VERSION}.\nIf they are left \
@@ -170,7 +173,7 @@ fn version_mismatch(service: &Service) -> Option<String> {
     }
 }
 
-/// Restarts the daemon without a pause and waits for the state to settle. The resources keep running meanwhile.
+/// Restarts the daemon and waits for the state to settle. The resources keep running meanwhile.
 fn restart(
     control: &Path,
     log: &str,
@@ -198,87 +201,6 @@ fn restart(
     ))
 }
 
-/// Waits until no pause from another node's upgrade is left, and returns the state then. Such a pause could end during
-/// the restart here, and its end arrives here only shortly after that node's command has finished.
-fn after_other_upgrades(control: &Path, mut seen: Vec<ResourceSnapshot>) -> Result<Vec<ResourceSnapshot>, String> {
-    let (until, _wait) = (clock::now() + SETTLE_TIMEOUT, Wait::new("the upgrade of another node has not ended"));
-    while let Some((name, node)) = seen.iter().find_map(|seen| Some((&seen.name, seen.upgraded_on.as_ref()?))) {
-        if clock::now() >= until {
-            return Err(format!(
-                "{name} is paused for the upgrade of {node}. Wait until that upgrade has ended; if it has failed, \
-                 fix the cause, then run: hastmonctl resume all"
-            ));
-        }
-        crate::sleep(POLL_INTERVAL);
-        seen = ResourceSnapshot::all(&status(control, &[ALL_RESOURCES.to_string()])?);
-    }
-    Ok(seen)
-}
-
-/// Pauses the resources that are not paused, restarts the daemon, and resumes them once the state is restored.
-fn restart_with_pause(control: &Path, service: &Service, before: &[ResourceSnapshot]) -> Result<u8, ControlError> {
-    let lacks_votes =
-        |seen: &&ResourceSnapshot| seen.is_paused && seen.pinned.is_some_and(|(pinned, needed)| pinned < needed);
-    if let Some(ResourceSnapshot { name, .. }) = before.iter().find(lacks_votes) {
-        let why = format!(
-            "{name} is paused, and too few votes are kept for it: it would stop. See: hastmonctl explain {name}"
-        );
-        return refuse(sysexits::REFUSED, &why);
-    }
-    let ours: Vec<String> = before.iter().filter(|seen| !seen.is_paused).map(|seen| seen.name.clone()).collect();
-    let began = clock::now();
-    if !pause(control, &ours)? {
-        resume(control, &ours)?;
-        return refuse(sysexits::REFUSED, "with hastmon stopped here, the resources named above would be interrupted");
-    }
-    print(&format!("paused: {}\n", list(&ours)))?;
-    if let Err(error) = service.restart() {
-        log::error!(
-            "hastmon does not start again: {error}. The resources keep running, but nothing fails over. See: {}. \
-             When hastmon runs again: hastmonctl resume all",
-            service.log
-        );
-        return Ok(sysexits::UNAVAILABLE);
-    }
-    let restarted = clock::now().since(began);
-    print(&format!("restarted: hastmon {VERSION} runs after {:.1} s\n", restarted.as_secs_f64()))?;
-    if let Some(name) = wait_until_settled(control, before) {
-        log::error!(
-            "{name} has not returned to its previous state after {} s. It stays paused for another {} minutes at \
-             most, and nothing fails over meanwhile. See: hastmonctl status {name}. Then: hastmonctl resume all",
-            SETTLE_TIMEOUT.as_secs(),
-            PAUSE_DURATION.saturating_sub(clock::now().since(began)).as_secs() / 60
-        );
-        return Ok(sysexits::REFUSED);
-    }
-    if !resume(control, &ours)? {
-        return Ok(sysexits::REFUSED);
-    }
-    done(&format!("resumed: {}, paused for {:.1} s\n", list(&ours), clock::now().since(began).as_secs_f64()))
-}
-
-/// Pauses the resources. Returns whether the daemon can be stopped without interrupting any, and logs the reasons if
-/// not.
-fn pause(control: &Path, names: &[String]) -> Result<bool, ControlError> {
-    let by = format!("{}{BY_UPGRADE}", operator());
-    change(control, names, &Request::Pause { resources: names.to_vec(), by, span: Some(PAUSE_DURATION) })
-}
-
-fn resume(control: &Path, names: &[String]) -> Result<bool, ControlError> {
-    change(control, names, &Request::Resume { resources: names.to_vec() })
-}
-
-fn change(control: &Path, names: &[String], request: &Request) -> Result<bool, ControlError> {
-    if names.is_empty() {
-        return Ok(true);
-    }
-    // No timeout here: the daemon limits its own wait for the other nodes.
-    let reply = query_within(control, request, PauseReply::decode, None)?;
-    let wrong: Vec<&String> = reply.entries.iter().filter_map(|entry| entry.as_ref().err()).collect();
-    wrong.iter().for_each(|why| log::error!("{why}"));
-    Ok(wrong.is_empty())
-}
-
 /// Waits until all resources are back in their previous state. Returns the name of one that is not, after the timeout.
 fn wait_until_settled(control: &Path, before: &[ResourceSnapshot]) -> Option<String> {
     let (until, wait) = (clock::now() + SETTLE_TIMEOUT, Wait::new("hastmon is starting"));
@@ -295,31 +217,6 @@ fn wait_until_settled(control: &Path, before: &[ResourceSnapshot]) -> Option<Str
         wait.set(format!("{}: it has not returned to its previous state yet", other.name));
         crate::sleep(POLL_INTERVAL);
     }
-}
-
-/// Lists the names, or only their count if there are many.
-fn list(names: &[String]) -> String {
-    const MAX_LISTED: usize = 8;
-    match names.len() {
-        0 => "nothing".to_string(),
-        1..=MAX_LISTED => names.join(" "),
-        many => format!("{many} resources"),
-    }
-}
-
-/// A notice if an interrupted upgrade on this node has left its pause in place.
-fn leftover_pause_notice(entries: &[Entry<ResourceStatus>]) -> &'static str {
-    let mut details = entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref());
-    if details.any(|detail| is_of_upgrade_on(&detail.node, detail.pause.as_ref())) {
-        "The pause set by an upgrade on this node is still active, so nothing fails over. If all is well, run: \
-         hastmonctl resume all\n"
-    } else {
-        ""
-    }
-}
-
-fn is_of_upgrade_on(me: &str, pause: Option<&(String, PauseDetails)>) -> bool {
-    pause.is_some_and(|(node, paused)| node == me && paused.by.ends_with(BY_UPGRADE))
 }
 
 /// A reminder to upgrade the other nodes.
@@ -340,15 +237,7 @@ mod tests {
 
     fn seen(state: State, in_reach: u32) -> ResourceSnapshot {
         let state = Some(state);
-        ResourceSnapshot {
-            name: "web".into(),
-            role: Role::Primary,
-            state,
-            in_reach: Some(in_reach),
-            is_paused: false,
-            upgraded_on: None,
-            pinned: None,
-        }
+        ResourceSnapshot { name: "web".into(), role: Role::Primary, state, in_reach: Some(in_reach) }
     }
 
     #[test]
@@ -358,35 +247,5 @@ mod tests {
         assert!(!seen(State::Unknown, 3).is_restored(&before));
         assert!(!seen(State::Run, 2).is_restored(&before));
         assert!(seen(State::Run, 3).is_restored(&seen(State::Run, 2)), "more than before is no fault");
-    }
-
-    #[test]
-    fn only_another_nodes_upgrade_pause_is_waited_for() {
-        let of = |node: &str, by: &str| {
-            upgraded_on(
-                "a",
-                Some(&(node.to_string(), PauseDetails { by: by.to_string(), since_unix_s: 0, left: None })),
-            )
-        };
-        assert_eq!(of("b", "root (upgrade)").as_deref(), Some("b"));
-        assert_eq!([of("a", "root (upgrade)"), of("b", "root"), upgraded_on("a", None)], [None, None, None]);
-    }
-
-    #[test]
-    fn own_upgrade_pause_is_distinguished_from_others() {
-        let of = |node: &str, by: &str| {
-            let paused = PauseDetails { by: by.to_string(), since_unix_s: 0, left: None };
-            is_of_upgrade_on("a", Some(&(node.to_string(), paused)))
-        };
-        assert_eq!([of("a", "root (upgrade)"), of("b", "root (upgrade)"), of("a", "root")], [true, false, false]);
-    }
-
-    #[test]
-    fn few_names_are_listed_and_many_are_counted() {
-        let names = |count: usize| (0..count).map(|number| format!("r{number}")).collect::<Vec<_>>();
-        assert_eq!(
-            (list(&[]).as_str(), list(&names(2)).as_str(), list(&names(1000)).as_str()),
-            ("nothing", "r0 r1", "1000 resources")
-        );
     }
 }

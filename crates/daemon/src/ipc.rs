@@ -123,9 +123,6 @@ pub(crate) enum FromWorker {
     /// A report, with the time at which it was made.
     #[serde(rename = "Dated")]
     Report(Instant, WorkerReport),
-    /// A report without a time, from an adopted worker of an earlier build.
-    #[serde(rename = "Account")]
-    UndatedReport(WorkerReport),
     /// An event that the worker has logged, with its time. It is JSON text because a daemon of another version may not
     /// know it.
     Event(Instant, String),
@@ -203,7 +200,7 @@ pub(crate) fn socket_pair() -> io::Result<(OwnedFd, OwnedFd)> {
 }
 
 /// Passes `descriptor` to a process whose standard streams are all in use, and returns the writing end of its input.
-/// The descriptor travels with a leading space, which a program of an earlier release skips as part of its JSON.
+/// The descriptor travels with a leading space.
 pub(crate) fn attach_to_input(command: &mut std::process::Command, descriptor: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     send_bytes(&ours, b" ", &[descriptor])?;
@@ -211,15 +208,12 @@ pub(crate) fn attach_to_input(command: &mut std::process::Command, descriptor: B
     Ok(ours)
 }
 
-/// Takes the descriptor of [`attach_to_input`]. A daemon of an earlier release passes none.
-pub(crate) fn take_attached(input: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
+/// Takes the descriptor of [`attach_to_input`].
+pub(crate) fn take_attached(input: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
-    match recvmsg(input, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC) {
-        Ok(_) => Ok(descriptors_of(&mut control).pop()),
-        Err(rustix::io::Errno::NOTSOCK) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    recvmsg(input, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    descriptors_of(&mut control).pop().ok_or_else(|| io::Error::other("the daemon has passed no descriptor"))
 }
 
 impl Channel {
@@ -511,8 +505,8 @@ mod tests {
                 {"Brief":{"number":1,"permit":PERMIT,"will":{"state":"run","is_ending":false,"waits":HERITAGE,"stops":true,"kept":[2,3]},
                     "commands":[{"Run":["status","why"]},{"Stop":"why"},{"Close":"why"},"Hurry",{"Watch":true},"Leave"]}}],
             [{"Event":[9,"of a later version"]},{"Farewell":"Done"},
-                {"Account":{"number":1,"is":IS,"deeds":["Stopping","Closed","Failed",{"Watched":SPAN},"Noticed",
-                    {"Finished":[{"hook":"stop","outcome":{"ended":{"code":0}},"took":SPAN},["line"]]}]}}]
+                {"Dated":[9,{"number":1,"is":IS,"deeds":["Stopping","Closed","Failed",{"Watched":SPAN},"Noticed",
+                    {"Finished":[{"hook":"stop","outcome":{"ended":{"code":0}},"took":SPAN},["line"]]}]}]}]
         ]"#;
         let text = MESSAGES
             .replace("PERMIT", r#"{"epoch":7,"until":9,"budget":BUDGET}"#)
@@ -533,11 +527,5 @@ mod tests {
     #[test]
     fn the_title_of_a_worker_is_exact() {
         assert_eq!(worker_title("web", Role::Secondary), "hastmon: web (secondary)");
-    }
-
-    #[test]
-    fn report_without_a_time_is_understood() {
-        let message = serde_json::json!({ "Account": WorkerReport::default() });
-        assert!(matches!(serde_json::from_value(message), Ok(FromWorker::UndatedReport(_))));
     }
 }

@@ -49,11 +49,10 @@ const ALLOW_DATABASES: &str = " databases=allow";
 pub struct Survey {
     /// The warning for each place that the service declares or has open on that node.
     pub data: BTreeMap<String, String>,
-    /// Always empty. Earlier releases need the field, in which they exchange digests of configuration.
+    /// Always empty; see [`last_release`](hastmon_core::wire::last_release).
     pub settings: BTreeMap<String, Option<String>>,
-    /// `None` in the reply of an earlier release.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub comparison: Option<Comparison>,
+    /// The result of the comparison.
+    pub comparison: Comparison,
     /// The replicated files that the service has open for writing on that node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub open: BTreeSet<String>,

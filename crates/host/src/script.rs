@@ -1,7 +1,6 @@
 //! One run of a script: its command and environment, its output, and its exit. The caller decides when it runs and for
 //! how long.
 
-pub mod adopted;
 pub mod fence;
 pub mod file;
 pub mod one_shot;

@@ -318,7 +318,6 @@ fn hello(input: &mut FuzzInput<'_>) -> Hello {
         role: role(input),
         priority: input.int32(),
         voters: voters(input),
-        asks_holder: input.flag(),
         instance_id: None,
     }
 }

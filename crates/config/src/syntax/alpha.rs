@@ -1,5 +1,5 @@
-//! Files of 1.0.0-alpha.1 may name hosts like parameters that were added later. Such a file is read with that release's
-//! keywords if it has errors otherwise and uses nothing newer. Each such host gets a warning.
+//! Files of 0.3 may name hosts like parameters that were added later. Such a file is read with the first keywords if it
+//! has errors otherwise and uses nothing newer. Each such host gets a warning.
 
 use core::net::IpAddr;
 
@@ -7,7 +7,7 @@ use super::super::lexer::Lexeme;
 use super::super::params::{self, Parameter, ValueKind};
 use super::{Parser, Section, raw};
 
-/// The keywords of 1.0.0-alpha.1. The list never grows.
+/// The first keywords: those of 0.3, and of the lease. The list never grows.
 const KEYWORDS: &str = "control listen statedir history metrics realtime max_hooks exec fence notify remote friends priority weight role_on_start \
     attempts timeout heartbeat_interval complaint_count complaint_interval lease start_timeout stop_timeout status_timeout hook_timeout \
     fence_timeout on_stop_failure algorithm secret key on resource";
@@ -18,7 +18,7 @@ fn is_later(parameter: &Parameter) -> bool {
     !KEYWORDS.split(' ').any(|keyword| keyword == parameter.keyword)
 }
 
-/// Whether the section holds a valid statement that 1.0.0-alpha.1 does not know.
+/// Whether the section holds a valid statement with a later keyword.
 pub(super) fn has_later_syntax(section: &Section) -> bool {
     !section.node_lines.is_empty()
         || !section.parts.is_empty()

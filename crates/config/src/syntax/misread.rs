@@ -1,4 +1,4 @@
-//! Warnings about text that is valid, but probably does not mean what its author thinks. Released versions accept it,
+//! Warnings about text that is valid, but probably does not mean what its author thinks. Existing files may have it,
 //! so it cannot be an error.
 
 use alloc::vec::Vec;

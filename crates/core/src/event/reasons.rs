@@ -46,6 +46,9 @@ pub enum WorkerFault {
     /// care of the resource in time.
     #[error("has not responded for too long: killing and replacing it; this machine may be overloaded")]
     Silent,
+    /// The worker was adopted from a release that does not know all of this daemon's commands.
+    #[error("is of a release that is too old: replacing it; the resource keeps running")]
+    TooOld,
 }
 
 /// Why a secondary does not take over although it has received enough complaints.

@@ -342,15 +342,6 @@ fn after_an_outage_a_report_counts_once_the_peer_is_connected_for_a_lease() {
     let stale = MissReports::collect(START + ms(11_501), &settings, Voters::of(&settings).digest(), [old].into_iter());
     assert!(stale.missed.is_empty(), "what was said long ago may not be so any more");
     assert_eq!(of(&HeartbeatReply { voters: 77, ..heard.clone() }, s(3)), None, "it counts other nodes");
-    // An older version reports only how long its vote stays bound.
-    let older = |left| HeartbeatReply {
-        missing_peers: None,
-        bound: Some("b".to_string()),
-        bound_for: left,
-        epoch: 4,
-        ..heard.clone()
-    };
-    assert_eq!((of(&older(ms(1_001)), s(9)), of(&older(s(1)), s(9))), (None, Some((1, 1))));
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub enum SessionEvent {
         /// The peer's priority, if it is a primary with a better one.
         priority: Option<i32>,
     },
+    /// Protocol 1: the peer's release is too old, so this node has closed the session. The text has the step to take.
+    TooOld(String),
     /// Protocol 0: the peer has replied to a heartbeat, with its state or an error number.
     LegacyReply {
         /// The number of the heartbeat.

@@ -35,8 +35,7 @@ pub struct InSyncSet {
     /// The resource has been out of this node's configuration, so the data may have taken writes under another name or
     /// without hastmon. The mark is this node's own, and does not spread with the version.
     pub is_retired: bool,
-    /// The epoch of the last forced promotion in the members' history, or zero. Nodes of earlier releases give up
-    /// their writes of lower epochs.
+    /// The epoch of the last forced promotion in the members' history, or zero.
     pub forced_epoch: u64,
     /// Set while the version is provisional, because a forced primary has written it without a quorum: the ID of the
     /// newest regular version that it has replaced.
@@ -60,7 +59,7 @@ impl OwnFloor {
     /// Replaces the epoch of a disputed copy, and of one that has taken over without the knowledge of the other host.
     pub const ABOVE_ALL_FORCINGS: u64 = u64::MAX;
     /// Marks the epoch of a primary that has written on while a member did not keep up. A mark needs no new line in the
-    /// record, and earlier releases read it as an epoch that no forcing exceeds.
+    /// record, and makes an epoch that no forcing exceeds.
     pub const ALONE: u64 = 1 << 62;
 
     /// The floor of a copy that is kept until an operator decides about it, unless the primary has all its writes.

@@ -53,9 +53,9 @@ pub struct VoteRecord {
     pub pinned_for: Option<Duration>,
     /// The pin ends when the in-sync set has a member other than the holder.
     pub is_only_copy: bool,
-    /// This one of two nodes may start the resource without the other. Earlier releases read such a record as damaged.
+    /// This one of two nodes may start the resource without the other.
     pub has_casting_vote: bool,
-    /// The in-sync set of a replicated resource. Earlier releases read a record that has one as damaged.
+    /// The in-sync set of a replicated resource.
     pub in_sync: Option<InSyncSet>,
 }
 

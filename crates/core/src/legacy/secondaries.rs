@@ -197,6 +197,7 @@ impl Secondaries {
             }
             // These events occur only in protocol 1.
             SessionEvent::Welcome(_)
+            | SessionEvent::TooOld(_)
             | SessionEvent::Reply(_)
             | SessionEvent::LinkReplaced
             | SessionEvent::Silent(_) => {}

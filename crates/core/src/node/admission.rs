@@ -209,8 +209,7 @@ impl Daemon {
 
     /// Requests a tag from a peer whose address is known only for other resources, such as the address of a gateway.
     /// Returns whether it did so.
-    /// Nothing is logged here: every connection of such a peer begins this way, and a peer whose version has no tags
-    /// logs the refusal itself.
+    /// Nothing is logged here: every connection of such a peer begins this way.
     pub(super) fn request_tag_if_needed(
         &self,
         step: &mut DaemonStep<'_>,

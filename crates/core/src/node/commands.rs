@@ -109,7 +109,7 @@ impl Daemon {
             }
             Request::About if client.is_local() => {
                 let can_leave = self.protocol == PeerProtocol::Lease;
-                let identity = Some((self.config.node.clone(), self.digest));
+                let identity = (self.config.node.clone(), self.digest);
                 step.reply(conn, AboutReply { statedir: self.config.statedir.clone(), can_leave, identity }.encode());
             }
             // The workers wait for the next daemon, just as they do when this one is killed.

@@ -7,7 +7,7 @@ use super::{Action, ConnId, Daemon, DaemonStep, LinkId, PeerProtocol};
 use crate::config::Resource;
 use crate::hosts::{Dismissal, Fate, NodeHost};
 use crate::time::{Duration, Instant};
-use crate::wire::notice::{Notice, READS_NOTICE};
+use crate::wire::notice::Notice;
 use crate::wire::nv::List;
 use crate::wire::peer::Hello;
 use crate::wire::tag;
@@ -83,8 +83,7 @@ impl Daemon {
         hello: &Hello,
         first: &List,
     ) -> bool {
-        let notice = self.notice_for(hello, client, first, self.has_tag(first));
-        let (Some(notice), true) = (notice, first.flag(READS_NOTICE)) else { return false };
+        let Some(notice) = self.notice_for(hello, client, first, self.has_tag(first)) else { return false };
         step.log_refusal(&client.to_canonical(), notice.describe(&hello.node));
         let key = self.resource(&hello.resource).and_then(|supervisor| supervisor.settings().key.clone());
         step.out.push(Action::Welcome { conn, answer: notice.encode(), key });

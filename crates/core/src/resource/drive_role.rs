@@ -16,7 +16,6 @@ use crate::role::{self, LegacyAction, RoleMachine, RoleSetup, SessionEvent, Sess
 use crate::time::Instant;
 use crate::transport::outbound::LinkTiming;
 use crate::types::{Role, State};
-use crate::wire::notice::READS_NOTICE;
 use crate::wire::peer::{Hello, PROTOCOLS, PeerMessage};
 use crate::wire::{VERSION, tag};
 use crate::worker::WorkerSetup;
@@ -208,11 +207,10 @@ impl Supervisor {
             role: machine.role(),
             priority: settings.priority,
             voters: Voters::of(settings),
-            asks_holder: true,
             instance_id: Some(cx.common.seed),
         };
         let (key, own_addresses) = (settings.key.clone(), settings.own_addresses.clone());
-        let hello = hello.encode().with_flag(READS_NOTICE, true);
+        let hello = hello.encode();
         let hello = if key.is_some() { tag::with_own_addresses(hello, &own_addresses) } else { hello };
         let params = LinkParams {
             excluded_nodes: settings.nodes_not_at(&address),

@@ -13,7 +13,6 @@ use crate::testing::supervised::daemon_in_role;
 use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::types::State;
-use crate::wire::peer::Hello;
 use crate::wire::peer::PeerMessage;
 use crate::wire::request::Request;
 use alloc::string::ToString;
@@ -251,14 +250,12 @@ fn no_handover_while_no_other_node_could_win_the_lease() {
     assert!(hands_over(&mut bench).0);
 }
 
-/// An older version expects a heartbeat to be enough. It may be unable to win, so the lease is yielded only once.
+/// The other node may be unable to win, and each attempt interrupts the resource.
 #[test]
-fn lease_is_yielded_to_an_older_version_only_once_until_it_holds_it() {
-    let older = |bench: &mut DaemonBench, state: State| {
-        let hello = Hello { asks_holder: false, ..DaemonBench::hello_of("b", Role::Primary, 1) };
-        let b = bench.hello("b", hello);
-        bench.beat(b, 1, state, None);
-        b
+fn lease_is_yielded_only_once_until_the_other_node_holds_it() {
+    let request = |bench: &mut DaemonBench| {
+        let b = bench.peer("b", Role::Primary, 1, State::Stopped);
+        bench.peer_sends(b, &PeerMessage::Outranks);
     };
     let again = |bench: &mut DaemonBench| {
         bench.worker_ends();
@@ -268,38 +265,16 @@ fn lease_is_yielded_to_an_older_version_only_once_until_it_holds_it() {
         bench.take();
     };
     let mut bench = daemon_in_role(Role::Primary, "", "");
-    older(&mut bench, State::Run);
-    assert_eq!(bench.role(), Role::Primary, "it believes that it holds a lease itself");
-    older(&mut bench, State::Stopped);
+    request(&mut bench);
     assert_eq!((bench.role(), bench.successor()), (Role::Secondary, Some("b")));
     again(&mut bench);
-    older(&mut bench, State::Stopped);
+    request(&mut bench);
     assert_eq!(bench.role(), Role::Primary);
     bench.set_role(Role::Secondary);
-    older(&mut bench, State::Run);
+    bench.peer("b", Role::Primary, 1, State::Run);
     again(&mut bench);
-    older(&mut bench, State::Stopped);
+    request(&mut bench);
     assert_eq!(bench.role(), Role::Secondary, "it has held it since");
-}
-
-#[test]
-fn lease_is_not_yielded_to_an_older_version_with_other_voters() {
-    let mut bench = daemon_in_role(Role::Primary, "", "");
-    let b = bench.hello("b", Hello { asks_holder: false, ..DaemonBench::hello_of("b", Role::Primary, 1) });
-    bench.peer_sends(
-        b,
-        &PeerMessage::Heartbeat {
-            seq: 1,
-            state: State::Stopped,
-            voters: 7,
-            vote_request: None,
-            shared: None,
-            pause: None,
-            pinned_votes: 0,
-            replica: None,
-        },
-    );
-    assert_eq!(bench.role(), Role::Primary);
 }
 
 #[test]

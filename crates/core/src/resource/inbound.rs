@@ -77,7 +77,7 @@ struct PendingVoteReply {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PeerEvent {
     /// A heartbeat from a primary, whether or not this node already follows it.
-    Primary { node: String, priority: i32, state: State },
+    Primary { node: String, state: State },
     /// A complaint from a witness.
     Complaint { node: String, released: bool },
     /// A holder has released the lease. `to_us`: this node is the successor. `reserve`: how long the lease is reserved
@@ -308,6 +308,7 @@ impl Inbound {
                 self.me
             ));
         };
+        crate::wire::last_release::check_peer(&hello.node, &hello.version)?;
         self.may_connect(settings, &hello.node)
             .map_err(|why| alloc::format!("{} connects from {address}, but {why}", hello.node))?;
         let voters = Voters::of(settings);
@@ -329,7 +330,6 @@ impl Inbound {
             is_proven: false,
             state: State::Unknown,
             voters: hello.voters.digest(),
-            asks_holder: hello.asks_holder,
             shared: None,
             has_released: false,
             is_holder: false,
@@ -407,8 +407,8 @@ impl Inbound {
                 peer.is_holder = vote_request.as_ref().is_some_and(|vote_request| vote_request.kind == VoteKind::Renew)
                     || matches!(state, State::Run | State::Starting | State::Stopping | State::Failed);
                 peer.has_released &= vote_request.is_none();
-                let (role, priority, released) = (peer.role, peer.priority, peer.has_released);
-                // A node of an earlier release campaigns even if it is barred.
+                let (role, released) = (peer.role, peer.has_released);
+                // A node campaigns until it learns that it is barred.
                 match vote_request.filter(|_| peer.is_holder || !self.pause.pause().restrictions.bars(&node)) {
                     Some(vote_request) => {
                         self.on_vote_request(cx, settings, Requester::Peer { conn, seq }, &vote_request, local)
@@ -416,7 +416,7 @@ impl Inbound {
                     None => self.send_reply(cx, conn, settings, seq, None, local),
                 }
                 if role == Role::Primary && !released {
-                    return PeerEvent::Primary { node, priority, state };
+                    return PeerEvent::Primary { node, state };
                 }
                 PeerEvent::Nothing
             }
@@ -580,7 +580,7 @@ impl Inbound {
             voters: self.voter.as_ref().map_or(0, |voter| voter.accepted().digest()),
             active_voters: self.voter.as_ref().map_or(0, Voter::active_digest),
             handover_refusal: None,
-            missing_peers: Some(self.fence.missed(now, settings)),
+            missing_peers: self.fence.missed(now, settings),
             readiness: self.readiness.clone(),
         }
     }
@@ -661,13 +661,6 @@ impl Inbound {
     /// The connection of any primary for which `is_live_holder` is true.
     pub(crate) fn live_holder(&self, now: Instant, settings: &Resource) -> Option<ConnId> {
         self.sessions.keys().copied().find(|conn| self.is_live_holder(now, settings, *conn))
-    }
-
-    /// Whether a primary without the lease expects the holder to yield it without a request, as older versions do, and
-    /// can win it as far as this node knows.
-    pub(crate) fn expects_the_lease(&self, conn: ConnId) -> bool {
-        let ours = self.voter.as_ref().map(|voter| voter.accepted().digest());
-        self.sessions.get(&conn).is_some_and(|peer| !peer.asks_holder && !peer.is_holder && Some(peer.voters) == ours)
     }
 
     /// When a primary on this connection will count as silent.

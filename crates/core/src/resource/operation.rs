@@ -204,9 +204,6 @@ impl Supervisor {
         }
         if let Operation::RestartPart(part) = operation {
             self.program().parts_to_restart(part)?;
-            if self.current.cannot_restart_parts {
-                return Err("it was started by an earlier release, which cannot restart one part: restart or move all of it once".into());
-            }
             return self.may_restart(now);
         }
         if let (_, Some(node)) = operation.words()
@@ -225,9 +222,6 @@ impl Supervisor {
                 Err(format!("it is still on {node}: repeat the command"))
             }
             Operation::Restrict(Scope::Node(node)) | Operation::CheckDrain(node) => self.may_drain(now, node),
-            Operation::CheckDetach if self.current.changes_only_addresses => {
-                Err("it was started by an earlier release, which would stop it: restart or move it once".into())
-            }
             Operation::CheckDetach => self.may_begin_maintenance(now, Maintenance::Detach),
             Operation::BeginMaintenance(task) => self.may_begin_maintenance(now, *task),
             Operation::Lift(Scope::Node(_))
@@ -276,13 +270,6 @@ impl Supervisor {
         }
         if self.role == Role::Init {
             return Err(format!("{me} has the role init and contacts no node: run the command on another node"));
-        }
-        if let Some((node, _)) =
-            self.facts().replies().find(|(_, reply)| reply.readiness.recorded_restrictions.is_none())
-        {
-            return Err(format!(
-                "{node} runs an earlier release of hastmon that does not know this request: upgrade it"
-            ));
         }
         let (reached, needed) = (self.facts().replies().count() + 1, self.recorders_needed(operation));
         if reached < needed {

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::{Context, Supervisor};
 use crate::event::Event;
 use crate::io::action::Action;
+use crate::io::session::Contact;
 use crate::lease::timing::terms;
 use crate::lease::two_node::is_fenced_pair;
 use crate::lease::voter::BoundVote;
@@ -45,7 +46,8 @@ impl Supervisor {
         };
         let holder = self.inbound.bound(now).filter(|bound| self.is_paused() || is_unfenced(bound))?.holder;
         // A daemon that started there with the new configuration has stopped the resource, but releases no votes.
-        let has_stopped = self.quorum().is_some_and(|lease| lease.is_refused_by(&self.settings, holder));
+        let has_stopped =
+            self.quorum().is_some_and(|lease| lease.contact_with(&self.settings, holder) == Contact::Refused);
         (holder != self.inbound.me() && !has_stopped).then_some(holder)
     }
 

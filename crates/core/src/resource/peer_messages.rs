@@ -203,7 +203,7 @@ impl Supervisor {
 
     fn on_peer_event(&mut self, cx: &mut Context<'_>, conn: ConnId, event: PeerEvent) {
         match event {
-            PeerEvent::Primary { node, priority, state } => self.on_primary(cx, conn, &node, priority, state),
+            PeerEvent::Primary { node, state } => self.on_primary(cx, conn, &node, state),
             PeerEvent::Complaint { node, released: false } => self.on_complaint(cx, node),
             PeerEvent::Complaint { released: true, .. } => {
                 self.release_reported_at = self.primary.map(|_| cx.now);
@@ -238,7 +238,7 @@ impl Supervisor {
     }
 
     /// Handles a heartbeat from a primary.
-    pub(super) fn on_primary(&mut self, cx: &mut Context<'_>, conn: ConnId, node: &str, priority: i32, state: State) {
+    pub(super) fn on_primary(&mut self, cx: &mut Context<'_>, conn: ConnId, node: &str, state: State) {
         // A primary that is still waiting for votes, and may never get them, must not keep this node from campaigning.
         let holds = self.inbound.is_live_holder(cx.now, &self.settings, conn);
         if holds {
@@ -253,9 +253,6 @@ impl Supervisor {
             _ if self.active_worker().is_none() => {}
             Role::Secondary if self.primary != Some(conn) && holds => self.follow_primary(cx, conn),
             Role::Witness if state == State::Run => self.witness_on_primary(cx),
-            Role::Primary if !holds && self.inbound.expects_the_lease(conn) => {
-                self.yield_to(cx, node.to_string(), priority);
-            }
             Role::Init | Role::Primary | Role::Secondary | Role::Witness => {}
         }
     }

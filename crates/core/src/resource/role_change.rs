@@ -8,7 +8,7 @@ use super::steady::RESTART_GRACE;
 use super::worker::exit::WorkerExits;
 use super::{Supervisor, WorkerProcess};
 use crate::config::Resource;
-use crate::event::{Event, GiveUpReason, RoleReason};
+use crate::event::{Event, GiveUpReason, RoleReason, WorkerFault};
 use crate::hooks::started_by::StartedBy;
 use crate::io::action::Action;
 use crate::lease::Grant;
@@ -118,17 +118,7 @@ impl Supervisor {
     fn adopt(
         &mut self,
         cx: &mut Context<'_>,
-        WaitingWorker {
-            permit,
-            snapshot,
-            started_by,
-            status: activity,
-            state,
-            changes_addresses,
-            restarts_parts,
-            changes_parts,
-            ..
-        }: WaitingWorker,
+        WaitingWorker { permit, snapshot, started_by, status: activity, state, changes_parts, .. }: WaitingWorker,
     ) {
         let Permit { epoch, until, budget } = permit;
         (self.carryover.force, self.carryover.adopted) = (snapshot.is_forced, Some((activity, state)));
@@ -153,9 +143,6 @@ impl Supervisor {
             self.set_role(cx, Role::Primary, RoleReason::RunsOn);
         }
         self.previous = Role::Secondary;
-        self.current.has_fixed_addresses = !changes_addresses;
-        self.current.changes_only_addresses = !changes_parts;
-        self.current.cannot_restart_parts = !restarts_parts;
         self.witness_change_pending = self.settings.role_on_start == Role::Witness;
         self.health.resume(state, snapshot.checks);
         if state == State::Run {
@@ -163,6 +150,11 @@ impl Supervisor {
         }
         // The worker was adopted, so there is nothing to start: free the start slot that `set_role` took.
         self.start_slot.end();
+        // `upgrade` refuses such a worker, but a crashed daemon is restarted with the installed program. The next worker
+        // finds the resource running, and continues under the adopted lease.
+        if !changes_parts && let Some(id) = self.worker() {
+            self.kill_worker(cx, id, WorkerFault::TooOld);
+        }
         self.replace_program_unless_paused(cx);
     }
 
@@ -266,11 +258,10 @@ impl Supervisor {
     /// The facts from which a reload is planned.
     pub(crate) fn reload_facts(&self) -> Facts<'_> {
         let state = self.current.machine.as_ref().filter(|_| self.role == Role::Primary).map(|of| of.base.state);
-        let is_able = state == Some(State::Run) && self.active_worker().is_some() && !self.current.has_fixed_addresses;
+        let is_able = state == Some(State::Run) && self.active_worker().is_some();
         Facts {
             program: self.program(),
             readdressable: is_able.then_some(&self.current.runs.exec),
-            changes_only_addresses: self.current.changes_only_addresses,
             role: self.role,
             role_on_start: self.settings.role_on_start,
             is_up: matches!(state, Some(State::Starting | State::Run)),

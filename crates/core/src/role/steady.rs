@@ -78,7 +78,7 @@ impl RoleMachine {
 
     /// Discards an event that only shows that an unreachable peer is still unreachable. Returns whether it did.
     pub(crate) fn absorb_failed_connect(&mut self, session: SessionId, event: &SessionEvent) -> bool {
-        (event.is_loss() || matches!(event, SessionEvent::Refused { .. }))
+        (event.is_loss() || matches!(event, SessionEvent::Refused { .. } | SessionEvent::TooOld(_)))
             && self.quorum.as_mut().is_some_and(|quorum| quorum.forget_attempt(session))
     }
 

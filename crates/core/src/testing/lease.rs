@@ -315,7 +315,7 @@ impl ClusterPeer {
             waits_for_slot: self.waits_for_slot,
             is_forced: self.is_forced,
             pause: self.pause.clone(),
-            missing_peers: Some(self.missing_peers.clone()),
+            missing_peers: self.missing_peers.clone(),
             readiness: self.readiness.clone(),
         }
     }

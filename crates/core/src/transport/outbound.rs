@@ -23,6 +23,7 @@ use crate::io::session::{SessionEvent, SessionId};
 use crate::time::Instant;
 use crate::wire::bundle::RepeatOutcome;
 use crate::wire::bundle::{self, Bundle, BundleItem};
+use crate::wire::last_release::check_peer;
 use crate::wire::nv::List;
 use crate::wire::peer::{HeartbeatReply, PeerMessage, Welcome};
 
@@ -246,11 +247,15 @@ impl OutboundLinks {
         let Some(session) = self.all.get_mut(&id).and_then(|link| link.sessions.get_mut(&number)) else { return };
         let event = match core::mem::replace(&mut session.is_up, true) {
             true => HeartbeatReply::decode(message).map(|reply| SessionEvent::Reply(Box::new(reply))),
-            false => Welcome::decode(message).map(|welcome| SessionEvent::Welcome(welcome.node)),
+            false => Welcome::decode(message).map(|welcome| match check_peer(&welcome.node, &welcome.version) {
+                Ok(()) => SessionEvent::Welcome(welcome.node),
+                Err(why) => SessionEvent::TooOld(why),
+            }),
         };
-        let owner = session.owner;
-        let event =
-            event.inspect_err(|_| self.close(owner)).unwrap_or_else(|error| SessionEvent::Failed(error.to_string()));
+        let (owner, event) = (session.owner, event.unwrap_or_else(|error| SessionEvent::Failed(error.to_string())));
+        if matches!(event, SessionEvent::Failed(_) | SessionEvent::TooOld(_)) {
+            self.close(owner);
+        }
         self.events.push((owner, event));
     }
 

@@ -1,6 +1,6 @@
 //! The typed status of a resource beyond the legacy fields, for programs and for display.
 //!
-//! This module defines only the encoding. Legacy nodes and older versions of hastmonctl ignore all of these fields.
+//! This module defines only the encoding. Legacy nodes ignore all of these fields.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -66,7 +66,7 @@ pub struct StatusProblem {
     pub kind: TroubleKind,
     /// The problem, with its error and remedy.
     pub text: Message,
-    /// The form for a headline. `None` if the text is short enough, or comes from an earlier release.
+    /// The form for a headline. `None` if the text is short enough.
     pub brief: Option<Message>,
 }
 

@@ -15,6 +15,7 @@ mod audit;
 pub mod bundle;
 pub mod detail;
 pub mod frame;
+pub mod last_release;
 mod message;
 pub(crate) mod notice;
 pub mod nv;

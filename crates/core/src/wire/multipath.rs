@@ -1,5 +1,5 @@
-//! The fields that combine several connections into one multipath link. They are added to other protocol 1 messages,
-//! and older nodes ignore them. This module defines only their encoding.
+//! The fields that combine several connections into one multipath link. They are added to other protocol 1 messages.
+//! This module defines only their encoding.
 
 use super::MissingField;
 use super::nv::List;
@@ -23,7 +23,7 @@ impl PathHeader {
         hello.with_u64("link", self.link).with_u8("way", self.number).with_flag("joins", self.joins)
     }
 
-    /// Reads the fields from a first message. Returns `None` for a single-path link, which is all that older nodes use.
+    /// Reads the fields from a first message. Returns `None` for a single-path link.
     pub fn decode(hello: &List) -> Option<Self> {
         Some(Self { link: hello.u64("link")?, number: hello.u8("way")?, joins: hello.flag("joins") })
     }
@@ -34,7 +34,7 @@ impl PathHeader {
         answer.with_u8("ways", 1)
     }
 
-    /// Whether the reply allows several paths. Earlier versions do not, so they are reached over a single path.
+    /// Whether the reply allows several paths.
     pub fn is_multipath_accepted(answer: &List) -> bool {
         answer.flag("ways")
     }

@@ -8,9 +8,6 @@ use super::nv::{List, nth};
 use crate::config::MAX_NODES;
 use crate::hosts::{Fate, NodeHost};
 
-/// The flag of a hello whose sender can read a notice. Earlier releases get a refusal.
-pub(crate) const READS_NOTICE: &str = "reads_notice";
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Notice {
     /// The sender.
@@ -59,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notice_of_0014a6ba_is_read_and_written() {
+    fn released_notice_is_read_and_written() {
         for (word, fate) in [("replaced", Fate::Replaced), ("removed", Fate::Removed)] {
             let list = List::new().with_str("node", "a").with_str("dismissed", word).with_u64("epoch", 7);
             let list = list.with_str("by0", "w").with_str("endpoints0", "192.0.2.3 8457");

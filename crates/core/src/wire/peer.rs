@@ -58,11 +58,7 @@ pub struct Hello {
     pub priority: i32,
     /// The sender's voter set.
     pub voters: Voters,
-    /// Whether the sender explicitly asks a holder to hand over the lease ([`PeerMessage::Outranks`]). A sender without
-    /// this flag expects its heartbeats to trigger the handover.
-    pub asks_holder: bool,
-    /// An arbitrary number that identifies the sending daemon process and is the same in all its sessions. Earlier
-    /// versions do not send it.
+    /// An arbitrary number that identifies the sending daemon process and is the same in all its sessions.
     pub instance_id: Option<u64>,
 }
 
@@ -127,8 +123,7 @@ pub enum PeerMessage {
     /// An operator wants the resource on the sender, so the primary should hand it over.
     RequestHandover,
     /// The sender was given the primary role, and only the receiver's lease keeps a quorum from voting for it. The
-    /// receiver should hand over unless its own priority is better. Older nodes read this as
-    /// [`RequestHandover`](Self::RequestHandover), which they refuse from a primary.
+    /// receiver should hand over unless its own priority is better.
     Outranks,
     /// The sender is about to hand the resource over, so the receiver should read its routes now.
     TestRoutes,
@@ -169,8 +164,8 @@ pub struct HeartbeatReply {
     pub is_forced: bool,
     /// The pause state known to the responder.
     pub pause: Option<Pause>,
-    /// The nodes that the responder has lost contact with; `None` if its version does not report them.
-    pub missing_peers: Option<Vec<MissedNode>>,
+    /// The nodes that the responder has lost contact with.
+    pub missing_peers: Vec<MissedNode>,
     /// What would keep the responder from voting or taking over if the primary failed.
     pub readiness: Readiness,
 }
@@ -193,7 +188,8 @@ impl Hello {
             .with_str("resource", &self.resource)
             .with_u8("role", self.role.to_wire())
             .with_i32("priority", self.priority)
-            .with_flag("asks_holder", self.asks_holder);
+            .with_flag("asks_holder", true)
+            .with_flag("reads_notice", true);
         with_voters(self.instance_id.into_iter().fold(list, |list, id| list.with_u64("life", id)), &self.voters)
     }
 
@@ -210,7 +206,6 @@ impl Hello {
             role: role(list)?,
             priority: list.i32("priority").ok_or_else(|| MissingField::field("priority"))?,
             voters: decode_voters(list),
-            asks_holder: list.flag("asks_holder"),
             instance_id: list.u64("life"),
         })
     }
@@ -276,8 +271,6 @@ impl PeerMessage {
                 .with_u64("reserve_us", micros(release.reserve))
                 .with_u8("was_held", u8::from(release.was_held))
                 .with_some(release.successor.as_ref(), |list, node| list.with_str("successor", node)),
-            // Earlier versions read this as a release by the sender, which is harmless because the sender has no such
-            // lease.
             Self::RelayedRelease { node, epoch } => List::new()
                 .with_u8("cmd", CMD_RELEASE)
                 .with_u64("epoch", *epoch)
@@ -368,9 +361,8 @@ impl HeartbeatReply {
             .with_flag("bound_holds", self.is_renewed)
             .with_flag("waits_for_turn", self.waits_for_slot)
             .with_flag("forced", self.is_forced)
-            .with_flag("needs_primary", self.readiness.needs_primary)
-            .with_some(self.missing_peers.as_deref(), with_missed);
-        with_readiness(list, &self.readiness)
+            .with_flag("needs_primary", self.readiness.needs_primary);
+        with_readiness(with_missed(list, &self.missing_peers), &self.readiness)
             .with_some(self.readiness.replica.as_deref(), replication::with_status)
             .with_some(self.pause.as_ref(), with_pause)
             .with_some(self.vote_reply.as_ref(), with_vote_reply)
@@ -504,8 +496,8 @@ fn with_missed(list: List, missed: &[MissedNode]) -> List {
     })
 }
 
-fn decode_missed(list: &List) -> Option<Vec<MissedNode>> {
-    let count = usize::try_from(list.u64("misses")?).unwrap_or(MAX_VOTERS).min(MAX_VOTERS);
+fn decode_missed(list: &List) -> Vec<MissedNode> {
+    let count = usize::try_from(list.u64("misses").unwrap_or(0)).unwrap_or(MAX_VOTERS).min(MAX_VOTERS);
     let of = |at| {
         Some(MissedNode {
             node: list.str(&nth("missed", at))?.to_owned(),
@@ -513,7 +505,7 @@ fn decode_missed(list: &List) -> Option<Vec<MissedNode>> {
             is_being_fenced: list.flag(&nth("missed_fenced", at)),
         })
     };
-    Some((0..count).map_while(of).collect())
+    (0..count).map_while(of).collect()
 }
 
 fn with_pause(list: List, Pause { version, node, paused, restrictions }: &Pause) -> List {

@@ -44,14 +44,13 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_flag("sync_alone", status.is_alone)
         .with_flag("sync_forcing", status.is_forced)
         .with_flag("sync_hears_forcing", status.hears_forced)
-        .with_some(status.forced_for, |list, span| list.with_u64("sync_forced_ms", millis(span)))
         .with_flag("copy_disputed", status.is_disputed)
         .with_flag("copy_chosen", status.is_chosen)
         .with_flag("copy_refused", status.needs_operator)
         .with_flag("copy_rebuild", status.wants_rebuild)
         .with_flag("sync_departing", status.is_departing)
-        .with_flag("sync_clears", status.cleared.is_some());
-    let cleared = status.cleared.iter().flatten().enumerate();
+        .with_flag("sync_clears", true);
+    let cleared = status.cleared.iter().enumerate();
     let list = cleared.fold(list, |list, (at, node)| list.with_str(&nth("sync_cleared", at), node));
     status.removed.iter().enumerate().fold(list, |list, (at, (node, age))| {
         list.with_str(&nth("sync_removed", at), node).with_u64(&nth("sync_removed_ms", at), millis(*age))
@@ -88,13 +87,12 @@ fn status_without_files(list: &List) -> Option<Box<ReplicaStatus>> {
             is_alone: list.flag("sync_alone"),
             is_forced: list.flag("sync_forcing"),
             hears_forced: list.flag("sync_hears_forcing"),
-            forced_for: list.u64("sync_forced_ms").map(Duration::from_millis),
             is_disputed: list.flag("copy_disputed"),
             is_chosen: list.flag("copy_chosen"),
             needs_operator: list.flag("copy_refused"),
             wants_rebuild: list.flag("copy_rebuild"),
             is_departing: list.flag("sync_departing"),
-            cleared: list.flag("sync_clears").then(|| cleared.collect()),
+            cleared: cleared.collect(),
         })
     })
 }

@@ -74,25 +74,23 @@ pub struct AboutReply {
     pub statedir: String,
     /// Whether resources keep running while another daemon replaces this one.
     pub can_leave: bool,
-    /// The daemon's node name and the [digest](crate::config::Config::digest) of its configuration. Earlier versions do
-    /// not send them.
-    pub identity: Option<(String, u64)>,
+    /// The daemon's node name and the [digest](crate::config::Config::digest) of its configuration.
+    pub identity: (String, u64),
 }
 
 impl AboutReply {
     /// Encodes the reply.
     pub fn encode(&self) -> List {
         let list = List::new().with_str("statedir", &self.statedir).with_u8("leaves", u8::from(self.can_leave));
-        list.with_some(self.identity.as_ref(), |list, (node, digest)| {
-            list.with_str("node", node).with_u64("config", *digest)
-        })
+        list.with_str("node", &self.identity.0).with_u64("config", self.identity.1)
     }
 
     /// Decodes a reply. A daemon that does not know the command sends only an error number.
     pub fn decode(list: &List) -> Result<Self, MissingField> {
         let statedir = list.str("statedir").ok_or_else(|| MissingField::field("statedir"))?.to_owned();
-        let node = list.str("node").map(ToOwned::to_owned);
-        Ok(Self { statedir, can_leave: list.flag("leaves"), identity: node.zip(list.u64("config")) })
+        let node = list.str("node").ok_or_else(|| MissingField::field("node"))?.to_owned();
+        let digest = list.u64("config").ok_or_else(|| MissingField::field("config"))?;
+        Ok(Self { statedir, can_leave: list.flag("leaves"), identity: (node, digest) })
     }
 }
 

@@ -102,7 +102,7 @@ pub enum Request {
     Explain {
         /// The resource.
         resource: String,
-        /// Leave out the general rules. Earlier releases ignore this.
+        /// Leave out the general rules.
         is_brief: bool,
     },
     /// Suspends starts, stops and takeovers in the whole cluster. An extension, for the control socket only.

@@ -1,4 +1,4 @@
-//! The fields of a route's report, in heartbeat replies and in status replies. Earlier releases ignore them.
+//! The fields of a route's report, in heartbeat replies and in status replies.
 
 use alloc::format;
 

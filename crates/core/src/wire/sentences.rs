@@ -37,7 +37,7 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoFailover>] = &[
     Sentence { kind: NoFailover::StartsFailed, head: "its starts have failed", open: " (", close: ")" },
     Sentence { kind: NoFailover::Restricted, head: "barred by an operator", open: ": ", close: "" },
     Sentence { kind: NoFailover::WorkerSilent, head: "its worker says nothing", open: ": ", close: "" },
-    // An earlier release reads this sentence as that of the next row.
+    // This row must precede the next, whose sentence is its beginning.
     Sentence {
         kind: NoFailover::AwaitsMoment,
         head: "replicated data: only a planned move works",
@@ -60,8 +60,6 @@ pub const SECRETS_DIFFER: Marker = Marker { words: "give both nodes the same `se
 
 /// The refusal of protocol 0 after which a primary waits for the remote instead of starting.
 pub(crate) const BUSY: &str = "Busy: try again.";
-/// Follows the operator's name in a pause that `hastmonctl upgrade` has set.
-pub const BY_UPGRADE: &str = " (upgrade)";
 
 /// The sentence to send for `reason`. A kind without a row is sent as it is displayed.
 pub(super) fn encode<K: Kind>(table: &[Sentence<K>], reason: &Reason<K>) -> String {
@@ -146,7 +144,7 @@ mod tests {
 
     #[test]
     fn fixed_words_are_those_of_the_release() {
-        assert_eq!([BUSY, BY_UPGRADE], ["Busy: try again.", " (upgrade)"]);
+        assert_eq!(BUSY, "Busy: try again.");
         for (marker, released) in [
             (STOP_FAILED, "stop has failed, it may still run here"),
             (NOT_LISTENING, "is not in reach: hastmon does not run there (connection refused): start it"),

@@ -1,5 +1,5 @@
-//! The detail and the warnings of a copy, in heartbeats and status replies. Earlier releases read only the detail, so
-//! the first warning stands in for a missing one.
+//! The detail and the warnings of a copy, in heartbeats and status replies. The first warning stands in for a missing
+//! detail.
 
 use alloc::format;
 use alloc::string::String;
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_warnings_arrive_and_an_earlier_release_gets_one_line() {
+    fn all_warnings_arrive_and_the_first_stands_in_for_a_missing_detail() {
         let slot = Warning { kind: WarningKind::Slot, subject: "s".into(), text: "unread".into() };
         let warnings = [slot, Warning::new(WarningKind::Restart, "restart".into())];
         for (detail, released) in [(None, "unread"), (Some("cloning"), "cloning")] {

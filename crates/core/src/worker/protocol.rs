@@ -63,9 +63,9 @@ pub enum WorkerCommand {
     Monitor(bool),
     /// Apply a new configuration. It has no key, and the same `exec` unless addresses are being changed.
     Reconfigure(Box<Resource>),
-    /// Run a `start` that only removes and adds these parts. Workers of earlier releases do not know this command.
+    /// Run a `start` that only removes and adds these parts.
     ChangeAddresses(Box<AddressChange>),
-    /// Run a `start` that only restarts these parts. Workers of earlier releases do not know this command.
+    /// Run a `start` that only restarts these parts.
     RestartParts(PartRestart),
     /// Exit, and leave the resource as it is.
     #[serde(rename = "Leave")]
@@ -105,8 +105,7 @@ pub struct OrphanPolicy {
 pub struct LeaseSnapshot {
     /// The terms on which the permit's epoch can be renewed. `None` if new votes are needed.
     pub terms: Option<LeaseTerms>,
-    /// In place of `terms`, if the permit has no end because this node has the only in-sync copy. Earlier releases
-    /// would take `terms` with such a permit for a forced lease.
+    /// In place of `terms`, if the permit has no end because this node has the only in-sync copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pinned_terms: Option<LeaseTerms>,
     /// The resource runs because an operator forced it.
@@ -142,14 +141,14 @@ pub struct WaitingWorker {
     /// What the worker is doing.
     #[serde(rename = "is")]
     pub status: WorkerActivity,
-    /// The worker knows [`WorkerCommand::ChangeAddresses`].
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    /// Always set; see [`last_release`](crate::wire::last_release).
+    #[serde(default)]
     pub changes_addresses: bool,
-    /// The worker knows [`WorkerCommand::RestartParts`].
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    /// Always set, for the same reason.
+    #[serde(default)]
     pub restarts_parts: bool,
-    /// The worker knows optional parts, and [`WorkerCommand::ChangeAddresses`] for other parts than addresses.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    /// The worker knows all of today's commands. Any other is replaced.
+    #[serde(default)]
     pub changes_parts: bool,
 }
 

@@ -51,7 +51,7 @@ const OTHERS_MAY_WRITE: u32 = 0o002;
 pub(crate) enum ErrorKind {
     /// The part with this line cannot work on this node.
     Part(String),
-    /// A line would lock the operator out of a standby, or let others in. Earlier releases accept it.
+    /// A line would lock the operator out of a standby, or let others in. It may be in effect already.
     Lockout,
     /// The token file with this path is unusable.
     TokenFile(String),
@@ -159,7 +159,7 @@ pub(crate) fn check(
     if config.witness_instance.is_none() || source.path().exists() {
         files::check_statedir(Path::new(statedir), &mut checked.found);
     }
-    checked.check_in_effect(&config, about.and_then(|about| about.identity));
+    checked.check_in_effect(&config, about.map(|about| about.identity));
     let mut names = ResolvedNames::default();
     let nodes = checked.nodes(source, &config, &mut names);
     for resource in &config.resources {

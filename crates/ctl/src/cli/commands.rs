@@ -88,7 +88,7 @@ pub enum CtlCommand {
         probe: bool,
     },
     /// Send a test alert
-    #[command(alias = "notify", after_help = cluster_help::ALERT_HELP, override_usage = cluster_help::ALERT_USAGE)]
+    #[command(after_help = cluster_help::ALERT_HELP, override_usage = cluster_help::ALERT_USAGE)]
     Alert {
         /// Send a test to each receiver
         #[arg(long, required = true)]
@@ -234,7 +234,7 @@ pub enum CtlCommand {
     /// Switch to the installed version without interruption
     #[command(after_help = help::UPGRADE_HELP, override_usage = help::UPGRADE_USAGE)]
     Upgrade {
-        /// Do nothing if a pause would be needed
+        /// Has no effect, because an upgrade needs no pause
         #[arg(long)]
         no_pause: bool,
     },

@@ -132,13 +132,10 @@ pub(super) const UPGRADE_USAGE: &str = "hastmonctl upgrade [--no-pause] [-d] [-c
 pub(super) const UPGRADE_HELP: &str = "\
 Packages run this automatically. It checks the configuration with the new
 version and has the service manager restart the daemon, without interrupting
-resources. If the running daemon is so old that a restart would stop resources,
-all resources are paused during the restart; in that case, upgrade one node at a
-time. A daemon that was started by hand is restarted with the same options,
-unless it is that old.
+resources. A daemon that was started by hand is restarted with the same options.
 
-If a check fails, or too few votes would be kept, nothing is changed. If the
-command is killed, its pause ends automatically after ten minutes.
+Nothing is changed if a check fails, or if a daemon or a worker in the cluster
+is older than the last release.
 
 Exit code 1 or higher if the new version is not running; the output says why.";
 

@@ -1,5 +1,5 @@
 //! Masks a report. A node masks the output of programs when it records it, but it knows only the secrets of the part
-//! that ran, and earlier releases mask less. A report leaves the cluster, so all that this host knows is masked again.
+//! that ran. A report leaves the cluster, so all that this host knows is masked again.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -17,9 +17,9 @@ use hastmon_host::config_file::shell_quote;
 use hastmon_host::os::sysexits;
 use hastmon_host::store;
 
-use super::{ResourceSnapshot, VERSION, next_steps, refuse, restart, service};
-use crate::client::{ControlError, about, daemon_pid, print};
-use crate::leave;
+use super::{LEGACY_STOPS, ResourceSnapshot, VERSION, leave, next_steps, refuse, restart};
+use crate::client::{ControlError, about, print};
+use crate::too_old::version_of;
 
 /// The suffix that the kernel adds to the path of an executable that was replaced or removed.
 const DELETED_SUFFIX: &[u8] = b" (deleted)";
@@ -54,16 +54,13 @@ pub(super) struct RunningDaemon {
 impl RunningDaemon {
     pub(super) fn at(control: &Path) -> Self {
         let about = about(control);
-        let pid =
-            about.as_ref().map_or_else(|| daemon_pid(control), |about| store::used_by(Path::new(&about.statedir)));
+        let pid = about.as_ref().and_then(|about| store::used_by(Path::new(&about.statedir)));
         Self { about, pid, started: pid.and_then(|pid| Invocation::find(pid).ok()) }
     }
 
-    /// The message to print if the daemon already runs the installed program. A daemon that does not answer `About` is
-    /// an older one.
+    /// The message to print if the daemon already runs the installed program.
     pub(super) fn already_upgraded(&self) -> Option<String> {
-        let program =
-            self.started.as_ref().filter(|started| self.about.is_some() && !started.is_replaced)?.program.display();
+        let program = self.started.as_ref().filter(|started| !started.is_replaced)?.program.display();
         Some(format!("{program} is already running here: that file has not been replaced since hastmon was started"))
     }
 }
@@ -75,17 +72,16 @@ pub(super) fn replace(
     entries: &[Entry<ResourceStatus>],
     options: &str,
 ) -> Result<u8, ControlError> {
+    let Some(about) = about else { return refuse(sysexits::OSERR, "the daemon does not answer. Repeat the command") };
     let Some(started) = started else {
-        return refuse(sysexits::UNAVAILABLE, &manual_steps(pid, options, about.is_some_and(|about| about.can_leave)));
+        return refuse(sysexits::UNAVAILABLE, &manual_steps(pid, options, about.can_leave));
     };
-    let why_not = started.why_other_version().or_else(|| started.why_by_hand(about.as_ref()));
+    let why_not = started.why_other_version().or_else(|| started.why_by_hand(about.can_leave));
     if let Some(why) = why_not {
         return refuse(sysexits::UNAVAILABLE, &why);
     }
     let code = restart(control, "the system's log (facility daemon)", &ResourceSnapshot::all(entries), || {
-        if !leave::request_leave(control).map_err(io::Error::other)? {
-            return Err(io::Error::other("the daemon is already shutting down"));
-        }
+        leave(control)?;
         started.start()
     })?;
     if code == sysexits::OK {
@@ -100,9 +96,7 @@ fn manual_steps(pid: Option<u32>, options: &str, leaves: bool) -> String {
     let shown = pid.map_or(String::new(), |pid| format!(" (ps -ww -o args= -p {pid})"));
     let steps = match leaves {
         true => format!("hastmonctl leave{options} && hastmon{options}"),
-        false => format!(
-            "hastmonctl pause all{options}\n  kill it, and wait until it has ended\n  hastmon{options}\n  hastmonctl resume all{options}"
-        ),
+        false => format!("kill it, and wait until it has ended\n  hastmon{options}"),
     };
     format!(
         "the running hastmon was not started by a service manager, and its options cannot be read. Run this, adding \
@@ -145,7 +139,7 @@ impl Invocation {
     /// An error message if the restart would run a different version than this program's.
     fn why_other_version(&self) -> Option<String> {
         let program = self.program.display();
-        match service::version_of(&self.program) {
+        match version_of(&self.program) {
             Ok(version) if version == VERSION => None,
             Ok(version) => Some(format!("{program} is hastmon {version}; this hastmonctl is {VERSION}")),
             Err(error) => Some(format!("{program} cannot be run: {error}")),
@@ -153,22 +147,11 @@ impl Invocation {
     }
 
     /// Why the daemon must be restarted manually, with the commands to run.
-    fn why_by_hand(&self, about: Option<&AboutReply>) -> Option<String> {
+    fn why_by_hand(&self, can_leave: bool) -> Option<String> {
         let (pid, command) = (self.pid, self.command());
-        let leaves = about.is_some_and(|about| about.can_leave);
         let given = [self.args.common.config.as_deref(), self.args.statedir.as_deref(), Some(&self.args.pidfile)];
-        if !leaves && self.args.legacy_peers {
-            return Some(format!(
-                "with --legacy-peers, the resources here stop with hastmon, and another node may start them:\n  kill \
-                 {pid}     and wait until it has ended\n  {command}"
-            ));
-        }
-        if !leaves {
-            return Some(format!(
-                "the running hastmon can be replaced only during a pause, and was not started by a service \
-                 manager:\n  hastmonctl pause all\n  kill {pid}     and wait until it has ended\n  {command}\n  \
-                 hastmonctl resume all"
-            ));
+        if !can_leave {
+            return Some(format!("{LEGACY_STOPS}:\n  kill {pid}     and wait until it has ended\n  {command}"));
         }
         if self.args.foreground {
             return Some(format!(
@@ -224,21 +207,18 @@ mod tests {
 
     #[test]
     fn unsafe_restart_is_explained_with_the_original_command() {
-        let about = |can_leave| AboutReply { statedir: "/s".into(), can_leave, identity: None };
-        let why = |line: &str, can_leave| started(line).why_by_hand(Some(&about(can_leave)));
+        let why = |line: &str, can_leave| started(line).why_by_hand(can_leave);
         assert_eq!(why("hastmon -c /x -P /p", true), None);
         let typed = "'/opt/my programs/hastmon'";
         for (line, can_leave, parts) in [
             ("hastmon -F -n a", true, ["hastmonctl leave\n", " -F -n a"]),
             ("hastmon -c x", true, ["Run in that directory", " -c x"]),
-            ("hastmon -c /x", false, ["kill 17", " -c /x\n  hastmonctl resume all"]),
             ("hastmon --legacy-peers", false, ["kill 17", " --legacy-peers"]),
         ] {
             let message = why(line, can_leave).unwrap();
             assert!(parts.iter().all(|part| message.contains(part)) && message.contains(typed), "{line}: {message}");
         }
         assert!(manual_steps(Some(17), " -n a", true).ends_with("-p 17):\n  hastmonctl leave -n a && hastmon -n a"));
-        let of_an_old_one = manual_steps(None, " -n a", false);
-        assert!(of_an_old_one.contains("pause all -n a\n") && !of_an_old_one.contains("leave"), "{of_an_old_one}");
+        assert!(!manual_steps(None, " -n a", false).contains("leave"));
     }
 }

@@ -4,7 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::Duration;
 
+use hastmon_host::os::clock;
 use hastmon_host::store::file_name::beside;
 use hastmon_host::store::note;
 use hastmon_sys::systemctl;
@@ -16,6 +18,10 @@ const RC_SCRIPT: &str = "/usr/local/etc/rc.d/hastmon";
 /// The program that the rc.d script starts.
 const RC_PROGRAM: &str = "/usr/local/sbin/hastmon";
 const UNIT: &str = "hastmon.service";
+/// The longest wait until the service manager notices that the daemon has exited.
+const EXIT_NOTICE_TIME: Duration = Duration::from_secs(2);
+/// The interval of that wait is short, because the resources keep running only until their lease expires.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The hastmon service of systemd or rc.d.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,6 +42,8 @@ pub(super) struct Service {
     pub(super) is_active: bool,
     /// The service runs `hastmonctl leave` on restart.
     pub(super) leaves: bool,
+    /// The service manager ends all processes of the service with the daemon.
+    pub(super) kills_workers: bool,
 }
 
 /// The text that shows that a unit or script uses `leave`.
@@ -48,7 +56,7 @@ impl Service {
     /// If the service manager cannot be queried.
     pub(super) fn find() -> io::Result<Option<Self>> {
         if Path::new(SYSTEMD).exists() {
-            let properties = "--property=ActiveState,MainPID,FragmentPath,ExecStart,ExecStop";
+            let properties = "--property=ActiveState,MainPID,FragmentPath,ExecStart,ExecStop,KillMode";
             let shown = systemctl::run(&["show", properties, UNIT], None)?;
             if !shown.succeeded() {
                 return Err(io::Error::other(shown.errors.trim().to_string()));
@@ -67,6 +75,7 @@ impl Service {
             pid: None,
             is_active: Command::new("service").args(["hastmon", "status"]).output()?.status.success(),
             leaves: std::fs::read_to_string(RC_SCRIPT)?.contains(LEAVE_COMMAND),
+            kills_workers: false,
         }))
     }
 
@@ -83,6 +92,7 @@ impl Service {
             pid: property("MainPID").and_then(|pid| pid.parse().ok()).filter(|pid| *pid != 0),
             is_active: matches!(property("ActiveState"), Some("active" | "reloading")),
             leaves: property("ExecStop").is_some_and(|stop| stop.contains(LEAVE_COMMAND)),
+            kills_workers: matches!(property("KillMode"), Some("control-group" | "mixed")),
         })
     }
 
@@ -99,24 +109,24 @@ impl Service {
     /// # Errors
     /// If the restart command fails.
     pub(super) fn restart(&self) -> io::Result<()> {
-        let Some((program, args)) = self.restart.split_first() else { return Ok(()) };
-        let status = Command::new(program).args(args).status()?;
-        if status.success() { Ok(()) } else { Err(io::Error::other(format!("{} failed", self.restart.join(" ")))) }
+        run(self.restart)
+    }
+
+    /// Starts the service whose daemon has just exited. A `restart` could stop a daemon that the service manager has
+    /// started by itself, and a `start` does nothing until the service manager has noticed the exit.
+    pub(super) fn start_after_exit(&self) -> io::Result<()> {
+        let until = clock::now() + EXIT_NOTICE_TIME;
+        while clock::now() < until && Self::find()?.is_some_and(|now| now.is_active && now.pid == self.pid) {
+            crate::sleep(EXIT_POLL_INTERVAL);
+        }
+        run(&Vec::from_iter(self.start.split(' ')))
     }
 }
 
-/// The version of a `hastmon` executable, without its commit.
-///
-/// # Errors
-/// If the program cannot be run or does not print a version.
-pub(super) fn version_of(program: &Path) -> io::Result<String> {
-    let output = Command::new(program).arg("--version").output()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let mut words = text.split_whitespace();
-    match (words.next(), words.next()) {
-        (Some("hastmon"), Some(version)) => Ok(version.to_string()),
-        _ => Err(io::ErrorKind::InvalidData.into()),
-    }
+fn run(words: &[&str]) -> io::Result<()> {
+    let Some((program, args)) = words.split_first() else { return Ok(()) };
+    let status = Command::new(program).args(args).status()?;
+    if status.success() { Ok(()) } else { Err(io::Error::other(format!("{} failed", words.join(" ")))) }
 }
 
 /// The command that starts the daemon here. The service is preferred, because the service manager would not know a
@@ -143,6 +153,8 @@ mod tests {
             (Some("/usr/sbin/hastmon"), Some(17), true)
         );
         assert_eq!(service.start, "systemctl start hastmon");
+        let kills = |mode| Service::from_properties(&format!("{text}KillMode={mode}\n")).unwrap().kills_workers;
+        assert_eq!(["process", "control-group", "mixed"].map(kills), [false, true, true]);
         assert_eq!(service.defined_in.to_str(), Some("/lib/systemd/system/hastmon.service"));
         assert_eq!(Service::from_properties("ActiveState=inactive\nMainPID=0\nFragmentPath=\n"), None);
     }

@@ -16,7 +16,7 @@ use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{Call, CallError, checked, failure, json_of, op, with_json};
+use hastmon_host::cluster::call::{Call, checked, failure, json_of, op, with_json};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::left_behind::{
     Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Scope, Signs, Survey, compare, elsewhere,
@@ -80,18 +80,13 @@ impl Search {
     }
 
     async fn answer(&self, message: &List) -> io::Result<Survey> {
-        let Ok(order) = json_of::<Order>(message) else {
-            let (mut survey, _) = self.compare_with_standbys(&Order::default()).await?;
-            let why = format!("the files of {} were not compared: upgrade hastmon on this host", self.node);
-            survey.data.insert(why.clone(), why);
-            return Ok(survey);
-        };
+        let order: Order = json_of(message).map_err(io::Error::other)?;
         if let (Some(primary), Some(theirs)) = (message.str(PRIMARY), message.u8s(INVENTORY)) {
             return self.compare_with_primary(primary.to_owned(), theirs.to_vec(), &order).await;
         }
         let mut order = new_order(order.scope)?;
         let (survey, _) = self.compare_with_standbys(&order).await?;
-        order.deep = survey.comparison.iter().flat_map(|found| found.unfinished.clone()).collect();
+        order.deep = survey.comparison.unfinished.clone();
         if order.deep.is_empty() { Ok(survey) } else { Ok(self.compare_with_standbys(&order).await?.0) }
     }
 
@@ -100,7 +95,7 @@ impl Search {
         let work = move || {
             let (theirs, own): (Inventory, Inventory) =
                 (serde_json::from_slice(&theirs)?, serde_json::from_slice(&own)?);
-            let comparison = Some(compare((&primary, &theirs), (&node, &own)));
+            let comparison = compare((&primary, &theirs), (&node, &own));
             Ok(Survey { data: own.stores, comparison, ..Survey::default() })
         };
         thread::run("compare", work).await?
@@ -124,12 +119,8 @@ impl Search {
         }
         for peer in self.standbys.iter().filter(|_| order.scope > Scope::Stores) {
             let reply = peer.call(&self.resolver, "hastmon", &request, CALL_TIMEOUT).await.and_then(checked);
-            let found =
-                reply.and_then(|reply| json_of::<Survey>(&reply)).and_then(|Survey { data, comparison, .. }| {
-                    Ok((data, comparison.ok_or_else(|| CallError::too_old(&peer.name))?))
-                });
-            match found {
-                Ok((stores, found)) => {
+            match reply.and_then(|reply| json_of::<Survey>(&reply)) {
+                Ok(Survey { data: stores, comparison: found, .. }) => {
                     all.entries.extend(found.entries);
                     let stores = stores.into_iter().map(|(subject, text)| Entry::of_store(subject, text));
                     all.entries.extend(stores.map(|entry| entry.on(&peer.name)));
@@ -139,7 +130,7 @@ impl Search {
                 Err(why) => all.gaps.push(format!("the files and accounts of {} were not compared: {why}", peer.name)),
             }
         }
-        Ok((Survey { data, comparison: Some(all), open, ..Survey::default() }, signs.unwrap_or_default()))
+        Ok((Survey { data, comparison: all, open, ..Survey::default() }, signs.unwrap_or_default()))
     }
 
     /// The inventory of this host, as JSON.

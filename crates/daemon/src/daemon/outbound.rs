@@ -151,8 +151,7 @@ fn why_unknown_to_peer(from: &IpAddr, called: &[Address], has_key: bool) -> Stri
         return format!(
             "Usually its configuration does not list this node, or has another secret. If this host was removed, stop \
              hastmon here. Otherwise give both the current configuration, and run: hastmonctl reload. \
-             Or it is restarting, or its version identifies nodes only by \
-             address ({known})"
+             Or it is restarting ({known})"
         );
     }
     if is_elsewhere {

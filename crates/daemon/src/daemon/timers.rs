@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hastmon_core::node::Daemon;
 use hastmon_core::types::Role;
-use hastmon_host::cluster::call::{Call, CallError, Caller, failure, json_of, op, with_json};
+use hastmon_host::cluster::call::{Call, Caller, failure, json_of, op, with_json};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;
@@ -155,8 +155,6 @@ impl Timers {
         let reply = peer.call(&resolver, OP, &with_json(op(OP), &(&resource, runs)), RETRY_INTERVAL).await;
         match reply.and_then(|reply| json_of::<LastRuns>(&reply)) {
             Ok(theirs) => drop(self.learn(&resource, theirs)),
-            // That node asks for the runs after its upgrade.
-            Err(CallError::TooOld(_)) => {}
             Err(_) => drop(self.sent.borrow_mut().remove(&(resource, peer.name))),
         }
     }

@@ -76,9 +76,9 @@ pub(crate) struct HelperSetup {
     pub(crate) inherit_locale: bool,
 }
 
-/// A goal's ID, the goal, and the evidence for the gate. A daemon of an earlier release sends no evidence.
+/// A goal's ID, the goal, and the evidence for the gate.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct HelperOrder(pub(crate) u64, pub(crate) Goal, #[serde(default)] pub(crate) Evidence);
+pub(crate) struct HelperOrder(pub(crate) u64, pub(crate) Goal, pub(crate) Evidence);
 
 /// The command that starts the helper. The resource's name is only for ps(1).
 pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {

@@ -30,7 +30,7 @@ pub(crate) struct Incoming {
 
 /// Creates this helper's channel. Call it before anything is read from the standard input.
 pub(super) fn channel() -> io::Result<Channel> {
-    let Some(socket) = ipc::take_attached(io::stdin().as_fd())? else { return Ok(Channel::default()) };
+    let socket = ipc::take_attached(io::stdin().as_fd())?;
     let (transport, services) = (Arc::new(ViaDaemon(BlockingChannel::new(socket))), Services::default());
     let channel = Channel::new(transport.clone(), services.clone());
     thread::spawn("streams", move || transport.accept_all(&services))?;

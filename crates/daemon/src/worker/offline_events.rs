@@ -10,7 +10,6 @@ use hastmon_core::event::Event;
 use hastmon_core::time::Instant;
 use hastmon_host::os::clock;
 use hastmon_host::os::file::open_own;
-use hastmon_host::script::adopted;
 use hastmon_host::store::file_name::beside;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
@@ -61,7 +60,7 @@ pub(crate) fn take(lock: &Path) -> Vec<(Instant, Event)> {
     }
     let now = clock::now();
     let unix_now_ms = clock::unix_time_ms(now);
-    let lines = text.split(|byte| *byte == b'\n').filter_map(adopted::from_json::<SavedEvent>);
+    let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<SavedEvent>(line).ok());
     lines.map(|saved| (now - Duration::from_millis(unix_now_ms.saturating_sub(saved.unix_ms)), saved.event)).collect()
 }
 

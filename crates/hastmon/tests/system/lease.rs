@@ -21,6 +21,8 @@ mod peers;
 mod released;
 mod steady;
 mod takeover;
+#[cfg(target_os = "linux")]
+mod too_old;
 mod upgrade;
 mod votes;
 

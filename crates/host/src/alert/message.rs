@@ -141,7 +141,7 @@ impl Message {
     }
 }
 
-/// Escapes control characters, and limits the length. A node of an earlier release may have left passwords unmasked.
+/// Escapes control characters, masks passwords, and limits the length.
 fn line(text: &str) -> String {
     let mut line = masked_output(&clean(text), &[]);
     if let Some((cut, _)) = line.char_indices().find(|(at, _)| *at >= MAX_LINE_BYTES) {

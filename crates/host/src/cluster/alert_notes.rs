@@ -11,7 +11,7 @@ use super::view::{Cause, ClusterView, Problem, Severity};
 /// One node's note for each receiver that it sends to, by the receiver's ID.
 pub type Notes = BTreeMap<u32, Note>;
 
-/// The notes of each node that has answered. Nodes of earlier releases have none.
+/// The notes of each node that has answered.
 #[derive(Debug, Default)]
 pub struct ClusterNotes(pub(super) BTreeMap<String, Notes>);
 

@@ -38,7 +38,7 @@ pub const CLIENT_HOLD: &str = "client_hold";
 /// The field that replaces any reply on the control socket if the user may not send the request. It holds the reason.
 pub const DENIED: &str = "denied";
 
-/// A call looks like a control request with this command number, which earlier releases answer with "not implemented".
+/// A call looks like a control request with this command number.
 const CMD_CALL: u8 = 200;
 
 /// A request that waits for its reply.
@@ -74,7 +74,7 @@ pub enum CallError {
     /// The request was not sent.
     #[error("{0}")]
     Unreachable(String),
-    /// The node runs a release without calls, and has done nothing.
+    /// The node's release does not know the request, and has done nothing.
     #[error("{0}")]
     TooOld(String),
     /// The request was sent, and its outcome is unknown.

@@ -44,7 +44,7 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     let mut seen = BTreeSet::new();
     let names = all.iter().flat_map(Reports::node_names).chain([&own.facts.name]).filter(|name| seen.insert(*name));
     let names: Vec<&String> = names.collect();
-    let mut absence = absence(&names, &reports, unasked, &all);
+    let mut absence = absence(&names, &reports, &all);
     let nodes: Vec<NodeView> =
         names.iter().map(|name| node_view(name, &own.facts, &reports, unasked, &all, &absence)).collect();
     let resources: Vec<ResourceView> = all.iter().map(Reports::view).collect();
@@ -88,11 +88,8 @@ fn dismissal(why: &str, own: &NodeFacts) -> Finding {
     Finding { name: CauseName::HostRemoved, problem, kind: TroubleKind::Other, brief: Some(why.to_string()) }
 }
 
-fn absence<'a>(names: &[&'a String], reports: &[&NodeReport], unasked: &[Unasked], all: &[Reports<'_>]) -> Absence<'a> {
-    let has_answered = |name: &str| {
-        reports.iter().any(|report| report.facts.name == name)
-            || unasked.iter().any(|node| node.name == name && matches!(node.error, CallError::TooOld(_)))
-    };
+fn absence<'a>(names: &[&'a String], reports: &[&NodeReport], all: &[Reports<'_>]) -> Absence<'a> {
+    let has_answered = |name: &str| reports.iter().any(|report| report.facts.name == name);
     let unreached = names.iter().map(|name| name.as_str()).filter(|name| !has_answered(name));
     let resources: Vec<Vec<_>> = all.iter().map(|of| of.best().into_iter().chain(of.details()).collect()).collect();
     Absence::of(unreached.collect(), &resources)
@@ -214,9 +211,10 @@ fn missing_report(node: &NodeView, error: &CallError, me: &str, absence: &Absenc
     let name = &node.name;
     let (cause, brief) = match error {
         CallError::Unreachable(_) => (CauseName::NetworkFault, format!("{me} cannot connect to {name}")),
-        CallError::TooOld(_) => (CauseName::Unnamed, format!("{name} runs a release that sends no report")),
         CallError::Lost(_) => (CauseName::NetworkFault, format!("{name} does not answer {me}")),
-        CallError::Refused(_) => (CauseName::ConfigurationDiffers, format!("{name} refuses requests from {me}")),
+        CallError::Refused(_) | CallError::TooOld(_) => {
+            (CauseName::ConfigurationDiffers, format!("{name} refuses requests from {me}"))
+        }
     };
     let is_cut_off = absence.cut_link.is_some_and(|ends| ends.contains(&name.as_str()));
     let kind = if node.up && !is_cut_off { TroubleKind::Other } else { TroubleKind::Absence };
@@ -372,7 +370,6 @@ impl<'a> Reports<'a> {
         self.standbys().into_iter().find(|standby| standby.ready).map(|standby| standby.node)
     }
 
-    /// Nodes of earlier releases give no verdicts.
     fn standbys(&self) -> Vec<StandbyView> {
         let source = self.best().into_iter().chain(self.details()).find(|detail| !detail.standbys.is_empty());
         source.iter().flat_map(|detail| &detail.standbys).map(StandbyView::from).collect()

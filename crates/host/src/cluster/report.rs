@@ -30,7 +30,8 @@ pub struct NodeReport {
 #[serde(default)]
 pub struct NodeFacts {
     pub(super) name: String,
-    pub(super) version: String,
+    /// The version of its daemon.
+    pub version: String,
     /// A hash of the configuration files, if `apply` keeps them equal.
     pub(super) files_digest: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -67,9 +67,6 @@ impl Replies {
             match reply.and_then(|reply| NodeReport::decode(&reply)) {
                 Ok(report) => reports.push(report),
                 Err(error) => {
-                    if matches!(error, CallError::TooOld(_)) {
-                        notes.0.insert(peer.name.clone(), Notes::new());
-                    }
                     let addresses = peer.addresses.iter().map(ToString::to_string).collect();
                     unasked.push(Unasked { name: peer.name, addresses, error });
                 }

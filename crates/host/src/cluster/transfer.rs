@@ -8,8 +8,7 @@ use tokio::time::timeout;
 
 use crate::net::multipath::{LinkEvent, PeerLink};
 
-/// The field by which a status inquiry announces a request, and by which the answer accepts it. An earlier release
-/// ignores the field and answers the inquiry, so it is never sent a request.
+/// The field by which a status inquiry announces a request, and by which the answer accepts it.
 pub const CONTROL: &str = "control";
 /// The size of a piece in bytes. It fits into a network message.
 pub const PIECE: usize = 60 << 10;

@@ -25,7 +25,7 @@ pub struct ClusterView {
     pub summary: String,
     /// The most severe problems come first.
     pub problems: Vec<Problem>,
-    /// The same problems, sorted under their causes. Earlier releases leave this out.
+    /// The same problems, sorted under their causes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
     pub nodes: Vec<NodeView>,
@@ -58,7 +58,7 @@ pub struct Problem {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cause {
-    /// A [`CauseName`](hastmon_core::cause::CauseName). Empty if an earlier release has collected the view.
+    /// A [`CauseName`](hastmon_core::cause::CauseName).
     pub name: String,
     #[serde(flatten)]
     pub problem: Problem,

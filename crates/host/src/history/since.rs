@@ -23,7 +23,7 @@ pub fn parse(text: &str, now: &Zoned) -> Option<u64> {
     Some(u64::try_from(time.as_millisecond()).unwrap_or(0))
 }
 
-/// An age has the syntax of all other times. Scripts for earlier releases may also use forms such as `1w` and `2h30m`.
+/// An age has the syntax of all other times. It may also have forms such as `1w` and `2h30m`.
 fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Some(age) = parse_duration_up_to(text, MAX_AGE) {
         return now.timestamp().checked_sub(age).ok();

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 /// A message lists at most this many names, and counts the others.
 const MAX_LISTED: usize = 5;
 
-/// The importance of an entry, by which the list is sorted, lowest first. It is a number and no enum, so that an
-/// earlier release can read a new rank.
+/// The importance of an entry, by which the list is sorted, lowest first. It is a number and no enum, so that
+/// another release can read a new rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rank(u8);
 

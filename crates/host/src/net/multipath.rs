@@ -1,7 +1,7 @@
 //! A link to another node over several network paths, one connection for each of its addresses. Sends every message
 //! over all paths, and reconnects lost ones. The core decides which copy counts and which path is given up.
 //!
-//! A link to a node with one address, or with an earlier version, is a single session.
+//! A link to a node with one address is a single session.
 
 mod dial;
 mod join;

@@ -153,7 +153,7 @@ impl InSyncVoter {
         if known.id() == set.id() && known.members == set.members {
             (known.floor, known.is_retired) = (known.floor.max(set.floor), is_retired);
             known.files_floor = known.files_floor.max(set.files_floor);
-            // A node of an earlier release passes a version on without these two.
+            // A stored version may lack these two.
             known.forced_epoch = known.forced_epoch.max(set.forced_epoch);
             known.overrides = known.overrides.max(set.overrides);
             // The version before this one is published until a write succeeds, and must not hide the lag meanwhile.

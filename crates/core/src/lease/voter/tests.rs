@@ -236,7 +236,7 @@ fn new_voter_set_is_reported_active_once_its_quorum_supports_the_lease() {
     let mut voter = changed();
     asks(&mut voter, at(2000), VoteRequest { has_quorum: Some(true), ..renewal("a", 1, s4) });
     assert_eq!(voter.active_digest(), abcd.digest());
-    // A holder of an older version does not state this, so the set counts as active after the hold.
+    // If the request does not state this, the set counts as active after the hold.
     let mut voter = changed();
     asks(&mut voter, at(5000), renewal("a", 1, s4));
     assert_eq!((voter.active_digest(), voter.next_deadline()), (0, Some(at(5040))));

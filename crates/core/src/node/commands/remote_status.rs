@@ -7,6 +7,7 @@ use core::net::SocketAddr;
 use crate::io::action::Action;
 use crate::io::ids::ConnId;
 use crate::node::{Daemon, DaemonStep};
+use crate::wire::last_release::check_peer;
 use crate::wire::nv::List;
 use crate::wire::remote_status::Inquiry;
 use crate::wire::reply::{Entry, Reply, ResourceStatus};
@@ -20,8 +21,9 @@ impl Daemon {
         inquiry: &Inquiry,
         first: &List,
     ) {
-        let Inquiry { node, resource, .. } = inquiry;
-        match self.authorize_inquiry(resource, node, client.ip(), first) {
+        let Inquiry { version, node, resource } = inquiry;
+        let authorized = self.authorize_inquiry(resource, node, client.ip(), first);
+        match authorized.and_then(|supervisor| check_peer(node, version).map(|()| supervisor)) {
             Ok(supervisor) => {
                 let mut status = self.status_of(step.now, supervisor);
                 // Omit the script's output: the peer does not need it, and it may be long.

@@ -1,6 +1,6 @@
 //! Failback: a holder yields the lease to another node that was given the primary role, has an equal or better
 //! priority, and can win. That node requests it with [`PeerMessage::Outranks`](crate::wire::peer::PeerMessage), and only when
-//! this lease is its sole obstacle. Older versions send no such request and expect a heartbeat to be enough.
+//! this lease is its sole obstacle.
 
 use alloc::string::String;
 

@@ -58,12 +58,6 @@ impl Supervisor {
         let replies = || self.current.quorum().into_iter().flat_map(|quorum| quorum.replies());
         let known = &self.carryover.last_images.start;
         let mut start = replies().map(|(_, reply)| &reply.readiness.last_start).fold(known, Ord::max).clone();
-        for (node, reply) in replies() {
-            // A primary of an earlier release keeps no record.
-            if has_begun(reply.role, reply.state) && !reply.readiness.last_start.is_known() {
-                start.advance(node, &reply.readiness.images);
-            }
-        }
         let holds = self.role == Role::Primary && self.holds_lease(cx.now);
         let begins =
             holds && self.current.acts_as_primary && self.state().is_some_and(|state| has_begun(self.role, state));

@@ -30,7 +30,7 @@ pub(in crate::resource) struct PeerWatch {
     pub(in crate::resource) next_check: Option<Instant>,
 }
 
-/// The command in the alerts of two hosts. Procedures that were written for earlier releases look for its older form.
+/// The command in the alerts of two hosts. Scripts may look for either form.
 fn takeover_command(name: &str) -> String {
     format!("hastmonctl takeover {name} (or hastmonctl role --force primary {name})")
 }
@@ -142,7 +142,7 @@ impl Supervisor {
             }
             match is_pinned {
                 Some(true) => self.inbound.pair.casting_vote.take(),
-                // The peer has other settings, or an earlier release.
+                // The peer has other settings.
                 Some(false) => self.inbound.pair.casting_vote.give_up(),
                 None => {}
             }

@@ -39,8 +39,6 @@ pub(super) struct InboundPeer {
     pub(super) state: State,
     /// The digest of the peer's configured voter set.
     pub(super) voters: u64,
-    /// If the peer wants the lease, it explicitly requests it from the holder.
-    pub(super) asks_holder: bool,
     /// The cluster-wide settings in the peer's configuration, as it reported them.
     pub(super) shared: Option<SharedSettings>,
     /// The peer has released the lease and requested no vote since, so it is no longer primary.

@@ -200,7 +200,7 @@ impl Replicas {
     fn has_successor_to_pin(&self, facts: &Facts<'_>) -> bool {
         facts.settings.pins_only_copy()
             && !is_pair(facts.voters.len())
-            && self.standbys(facts).any(|(node, status)| self.may_succeed(facts, node) && status.cleared.is_some())
+            && self.standbys(facts).any(|(node, _)| self.may_succeed(facts, node))
     }
 
     /// The last reply of a member that has just rejoined still says that it cannot take over. If it has no quorum
@@ -216,7 +216,7 @@ impl Replicas {
     fn is_vote_needed(&self, facts: &Facts<'_>, departure: &Departure) -> bool {
         let voted = facts.votes_for.and_then(|node| self.recent_status(facts, node));
         if let Some(holder) = voted.filter(|status| status.is_holder) {
-            return holder.cleared.as_ref().is_some_and(|nodes| nodes.iter().all(|node| node != facts.me));
+            return holder.cleared.iter().all(|node| node != facts.me);
         }
         departure.elects_successor
             && self.standbys(facts).any(|(node, status)| is_member(facts, node) && !status.is_departing)

@@ -18,7 +18,7 @@ const RECENT_BEATS: u32 = 2;
 
 /// Removes the values that change all the time.
 fn clear_counters(status: &mut ReplicaStatus) {
-    (status.lag, status.lag_time, status.forced_for, status.removed) = (None, None, None, Vec::new());
+    (status.lag, status.lag_time, status.removed) = (None, None, Vec::new());
     status.set.iter_mut().for_each(|set| (set.floor, set.files_floor, set.own_floor) = Default::default());
     if let Some(report) = &mut status.report {
         report.needs_checkpoint = false;
@@ -63,8 +63,6 @@ impl Replicas {
             is_settled,
             is_forced: facts.is_forced(),
             hears_forced: self.hears_forced(facts),
-            // Only nodes of earlier releases read this.
-            forced_for: self.forced.at.map(|at| facts.now.since(at)),
             is_disputed,
             is_chosen: self.forced.is_chosen(),
             is_first_start: self.member_facts(facts).may_start_first(),
@@ -73,7 +71,7 @@ impl Replicas {
                 || self.report().and_then(|own| own.refused).is_some_and(Refusal::needs_operator),
             wants_rebuild: self.rebuild.is_some(),
             is_departing: self.announces_departure(facts.now),
-            cleared: Some(self.cleared(facts)),
+            cleared: self.cleared(facts),
         }
     }
 

@@ -349,7 +349,7 @@ impl Replicas {
             if lead.is_forced {
                 known.forced_epoch = epoch;
             } else if known.is_provisional() {
-                // The forcing has ended, and a node of an earlier release may have acknowledged writes since.
+                // The forcing has ended, and another node may have acknowledged writes since.
                 known.forced_epoch = 0;
             }
         }

@@ -16,12 +16,6 @@ pub(in crate::resource) struct CurrentWorker {
     pub(in crate::resource) runs: StartedBy,
     /// The worker was started for the primary role.
     pub(in crate::resource) acts_as_primary: bool,
-    /// The worker was adopted from a release that cannot change addresses without a restart.
-    pub(in crate::resource) has_fixed_addresses: bool,
-    /// The worker was adopted from a release that can add no other parts than addresses.
-    pub(in crate::resource) changes_only_addresses: bool,
-    /// The worker was adopted from a release that restarts only whole resources.
-    pub(in crate::resource) cannot_restart_parts: bool,
     /// The worker has a process. Until then it waits for other workers of this node to start.
     pub(in crate::resource) is_started: bool,
     /// The worker is suspected of hanging. It is killed unless its pending messages show otherwise.

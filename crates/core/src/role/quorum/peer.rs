@@ -267,9 +267,8 @@ impl QuorumPeer {
         node.map(str::to_string).or_else(|| (!self.is_friend).then(|| self.address.to_string())).zip(Some(why))
     }
 
-    /// What the peer reports that would keep it from voting or taking over if the primary failed. An older version of
-    /// hastmon reports only a pinned vote. `needs` is the digest of the voter set with which this node would request
-    /// its vote.
+    /// What the peer reports that would keep it from voting or taking over if the primary failed. `needs` is the
+    /// digest of the voter set with which this node would request its vote.
     pub(super) fn readiness(&self, me: &str, needs: Option<u64>) -> Option<(&str, Readiness)> {
         let reply = self.reply.as_ref()?;
         let mut readiness = reply.readiness.clone();

@@ -51,6 +51,7 @@ impl Quorum {
             SessionEvent::Refused { message, .. } => {
                 self.on_lost(now, base, session, Reason::new(NoContact::Refused, message))
             }
+            SessionEvent::TooOld(why) => self.on_lost(now, base, session, Reason::new(NoContact::TooOld, why)),
             SessionEvent::LinkReplaced => {
                 let dead = self.peers.iter_mut().find(|peer| peer.has_session(session) && peer.replacement.is_none());
                 dead.into_iter().for_each(|peer| peer.open_replacement(base));

@@ -94,9 +94,11 @@ impl Quorum {
         }
     }
 
-    /// Whether a node's daemon refuses the session, usually because its configuration does not have the resource.
+    /// Whether a node's daemon answers, but has no session with this one. Usually its configuration does not have the
+    /// resource.
     pub(crate) fn is_refused_by(&self, settings: &Resource, node: &str) -> bool {
-        self.unreachable(settings).any(|(missing, why)| missing == node && why.kind == NoContact::Refused)
+        self.unreachable(settings)
+            .any(|(missing, why)| missing == node && matches!(why.kind, NoContact::Refused | NoContact::TooOld))
     }
 
     /// For each reachable peer, what would keep it from voting or taking over if the primary failed.

@@ -148,7 +148,6 @@ impl Quorum {
 
     /// Asks `node` to test its routes. Its later replies have the result.
     pub(crate) fn test_routes(&self, node: &str, base: &mut RoleShared) {
-        // A node without routes may be of a release that does not know the message.
         let has_routes =
             |peer: &&QuorumPeer| peer.reply.as_ref().is_some_and(|reply| !reply.readiness.routes.is_empty());
         if let Some(peer) = self.peer_named(node).filter(has_routes) {

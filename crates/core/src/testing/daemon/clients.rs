@@ -93,7 +93,6 @@ impl DaemonBench {
     pub(crate) fn hello_of(node: &str, role: Role, priority: i32) -> Hello {
         let voters = Voters::new(["a", "b", "c"].map(String::from));
         let (version, resource) = ("1".to_string(), RESOURCE.to_string());
-        let asks_holder = true;
         Hello {
             protocols: PROTOCOLS,
             version,
@@ -102,7 +101,6 @@ impl DaemonBench {
             role,
             priority,
             voters,
-            asks_holder,
             instance_id: None,
         }
     }

@@ -70,7 +70,7 @@ impl FakePeer {
             waits_for_slot: false,
             is_forced: false,
             pause: None,
-            missing_peers: Some(Vec::new()),
+            missing_peers: Vec::new(),
             readiness: crate::readiness::Readiness::default(),
         };
         Self { away: None, is_mute: false, refuses: None, queued: Vec::new(), reply }

@@ -120,7 +120,7 @@ fn any_heartbeat_reply() -> impl Strategy<Value = HeartbeatReply> {
     let unfit = [(); 5].map(|()| option::of(name()));
     let missed = (name(), any::<u64>(), any::<bool>());
     let missed = missed.prop_map(|(node, epoch, is_being_fenced)| MissedNode { node, epoch, is_being_fenced });
-    let missing_peers = option::of(vec(missed, 0..4));
+    let missing_peers = vec(missed, 0..4);
     let extras = (any::<[bool; 4]>(), option::of(any_pause()), option::of(name()), (missing_peers, unfit));
     (who, option::of(vote_reply), bound, any::<u64>(), any::<(u64, u64)>(), extras).prop_map(
         |(
@@ -164,8 +164,8 @@ fn any_heartbeat_reply() -> impl Strategy<Value = HeartbeatReply> {
 
 fn any_hello() -> impl Strategy<Value = Hello> {
     let who = (name(), name(), name(), any_role());
-    (any::<(u8, u8)>(), who, any::<i32>(), nodes(), any::<(bool, Option<u64>)>()).prop_map(
-        |(protocols, (version, node, resource, role), priority, voters, (asks_holder, instance_id))| Hello {
+    (any::<(u8, u8)>(), who, any::<i32>(), nodes(), any::<Option<u64>>()).prop_map(
+        |(protocols, (version, node, resource, role), priority, voters, instance_id)| Hello {
             protocols,
             version,
             node,
@@ -173,7 +173,6 @@ fn any_hello() -> impl Strategy<Value = Hello> {
             role,
             priority,
             voters,
-            asks_holder,
             instance_id,
         },
     )
@@ -324,7 +323,6 @@ fn common_protocol_is_the_newest_that_both_support() {
         role: Role::Init,
         priority: 0,
         voters: Voters::default(),
-        asks_holder: true,
         instance_id: None,
     };
     assert_eq!(hello(1, 9).common_protocol(), Some(1));

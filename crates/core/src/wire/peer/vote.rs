@@ -86,7 +86,6 @@ pub(super) fn with_vote_reply(list: List, reply: &VoteReply) -> List {
         Some(Refusal::OtherVoters { ours }) => with_voters(list.with_u8("verdict", OTHER_VOTERS), ours),
         Some(Refusal::NotRecorded) => list.with_u8("verdict", NOT_RECORDED),
         Some(Refusal::ShuttingDown) => list.with_u8("verdict", SHUTTING_DOWN),
-        // Earlier releases read this as a failure to record the vote, which also has no known end.
         Some(Refusal::Data(veto)) => list.with_u8("verdict", NOT_RECORDED).with_str("veto", veto.into()),
     }
 }

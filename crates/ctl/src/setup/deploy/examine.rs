@@ -116,9 +116,7 @@ fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Fa
         facts.voters = Some(view.nodes.iter().map(|node| node.name.clone()).collect());
         facts.daemon = Some(Daemon {
             version: own.and_then(|node| node.version.clone()).unwrap_or_default(),
-            is_edited: about
-                .identity
-                .is_some_and(|(_, digest)| digest != Config { node: host_name(), ..old.clone() }.digest()),
+            is_edited: about.identity.1 != Config { node: host_name(), ..old.clone() }.digest(),
             up: view.nodes.iter().filter(|node| node.up).map(|node| node.name.clone()).collect(),
             paused: view.resources.iter().filter(|it| it.paused.is_some()).map(|it| it.name.clone()).collect(),
             unseen_primaries: unseen_primaries(control)?,

@@ -13,7 +13,7 @@ use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::time::Instant;
 use hastmon_core::wire::nv::List;
-use hastmon_host::cluster::call::{self, CallError, json_of, with_json};
+use hastmon_host::cluster::call::{self, json_of, with_json};
 use hastmon_host::cluster::peer::Peer;
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::task::spawn_local;
@@ -241,8 +241,7 @@ async fn send(resolver: &Resolver, standbys: Vec<(Peer, Vec<IpAddr>)>, lists: &L
                 return Some((peer.name, last));
             }
             let reply = peer.call(&resolver, "hastmon", &message, CALL_TIMEOUT).await;
-            let is_done = matches!(reply, Ok(_) | Err(CallError::TooOld(_)));
-            (is_done && !is_empty).then(|| (peer.name, (message, clock::now() + REFRESH)))
+            (reply.is_ok() && !is_empty).then(|| (peer.name, (message, clock::now() + REFRESH)))
         }));
     }
     calls.join_all().await.into_iter().flatten().collect()

@@ -131,7 +131,7 @@ impl Comparisons {
         let mut all = self.signs.take();
         all.insert(search.resource.name.clone(), signs);
         self.signs.set(all);
-        let comparison = survey.comparison.unwrap_or_default();
+        let comparison = survey.comparison;
         let stores = survey.data.into_iter().map(|(subject, text)| Entry::of_store(subject, text));
         Ok((stores.chain(comparison.entries).collect(), comparison.gaps.is_empty()))
     }

@@ -11,7 +11,6 @@ use hastmon_core::node::{Input, WorkerId};
 use hastmon_core::resource::WorkerExit;
 use hastmon_core::worker::OrderlyExit;
 use hastmon_host::os::pidfile::Pidfile;
-use hastmon_host::script::adopted;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc;
 
@@ -102,18 +101,11 @@ impl WorkerTask {
                 first_message.notify_one();
                 let Ok(permit) = self.to_loop.reserve().await else { break };
                 match message {
-                    FromWorker::Report(at, report) => {
-                        permit.send(LoopEvent::WorkerReport(self.id, at, adopted::account(report)))
-                    }
-                    FromWorker::UndatedReport(report) => permit.send(LoopEvent::WorkerReport(
-                        self.id,
-                        hastmon_host::os::clock::now(),
-                        adopted::account(report),
-                    )),
+                    FromWorker::Report(at, report) => permit.send(LoopEvent::WorkerReport(self.id, at, report)),
                     FromWorker::Event(at, text) => {
                         // An event from another version that cannot be parsed appears only in the log.
-                        let event = adopted::from_json(text.as_bytes())
-                            .unwrap_or_else(|| Box::new(Event::EventsLost { count: 1 }));
+                        let event = serde_json::from_slice(text.as_bytes())
+                            .unwrap_or_else(|_| Box::new(Event::EventsLost { count: 1 }));
                         permit.send(LoopEvent::WorkerLogged { resource: self.worker.resource.clone(), at, event });
                     }
                     FromWorker::Exiting(last) => orderly = Some(last),

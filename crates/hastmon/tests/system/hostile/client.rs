@@ -28,7 +28,6 @@ pub(crate) fn hello_of_b(resource: &str, voters: &[&str]) -> Hello {
         role: Role::Secondary,
         priority: 1,
         voters: Voters::new(voters.iter().map(|node| (*node).to_owned())),
-        asks_holder: true,
         instance_id: None,
     }
 }

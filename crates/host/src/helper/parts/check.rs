@@ -36,7 +36,7 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
         let failed: Vec<_> = named.iter().filter_map(|named| named.tell(named.part.undo_adoption()).err()).collect();
         return if failed.is_empty() { Ok(ExitCode::SUCCESS) } else { Err(failed.join("\n")) };
     }
-    // A node must still take over with a line that an earlier release has accepted.
+    // A node must still take over with such a line if it is in effect already.
     let lockout = |part: &Part| Some(fault_line(part, &hastmon_parts::lockout::fault(part)?));
     if let Some(why) = parts.iter().filter(|_| mode.is_some()).find_map(lockout) {
         return Err(why);

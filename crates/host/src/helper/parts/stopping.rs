@@ -39,7 +39,7 @@ impl StopOptions {
 /// Stops all parts, which share `within`. If agents set their own limits, each other part gets `within` for itself.
 pub(super) fn stop(parts: &[Named], within: Duration, options: StopOptions) -> Result<(), Vec<String>> {
     let Some(least) = options.defaults.least_for_agent else {
-        // A stop without options is a test run, or comes from a worker of an earlier release.
+        // A stop without options is a test run.
         let is_urgent = !options.is_planned && std::env::var_os(VARIABLE).is_some();
         return end(parts, within, if is_urgent { Ending::Urgent } else { Ending::Planned });
     };

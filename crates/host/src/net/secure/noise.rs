@@ -99,7 +99,7 @@ pub(super) fn respond(
         ciphers.push(cipher);
         messages.push(sealed);
     }
-    // Randomize the order. Earlier versions read only the first copy and reconnect, so they soon get the right one.
+    // Randomize the order, because a long answer has only the first copy.
     if messages.len() > 1 && hastmon_sys::random::number().is_ok_and(|number| number % 2 == 0) {
         messages.reverse();
     }

@@ -24,7 +24,7 @@ use crate::net::multipath::{DialRequest, PeerLink};
 use crate::net::secure::{Session, SessionError};
 use crate::net::{Dialer, NetError, happy_eyeballs};
 
-/// The flag of a first message, and of its answer. Earlier releases ignore it, and answer with their status.
+/// The flag of a first message, and of its answer.
 pub const STREAM: &str = "stream";
 const NODE: &str = "node";
 const HELPER: &str = "helper";

@@ -1,0 +1,94 @@
+//! Finds a daemon or a worker that is too old for the installed version, before the running daemon is replaced.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use hastmon_core::types::Role;
+use hastmon_core::wire::last_release::{LAST_RELEASE, is_too_old};
+use hastmon_core::wire::reply::{Entry, ResourceStatus};
+use hastmon_host::cluster::call::{CallError, REPORT, json_of, op};
+use hastmon_host::cluster::report::NodeFacts;
+use hastmon_host::config_file::shell_quote;
+
+use crate::client::call;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The time for the report of a node that the daemon hears.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why the installed version must not replace the daemon yet, with the step to take. `entries`: the daemon's status of
+/// all resources. A node that the daemon does not hear gives it no vote, and is refused when it returns.
+pub(crate) fn find(control: &Path, entries: &[Entry<ResourceStatus>]) -> Option<String> {
+    let mut heard = BTreeSet::new();
+    for detail in entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref()) {
+        let peers = detail.nodes.iter().filter(|of| of.node != detail.node && of.role.is_some());
+        heard.extend(peers.map(|of| Some(of.node.as_str())));
+    }
+    let mut old = Vec::new();
+    for node in [None].into_iter().chain(heard) {
+        let name = node.unwrap_or("this node");
+        match call(control, node, &op(REPORT), REPORT_TIMEOUT).and_then(|report| json_of::<NodeFacts>(&report)) {
+            Ok(facts) if is_too_old(&facts.version) => old.push(format!("{name} runs hastmon {}", facts.version)),
+            Err(CallError::TooOld(_)) => old.push(format!("{name} runs an early prerelease")),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    if old.is_empty() {
+        return old_workers(entries);
+    }
+    Some(format!(
+        "{}. hastmon {VERSION} cannot work with that.\nUpgrade all nodes to {LAST_RELEASE} first. See: \
+         /usr/share/doc/hastmon/docs/upgrade.md",
+        old.join(", ")
+    ))
+}
+
+/// The worker of a primary outlives its daemon, and so keeps the program that has started it.
+fn old_workers(entries: &[Entry<ResourceStatus>]) -> Option<String> {
+    let (mut current, mut steps) = (BTreeSet::new(), String::new());
+    for Entry { resource, outcome } in entries {
+        let Ok(ResourceStatus { role: Role::Primary, workerpid, detail, .. }) = outcome else { continue };
+        let program = format!("/proc/{workerpid}/exe");
+        // Without /proc, the next daemon replaces such a worker. Another user's program must not be run.
+        let Ok((link, file)) =
+            std::fs::symlink_metadata(&program).and_then(|link| Ok((link, std::fs::metadata(&program)?)))
+        else {
+            continue;
+        };
+        if link.uid() != rustix::process::geteuid().as_raw() || current.contains(&(file.dev(), file.ino())) {
+            continue;
+        }
+        match version_of(program.as_ref()) {
+            Ok(version) if is_too_old(&version) => {
+                let name = shell_quote(resource);
+                let step = match detail {
+                    Some(detail) if detail.nodes.len() > 1 => format!("hastmonctl switchover {name}"),
+                    _ => format!("hastmonctl role init {name} && hastmonctl role primary {name}"),
+                };
+                steps += &format!("\n  {step}     # its worker is {version}");
+            }
+            _ => _ = current.insert((file.dev(), file.ino())),
+        }
+    }
+    (!steps.is_empty()).then(|| {
+        format!("a worker here is too old for hastmon {VERSION}. To replace it, run this, and then hastmonctl upgrade:{steps}")
+    })
+}
+
+/// The version of a `hastmon` executable, without its commit.
+///
+/// # Errors
+/// If the program cannot be run or does not print a version.
+pub(crate) fn version_of(program: &Path) -> io::Result<String> {
+    let output = Command::new(program).arg("--version").output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut words = text.split_whitespace();
+    match (words.next(), words.next()) {
+        (Some("hastmon"), Some(version)) => Ok(version.to_string()),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
