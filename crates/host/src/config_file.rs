@@ -319,8 +319,8 @@ fn current_default_path<'a>(path: &'a Path, candidates: &'a [&str]) -> &'a Path 
 
 /// The mode bit for read access by others.
 pub const OTHERS_MAY_READ: u32 = 0o004;
-/// The placeholder secrets in the example, the manual and error hints. The last one looks real, and was in the DRBD
-/// guide of earlier releases.
+/// The placeholder secrets in the example, the manual and error hints. The last one looks real, and may have been
+/// copied from a guide.
 const EXAMPLE_SECRETS: [&[u8]; 4] =
     [b"put a long random text here", b"a long text", b"TEXT", b"Zk3mXq8Tn2vYw5Rb7Jc1Lf9H"];
 /// The minimum length of a secret that resists brute force, in bytes: 16 random letters and digits give over 80 bits.

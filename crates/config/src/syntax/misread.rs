@@ -20,8 +20,8 @@ impl<'t> Parser<'t, '_> {
         while self.next_if(|next, _| !next.first_on_line).is_some() {}
     }
 
-    /// Whether the next token continues a list of hosts, although it is a keyword such as `http`. Released versions
-    /// read it as a host, so it remains one unless the keyword's kind of value follows.
+    /// Whether the next token continues a list of hosts, although it is a keyword such as `http`. A file of 0.3
+    /// may mean a host, so it remains one unless the keyword's kind of value follows.
     pub(super) fn next_is_host_named_like_service(&mut self, list: &Parameter) -> bool {
         let takes_hosts = matches!(list.kind, ValueKind::Address | ValueKind::Addresses { .. });
         let Some(keyword) = self.next_keyword().filter(|next| takes_hosts && next.is_likely_host()) else {

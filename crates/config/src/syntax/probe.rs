@@ -57,7 +57,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     /// Whether the next token is a host in the value of `parameter`, although it is spelled `check` or `require`.
-    /// Released versions read it as a host, so it remains one unless a probe follows it.
+    /// A file of 0.3 may mean a host, so it remains one unless a probe follows it.
     pub(super) fn next_is_host_named_like_probe(&mut self, parameter: &Parameter) -> bool {
         let takes_hosts = matches!(parameter.kind, ValueKind::Address | ValueKind::Addresses { .. });
         let begins_probe = |word: &str| {

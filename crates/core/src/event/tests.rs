@@ -69,7 +69,7 @@ fn events_round_trip_through_json_with_durations_in_milliseconds() {
 }
 
 #[test]
-fn a_takeover_after_a_dead_host_has_the_members_that_readers_of_each_release_look_for() {
+fn failover_after_a_dead_host_has_its_reason_as_the_only_member() {
     for (reason, member, value) in [
         (
             RoleReason::NoPrimary { silent_for: Duration::from_secs(3), complaints: 2 },
@@ -81,7 +81,7 @@ fn a_takeover_after_a_dead_host_has_the_members_that_readers_of_each_release_loo
         let event = Event::RoleChanged { old: Role::Secondary, new: Role::Primary, reason };
         let json = serde_json::to_value(&event).unwrap();
         assert_eq!(json.pointer(&alloc::format!("/detail/reason/{member}")), Some(&value), "{json}");
-        assert_eq!(json.pointer("/detail/reason/takeover"), Some(&json!({ "complaints": 2 })), "{json}");
+        assert_eq!(json["detail"]["reason"].as_object().unwrap().len(), 1, "{json}");
         assert_eq!(serde_json::from_str::<Event>(&serde_json::to_string(&event).unwrap()).unwrap(), event);
     }
 }

@@ -72,7 +72,7 @@ pub(crate) struct Node {
     disk_free_at: Instant,
     /// If set, the disk stores no vote record. The write fails, or never ends if `write_time` is long.
     pub(crate) is_disk_broken: bool,
-    /// If set, the node does not support bundles or notices.
+    /// If set, the node does not support bundles.
     pub(crate) is_old: bool,
     /// If set, connection attempts from and to the node time out.
     pub(crate) is_cut_off: bool,

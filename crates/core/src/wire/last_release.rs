@@ -9,11 +9,14 @@
 //! | The flags `asks_holder` and `reads_notice` of a hello | `Hello::encode` |
 //! | The flag `sync_clears` of a copy's status | `wire/replication.rs` |
 //! | The first warning in place of a copy's missing detail | `wire/warnings.rs` |
-//! | The flag `leaves` of the reply to `About` | `wire/reply.rs` |
 //! | Reasons as fixed sentences | `wire/sentences.rs` |
 //! | Compared settings without the defaults for a stop, and the suffix `.2` of two names | `config/shared.rs` |
 //! | The flags `changes_addresses` and `restarts_parts` of a waiting worker, for a downgrade | `worker/protocol.rs` |
 //! | The empty field `Survey::settings` | `host/left_behind.rs` |
+//! | The details of an alert in a field of their own | `alert.rs` |
+//! | The flag `sends_moments`, and the request `Put` | `parts/directory/engine/wire.rs` |
+//! | The flag `compares_definitions` | `parts/mariadb/link.rs` |
+//! | A unit's second drop-in as a file of its own, because its worker rewrites the first | `parts/unit/drop_in.rs` |
 
 use alloc::format;
 use alloc::string::String;

@@ -213,7 +213,7 @@ fn has_database(wanted: &SetupArgs) -> bool {
     advice(wanted).iter().any(|advice| !advice.is_storage)
 }
 
-/// The settings that are off by default only because earlier releases did not have them.
+/// The settings that are off by default, and that a new cluster should have.
 fn recommended_settings(wanted: &SetupArgs) -> Vec<String> {
     let replicates = !wanted.replicated_parts().is_empty();
     if replicates { vec!["only_copy_needs_quorum off".to_string()] } else { Vec::new() }

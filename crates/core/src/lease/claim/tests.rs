@@ -428,7 +428,7 @@ fn lease_expires_normally_without_a_quorum_of_pins() {
     claim.set_pinning(Some(Pin::Indefinite));
     let request = claim.renew(at(1000)).unwrap();
     claim.on_reply(at(1001), "a", &granted(&request));
-    // A voter of an older version, which does not support pins.
+    // A voter that does not pin its vote.
     claim.on_reply(at(1002), "b", &VoteReply { pinned: false, ..granted(&request) });
     assert_eq!((claim.pinned(), claim.until()), (1, Some(at(4000))));
 }

@@ -94,10 +94,8 @@ fn replaced_hosts_start_nothing_also_after_a_reboot_out_of_reach() {
 fn first_election_waits_for_the_notice_of_a_distant_node() {
     let mut net = replaced();
     net.nodes[B].reply_delay = ms(500);
-    net.nodes[C].is_old = true;
-    start(&mut net, &[C], OLD);
-    start(&mut net, &[A], OLD);
-    assert_dismissed(&net, &[A]);
+    start(&mut net, &[C, A], OLD);
+    assert_dismissed(&net, &[A, C]);
     assert_eq!(net.calls(A, Hook::Start), 0);
 }
 

@@ -82,8 +82,7 @@ impl Net {
         let conn = ConnId(self.wires.len().try_into().unwrap());
         self.wires.push(Wire { from, to, link, key: params.key.clone(), is_open: true, is_silent: false });
         let is_plain = self.nodes[from].is_old || self.nodes[to].is_old;
-        let known =
-            params.hello.pairs().filter(|(name, _)| !is_plain || !["first_session", "reads_notice"].contains(name));
+        let known = params.hello.pairs().filter(|(name, _)| !is_plain || *name != "first_session");
         let message = known.fold(List::new(), |list, (name, value)| list.with(name, value.clone()));
         self.post_to_receiver(
             conn,

@@ -9,7 +9,7 @@ use hastmon_harness::cluster::redis::resource::{order, replace_daemon, start, st
 use hastmon_harness::cluster::site::WITNESS;
 use hastmon_harness::cluster::{install_programs, sqlite};
 use hastmon_harness::programs;
-use hastmon_harness::released::{program_of, test_releases};
+use hastmon_harness::released::{latest, program_of};
 use hastmon_harness::time::wait_for;
 
 use crate::stores::{FIRST, Stores, change_large_file, create_large_file};
@@ -24,8 +24,9 @@ database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE notes AS SELECT 
 os._exit(0)'
 test -s notes.db-wal"#;
 
-test_releases!(directories_replicate_between_releases_and_need_no_new_copy: latest);
-fn directories_replicate_between_releases_and_need_no_new_copy(release: &str) {
+#[test]
+fn directories_replicate_between_releases_and_need_no_new_copy() {
+    let Some(release) = latest() else { return };
     let Some(stores) = &Stores::create(&["wal"]) else { return };
     let (cluster, old) = (&stores.cluster, program_of(release, "hastmon"));
     let [a, b] = ["a", "b"].map(|name| cluster.site.machine(name));
