@@ -6,7 +6,7 @@
 //! With `HASTMON_TEST_RECORD=DIRECTORY` the tests also write what the current build produces into that directory. The
 //! files of a release are that output at its commit, less the lines of `observed.txt` that depend on timing or on the
 //! laboratory. To pin a new release, first add an input line for each new variant, field or literal.
-#![expect(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "only tests run this")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "only tests run this")]
 
 use std::collections::BTreeSet;
 use std::fs;
