@@ -7,6 +7,7 @@ use std::time::Duration;
 use hastmon_core::cause::CauseName;
 use hastmon_core::time::roughly;
 use hastmon_core::wire::detail::{StatusDetail, TroubleKind};
+use hastmon_core::wire::last_release::LAST_RELEASE;
 
 use super::view::{Cause, Problem, Severity, some_of};
 use crate::net::UNREACHABLE_ADVICE;
@@ -34,6 +35,8 @@ pub struct Absence<'a> {
     pub(crate) ends_quorum: bool,
     /// Two nodes that are both up, but do not hear each other. `None` unless `nodes` is empty.
     pub(crate) cut_link: Option<[&'a str; 2]>,
+    /// The nodes that are refused, because their release is too old.
+    pub(crate) too_old: Vec<&'a str>,
 }
 
 /// A text without the words that begin with a digit. Two texts that differ only in times or amounts become equal.
@@ -60,14 +63,21 @@ impl<'a> Absence<'a> {
     /// Whether a node of this resource is not heard by some other.
     pub(crate) fn concerns(&self, nodes: &[String]) -> bool {
         let has = |node: &&str| nodes.iter().any(|own| own == node);
-        self.nodes.iter().any(has) || self.cut_link.is_some_and(|ends| ends.iter().all(has))
+        self.nodes.iter().chain(&self.too_old).any(has) || self.cut_link.is_some_and(|ends| ends.iter().all(has))
     }
 
     /// The cause for all that follows from the absence. `worst` is the first of those problems.
     fn cause(&self, worst: &Problem) -> Cause {
         let nodes = some_of(&self.nodes);
         let time = self.silent_for.map_or(String::new(), |time| format!(" for {}", roughly(time)));
-        let (name, text, advice) = if let Some([one, other]) = self.cut_link {
+        let upgrade = format!("upgrade it there to {LAST_RELEASE} first, or finish the manual upgrade");
+        let (name, text, advice) = if !self.too_old.is_empty() {
+            (
+                CauseName::ConfigurationDiffers,
+                format!("hastmon on {} is too old", some_of(&self.too_old)),
+                upgrade.as_str(),
+            )
+        } else if let Some([one, other]) = self.cut_link {
             let text = format!("{one} and {other} cannot reach each other");
             (CauseName::NetworkFault, text, "check the network and the firewalls between them")
         } else if self.are_hosts_up {
@@ -82,7 +92,7 @@ impl<'a> Absence<'a> {
         };
         let text = if self.ends_quorum { text + ", so there is no quorum" } else { text };
         // While the services run, only the host needs attention.
-        let command = worst.command.clone().filter(|_| worst.level == Severity::Critical);
+        let command = worst.command.clone().filter(|_| worst.level == Severity::Critical && self.too_old.is_empty());
         let advice = command.is_none().then(|| advice.to_owned());
         let problem = Problem { level: worst.level, resources: Vec::new(), text: text.clone(), command };
         Cause { name: name.to_string(), problem, advice, brief: Some(text), is_absence: true, ..Cause::default() }
@@ -122,7 +132,7 @@ fn explanation_of(findings: &[Finding], index: usize) -> Option<usize> {
 
 /// Groups `findings`, which are [`sorted`]. An effect whose cause is not known is listed as a cause.
 pub fn group(findings: &[Finding], absence: &Absence<'_>) -> Vec<Cause> {
-    let has_cause = !absence.nodes.is_empty() || absence.cut_link.is_some();
+    let has_cause = !absence.nodes.is_empty() || absence.cut_link.is_some() || !absence.too_old.is_empty();
     let is_of_absence = |finding: &Finding| finding.kind == TroubleKind::Absence && has_cause;
     let first_of_absence = findings.iter().position(is_of_absence);
     let mut causes: Vec<Option<Cause>> = Vec::new();

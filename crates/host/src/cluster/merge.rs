@@ -11,6 +11,7 @@ use hastmon_core::restriction::{Maintenance, Restrictions};
 use hastmon_core::rollout::Lineages;
 use hastmon_core::types::{Role, State};
 use hastmon_core::wire::detail::{NodeDetail, StatusDetail, StatusProblem, TroubleKind};
+use hastmon_core::wire::last_release::is_too_old;
 
 use super::call::CallError;
 use super::causes::{self, Absence, Finding};
@@ -54,6 +55,8 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     // Any other error has a more exact cause than the network.
     let may_be_network = unasked.iter().all(|node| matches!(node.error, CallError::Unreachable(_)));
     absence.cut_link = cut_link::find(&nodes, &reports).filter(|_| may_be_network);
+    absence.too_old =
+        reports.iter().filter(|of| is_too_old(&of.facts.version)).map(|of| of.facts.name.as_str()).collect();
     absence.silent_for = nodes.iter().filter_map(|node| Duration::try_from_secs_f64(node.silent_seconds?).ok()).min();
     let of_nodes = nodes.iter().flat_map(|node| {
         let error = unasked.iter().find(|it| it.name == node.name);

@@ -119,6 +119,8 @@ mod released {
             let step = format!("upgrade a to {LAST_RELEASE} first");
             wait_for(&format!("{node} shows the step"), || lab.ctl(node, &["status"]).stdout.contains(&step));
         }
+        let view = lab.ctl("b", &["cluster"]).stdout;
+        assert!(view.contains("! hastmon on a") && view.contains("is too old") && !view.contains("network"), "{view}");
         assert_stays(BEYOND_LEASE, "only a runs it", || (lab.running("a"), lab.count("b", "start res")) == (1, 0));
         wait_field(&lab, "a", "lease", "2 of 3 votes");
     }
