@@ -47,11 +47,15 @@ pub(crate) fn find(control: &Path, entries: &[Entry<ResourceStatus>]) -> Option<
     ))
 }
 
-/// The worker of a primary outlives its daemon, and so keeps the program that has started it.
+/// The worker of a primary outlives its daemon, and so keeps the program that has started it. Without a standby, no step
+/// would replace it and keep the service up, so the next daemon adopts or replaces it.
 fn old_workers(entries: &[Entry<ResourceStatus>]) -> Option<String> {
     let (mut current, mut steps) = (BTreeSet::new(), String::new());
     for Entry { resource, outcome } in entries {
-        let Ok(ResourceStatus { role: Role::Primary, workerpid, detail, .. }) = outcome else { continue };
+        let Ok(ResourceStatus { role: Role::Primary, workerpid, detail: Some(detail), .. }) = outcome else { continue };
+        if !detail.standbys.iter().any(|standby| standby.causes.is_empty()) {
+            continue;
+        }
         let program = format!("/proc/{workerpid}/exe");
         // Without /proc, the next daemon replaces such a worker. Another user's program must not be run.
         let Ok((link, file)) =
@@ -64,12 +68,7 @@ fn old_workers(entries: &[Entry<ResourceStatus>]) -> Option<String> {
         }
         match version_of(program.as_ref()) {
             Ok(version) if is_too_old(&version) => {
-                let name = shell_quote(resource);
-                let step = match detail {
-                    Some(detail) if detail.nodes.len() > 1 => format!("hastmonctl switchover {name}"),
-                    _ => format!("hastmonctl role init {name} && hastmonctl role primary {name}"),
-                };
-                steps += &format!("\n  {step}     # its worker is {version}");
+                steps += &format!("\n  hastmonctl switchover {}     # its worker is {version}", shell_quote(resource));
             }
             _ => _ = current.insert((file.dev(), file.ino())),
         }

@@ -83,9 +83,26 @@ mod released {
         lab.kill("a");
         start_replaced(&lab, "a", &program_of(release, "hastmon"));
         wait_field(&lab, "a", "lease", "3 of 3 votes");
+        wait_for("b is ready", || lab.ctl("a", &["status", "--probe"]).code == 0);
         assert_refused(&lab, "a", "hastmonctl switchover res");
         wait_for("b takes over", || lab.ctl("a", &["switchover", "res"]).code == 0);
         assert_eq!((lab.ctl("a", &["leave"]).code, lab.wait_exit("a")), (0, 0));
+    }
+
+    #[test]
+    fn old_worker_without_a_standby_does_not_prevent_the_upgrade() {
+        let Some(release) = latest() else { return };
+        let lab = plan(&["a"]).loopback();
+        lab.start_program("a", &altered(&lab, release, LAST_RELEASE, OLDER));
+        lab.role("a", "primary");
+        lab.wait_status("a", "primary", "run");
+        lab.kill("a");
+        lab.start_program("a", &program_of(release, "hastmon"));
+        lab.wait_status("a", "primary", "run");
+        assert_eq!((lab.ctl("a", &["leave"]).code, lab.wait_exit("a")), (0, 0));
+        lab.start("a");
+        lab.wait_status("a", "primary", "run");
+        assert_eq!((lab.count("a", "start res"), lab.count("a", "stop res")), (1, 0));
     }
 
     #[test]
