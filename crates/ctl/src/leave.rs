@@ -14,7 +14,7 @@ use hastmon_sys::systemctl;
 
 use crate::cli::CtlArgs;
 use crate::client::{ControlError, about, control_path, end_daemon, print, query, status};
-use crate::too_old;
+use crate::too_old::{self, Obstacle};
 
 /// How long to wait for the daemon to exit. It flushes its history first.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     // A restart by the service manager cannot be refused.
     if !for_service
         && let Ok(entries) = status(&control, &[ALL_RESOURCES.to_string()])
-        && let Some(why) = too_old::find(&control, &entries)
+        && let Err(Obstacle::TooOld(why)) = too_old::check(&control, &entries)
     {
         hastmon_host::os::log::report(&format!("Nothing was done: {why}"));
         return Ok(sysexits::REFUSED);

@@ -14,37 +14,65 @@ use hastmon_host::cluster::call::{CallError, REPORT, json_of, op};
 use hastmon_host::cluster::report::NodeFacts;
 use hastmon_host::config_file::shell_quote;
 
-use crate::client::call;
+use crate::client::{about, call};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The time for the report of a node that the daemon hears.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why the installed version must not replace the daemon yet, with the step to take. `entries`: the daemon's status of
-/// all resources. A node that the daemon does not hear gives it no vote, and is refused when it returns.
-pub(crate) fn find(control: &Path, entries: &[Entry<ResourceStatus>]) -> Option<String> {
+/// Why the installed version must not replace the daemon yet. Each text has the step to take.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("{0}")]
+    TooOld(String),
+    /// The first prerelease answers no request for a report. Any other node may only be restarting.
+    #[error(
+        "{0} is in contact, but does not report its version. If that is before {LAST_RELEASE}, upgrade it to that \
+         release first. Otherwise see: hastmonctl cluster"
+    )]
+    Unknown(String),
+}
+
+/// Checks the daemon, its workers, and the nodes that it hears. `entries`: its status of all resources. Any other node
+/// gives it no vote, and is refused when it returns.
+pub(crate) fn check(control: &Path, entries: &[Entry<ResourceStatus>]) -> Result<(), Obstacle> {
+    // With --legacy-peers, the other nodes may run 0.3, and the caller refuses in any case.
+    if about(control).is_some_and(|about| !about.can_leave) {
+        return Ok(());
+    }
     let mut heard = BTreeSet::new();
     for detail in entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref()) {
         let peers = detail.nodes.iter().filter(|of| of.node != detail.node && of.role.is_some());
         heard.extend(peers.map(|of| Some(of.node.as_str())));
     }
-    let mut old = Vec::new();
+    let (mut old, mut unknown) = (Vec::new(), None);
     for node in [None].into_iter().chain(heard) {
         let name = node.unwrap_or("this node");
         match call(control, node, &op(REPORT), REPORT_TIMEOUT).and_then(|report| json_of::<NodeFacts>(&report)) {
             Ok(facts) if is_too_old(&facts.version) => old.push(format!("{name} runs hastmon {}", facts.version)),
-            Err(CallError::TooOld(_)) => old.push(format!("{name} runs an early prerelease")),
-            Ok(_) | Err(_) => {}
+            Ok(_) => {}
+            Err(CallError::TooOld(_)) => {
+                old.push(format!("{name} runs an early prerelease"));
+                // Such a daemon cannot ask the others either.
+                if node.is_none() {
+                    break;
+                }
+            }
+            Err(_) => unknown = Some(name),
         }
     }
-    if old.is_empty() {
-        return old_workers(entries);
+    if !old.is_empty() {
+        return Err(Obstacle::TooOld(format!(
+            "{}. hastmon {VERSION} cannot work with that.\nUpgrade all nodes to {LAST_RELEASE} first. See: \
+             /usr/share/doc/hastmon/docs/upgrade.md",
+            old.join(", ")
+        )));
     }
-    Some(format!(
-        "{}. hastmon {VERSION} cannot work with that.\nUpgrade all nodes to {LAST_RELEASE} first. See: \
-         /usr/share/doc/hastmon/docs/upgrade.md",
-        old.join(", ")
-    ))
+    match (old_workers(entries), unknown) {
+        (Some(why), _) => Err(Obstacle::TooOld(why)),
+        (None, Some(node)) => Err(Obstacle::Unknown(node.to_string())),
+        (None, None) => Ok(()),
+    }
 }
 
 /// The worker of a primary outlives its daemon, and so keeps the program that has started it. Without a standby, no step

@@ -20,7 +20,7 @@ use hastmon_host::store::used_by;
 use self::service::Service;
 use crate::cli::CtlArgs;
 use crate::client::{ControlError, about, control_path, done, print, status};
-use crate::too_old;
+use crate::too_old::{self, Obstacle};
 use crate::waiting::Wait;
 
 /// The version to upgrade to. hastmon and hastmonctl are installed together.
@@ -29,6 +29,8 @@ const LEGACY_STOPS: &str = "with --legacy-peers, the resources here stop with ha
 /// How long to wait for the state to settle. The new daemon needs a heartbeat or two for its resources, and its peers
 /// must reconnect.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node that is in contact may fail to report its version.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -91,8 +93,8 @@ pub(crate) fn upgrade(args: &CtlArgs) -> Result<u8, ControlError> {
     if let Some(what) = service.as_ref().map_or_else(by_hand::RunningDaemon::already_upgraded, already_upgraded) {
         return done(&format!("{what}.\n{}", next_steps(&entries)));
     }
-    if let Some(why) = too_old::find(&control, &entries) {
-        return refuse(sysexits::REFUSED, &why);
+    if let Err(obstacle) = check_versions(&control) {
+        return refuse(sysexits::REFUSED, &obstacle);
     }
     if let Some(why) = edits::why_interrupts(&control, &config, &entries, checked.is_edited)? {
         return refuse(sysexits::REFUSED, &why);
@@ -117,6 +119,17 @@ pub(crate) fn upgrade(args: &CtlArgs) -> Result<u8, ControlError> {
         print(&next_steps(&entries))?;
     }
     Ok(code)
+}
+
+/// Checks that no daemon or worker is too old. Waits for a node that may be restarting for its own upgrade.
+fn check_versions(control: &Path) -> Result<(), String> {
+    let until = clock::now() + VERSION_TIMEOUT;
+    loop {
+        match too_old::check(control, &status(control, &[ALL_RESOURCES.to_string()])?) {
+            Err(Obstacle::Unknown(_)) if clock::now() < until => crate::sleep(POLL_INTERVAL),
+            result => return result.map_err(|obstacle| obstacle.to_string()),
+        }
+    }
 }
 
 /// Why a restart of the service would stop the resources.
