@@ -134,11 +134,19 @@ fn check_versions(control: &Path) -> Result<(), String> {
 
 /// Why a restart of the service would stop the resources.
 fn why_restart_stops(control: &Path, service: &Service) -> Option<String> {
-    if service.kills_workers {
-        let file = service.defined_in.display();
+    let change = if service.kills_workers {
+        Some("KillMode=process".to_string())
+    } else if service.restarts_after_exit && !service.leaves {
+        // After `leave`, any start would wait for the delay of the automatic one, which may outlast the lease.
+        Some(format!("ExecStop=-{} leave --for-service", service.program.with_file_name("hastmonctl").display()))
+    } else {
+        None
+    };
+    if let Some(line) = change {
         return Some(format!(
-            "a restart of {file} would stop the resources. Set KillMode=process there, then run: systemctl \
-             daemon-reload; hastmonctl upgrade"
+            "a restart of {} could stop the resources. Add this line to its section [Service]:\n  {line}\nThen run: \
+             systemctl daemon-reload; hastmonctl upgrade",
+            service.defined_in.display()
         ));
     }
     match about(control) {

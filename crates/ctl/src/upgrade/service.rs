@@ -44,6 +44,8 @@ pub(super) struct Service {
     pub(super) leaves: bool,
     /// The service manager ends all processes of the service with the daemon.
     pub(super) kills_workers: bool,
+    /// The service manager starts a daemon again that has exited without an error.
+    pub(super) restarts_after_exit: bool,
 }
 
 /// The text that shows that a unit or script uses `leave`.
@@ -56,7 +58,7 @@ impl Service {
     /// If the service manager cannot be queried.
     pub(super) fn find() -> io::Result<Option<Self>> {
         if Path::new(SYSTEMD).exists() {
-            let properties = "--property=ActiveState,MainPID,FragmentPath,ExecStart,ExecStop,KillMode";
+            let properties = "--property=ActiveState,MainPID,FragmentPath,ExecStart,ExecStop,KillMode,Restart";
             let shown = systemctl::run(&["show", properties, UNIT], None)?;
             if !shown.succeeded() {
                 return Err(io::Error::other(shown.errors.trim().to_string()));
@@ -76,6 +78,7 @@ impl Service {
             is_active: Command::new("service").args(["hastmon", "status"]).output()?.status.success(),
             leaves: std::fs::read_to_string(RC_SCRIPT)?.contains(LEAVE_COMMAND),
             kills_workers: false,
+            restarts_after_exit: false,
         }))
     }
 
@@ -93,6 +96,7 @@ impl Service {
             is_active: matches!(property("ActiveState"), Some("active" | "reloading")),
             leaves: property("ExecStop").is_some_and(|stop| stop.contains(LEAVE_COMMAND)),
             kills_workers: matches!(property("KillMode"), Some("control-group" | "mixed")),
+            restarts_after_exit: matches!(property("Restart"), Some("always" | "on-success")),
         })
     }
 
@@ -112,8 +116,8 @@ impl Service {
         run(self.restart)
     }
 
-    /// Starts the service whose daemon has just exited. A `restart` could stop a daemon that the service manager has
-    /// started by itself, and a `start` does nothing until the service manager has noticed the exit.
+    /// Starts the service whose daemon has just exited. A `start` does nothing until the service manager has noticed the
+    /// exit.
     pub(super) fn start_after_exit(&self) -> io::Result<()> {
         let until = clock::now() + EXIT_NOTICE_TIME;
         while clock::now() < until && Self::find()?.is_some_and(|now| now.is_active && now.pid == self.pid) {
@@ -155,6 +159,8 @@ mod tests {
         assert_eq!(service.start, "systemctl start hastmon");
         let kills = |mode| Service::from_properties(&format!("{text}KillMode={mode}\n")).unwrap().kills_workers;
         assert_eq!(["process", "control-group", "mixed"].map(kills), [false, true, true]);
+        let restarts = |when| Service::from_properties(&format!("{text}Restart={when}\n")).unwrap().restarts_after_exit;
+        assert_eq!(["on-failure", "always", "on-success"].map(restarts), [false, true, true]);
         assert_eq!(service.defined_in.to_str(), Some("/lib/systemd/system/hastmon.service"));
         assert_eq!(Service::from_properties("ActiveState=inactive\nMainPID=0\nFragmentPath=\n"), None);
     }
