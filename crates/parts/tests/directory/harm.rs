@@ -82,6 +82,20 @@ fn damaged_file_does_not_replace_that_of_the_standby_even_after_a_restart() {
 }
 
 #[test]
+fn file_that_the_standby_has_is_on_the_disk_of_a_primary_with_btrfs() {
+    if !is_isolated() {
+        return;
+    }
+    sh(
+        "mkdir a restored; truncate -s 128M disk; mkfs.btrfs -q disk >/dev/null; mount -o loop,commit=300 disk a; touch a/first",
+    );
+    let mut pair = Pair::running();
+    sh("echo text >a/upload");
+    pair.converge();
+    sh("cp disk after-power-loss; btrfs restore after-power-loss restored; cmp b/upload restored/upload");
+}
+
+#[test]
 fn service_that_watches_its_directory_is_notified_of_no_other_change() {
     if !is_isolated() {
         return;

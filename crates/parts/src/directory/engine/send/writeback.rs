@@ -12,7 +12,7 @@ use std::io;
 use std::time::Duration;
 
 use fiemap::{Fiemap, FiemapFlags};
-use rustix::fs::{Mode, OFlags, fsync, openat, syncfs};
+use rustix::fs::{Mode, OFlags, fstatfs, fsync, openat, syncfs};
 use rustix::io::Errno;
 
 use crate::directory::engine::content::FEW_FILES;
@@ -27,6 +27,8 @@ use crate::directory::servers::Server;
 const WRITEBACK_TIME: Duration = Duration::from_secs(120);
 /// The most files in `Record::damaged`, which is saved with each change. The first one already ends the service here.
 const MAX_DAMAGED: usize = 10_000;
+/// The type of btrfs in `statfs`.
+const BTRFS: i128 = 0x9123_683e;
 /// Linux's access mode 3 permits neither reading nor writing. With write access, closing the file would notify a service
 /// that watches its directory of a written file.
 const NAMELESS: OFlags = OFlags::TMPFILE.union(OFlags::RWMODE).union(OFlags::CLOEXEC);
@@ -107,7 +109,10 @@ impl Writeback {
             // The sync of a new, nameless file commits the file system's journal, and flushes the disk's cache. Errors
             // are ignored: if the disk is full or fails, the standby needs the files all the more.
             let Ok(dir) = access.directory(&key) else { continue };
-            let _ = openat(dir, ".", NAMELESS, Mode::empty()).and_then(fsync);
+            let Ok(file) = openat(dir, ".", NAMELESS, Mode::empty()) else { continue };
+            // btrfs would log that file alone.
+            let is_btrfs = fstatfs(&file).is_ok_and(|disk| i128::from(disk.f_type) == BTRFS);
+            let _ = if is_btrfs { syncfs(file) } else { fsync(file) };
         }
         deferred.into_iter().collect()
     }
