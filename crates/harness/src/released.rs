@@ -28,6 +28,27 @@ pub fn program_of(release: &str, program: &str) -> PathBuf {
     path
 }
 
+/// A version before that of the latest release, with the same length.
+pub const OLDER: &str = "1.0.0-rc.1";
+
+/// Copies the programs of a release to a new directory in `parent`, with `new` in place of each `old` in the daemon.
+pub fn altered_programs(release: &str, parent: &Path, old: &str, new: &str) -> PathBuf {
+    let (mut bytes, directory) = (fs::read(program_of(release, "hastmon")).unwrap(), parent.join("altered"));
+    let mut count = 0;
+    for at in 0..bytes.len() - old.len() {
+        if bytes[at] == old.as_bytes()[0] && bytes[at..].starts_with(old.as_bytes()) {
+            bytes[at..at + old.len()].copy_from_slice(new.as_bytes());
+            count += 1;
+        }
+    }
+    assert!(count > 0, "the program has no {old}");
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("hastmon"), bytes).unwrap();
+    fs::set_permissions(directory.join("hastmon"), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::copy(program_of(release, "hastmonctl"), directory.join("hastmonctl")).unwrap();
+    directory
+}
+
 /// A `stop` of the extra resource `job`, and a `drain` of one node, in a cluster of a, b and w.
 pub struct Orders<C> {
     /// Runs hastmonctl on a node.

@@ -3,36 +3,22 @@
 
 mod released {
     use std::fs;
-    use std::os::unix::fs::PermissionsExt as _;
     use std::path::{Path, PathBuf};
     use std::time::Duration;
 
     use hastmon_core::wire::last_release::LAST_RELEASE;
     use hastmon_harness::lab::Lab;
     use hastmon_harness::process;
-    use hastmon_harness::released::{latest, program_of};
+    use hastmon_harness::released::{OLDER, altered_programs, latest, program_of};
     use hastmon_harness::time::{assert_stays, wait_for};
 
     use crate::lease::{plan, wait_field, wait_line};
 
-    const OLDER: &str = "1.0.0-rc.1";
     /// Longer than the lease and the stop budget of the plan.
     const BEYOND_LEASE: Duration = Duration::from_secs(12);
 
-    /// The daemon of the release, with `new` in place of each `old`.
     fn altered(lab: &Lab, release: &str, old: &str, new: &str) -> PathBuf {
-        let (mut bytes, path) = (fs::read(program_of(release, "hastmon")).unwrap(), lab.dir().join("altered"));
-        let mut count = 0;
-        for at in 0..bytes.len() - old.len() {
-            if bytes[at] == old.as_bytes()[0] && bytes[at..].starts_with(old.as_bytes()) {
-                bytes[at..at + old.len()].copy_from_slice(new.as_bytes());
-                count += 1;
-            }
-        }
-        assert!(count > 0, "the program has no {old}");
-        fs::write(&path, bytes).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
-        path
+        altered_programs(release, lab.dir(), old, new).join("hastmon")
     }
 
     /// Starts a daemon whose program counts as replaced, as after the installation of a package.
