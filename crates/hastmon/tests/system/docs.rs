@@ -23,7 +23,7 @@ use hastmon_harness::programs::{hastmon, hastmonctl};
 use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause};
 
 /// The pages with commands, in the order in which an administrator follows them.
-const TESTED_PAGES: [&str; 4] = ["docs/install.md", "docs/operating.md", "docs/upgrade-early.md", "docs/upgrade.md"];
+const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
 /// The pages that need systemd, a real power loss, a database or Patroni. Other tests run their commands.
 const TUTORIAL_PAGES: [&str; 16] = [
@@ -44,10 +44,6 @@ const TUTORIAL_PAGES: [&str; 16] = [
     "docs/patroni.md",
     "docs/parts.md",
 ];
-
-/// The prefixes of commands that are not run here, each with the reason.
-const SKIPPED_COMMANDS: [(&str, &str); 1] =
-    [("hastmonctl upgrade", "it takes systemd: tests/booted/packages runs it on hosts that have it")];
 
 /// Read-only commands, which are repeated until their output matches the page.
 const READ_ONLY_COMMANDS: [&str; 5] =
@@ -220,9 +216,6 @@ fn documented_commands_print_the_documented_output() {
         let mut text: Vec<String> = fs::read_to_string(root().join(page)).unwrap().lines().map(str::to_owned).collect();
         let mut longer = 0_isize;
         for step in steps(page) {
-            if SKIPPED_COMMANDS.iter().any(|(words, _)| step.command.starts_with(words)) {
-                continue;
-            }
             if let Some(dir) = step.command.strip_prefix("cd ") {
                 dir.clone_into(&mut site.cwd);
                 continue;

@@ -55,7 +55,7 @@ fn takeover_is_recorded_on_all_nodes_with_reason_votes_hooks_and_commands() {
 
     wait_event(&lab, "b", "role_changed", |change| {
         change["reason"]["no_primary"]["silent_for_ms"].as_f64() >= Some(3_000.0)
-            && change["reason"]["takeover"]["complaints"].is_u64()
+            && change["reason"]["no_primary"]["complaints"].is_u64()
     });
     wait_event(&lab, "b", "complaint_heard", |heard| heard["threshold"].as_u64() > Some(0));
     wait_event(&lab, "b", "peer_gone", |gone| gone["node"] == "a");

@@ -48,7 +48,7 @@
 //! | The writer finds a moment | `serve`, `send`, `pause` |
 //! | The standby receives it | `upstream`, `follow`, `packaged`, `stage`, `staged`, `progress` |
 //! | The standby installs it | `change`, `aside`, `redo`, `install`, `side` |
-//! | Between nodes | `wire`, `trouble`, `compare`, `recover`, `discard`, `deletions` |
+//! | Between nodes | `wire`, `trouble`, `compare`, `recover`, `replace`, `discard`, `deletions` |
 //! | Data directories of servers | `databases`, `doublewrite`, `send/relations`, `send/tablespaces`, `whole` |
 //! | Stored formats | `migrate` |
 

@@ -15,7 +15,7 @@ use super::instance::Instance;
 use super::mounts;
 use super::origin::{self, LastRole};
 use super::side::{Entry, Found};
-use crate::shared::kept::Worth;
+use crate::shared::kept::{Worth, remove_if_empty};
 
 type Step = fn(&Instance, &str) -> Result<(), String>;
 
@@ -88,8 +88,7 @@ fn keep_old_data(instance: &Instance, _: &str) -> Result<(), String> {
         let data = instance.kept().create(Worth::MaybeUnique, "old data", 0)?;
         let entry = data.parent().unwrap_or(&data);
         if let Err(error) = fs::rename(&old, &data) {
-            // Empty entries must not pile up.
-            let _ = fs::remove_dir(&data).and_then(|()| fs::remove_dir_all(entry));
+            remove_if_empty(entry);
             return Err(cannot("move", &old)(error));
         }
         sync_directory(entry).and_then(|()| sync_directory(&instance.side)).map_err(cannot("move", &old))?;

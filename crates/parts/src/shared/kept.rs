@@ -86,10 +86,7 @@ impl KeptData {
             root.ancestors().take(2).try_for_each(files::sync_directory)
         };
         attempt().map(|()| entry.join(DATA)).map_err(|error| {
-            // Attempts on a full disk must not pile up.
-            if fs::remove_dir(entry.join(DATA)).is_ok() || !entry.join(DATA).exists() {
-                let _ = fs::remove_dir_all(&entry);
-            }
+            remove_if_empty(&entry);
             format!("cannot create {}: {error}", entry.display())
         })
     }
@@ -225,6 +222,13 @@ impl Entry {
         };
         let _ = writeln!(io::stderr(), "removed the kept data {} ({}), because {why}", self.path.display(), self.what);
         Ok(())
+    }
+}
+
+/// Removes a new entry that has received no data. Attempts on a full disk must not pile up.
+pub(crate) fn remove_if_empty(entry: &Path) {
+    if fs::remove_dir(entry.join(DATA)).is_ok() || !entry.join(DATA).exists() {
+        let _ = fs::remove_dir_all(entry);
     }
 }
 
