@@ -42,7 +42,9 @@ fn deleted_files_and_directories_take_a_fiftieth_of_the_inodes() {
         pair.converge();
         sh("for name in b/cache/*/; do [ ! -d $name ] || mkdir $name/empty.local; done; rm -r a/cache");
         pair.converge();
-        await_at_most(&mut pair, "--inodes", 100);
+        // The standby sets those of its own directories aside that it notices before the deletion. Neither they nor the
+        // tree's private directory, `deleted` and `staging` are part of the budget.
+        await_at_most(&mut pair, "--inodes --exclude=set-aside", 100 + 3);
     }
 }
 
