@@ -69,6 +69,17 @@ impl Servers {
     }
 }
 
+/// The data directories of PostgreSQL that have the file of a running server.
+fn started_servers(store: &Store) -> Vec<Key> {
+    let mut started = Vec::new();
+    for (data, server) in store.databases.directories(&store.index) {
+        if server == Server::Postgresql && matches!(store.access().stat(&data.join(b"postmaster.pid")), Ok(Some(_))) {
+            started.push(data);
+        }
+    }
+    started
+}
+
 #[derive(Default)]
 pub(super) struct OpenFiles {
     /// The running survey, which returns its processor time too. It has its own thread, because /proc can block.
@@ -77,6 +88,8 @@ pub(super) struct OpenFiles {
     /// The name of one of the files in `Record::damaged`.
     damaged: Option<Key>,
     began: Duration,
+    /// The [`started_servers`] at that time.
+    started: Vec<Key>,
     /// The result of the last survey. The next one reuses it for processes that have not run since, until the time
     /// `expires`.
     writers: Writers,
@@ -125,7 +138,11 @@ impl OpenFiles {
             return;
         }
         let pause = if has_changed { self.short_pause } else { self.long_pause };
-        if self.survey.is_none() && store.is_ready && now() >= self.began + pause.min(max_lag / 4) {
+        // A server that has just started is examined at once. Otherwise the cluster could be OK before its warning.
+        let started = started_servers(store);
+        let is_due = now() >= self.began + pause.min(max_lag / 4) || started != self.started;
+        if self.survey.is_none() && store.is_ready && is_due {
+            self.started = started;
             if now() >= self.expires {
                 (self.writers, self.expires) = (Writers::default(), now() + max_lag);
             }
