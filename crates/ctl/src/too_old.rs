@@ -84,7 +84,7 @@ fn old_workers(entries: &[Entry<ResourceStatus>]) -> Option<String> {
         if !detail.standbys.iter().any(|standby| standby.causes.is_empty()) {
             continue;
         }
-        let program = format!("/proc/{workerpid}/exe");
+        let program = hastmon_sys::proc::path(workerpid, "exe");
         // Without /proc, the next daemon replaces such a worker. Another user's program must not be run.
         let Ok((link, file)) =
             std::fs::symlink_metadata(&program).and_then(|link| Ok((link, std::fs::metadata(&program)?)))
@@ -94,7 +94,7 @@ fn old_workers(entries: &[Entry<ResourceStatus>]) -> Option<String> {
         if link.uid() != rustix::process::geteuid().as_raw() || current.contains(&(file.dev(), file.ino())) {
             continue;
         }
-        match version_of(program.as_ref()) {
+        match version_of(&program) {
             Ok(version) if is_too_old(&version) => {
                 steps += &format!("\n  hastmonctl switchover {}     # its worker is {version}", shell_quote(resource));
             }
