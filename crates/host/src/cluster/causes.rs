@@ -91,8 +91,9 @@ impl<'a> Absence<'a> {
             )
         };
         let text = if self.ends_quorum { text + ", so there is no quorum" } else { text };
-        // While the services run, only the host needs attention.
-        let command = worst.command.clone().filter(|_| worst.level == Severity::Critical && self.too_old.is_empty());
+        // While the services run, only the host needs attention. An old node needs its upgrade, and no takeover.
+        let needs_command = worst.level == Severity::Critical && self.too_old.is_empty();
+        let command = if needs_command { worst.command.clone() } else { None };
         let advice = command.is_none().then(|| advice.to_owned());
         let problem = Problem { level: worst.level, resources: Vec::new(), text: text.clone(), command };
         Cause { name: name.to_string(), problem, advice, brief: Some(text), is_absence: true, ..Cause::default() }

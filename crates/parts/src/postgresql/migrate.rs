@@ -34,12 +34,12 @@ fn complete_marks(instance: &Instance, _: &str) -> Result<(), String> {
         let Found::Present(text) = found else { continue };
         let words: Vec<&str> = text.split_whitespace().collect();
         let ([method, database, source, node], stage) = match words[..] {
-            // That release saved the node's files and overwrote the data in place, also for a clone.
+            // 1.0.0-beta.1 saved the node's files and overwrote the data in place, also for a clone.
             [method, database, source, node] => ([method, database, source, node], "rewinding"),
             [method, database, source, node, stage, "unknown", ..] => ([method, database, source, node], stage),
             _ => continue,
         };
-        // That release did not record the success of a tool, so this file would be of another rebuild.
+        // 1.0.0-beta.1 did not record a tool's success, so such a record would belong to another rebuild.
         files::remove(&instance.path(Entry::RebuildDone))?;
         // The approval must not pass to another database that has been put in place since.
         let is_same = Control::read(instance).is_some_and(|control| control.database.to_string() == database);

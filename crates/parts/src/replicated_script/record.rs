@@ -20,7 +20,7 @@ enum Standing {
     /// It has never been the primary or followed it.
     #[default]
     Outside,
-    /// It has been the primary or followed it, at an unknown position.
+    /// The copy has been the primary or followed it, at an unknown position.
     Inherited,
     /// It has been the primary or followed it, and has reached this position.
     Joined(Position),

@@ -83,7 +83,7 @@ mod slow {
         b.reach(Goal::Standby, CopyState::Standby);
         assert_eq!((b.report.copy, b.report.ancestry.origin), (copy, Origin::Cluster));
         b.reach(Goal::Stop, CopyState::Down);
-        // That release was killed at the beginning of a clone.
+        // These files are what 1.0.0-beta.1 left if it was killed at the beginning of a clone.
         let (database, source) = (a.report.database.clone().unwrap(), a.member().copy);
         b.shell(&format!(
             r#"cd "$PGDATA.hastmon"; echo clone {database} {source} a >rebuilding; mkdir saved old-{database}

@@ -267,7 +267,7 @@ impl QuorumPeer {
         node.map(str::to_string).or_else(|| (!self.is_friend).then(|| self.address.to_string())).zip(Some(why))
     }
 
-    /// What the peer reports that would keep it from voting or taking over if the primary failed. `needs` is the
+    /// The peer's reported obstacles to voting or taking over if the primary failed. `needs` is the
     /// digest of the voter set with which this node would request its vote.
     pub(super) fn readiness(&self, me: &str, needs: Option<u64>) -> Option<(&str, Readiness)> {
         let reply = self.reply.as_ref()?;

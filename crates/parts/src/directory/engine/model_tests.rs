@@ -93,8 +93,10 @@ impl World {
         let (primary, node) = (self.nodes[self.primary].record.clone(), &mut self.nodes[at]);
         let evidence = Evidence { coverage: Some(Coverage::default()), ..Evidence::default() };
         let joining = node.record.decide(&primary, Likeness::Probable, Rebuild::IfNeeded, &evidence).unwrap();
-        for key in (0..FILES).map(key).filter(|_| !self.skips_marks) {
-            node.index.set(&key, node.index.get(&key).map(|entry| joining.classify(entry)));
+        if !self.skips_marks {
+            for key in (0..FILES).map(key) {
+                node.index.set(&key, node.index.get(&key).map(|entry| joining.classify(entry)));
+            }
         }
         node.record.join(&primary, &joining, self.random);
         (node.primary, node.staged) = (Some(primary), None);

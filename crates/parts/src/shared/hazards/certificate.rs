@@ -152,7 +152,7 @@ CgYIKoZIzj0EAwIDSAAwRQIhALm14G9qdyRAHXpBZKkxPCCU6zcloU/p5WobNcCK
 Wh/yAiAujmYID1ob2QexwirLxgexecOS2EFX809mj6fQyvXHXA==
 -----END CERTIFICATE-----";
 
-    /// It lacks the version field, as do those that `openssl x509 -req` of OpenSSL 1 makes without extensions.
+    /// A certificate without the version field. OpenSSL 1 makes these with `x509 -req` if there are no extensions.
     const VERSION_1: &str = "-----BEGIN CERTIFICATE-----
 MIIBATCBqAIBATAKBggqhkjOPQQDAjANMQswCQYDVQQDDAJkYjAeFw0yMDAxMDIw
 MzA0MDVaFw00MDAxMDIwMzA0MDVaMA0xCzAJBgNVBAMMAmRiMFkwEwYHKoZIzj0C
