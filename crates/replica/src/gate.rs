@@ -102,6 +102,9 @@ pub struct Evidence {
     /// The [`Report::has_no_slots`](crate::Report::has_no_slots) of the primary to be followed.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub primary_has_no_slots: bool,
+    /// The [`Report::eviction_limits`](crate::Report::eviction_limits) of the primary to be followed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary_eviction_limits: Option<(u64, u64)>,
     /// For a store without a log: the offset of the primary to be followed, or of the copy that is streaming.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_offset: Option<u64>,

@@ -262,6 +262,12 @@ pub struct Report {
     /// went down. It is promoted only if it [contains](Self::contains) all other copies.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unverified: bool,
+    /// Why this standby would serve wrong results. It stays in the in-sync set, but only an operator can promote it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub doubt: Option<String>,
+    /// For a store in memory: the bytes from which it evicts keys that expire, and any keys. `u64::MAX` means never.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub eviction_limits: Option<(u64, u64)>,
     /// An operator's task keeps the server from being started. `detail` has its progress.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_held: bool,

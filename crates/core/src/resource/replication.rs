@@ -269,7 +269,7 @@ impl Replicas {
     fn evidence(&self, facts: &Facts<'_>, goal: &Goal) -> Evidence {
         let (leader, set) = (self.leader(facts).map(|(_, status)| status), facts.in_sync.newest());
         let is_spare = |(node, status): (&str, &ReplicaStatus)| {
-            let report = status.report.as_ref().filter(|report| report.state.is_promotable());
+            let report = status.report.as_ref().filter(|report| report.state.is_promotable() && report.doubt.is_none());
             set.zip(report).is_some_and(|(set, report)| !set.is_retired && member::is_admitted(set, node, report))
         };
         // Two standbys that are being stopped must not rely on each other.
@@ -284,6 +284,7 @@ impl Replicas {
                 acknowledged: self.acknowledged(facts),
                 primary_size: report.size,
                 primary_has_no_slots: report.has_no_slots,
+                primary_eviction_limits: report.eviction_limits,
                 peer_offset: report.position.filter(|_| !report.ancestry.generations.is_empty()).map(|at| at.offset),
                 ..Evidence::default()
             },

@@ -106,6 +106,8 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
         .with_some(report.client_writes, |list, writes| list.with_u64s("copy_writes", &writes.to_numbers()))
+        .with_some(report.doubt.as_ref(), |list, why| list.with_str("copy_doubt", &sanitize(why)))
+        .with_some(report.eviction_limits, |list, (expiring, any)| list.with_u64s("copy_evicts", &[expiring, any]))
         .with_flag("copy_unverified", report.is_unverified)
         .with_flag("copy_files", report.files.is_some())
         .with_flag("copy_partial", report.is_partial())
@@ -140,6 +142,8 @@ fn report(list: &List) -> Option<Report> {
         backlog: list.u64("copy_backlog"),
         size: list.u64("copy_size"),
         client_writes: list.u64s("copy_writes").and_then(ClientWrites::from_numbers),
+        doubt: list.str("copy_doubt").map(sanitize),
+        eviction_limits: pair(list, "copy_evicts"),
         is_unverified: list.flag("copy_unverified"),
         files: list.flag("copy_files").then(|| FilesReport {
             is_partial: list.flag("copy_partial"),

@@ -57,7 +57,8 @@ pub(super) struct Lead {
 impl Lead {
     /// Whether the report shows the copy that was checked, in working order.
     pub(super) fn is_intact(&self, report: &Report) -> bool {
-        let works = if self.was_writable { report.state == CopyState::Writable } else { report.state.is_promotable() };
+        let may_begin = report.state.is_promotable() && (self.is_forced || report.doubt.is_none());
+        let works = if self.was_writable { report.state == CopyState::Writable } else { may_begin };
         works && report.copy == Some(self.holder.me().copy)
     }
 

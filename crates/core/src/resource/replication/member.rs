@@ -107,6 +107,9 @@ pub fn check_member(facts: &MemberFacts<'_>) -> Result<(), Obstacle> {
         return set.admits(facts.me, copy, position.offset).or_else(|veto| facts.check_outsider(set, own, veto));
     }
     facts.check_operators_choice()?;
+    if let Some(why) = &own.doubt {
+        return Err(Obstacle::Unfit(why.clone()));
+    }
     facts.check_returning_host()?;
     facts.check_replica_only()?;
     // R9: only a first start replaces a retired set.
