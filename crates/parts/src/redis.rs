@@ -22,6 +22,7 @@ mod audit;
 mod changes;
 mod client;
 mod decide;
+mod eviction;
 mod history;
 mod hooks;
 mod instance;

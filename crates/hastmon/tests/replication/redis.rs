@@ -492,29 +492,56 @@ mod slow {
     use super::*;
 
     #[test]
-    fn replica_that_changes_its_own_data_is_made_read_only_or_reported() {
+    fn replica_that_can_change_its_own_data_leaves_the_set_until_it_is_rebuilt() {
         let Some(cluster) = &redis::create(PAIR, "maxmemory-policy allkeys-lru", LEASE) else { return };
         start_all(cluster);
         let primary = wait_in_sync(cluster);
         let replica = other(cluster, primary);
-        let verdict = || cluster.ctl("w", &["cluster"]).stdout;
-        for node in [primary, replica] {
-            assert!(!call(cluster, node, "CONFIG SET replica-read-only no").contains("-ERR"));
-            wait_for("the setting is restored", || call(cluster, node, "CONFIG GET replica-read-only").contains("yes"));
-        }
-
-        wait_for("the cluster is OK", || verdict().starts_with("OK"));
-        call(cluster, replica, "CONFIG SET replica-ignore-maxmemory no");
-        // Evictions count only from the first round of checks, so they are repeated.
-        wait_for("the evictions are reported", || {
-            call(cluster, primary, "DEL numbers\r\nSADD numbers 77");
+        call(cluster, primary, "SADD numbers 77\r\nCONFIG SET replica-read-only no");
+        let is_read_only = |node| call(cluster, node, "CONFIG GET replica-read-only").contains("yes");
+        wait_for("the setting is restored", || is_read_only(primary));
+        for change in [
+            "CONFIG SET replica-read-only no\r\nSADD numbers 78",
+            "CONFIG SET replica-ignore-maxmemory no\r\nCONFIG SET maxmemory 1\r\nPING\r\nCONFIG SET maxmemory 0",
+        ] {
             wait_for("the replica has the key", || numbers(cluster, replica).contains("77"));
-            call(cluster, replica, "CONFIG SET maxmemory 1\r\nPING\r\nCONFIG SET maxmemory 0");
-            verdict().contains("it has evicted keys")
-        });
-        order(cluster, replica, &["replica", "rebuild", "--yes"]);
-        wait_for("the cluster is OK", || verdict().starts_with("OK"));
-        assert!(numbers(cluster, replica).contains("77"));
+            call(cluster, replica, change);
+            wait_detail(cluster, replica, "evicted keys, or been writable");
+            wait_for("it has left the set", || copy(cluster, primary, replica)["in_sync"] == false);
+            assert!(is_read_only(replica));
+            order(cluster, replica, &["replica", "rebuild", "--yes"]);
+            assert_eq!(wait_in_sync(cluster), primary);
+            assert_eq!(numbers(cluster, replica), numbers(cluster, primary));
+        }
+    }
+
+    #[test]
+    fn replica_that_would_evict_keys_takes_over_only_with_a_higher_limit() {
+        let Some(cluster) = &redis::create(PAIR, "maxmemory-policy allkeys-lru", LEASE) else { return };
+        start_all(cluster);
+        let primary = wait_in_sync(cluster);
+        let replica = other(cluster, primary);
+        call(cluster, replica, "CONFIG SET maxmemory 4mb");
+        call(cluster, primary, "EVAL \"for n = 1, 80 do redis.call('set', n, string.rep('x', 1e5)) end\" 0");
+        let has_keys = || call(cluster, replica, "DBSIZE").contains(":80");
+        wait_for("the replica has the keys", has_keys);
+        let explains = |words: &str| {
+            let text = cluster.ask(replica, &format!("explain {NAME}"));
+            text.split_whitespace().collect::<Vec<_>>().join(" ").contains(words)
+        };
+        wait_for("it is barred", || explains("would evict keys that the primary keeps"));
+        assert_eq!(wait_in_sync(cluster), primary);
+        let refused = cluster.ctl(primary, &["switchover", NAME]);
+        assert!(refused.code != 0 && format!("{refused:?}").contains("would evict keys"), "{refused:?}");
+
+        power_off(cluster, primary);
+        wait_for("it names the order", || explains("hastmonctl takeover"));
+        println!("{}\n{}", cluster.ask(replica, &format!("explain {NAME}")), cluster.ask("w", "cluster"));
+        let is_primary = || call(cluster, replica, "ROLE").contains("master");
+        assert!(!is_primary());
+        call(cluster, replica, "CONFIG SET maxmemory 0");
+        wait_for("it takes over", is_primary);
+        assert!(has_keys());
     }
 
     #[test]

@@ -57,13 +57,11 @@ pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memo
 
     // A replica ignores its limit until it is promoted.
     let (size, limit) = (info.number("used_memory_dataset"), info.number("maxmemory"));
-    let lack_of_memory = (!info.is_writable() && (1..size).contains(&limit)).then(|| {
-        "its data exceeds its maxmemory, so it would evict keys or refuse writes: raise maxmemory there".to_owned()
-    });
+    let is_full = !info.is_writable() && (1..size).contains(&limit) && info.text("maxmemory_policy") == "noeviction";
+    let lack_of_memory =
+        is_full.then(|| "its data exceeds its maxmemory, so it would refuse writes: raise maxmemory there".to_owned());
     let snapshot = instance.storage()?.snapshot;
-    let space = evictions(setup, &info, &mut memory.evictions)
-        .or(lack_of_memory)
-        .or_else(|| lack_of_space("its data", snapshot.parent()?, size.max(MIN_SPARE_BYTES)));
+    let space = lack_of_memory.or_else(|| lack_of_space("its data", snapshot.parent()?, size.max(MIN_SPARE_BYTES)));
     let replay = standstill(&info, &mut memory.stuck_replay);
     // Each series has its own defaults, and its own way to list users.
     let series = |field| info.text(field).rsplit_once('.').unwrap_or_default().0;
@@ -87,20 +85,6 @@ fn standstill(info: &Info, waits: &mut Waits) -> Option<String> {
         let seconds = MAX_STANDSTILL.as_secs();
         format!(
             "it has applied none of the primary's writes for {seconds} s: if it is paused, run CLIENT UNPAUSE there"
-        )
-    })
-}
-
-/// Reports a replica that has evicted keys by itself. The primary's evictions arrive as deletions, and are not counted.
-fn evictions(setup: &ReplicaSetup, info: &Info, at_first: &mut Option<u64>) -> Option<String> {
-    let count = info.number("evicted_keys");
-    // `CONFIG RESETSTAT` lowers the count.
-    let before = *at_first.insert(at_first.unwrap_or(count).min(count));
-    (!info.is_writable() && count > before).then(|| {
-        format!(
-            "it has evicted keys that the primary has: set replica-ignore-maxmemory yes, then run there: hastmonctl \
-             replica rebuild {}",
-            setup.resource
         )
     })
 }

@@ -288,7 +288,7 @@ fn follow(
 fn with_gaps(facts: &Facts<'_>) -> Decision {
     let Facts { resource, node, .. } = *facts;
     let detail = format!(
-        "the server has rejected commands from the primary, and lacks their changes; its log names them. Give it the \
+        "the server has rejected commands from the primary (see its log), evicted keys, or been writable. Give it the \
          primary's modules, version and settings, then run on {node}: hastmonctl replica rebuild {resource}"
     );
     let mut decision = facts.report(CopyState::Diverged, detail);

@@ -71,7 +71,10 @@ struct Record {
     /// The count of failed module commands at the same time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     module_failures: Option<u64>,
-    /// The server has rejected commands of its primary. Its offset covers them, so the lineage ends before them.
+    /// A replica's count of evicted keys. The primary's evictions arrive as deletions, and are not counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    evictions: Option<u64>,
+    /// The server has rejected commands of its primary, or has changed its data. The lineage ends before that.
     has_gaps: bool,
 }
 
@@ -334,7 +337,7 @@ impl History {
         self.is_record_saved &= before == *record;
     }
 
-    /// A replica that rejects a command becomes a new copy, so that it leaves the in-sync set at once.
+    /// Notes a gap if a replica has rejected a command, or has evicted keys by itself.
     fn check_rejections(&mut self, info: &Info) {
         let (record, count) = (&mut self.record, info.rejections());
         // A promotion makes this data the reference.
@@ -348,11 +351,21 @@ impl History {
         let failures = info.failed_module_calls();
         let harmless = failures.saturating_sub(record.module_failures.unwrap_or(0));
         record.module_failures = (failures > 0).then_some(failures);
-        if record.was_attached && rejected > harmless {
-            (record.has_gaps, record.losses) = (true, record.losses.wrapping_add(1));
+        let evictions = (!info.is_writable()).then(|| info.number("evicted_keys"));
+        let has_evicted = record.evictions.is_some() && evictions > record.evictions;
+        (record.rejections, record.evictions) = (count, evictions);
+        if rejected > harmless || has_evicted {
+            self.note_gap(info);
+        }
+    }
+
+    /// A replica whose data differs from its primary's becomes a new copy, so that it leaves the in-sync set at once.
+    pub(super) fn note_gap(&mut self, info: &Info) {
+        let record = &mut self.record;
+        if record.was_attached && !record.has_gaps {
+            (record.has_gaps, record.losses, self.is_record_saved) = (true, record.losses.wrapping_add(1), false);
             record.lineage = Lineage { origin: Origin::Cluster, ..record.lineage.clone().extended(info.id("run_id")) };
         }
-        record.rejections = count;
     }
 
     /// Records whether the data is that of a primary of the cluster.

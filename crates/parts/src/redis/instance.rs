@@ -65,6 +65,9 @@ pub(super) struct Observation {
     pub(super) stalled_at: Duration,
     /// A timeout of `status` would only mean that the server is busy, and still within `busy_timeout`.
     pub(super) may_be_busy: bool,
+    /// The eviction limits of the last primary. A new helper needs them when that primary is gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) primary_limits: Option<(u64, u64)>,
 }
 
 pub(super) struct Instance {

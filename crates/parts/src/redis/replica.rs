@@ -18,6 +18,7 @@ use super::client::{Client, Error, Info};
 use super::decide::{
     Answer, Decision, Facts, Server, Silence, Step, decide, has_spare, host_index, is_ordered, wants_server,
 };
+use super::eviction;
 use super::history::{Duty, History};
 use super::instance::{BLOCKED, BY_HAND, DEMOTING, Instance, OBSERVED, Observation, PROMOTED, SUSPENDED, TRIAL};
 use super::keep::Keeper;
@@ -73,6 +74,8 @@ pub struct RedisReplica {
     last: Report,
     /// Whether the server was a primary without a streaming replica then.
     was_alone: bool,
+    /// The eviction limits of the last primary, unless this server has been the primary since.
+    primary_limits: Option<(u64, u64)>,
     /// Whether the server writes an append-only file, once that is known.
     has_log: Option<bool>,
     was_refused: bool,
@@ -158,7 +161,8 @@ impl RedisReplica {
     #[must_use]
     pub fn new(line: RedisLine, setup: ReplicaSetup) -> Self {
         let instance = Instance::new(line, &setup.resource, &setup.node, setup.launcher);
-        let Observation { report: last, has_spare, .. } = instance.read_json(OBSERVED).unwrap_or_default();
+        let Observation { report: last, has_spare, primary_limits, .. } =
+            instance.read_json(OBSERVED).unwrap_or_default();
         Self {
             role_signal: instance.role_signal(),
             instance,
@@ -178,6 +182,7 @@ impl RedisReplica {
             keeper: None,
             was_alone: last.state == CopyState::Writable && !has_spare,
             last,
+            primary_limits,
             has_log: None,
             was_refused: false,
             retries: 0,
@@ -209,7 +214,9 @@ impl RedisReplica {
             || before.stall != self.stall
         {
             let (report, stall) = (self.last.clone(), self.stall.clone());
-            self.observation = Observation { at: now(), report, has_spare, stall, stalled_at, may_be_busy };
+            let primary_limits = self.primary_limits;
+            self.observation =
+                Observation { at: now(), report, has_spare, stall, stalled_at, may_be_busy, primary_limits };
             // Without the file, no other process ends the server.
             let _ = self.instance.write_json(OBSERVED, &self.observation);
         }
@@ -374,7 +381,11 @@ impl RedisReplica {
             self.history.lineage().origin != Origin::Cluster && state == CopyState::Standby && info.keys() > 0;
         let outside = is_outside.then(|| format!("{} keys from outside the cluster", info.keys()));
         let detail = info.cannot_save().then(|| advice.to_owned()).or(outside);
-        let report = Report { state, detail, port: report.port, ..self.history.report(info) };
+        self.primary_limits =
+            if info.is_writable() { None } else { self.evidence.primary_eviction_limits.or(self.primary_limits) };
+        let doubt = self.primary_limits.and_then(|primary| eviction::doubt(info, primary));
+        let eviction_limits = Some(eviction::limits(info));
+        let report = Report { state, detail, doubt, eviction_limits, port: report.port, ..self.history.report(info) };
         self.changes.observe(info);
         let fork = match goal {
             Goal::Follow { .. } if state == CopyState::Streaming => None,
@@ -392,7 +403,7 @@ impl RedisReplica {
         self.next_upkeep = now() + UPKEEP_INTERVAL;
         self.instance.server.maintain_log();
         if *goal != Goal::Observe {
-            self.keep_read_only();
+            self.keep_read_only(info);
         }
         let Ok(files) = storage.fingerprint(info.has_log()) else { return };
         if info.has_log() {
@@ -413,10 +424,12 @@ impl RedisReplica {
     }
 
     /// Without `replica-read-only`, a replica acknowledges writes that no other copy gets, and a demotion ends no writes.
-    fn keep_read_only(&mut self) {
+    /// The server does not count those writes, so the replica is assumed to have some.
+    fn keep_read_only(&mut self, info: &Info) {
         // After an error, the next query receives the late reply, or replaces the connection.
         if let Some(Ok(true)) = self.session.client.as_mut().map(Client::restore_read_only) {
             let _ = writeln!(io::stderr(), "restored replica-read-only yes, which had been turned off");
+            self.history.note_gap(info);
         }
     }
 

@@ -285,7 +285,7 @@ impl Settings {
         // takes the replication ID with it.
         let mut text = format!(
             "include {}\ndaemonize no\nsupervised no\nreplicaof 127.0.0.1 0\nreplica-read-only yes\n\
-             repl-ping-replica-period 1\nrepl-backlog-ttl 0\n",
+             replica-ignore-maxmemory yes\nrepl-ping-replica-period 1\nrepl-backlog-ttl 0\n",
             quote(config)
         );
         if self.get("unixsocket").is_none() {

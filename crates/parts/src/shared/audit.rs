@@ -86,8 +86,6 @@ pub(crate) struct Memory {
     pub(crate) stuck_log: Waits,
     /// The position at which a standby stands still, although it has received more.
     pub(crate) stuck_replay: Waits,
-    /// The server's count of evicted keys at the first round in its present role.
-    pub(crate) evictions: Option<u64>,
     /// The databases that are missing, or have a locked catalog.
     pub(crate) unusable: Waits,
     /// The lock on a catalog that every login reads.
@@ -174,7 +172,7 @@ impl Auditor {
         if std::mem::replace(&mut self.role, role) != role {
             self.samples.restart();
             (self.memory.rota, self.suspected, self.audit.findings, self.pending_delay) = Default::default();
-            (self.memory.evictions, self.audit.is_pending) = (None, true);
+            self.audit.is_pending = true;
         }
         if report.port.is_none() || matches!(report.state, CopyState::Empty | CopyState::Down | CopyState::Failed) {
             self.samples.restart();
