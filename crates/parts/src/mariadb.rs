@@ -5,6 +5,7 @@
 //! - `replica`, `observe`, `decide`: one step of the replica
 //! - `launch`, `standby`, `relay`, `clone`: the actions that `decide` chooses
 //! - `leader`, `link`, `accounts`, `waiting`: which replica acknowledges commits, and commits that have none
+//! - `read_only`: accounts that could write on a standby
 //! - `proof`, `compare`: whether commits succeed and arrive, and whether changed tables are equal
 //! - `gtid`, `record`, `seal`, `log_file`, `log_end`, `client_writes`: the history of a copy
 //! - `settings`, `instance`, `client`, `unit`: the server's configuration, process, sessions and systemd unit
@@ -34,6 +35,7 @@ mod model_tests;
 mod observe;
 mod plugin;
 mod proof;
+mod read_only;
 mod record;
 mod relay;
 mod replica;

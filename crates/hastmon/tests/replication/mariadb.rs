@@ -1,4 +1,4 @@
-//! A planned move without a test commit, and power losses with `sync_relay_log=0`. Those drop all that is not synced.
+//! Moves without a test commit or a comparison, and power losses with `sync_relay_log=0`. Those drop all that is not synced.
 
 mod slow {
     use hastmon_harness::cluster::machine::Machine;
@@ -61,6 +61,49 @@ mod slow {
         assert!(refused.code != 0 && format!("{refused:?}").contains("cannot commit"), "{refused:?}");
         assert_eq!(cluster.site.holders("shop"), [primary.name]);
         assert_eq!(cluster.order(primary.name, "role secondary shop"), Some(0));
+        assert_serves_all_rows(&cluster, standby);
+    }
+
+    #[test]
+    fn standby_that_may_have_other_values_waits_for_the_old_primary_or_an_order() {
+        let Some(cluster) = Cluster::start(&Settings::new(PAIR, &["shop"])) else { return };
+        let change_and_power_off = |table: &str, column: &str| {
+            let (primary, standby) = roles(&cluster);
+            primary.shell(&format!(
+                "mariadb app -e 'CREATE TABLE {table} (PRIMARY KEY (seq)) SELECT seq FROM seq_1_to_9'"
+            ));
+            wait_for("the standby has compared the table", || {
+                let catalog =
+                    serde_json::from_str::<serde_json::Value>(&standby.read("/var/lib/mysql/hastmon-tables.json"));
+                catalog.is_ok_and(|catalog| catalog["tables"][format!("app/{table}")]["columns"].is_u64())
+            });
+            primary.shell(&format!("mariadb app -e 'ALTER TABLE {table} ADD {column}, FORCE'"));
+            primary.power_off();
+            (primary, standby)
+        };
+        let await_refusal = |standby: &Machine| {
+            wait_for("the standby says why it waits", || {
+                let text = explanation(&cluster, standby);
+                ["may differ from the primary's", "hastmonctl takeover shop"].iter().all(|words| text.contains(words))
+            });
+            println!("{}\n{}", cluster.ask(standby.name, "explain shop"), cluster.ask("w", "cluster"));
+            assert!(cluster.site.holder("shop").is_none());
+        };
+
+        let (_, standby) = change_and_power_off("plain", "note int DEFAULT 7");
+        assert_serves_all_rows(&cluster, standby);
+        cluster.mend();
+
+        let (primary, standby) = change_and_power_off("first", "token uuid DEFAULT uuid()");
+        await_refusal(standby);
+        cluster.mend();
+        assert_serves_all_rows(&cluster, primary);
+        let tokens = |node: &Machine| node.output(&["mariadb", "app", "-e", "SELECT * FROM first"]).stdout;
+        wait_for("the standby is cloned", || tokens(standby) == tokens(primary));
+
+        let (_, standby) = change_and_power_off("second", "token uuid DEFAULT uuid()");
+        await_refusal(standby);
+        assert_eq!(cluster.order(standby.name, "takeover --yes shop"), Some(0));
         assert_serves_all_rows(&cluster, standby);
     }
 

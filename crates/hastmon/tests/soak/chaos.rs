@@ -56,6 +56,20 @@ pub(crate) const COMMANDS: &[Command] = &[
         let change = format!("CREATE OR REPLACE USER {user}; GRANT SELECT ON app.* TO {user}; DO SLEEP(0.02);");
         heavy_work(order, scene, "shop", format!("mariadb --sigint-ignore -e '{}'", change.repeat(20)));
     }),
+    // A job with all privileges writes on a standby. An acknowledged row would make the copies differ.
+    command("write-on-standby", 2, 3000, |order, scene| {
+        let standby = scene.standby("shop");
+        let grant = "mariadb -e 'CREATE USER boss; GRANT ALL ON *.* TO boss; DO SLEEP(2)'";
+        let write =
+            format!("mariadb --skip-ssl -u boss -h {} app -e 'INSERT IGNORE written VALUES (-1)'", address(standby));
+        heavy_work(order, scene, "shop", format!("sh -c \"{grant}; {write}; true\""));
+    }),
+    // An administrator that also logs changes loads rows without the log.
+    command("unlogged-restore", 2, 3000, |order, scene| {
+        let create = "CREATE TABLE IF NOT EXISTS restored (n serial); INSERT restored VALUES (); DO SLEEP(4)";
+        let load = "INSERT restored VALUES (); SET sql_log_bin = 0; INSERT restored SELECT NULL FROM seq_1_to_100";
+        heavy_work(order, scene, "shop", format!("mariadb --sigint-ignore app -e '{create}; {load}'"));
+    }),
     // The rows are committed in another order than they were inserted, so a replica gives them other numbers.
     command("add-key", 1, 3000, |order, scene| {
         let create = "CREATE OR REPLACE TABLE payments (amount int)";

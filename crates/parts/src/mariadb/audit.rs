@@ -18,7 +18,7 @@ use super::instance::{Instance, Mark, names};
 use super::proof::RECREATE_AFTER;
 use super::seal::Stamp;
 use super::settings::Line;
-use super::{accounts, events, launch, logs, risks};
+use super::{accounts, events, launch, logs, read_only, risks};
 use crate::shared::audit::{Inputs, Memory, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
 use crate::shared::hazards::{Certificate, TlsServer};
 use crate::shared::replica::ReplicaSetup;
@@ -54,6 +54,8 @@ pub(super) struct Extras {
     write_error: Option<(u16, Duration)>,
     /// The server has refused hastmon's own account.
     pub(super) is_locked_out: bool,
+    /// A role could write on this standby.
+    pub(super) has_writing_role: bool,
     cache_space: Option<String>,
     cache_due: Duration,
     clients: Arc<Mutex<Clients>>,
@@ -201,9 +203,9 @@ fn keep_up(line: &Line, session: &mut Session, is_primary: bool, extras: &mut Ex
         line.act(|data| stamp.advance(data))?;
     }
     if !is_primary {
+        extras.has_writing_role = read_only::has_writing_role(session)?;
         return Ok(());
     }
-    extras.risks.insert("accounts", risks::unsafe_accounts(session)?);
     extras.risks.insert("login", accounts::foreign_own(session, line.user())?);
     extras.risks.insert("sources", risks::outside_sources(session)?);
     // Without a replica, each round would leave another waiting commit behind.

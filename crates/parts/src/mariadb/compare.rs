@@ -16,6 +16,7 @@ mod change;
 pub(super) mod changed;
 mod definition;
 pub(super) mod digest;
+pub(super) mod doubt;
 pub(super) mod journal;
 pub(super) mod round;
 mod suspects;
@@ -33,7 +34,7 @@ use hastmon_sys::sync::lock;
 use self::digest::{Cursor, Digest, Range, Table};
 use self::suspects::{Suspects, Verdict};
 use self::table_name::{Names, TableFile};
-use super::client::{Session, identifier, quote};
+use super::client::{Session, quote};
 use super::gtid::History;
 use super::instance::{Instance, LONG_TIMEOUT};
 use super::link::{receive, send};
@@ -87,6 +88,7 @@ enum Reading {
 
 /// The replica's side.
 struct Comparison<'a> {
+    instance: &'a Instance,
     session: &'a mut Session,
     primary: BufReader<&'a UnixStream>,
     progress: &'a Weak<Mutex<Progress>>,
@@ -96,24 +98,18 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     fn new(
+        instance: &'a Instance,
         session: &'a mut Session,
         primary: &'a UnixStream,
         progress: &'a Weak<Mutex<Progress>>,
     ) -> Result<Self, String> {
         primary.set_read_timeout(Some(LONG_TIMEOUT)).map_err(|error| error.to_string())?;
-        Ok(Self { session, primary: BufReader::new(primary), progress, is_doubt_enough: false })
+        Ok(Self { instance, session, primary: BufReader::new(primary), progress, is_doubt_enough: false })
     }
 
     /// Publishes the table that is compared next, and returns its name for messages.
     fn begin(&mut self, file: &TableFile, why: &'static str) -> Result<String, String> {
-        let names = Names::read(self.session, file)?;
-        let name = if file.is_accounts() {
-            "the list of accounts and routines".to_owned()
-        } else if file.table.is_empty() {
-            format!("the database {}", identifier(&names.database))
-        } else {
-            names.quoted()
-        };
+        let name = Names::read(self.session, file)?.shown(file);
         self.share(|progress| progress.table = Some((name.clone(), why)))?;
         Ok(name)
     }
@@ -197,9 +193,18 @@ impl<'a> Comparison<'a> {
                 Verdict::Equal => return Ok(false),
                 Verdict::Different => return Ok(true),
                 Verdict::Open => self.rest(theirs.took, Duration::ZERO)?,
-                Verdict::Likely => self.rest(theirs.took, RECHECK_DELAY)?,
+                Verdict::Likely => {
+                    self.note_doubt()?;
+                    self.rest(theirs.took, RECHECK_DELAY)?;
+                }
             }
         }
+    }
+
+    /// Keeps the copy from taking over, because of the present table.
+    fn note_doubt(&self) -> Result<(), String> {
+        let (table, _) = self.share(|progress| progress.table.clone())?.unwrap_or_default();
+        doubt::note(self.instance, &self.instance.record()?, &table)
     }
 
     fn ask_primary(&mut self, range: &Range) -> Result<Option<Digest>, String> {

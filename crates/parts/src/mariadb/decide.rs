@@ -94,6 +94,8 @@ pub(super) enum Step {
     RecordDamage(Damage),
     Replay,
     EndReaders,
+    /// Keeps privileged accounts from writing.
+    EnforceReadOnly,
     Detach,
     Attach(Source),
     Reconnect {

@@ -16,7 +16,7 @@ use super::observe::Observation;
 use super::record::{Record, Stage, new_server_id};
 use super::settings::Line;
 use super::tables::{SEARCH_TIMEOUT, Tables};
-use super::{accounts, events, launch, logs, risks, standby, unit};
+use super::{accounts, events, launch, logs, read_only, standby, unit};
 use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
@@ -88,6 +88,9 @@ impl Mariadb {
         {
             eprintln!("scheduled events do not run: {}", error.text);
         }
+        if let Err(error) = read_only::lift(&mut session, instance.line.user()) {
+            eprintln!("accounts may lack READ_ONLY ADMIN until FLUSH PRIVILEGES: {}", error.text);
+        }
         instance.write(Mark::Writable, "")
     }
 
@@ -113,10 +116,9 @@ impl Mariadb {
 
 fn describe_risks(line: &Line, mut session: Session) -> Result<Option<String>, Error> {
     let cache = logs::cache_fault(line, &session.row("SELECT @@version AS version, @@tmpdir AS tmpdir")?);
-    let accounts = risks::unsafe_accounts(&mut session)?;
     session.timeout = SEARCH_TIMEOUT;
     let tables = Tables::read(&mut session)?;
-    let found = [tables.loss(), tables.other_engines(), accounts, tables.delay(&mut session)?, tables.doubt(), cache];
+    let found = [tables.loss(), tables.other_engines(), tables.delay(&mut session)?, tables.doubt(), cache];
     Ok(found.into_iter().flatten().reduce(|one, other| format!("{one}. Also, {other}")))
 }
 
@@ -235,8 +237,11 @@ impl Part for Mariadb {
         let (instance, line) = (&self.0, &self.0.line);
         let settings = line.load()?;
         let (_lock, has_unit) = (instance.lock()?, unit::serves(line, &settings));
+        let mut keeps_logs = settings.get("log_bin").is_some();
         if instance.server().main()?.is_some() && !instance.has(Mark::Ending) {
             let mut session = instance.connect(TIMEOUT)?;
+            keeps_logs = logs::is_wanted(line, &mut session)?;
+            read_only::lift(&mut session, line.user())?;
             session.run("SET GLOBAL rpl_semi_sync_master_enabled = 0")?;
             accounts::remove_all(&mut session)?;
             if has_unit {
@@ -251,7 +256,12 @@ impl Part for Mariadb {
             instance.server().signal(Signal::TERM);
             poll::try_until(poll::NEVER, POLL_INTERVAL, || instance.server().is_gone())?;
             // Crash recovery would need the binary log.
-            line.act(|data| if has_closed_log(data) { remove_files(data, "hastmon-") } else { Ok(()) })?;
+            if line.act(|data| Ok(has_closed_log(data)))? {
+                if keeps_logs {
+                    line.act(logs::set_aside)?;
+                }
+                line.act(|data| remove_files(data, "hastmon-"))?;
+            }
             line.act(|data| remove_files(data, launch::INIT_FILE))?;
             instance.remove_marks()?;
             notes.extend(move_kept_data(&line.data));

@@ -194,13 +194,14 @@ pub(super) fn launch(instance: &Instance, truncation: Option<Approval>) -> Resul
     Err(format!("the server does not start: {}", instance.last_errors()))
 }
 
-/// Writes the statements that give the server its ID and hastmon's account. Those of the administrator's `init_file`
-/// follow, because a server reads only one such file.
+/// Writes the statements that give the server its ID and hastmon's account, and make it read-only for privileged
+/// accounts. Those of the administrator's `init_file` follow, because a server reads only one such file.
 fn write_init_file(line: &Line, settings: &Settings, id: u32) -> Result<(), String> {
     let own = format!(
         "SET GLOBAL server_id = {id};\nSET SESSION server_id = {id}, sql_log_bin = 0, @mode = @@sql_mode, sql_mode = '';\n\
-         {};\nSET sql_log_bin = 1, sql_mode = @mode;\n",
-        accounts::restore_own(line.user())
+         {};\n{};\nSET sql_log_bin = 1, sql_mode = @mode;\n",
+        accounts::restore_own(line.user()),
+        super::read_only::suspension(line.user())
     );
     let mut statements = own.into_bytes();
     if let Some(path) = settings.get("init_file").filter(|path| !path.is_empty()) {

@@ -99,6 +99,9 @@ pub(super) struct Record {
     pub(super) journal_compared: u64,
     /// Set from a launch after a crash until all that is not in InnoDB was found equal to the primary's.
     pub(super) has_crashed: bool,
+    /// Why the rows may differ from the primary's, until a comparison has ended. Only a forced promotion chooses the copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) doubt: Option<String>,
 }
 
 impl Damage {

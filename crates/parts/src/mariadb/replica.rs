@@ -19,6 +19,7 @@ use self::verify::Verifier;
 use super::audit::{self, Extras};
 use super::client::{DENIED, Error, Session};
 use super::clone::kept_data;
+use super::compare::doubt;
 use super::decide::{Answer, Decision, Facts, RESTART_AFTER, SILENCE, Server, Step, decide};
 use super::gtid::{History, server_of};
 use super::instance::{
@@ -29,7 +30,7 @@ use super::observe::Observation;
 use super::record::Record;
 use super::settings::{Line, SYNC_RELAY_LOG};
 use super::tables::TableWatch;
-use super::{accounts, client_writes, log_end, standby, waiting};
+use super::{accounts, client_writes, log_end, read_only, standby, waiting};
 use crate::shared::audit::Auditor;
 use crate::shared::disk::{DiskWatch, Layout};
 use crate::shared::job::Job;
@@ -57,6 +58,8 @@ struct Reading {
     is_primary: bool,
     is_prepared: bool,
     is_replayed: bool,
+    /// A user could write on this standby.
+    has_writing_user: bool,
 }
 
 /// The work that needs the session of the queries, because the server may refuse a new one.
@@ -84,6 +87,8 @@ struct Running {
     primary: Option<Primary>,
     tables: TableWatch,
     writes: WriteCounter,
+    /// An account or role could write on this standby.
+    has_writer: bool,
     /// The exchange with the primary, and the checks against it.
     uplink: Option<(Uplink, Verifier)>,
     order: Option<Order>,
@@ -357,6 +362,7 @@ impl MariadbReplica {
 
     fn step_standby(&mut self, goal: &Goal, record: Option<&Record>, reading: &Reading) -> Report {
         let (running, seen) = (&mut self.running, &reading.seen);
+        running.has_writer = reading.has_writing_user;
         match (goal, server_of(&self.evidence.primary)) {
             (Goal::Follow { primary, .. }, Some(server)) => {
                 let (channel, node) = (&self.setup.channel, &primary.member.node);
@@ -413,6 +419,11 @@ impl MariadbReplica {
             });
             report.warn(WarningKind::Comparison, verifier.warning().filter(|_| report.state == CopyState::Streaming));
         }
+        // A planned move waits for the comparison. A short one needs no alarm while the primary runs.
+        let is_warned = report.warnings.iter().any(|warning| warning.kind == WarningKind::Comparison);
+        if !matches!(goal, Goal::Follow { .. }) || (is_warned && !order.as_ref().is_some_and(|order| order.is_moving)) {
+            report.doubt = record.filter(|record| record.fault().is_none()).and_then(|record| record.doubt.clone());
+        }
         self.running.order = order;
         let silence = self.running.describe_silence(seen).filter(|_| report.state == CopyState::Streaming);
         Report { detail: report.detail.or(silence), ..report }
@@ -431,7 +442,11 @@ impl MariadbReplica {
             decision =
                 decide(goal, &Facts { has_room: self.instance.line.act(measure) == Ok(true), ..facts }, &self.evidence);
         }
-        let Decision { step, report } = decision;
+        let Decision { mut step, report } = decision;
+        if step.is_none() && !self.actions.is_busy() && matches!(goal, Goal::Standby | Goal::Follow { .. }) {
+            let has_writer = self.running.has_writer | std::mem::take(&mut lock(&self.extras).has_writing_role);
+            step = (has_writer && matches!(server, Server::Answering(_))).then_some(Step::EnforceReadOnly);
+        }
         self.actions.take((&self.instance, &self.setup), goal, step, report)
     }
 }
@@ -506,5 +521,14 @@ fn query(instance: &Instance, session: Option<Session>, goal: &Goal, errands: Er
     if is_primary && !seen.waits {
         seen.oldest_statement = Some(primary::oldest_statement(&mut session)?);
     }
-    Ok(Reading { session, seen, is_primary, is_prepared, is_replayed })
+    let has_writing_user = !is_primary && read_only::has_writing_user(&mut session)?;
+    if !is_primary
+        && matches!(goal, Goal::Lead { .. })
+        && !instance.is_locked()
+        && let Err(why) = doubt::survey(instance, &mut session)
+    {
+        eprintln!("cannot look for tables that were not compared: {why}");
+        session = instance.connect(RESTART_AFTER)?;
+    }
+    Ok(Reading { session, seen, is_primary, is_prepared, is_replayed, has_writing_user })
 }

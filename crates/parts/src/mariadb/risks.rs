@@ -9,8 +9,6 @@ use super::instance::{data_entries, names};
 /// The most statements in one message.
 const MAX_NAMED: usize = 3;
 pub(super) const SYSTEM_DATABASES: &str = "'mysql', 'sys', 'performance_schema', 'information_schema', 'hastmon'";
-/// The bit of `READ_ONLY ADMIN` in `mysql.global_priv`. No view lists the privileges of all roles.
-const READ_ONLY_ADMIN: u64 = 1 << 33;
 
 pub(super) fn list(statements: &[String]) -> Option<String> {
     let named = statements.chunks(MAX_NAMED).next()?.join("; ");
@@ -20,17 +18,12 @@ pub(super) fn list(statements: &[String]) -> Option<String> {
     })
 }
 
-/// Describes the accounts that ignore `read_only`, except for the local administrators.
-pub(super) fn unsafe_accounts(session: &mut Session) -> Result<Option<String>, Error> {
-    let accounts = session.column(&format!(
-        "SELECT grantee FROM information_schema.user_privileges WHERE privilege_type = 'READ_ONLY ADMIN' \
-         AND REPLACE(grantee, '''', '') NOT IN (CURRENT_USER(), 'root@localhost', 'root@127.0.0.1', 'root@::1', 'debian-sys-maint@localhost') \
-         UNION SELECT QUOTE(User) FROM mysql.global_priv WHERE Host = '' AND CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & {READ_ONLY_ADMIN}"
-    ))?;
-    let statements: Vec<String> =
-        accounts.iter().map(|account| format!("REVOKE READ_ONLY ADMIN ON *.* FROM {account}")).collect();
-    Ok(list(&statements)
-        .map(|fix| format!("some accounts can write on a replica, which breaks it. Run on the primary: {fix}")))
+/// A query for the users whose row in `mysql.global_priv` meets a condition, or who have such a role.
+pub(super) fn users_with(condition: &str) -> String {
+    format!(
+        "WITH RECURSIVE found AS (SELECT User FROM mysql.global_priv WHERE {condition} \
+         UNION SELECT granted.User FROM mysql.roles_mapping AS granted JOIN found ON granted.Role = found.User) SELECT User FROM found"
+    )
 }
 
 /// Describes the connections through which a primary replicates from other servers.

@@ -241,17 +241,38 @@ mod slow {
     }
 
     #[test]
-    fn planned_move_leaves_the_rest_of_a_large_table_to_the_former_primary() {
+    fn no_move_begins_before_a_large_table_is_compared() {
         let Some(mut cluster) = Cluster::running(2) else { return };
         // Such numbers are slow to turn into text.
         let columns = (0..100).map(|n| format!(", 1e-300 * seq AS v{n}")).collect::<Vec<_>>().concat();
         cluster.nodes[A]
             .sql(&format!("USE shop; CREATE TABLE wide (PRIMARY KEY (seq)) SELECT seq {columns} FROM seq_1_to_60000"));
-        cluster.catch_up(B);
+        let doubts = |node: &Node| node.report.doubt.as_ref().is_some_and(|why| why.contains("`wide` may differ"));
+        cluster.until(B, doubts);
+        // The doubt outlasts the primary and the helper.
+        (cluster.primary, cluster.nodes[A].is_on, cluster.nodes[B].replica) = (None, false, None);
+        cluster.until(B, |node| node.report.state == CopyState::Standby);
+        assert!(doubts(&cluster.nodes[B]));
+        (cluster.primary, cluster.nodes[A].is_on) = (Some(A), true);
         cluster.prove();
-        assert!(cluster.nodes[B].shell("cat data/hastmon-tables.json").contains("AllRows"));
-        cluster.switch_over(B);
-        cluster.until(A, |node| node.says("`wide` has changed, and is being compared"));
+        assert!(cluster.nodes[B].shell("cat data/hastmon-tables.json").contains(r#""pending":{}"#));
+        assert_eq!(cluster.nodes[B].report.doubt, None);
+    }
+
+    #[test]
+    fn busy_administrator_causes_no_reading_and_hides_no_restore() {
+        const ROWS: u64 = 30_000;
+        let Some(mut cluster) = with_history(ROWS) else { return };
+        let work = "UPDATE shop.history SET v = v + 1 WHERE n = 7; BEGIN; DELETE FROM shop.history WHERE n = 8; ROLLBACK; \
+            DO SLEEP(1);\n";
+        let before = rows_read(&cluster.nodes[A]);
+        let mut client = cluster.nodes[A].begin("root", &work.repeat(300));
+        cluster.until(A, |node| node.sql("SELECT v > 30 FROM shop.history WHERE n = 7") == "1");
+        assert!(rows_read(&cluster.nodes[A]) - before < ROWS);
+        cluster.nodes[A].sql("SET sql_log_bin = 0; USE shop; INSERT history SELECT seq, 0 FROM seq_40001_to_40100");
+        cluster.until(B, |node| node.says("`history` differs"));
+        client.kill().unwrap();
+        client.wait().unwrap();
     }
 
     /// The edits stand for changes that a crash has separated from the binary log. hastmon's own account is not watched.

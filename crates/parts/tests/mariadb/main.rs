@@ -235,8 +235,8 @@ mod slow {
         assert_eq!(cluster.nodes[B].sql("SELECT n FROM shop.apart"), "7");
         cluster.nodes[A].sql("DROP TABLE shop.apart");
 
-        cluster.nodes[A].sql("CREATE TABLE shop.`a b` (n INT) ENGINE=MEMORY; GRANT ALL ON *.* TO admin IDENTIFIED BY 'x'; CREATE ROLE boss; GRANT ALL ON *.* TO boss");
-        cluster.until(A, |node| node.says("MEMORY") && node.says("admin") && node.says("boss"));
+        cluster.nodes[A].sql("CREATE TABLE shop.`a b` (n INT) ENGINE=MEMORY");
+        cluster.until(A, |node| node.says("MEMORY"));
         for warning in &cluster.nodes[A].report.warnings {
             cluster.nodes[A].sql(warning.text.split_once("primary: ").unwrap().1);
         }
@@ -287,6 +287,74 @@ mod slow {
             cluster.nodes[B].sql(&format!("{ORDER} SELECT User FROM mysql.user WHERE User LIKE 'hastmon%'")),
             ""
         );
+    }
+
+    #[test]
+    fn privileged_accounts_write_only_on_the_primary() {
+        const ACCOUNTS: &str =
+            "SELECT * FROM mysql.global_priv WHERE User IN ('admin', 'boss', 'legacy') ORDER BY User";
+        let Some(mut cluster) = Cluster::running(2) else { return };
+        let is_refused = |node: &Node, user, sql| {
+            String::from_utf8_lossy(&node.begin(user, sql).wait_with_output().unwrap().stderr).contains("ERROR 1290")
+        };
+        // This changes nothing if it is allowed.
+        let probe = "DELETE FROM shop.orders WHERE id = ''";
+        let users = ["admin", "deputy", "legacy"];
+        cluster.nodes[B].end_helper();
+        cluster.nodes[A].sql(
+            r#"CREATE USER admin@localhost, deputy@localhost, legacy@localhost; GRANT ALL ON *.* TO admin@localhost;
+            CREATE ROLE boss; GRANT ALL ON *.* TO boss; GRANT boss TO deputy@localhost; SET DEFAULT ROLE boss FOR deputy@localhost;
+            UPDATE mysql.global_priv SET Priv = '{"access":32783,"plugin":"mysql_native_password","authentication_string":""}'
+            WHERE User = 'legacy'; FLUSH PRIVILEGES"#,
+        );
+        let mut early = None;
+        cluster.until(B, |node| {
+            let list = node.sql("SHOW PROCESSLIST");
+            if early.is_none() && node.begin("legacy", probe).wait().unwrap().success() {
+                early = Some(node.begin("admin", "DO SLEEP(600); DO 1"));
+            }
+            list.contains("SLEEP(600)")
+        });
+        cluster.nodes[B].is_on = true;
+        cluster.until(B, |node| users.iter().all(|user| is_refused(node, user, probe)));
+        assert!(!early.unwrap().wait().unwrap().success());
+        cluster.nodes[A].sql("GRANT ALL ON *.* TO boss");
+        cluster.catch_up(B);
+        cluster.until(B, |node| is_refused(node, "deputy", probe));
+        cluster.prove();
+        assert_eq!(cluster.nodes[B].sql(ACCOUNTS), cluster.nodes[A].sql(ACCOUNTS));
+
+        let grants = cluster.nodes[A].sql("SHOW GRANTS FOR admin@localhost");
+        cluster.nodes[A].part.stop(cluster::LIMIT).unwrap();
+        cluster.nodes[A].is_on = false;
+        cluster.promote(B);
+        assert_eq!(cluster.nodes[B].sql("SHOW GRANTS FOR admin@localhost"), grants);
+        // The former primary refuses them from its first connection on.
+        cluster.nodes[A].is_on = true;
+        cluster.until(A, |node| node.report.state == CopyState::Preparing && node.says("starting the server"));
+        cluster.nodes[A].is_on = false;
+        cluster.until(A, |node| {
+            node.begin("root", "DO 1").wait().unwrap().success() && node.sql("SELECT @@read_only") == "1"
+        });
+        assert!(users.iter().all(|user| is_refused(&cluster.nodes[A], user, ORDER)));
+        cluster.join(A);
+    }
+
+    #[test]
+    fn logs_of_the_administrator_stay_until_the_disk_is_nearly_full() {
+        let Some(mut cluster) = Cluster::new(1) else { return };
+        cluster.nodes[A].install();
+        cluster.nodes[A].shell("echo log_bin=mine >>my.cnf");
+        cluster.promote(A);
+        cluster.nodes[A]
+            .sql(&format!("{SHOP} {ORDER} {}", "UPDATE shop.orders SET note = REPEAT(UUID(), 150000);".repeat(12)));
+        // The round that finds this source has looked at the logs first.
+        cluster.nodes[A]
+            .sql("CHANGE MASTER 'feed' TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 3319, MASTER_USER = 'feed'; START SLAVE 'feed'");
+        cluster.until(A, |node| node.says("STOP SLAVE 'feed'"));
+        assert!(cluster.nodes[A].sql("SHOW BINARY LOGS").contains("000001"));
+        cluster.nodes[A].shell("fallocate -l $(($(df -m --output=avail data | tail -n 1) - 20))M data/filler");
+        cluster.until(A, |node| !node.sql("SHOW BINARY LOGS").contains("000001"));
     }
 
     #[test]

@@ -54,7 +54,10 @@ pub(in crate::mariadb) struct Catalog {
     /// The last round prepared a planned move, so it has read the server's counts of changed rows just before its end.
     was_moving: bool,
     /// A server has ended with counts that were never read. They were the only sign of unlogged changes in its last seconds.
-    has_lost_counts: bool,
+    pub(super) has_lost_counts: bool,
+    /// A standby's counts of changed rows when it first saw each of the last test commits, and the value of the last.
+    #[serde(skip)]
+    pub(super) counts: ([BTreeMap<String, u64>; 3], u64),
     #[serde(skip)]
     pub(super) journal_written: u64,
     #[serde(skip)]

@@ -49,6 +49,9 @@ pub(in crate::mariadb) struct Change {
     pub(super) place: Place,
     /// The partitions with new files, whose first rows are compared too.
     pub(super) partitions: BTreeSet<String>,
+    /// In the journal: the rows that an administrator may have changed. A standby that has counted fewer lacks some.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rows: Option<u64>,
     /// The definition and the first rows were found equal.
     #[serde(skip)]
     pub(super) is_sampled: bool,
@@ -71,7 +74,7 @@ impl Change {
         self.cause = self.cause.max(later.cause);
         self.place = self.place.max(later.place);
         self.partitions.extend(later.partitions.iter().cloned());
-        self.is_sampled = false;
+        (self.rows, self.is_sampled) = (self.rows.max(later.rows), false);
     }
 
     pub(super) fn may_have_own_rows(&self) -> bool {

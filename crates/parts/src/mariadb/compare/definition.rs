@@ -32,6 +32,13 @@ pub(super) fn of_columns(session: &mut Session, file: &TableFile) -> Result<u64,
     checksum(session, &[columns(&this)])
 }
 
+/// Whether the server numbers a table's rows, or calls a function for a default. A replica gets the primary's time.
+pub(super) fn has_chosen_values(session: &mut Session, file: &TableFile) -> Result<bool, Error> {
+    let query = columns(&Names::read(session, file)?.condition())
+        + " AND (extra LIKE '%auto_increment%' OR column_default LIKE '%(%' AND column_default NOT LIKE 'current_timestamp%')";
+    Ok(!session.rows(&query)?.is_empty())
+}
+
 fn columns(this: &str) -> String {
     format!(
         "SELECT column_name, column_type, collation_name, is_nullable, column_default, extra, generation_expression \

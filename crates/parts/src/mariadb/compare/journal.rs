@@ -1,8 +1,11 @@
 //! The replicated table in which a primary names the tables that have changed there. A standby has no other sign of a
 //! change that has bypassed the binary log. The log also brings the names to a standby that was away.
 
+use std::collections::BTreeMap;
+
 use super::catalog::Catalog;
-use super::change::{Change, Extent, Place};
+use super::change::{Cause, Change, Extent, Place};
+use super::unlogged::{growth, read_tables};
 use crate::mariadb::client::{Error, LOCK_TIMEOUT, Session, quote};
 use crate::mariadb::instance::Instance;
 use crate::mariadb::proof::row::time_of_day;
@@ -12,6 +15,8 @@ pub(in crate::mariadb) const CREATE: &str = "CREATE TABLE IF NOT EXISTS hastmon.
     node TEXT NOT NULL, name TEXT NOT NULL, details MEDIUMTEXT NOT NULL) ENGINE=InnoDB CHARSET=utf8mb4";
 /// Entries are kept for 30 days. A standby that was away for longer is cloned, unless the binary log is kept as long.
 const KEPT_MICROSECONDS: u64 = 30 * 86_400 * 1_000_000;
+/// A busy administrator causes many entries that name only a count of rows. They are kept for an hour.
+const COUNTS_KEPT_MICROSECONDS: u64 = 3600 * 1_000_000;
 /// The most entries that precede one test commit, which must stay quick.
 const MAX_ENTRIES: usize = 2000;
 
@@ -42,7 +47,12 @@ pub(super) fn write(instance: &Instance, session: &mut Session, catalog: &mut Ca
         names.push(name.clone());
     }
     let expired = first.saturating_sub(KEPT_MICROSECONDS);
+    let old_counts =
+        [2, 1].map(|times| first.saturating_sub(COUNTS_KEPT_MICROSECONDS * times).to_string()).join(" AND ");
     for statement in [
+        format!(
+            "DELETE FROM hastmon.changes WHERE noted_at BETWEEN {old_counts} AND details LIKE '%FirstRows%PartlyLogged%rows%'"
+        ),
         format!("DELETE FROM hastmon.changes WHERE noted_at < {expired} ORDER BY noted_at LIMIT {MAX_ENTRIES}"),
         format!("INSERT INTO hastmon.changes VALUES {}", rows.join(", ")),
     ] {
@@ -60,7 +70,7 @@ pub(super) fn read(instance: &Instance, session: &mut Session, catalog: &mut Cat
     if !exists(instance)? {
         return Ok(());
     }
-    let after = catalog.journal_read;
+    let (after, mut now) = (catalog.journal_read, None);
     for row in
         session.rows(&format!("SELECT SQL_NO_CACHE * FROM hastmon.changes WHERE noted_at > {after} ORDER BY 1"))?
     {
@@ -68,6 +78,21 @@ pub(super) fn read(instance: &Instance, session: &mut Session, catalog: &mut Cat
         let mut change: Change = serde_json::from_str(row.text("details"))
             .unwrap_or_else(|_| Change { extent: Extent::AllRows, ..Change::default() });
         change.place = if row.text("node") == instance.node { Place::FormerPrimary } else { Place::Primary };
+        if let Some(rows) = change.rows.take()
+            && change.place == Place::Primary
+            && !catalog.has_lost_counts
+        {
+            // The oldest counts are from before the primary began to count these rows.
+            let ([oldest, ..], _) = &catalog.counts;
+            let count = |counts: &BTreeMap<String, u64>| counts.get(row.text("name")).copied().unwrap_or_default();
+            let now = match &mut now {
+                Some(now) => now,
+                none => none.insert(read_tables(session)?),
+            };
+            if growth(count(oldest), count(now)) < rows {
+                (change.extent, change.cause) = (Extent::AllRows, change.cause.max(Cause::Unlogged));
+            }
+        }
         catalog.note(row.text("name"), &change);
         catalog.journal_read = row.number("noted_at");
     }

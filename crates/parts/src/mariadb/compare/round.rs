@@ -120,7 +120,7 @@ impl Rounds {
             let had_work = !catalog.pending.is_empty();
             if had_work {
                 let stream = primary.channel.connect(&primary.node, SERVICE).map_err(|error| error.to_string())?;
-                let mut comparison = Comparison::new(session, &stream.socket, progress)?;
+                let mut comparison = Comparison::new(instance, session, &stream.socket, progress)?;
                 comparison.is_doubt_enough = record.has_crashed;
                 let mut difference = sample_all(&mut comparison, catalog)?;
                 if difference.is_none() {
@@ -134,13 +134,19 @@ impl Rounds {
                     }
                     return Ok(Compared::Different(change.damage(&name)));
                 }
+                // A former primary has the rows that clients know. After a crash, only tables outside the promise are read.
+                if catalog.pending.values().any(|it| it.place != Place::FormerPrimary && it.cause != Cause::Crash) {
+                    comparison.note_doubt()?;
+                }
             }
             let is_finished = catalog.pending.is_empty();
             if record.has_crashed && !catalog.has_doubt_after_crash() {
                 changed::update_record(instance, record.id, |record| record.has_crashed = false)?;
             }
-            if is_finished && (had_work || record.compared_until.is_none()) {
-                changed::update_record(instance, record.id, |record| record.compared_until = Some(began))?;
+            if is_finished && (had_work || record.compared_until.is_none() || record.doubt.is_some()) {
+                changed::update_record(instance, record.id, |record| {
+                    (record.compared_until, record.doubt) = (Some(began), None);
+                })?;
             }
             note_columns(instance, session, catalog)?;
             Ok(if is_finished { Compared::Equal } else { Compared::Unfinished })

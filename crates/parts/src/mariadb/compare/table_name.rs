@@ -48,6 +48,17 @@ impl Names {
         format!("table_schema = {} AND table_name = {}", quote(&self.database), quote(&self.table))
     }
 
+    /// The name of `file` for messages.
+    pub(super) fn shown(&self, file: &TableFile) -> String {
+        if file.is_accounts() {
+            "the list of accounts and routines".to_owned()
+        } else if file.table.is_empty() {
+            format!("the database {}", identifier(&self.database))
+        } else {
+            self.quoted()
+        }
+    }
+
     pub(super) fn quoted(&self) -> String {
         format!("{}.{}", identifier(&self.database), identifier(&self.table))
     }

@@ -2,7 +2,8 @@
 //!
 //! With `userstat`, the server counts the changed rows of each table, and for each account its changed rows and the bytes
 //! that it has logged. Only an administrator can turn the log off. If one has changed rows and has logged nothing, then any
-//! table that has changed meanwhile may be affected. A rollback looks the same, so a comparison decides.
+//! table that has changed meanwhile may be affected. A rollback looks the same, so a comparison decides. If it has logged
+//! something, then the standby checks that it has changed as many rows of each table.
 //!
 //! An account's rows are counted at the end of each statement, its bytes at the commit, and a table's rows when the session
 //! releases the table. An account's rows also include *void* writes: those to temporary tables, and those that fail.
@@ -19,11 +20,13 @@ use super::table_name::ACCOUNTS;
 use crate::mariadb::accounts::CHECK_USER;
 use crate::mariadb::client::{Error, LOCK_TIMEOUT, Session, identifier, quote};
 use crate::mariadb::instance::{Instance, Mark};
+use crate::mariadb::proof::row::read_row;
+use crate::mariadb::risks::users_with;
 
 /// The bits of `SUPER` and `BINLOG ADMIN` in `mysql.global_priv`.
 const MAY_SKIP_LOG: u64 = 1 << 15 | 1 << 36;
-/// An administrator that has written in this many readings in a row is an application. Its tables are not sampled each time.
-const STEADY_READINGS: u8 = 5;
+/// The rows that one rollback is assumed to undo. They are counted, but never reach a standby.
+const ROWS_PER_ROLLBACK: u64 = 10;
 /// Void writes can only be counted between the writes of clients. A reading tries that this often, with this pause.
 const VOID_ATTEMPTS: u32 = 8;
 const VOID_PAUSE: Duration = Duration::from_millis(5);
@@ -37,6 +40,7 @@ const DISTRUSTED_READINGS: u8 = 20;
 struct Account {
     rows: u64,
     bytes: u64,
+    rollbacks: u64,
     /// The part of `rows` in open transactions. They are not logged yet, and a comparison would not see them.
     open: u64,
 }
@@ -53,12 +57,12 @@ struct Counters {
     void: Option<u64>,
     /// The further readings in which `void` tells nothing about administrators.
     distrust: u8,
-    /// The readings in a row in which an administrator has written.
-    streak: u8,
+    /// The rows that each table has had changed since the reading before.
+    changed: BTreeMap<String, u64>,
 }
 
 /// `FLUSH` sets a counter back to zero, and so does the removal of its table.
-const fn growth(before: u64, now: u64) -> u64 {
+pub(super) const fn growth(before: u64, now: u64) -> u64 {
     if now < before { now } else { now - before }
 }
 
@@ -71,7 +75,12 @@ impl Counters {
     fn work_since(&self, before: &Self, user: &str) -> Account {
         let (old, new) = (before.account(user), self.account(user));
         let rows = growth(old.rows, new.rows).saturating_add(old.open).saturating_sub(new.open);
-        Account { rows, bytes: growth(old.bytes, new.bytes), open: new.open }
+        Account {
+            rows,
+            bytes: growth(old.bytes, new.bytes),
+            rollbacks: growth(old.rollbacks, new.rollbacks),
+            open: new.open,
+        }
     }
 
     fn unlogged_rows(&self, before: &Self, administrators: &[String]) -> u64 {
@@ -95,14 +104,20 @@ impl Counters {
     fn extent(&self, before: &Self, administrators: &[String], changed: &BTreeMap<String, u64>) -> Option<Extent> {
         let has_ended_work = administrators.iter().any(|user| self.work_since(before, user).rows > 0);
         let unlogged = self.unlogged_rows(before, administrators);
-        if !has_ended_work || (unlogged == 0 && before.streak >= STEADY_READINGS) {
+        if !has_ended_work {
             return None;
         }
         let system_rows = changed.get(ACCOUNTS).copied().unwrap_or_default();
         let is_void =
             self.void_since(before) == Some(unlogged) && before.distrust == 0 && before.uncommitted.is_empty();
-        // Logged work can hide an unlogged change of the same account. Reading every table for that would cost too much.
         Some(if unlogged > system_rows && !is_void { Extent::AllRows } else { Extent::FirstRows })
+    }
+
+    /// The part of a table's changed rows that may be the administrators', and that a standby must have changed too.
+    fn expected_rows(&self, before: &Self, administrators: &[String], changed: u64) -> u64 {
+        let work = |user: &String| self.work_since(before, user);
+        let undone = self.accounts.keys().map(work).map(|work| work.rollbacks * ROWS_PER_ROLLBACK + work.open);
+        changed.saturating_sub(undone.sum()).min(administrators.iter().map(|user| work(user).rows).sum())
     }
 }
 
@@ -127,19 +142,24 @@ fn catalog_name(database: &str, table: &str) -> String {
 
 fn read_accounts(instance: &Instance, session: &mut Session) -> Result<BTreeMap<String, Account>, Error> {
     let rows = session.rows(&format!(
-        "SELECT user, rows_inserted + rows_updated + rows_deleted AS changed, binlog_bytes_written AS bytes \
+        "SELECT user, rows_inserted + rows_updated + rows_deleted AS changed, binlog_bytes_written AS bytes, rollback_transactions AS rollbacks \
          FROM information_schema.user_statistics WHERE user NOT IN ({}, '{CHECK_USER}') AND user NOT LIKE '#%'",
         quote(instance.line.user())
     ))?;
     let mut accounts = BTreeMap::new();
     for row in rows {
-        let account = Account { rows: row.number("changed"), bytes: row.number("bytes"), open: 0 };
+        let account = Account {
+            rows: row.number("changed"),
+            bytes: row.number("bytes"),
+            rollbacks: row.number("rollbacks"),
+            open: 0,
+        };
         accounts.insert(row.text("user").to_owned(), account);
     }
     Ok(accounts)
 }
 
-fn read_tables(session: &mut Session) -> Result<BTreeMap<String, u64>, Error> {
+pub(super) fn read_tables(session: &mut Session) -> Result<BTreeMap<String, u64>, Error> {
     let rows = session.rows(&format!(
         "SELECT {} AS name, rows_changed FROM information_schema.table_statistics WHERE rows_changed > 0 \
          AND table_schema NOT IN ('hastmon', 'sys') AND (table_schema, table_name) <> ('mysql', 'gtid_slave_pos')",
@@ -150,25 +170,21 @@ fn read_tables(session: &mut Session) -> Result<BTreeMap<String, u64>, Error> {
 
 /// The users that may turn the binary log off, also through a role.
 fn read_administrators(session: &mut Session) -> Result<Vec<String>, Error> {
-    session.column(&format!(
-        "WITH RECURSIVE admins AS (SELECT User FROM mysql.global_priv WHERE CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & {MAY_SKIP_LOG} \
-         UNION SELECT granted.User FROM mysql.roles_mapping AS granted JOIN admins ON granted.Role = admins.User) SELECT User FROM admins"
-    ))
+    session.column(&users_with(&format!("CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & {MAY_SKIP_LOG}")))
 }
 
-/// Completes the accounts of these administrators with their open transactions.
+/// Completes the accounts with their open transactions.
 fn read_open(
     instance: &Instance,
     session: &mut Session,
     (before, now): (&Counters, &mut Counters),
-    administrators: &[String],
 ) -> Result<(), Error> {
     let open = session.rows(
         "SELECT user, SUM(trx_rows_modified) AS changed FROM information_schema.innodb_trx \
          JOIN information_schema.processlist ON id = trx_mysql_thread_id GROUP BY user",
     )?;
     let later = read_accounts(instance, session)?;
-    for user in administrators {
+    for user in &Vec::from_iter(now.accounts.keys().cloned()) {
         let counted = now.work_since(before, user).rows;
         let Some(account) = now.accounts.get_mut(user) else { continue };
         // The account does not have the rows of a running statement yet.
@@ -229,6 +245,13 @@ pub(super) fn note(
     // The tables are read before and after the accounts, so that a statement that ends meanwhile cannot hide its table.
     let mut now = Counters { tables: read_tables(session)?, ..Counters::default() };
     now.accounts = read_accounts(instance, session)?;
+    if place == Place::Standby
+        && let proof = read_row(session)?
+        && proof != catalog.counts.1
+    {
+        catalog.counts.0.rotate_left(1);
+        (catalog.counts.0[2], catalog.counts.1) = (now.tables.clone(), proof);
+    }
     let mut writers: Vec<String> = now.accounts.keys().cloned().collect();
     writers.retain(|user| now.work_since(&before, user).rows > 0);
     if !writers.is_empty() {
@@ -236,7 +259,7 @@ pub(super) fn note(
         writers.retain(|user| administrators.contains(user));
     }
     if !writers.is_empty() {
-        read_open(instance, session, (&before, &mut now), &writers)?;
+        read_open(instance, session, (&before, &mut now))?;
     }
     let unlogged = now.unlogged_rows(&before, &writers);
     let has_open = writers.iter().any(|user| now.account(user).open > 0);
@@ -244,9 +267,9 @@ pub(super) fn note(
     now.void = read_void(instance, session)?;
     now.distrust = now.distrust_after(&before, unlogged);
     if !writers.is_empty() {
-        let changed = changed_rows(&before.tables, &read_tables(session)?);
-        let extent = now.extent(&before, &writers, &changed);
-        let names: BTreeSet<String> = changed.into_keys().chain(before.uncommitted.iter().cloned()).collect();
+        now.changed = changed_rows(&before.tables, &read_tables(session)?);
+        let extent = now.extent(&before, &writers, &now.changed);
+        let names: BTreeSet<String> = now.changed.keys().cloned().chain(before.uncommitted.iter().cloned()).collect();
         if extent == Some(Extent::AllRows) || !locked.is_empty() {
             writers.retain(|user| now.work_since(&before, user).bytes == 0);
             eprintln!(
@@ -255,13 +278,18 @@ pub(super) fn note(
         }
         let suspects = names.iter().filter_map(|name| Some((name, extent?)));
         for (name, extent) in suspects.chain(locked.iter().map(|name| (name, Extent::AllRows))) {
-            let cause = if extent == Extent::AllRows { Cause::Unlogged } else { Cause::PartlyLogged };
-            catalog.note(name, &Change::new(extent, cause, place));
+            let [earlier, changed] = [&before, &now].map(|it| it.changed.get(name).copied().unwrap_or_default());
+            if extent == Extent::AllRows {
+                catalog.note(name, &Change::new(extent, Cause::Unlogged, place));
+            } else if unlogged > 0 || earlier == 0 || changed > earlier * 2 {
+                // A table that changes steadily is left out, because its counts would not reveal a few missing rows.
+                let rows = (name != ACCOUNTS).then(|| now.expected_rows(&before, &writers, changed));
+                catalog.note(name, &Change { rows, ..Change::new(extent, Cause::PartlyLogged, place) });
+            }
         }
         if has_open {
             now.uncommitted = names;
         }
-        now.streak = before.streak.saturating_add(u8::from(extent.is_some()));
     }
     if now != before {
         // With a full /run, the same tables are only compared again.
@@ -276,13 +304,17 @@ mod tests {
 
     #[test]
     fn counters_of_3728bba6_keep_their_fields() {
+        // Its `streak` is no longer used.
         let old = r#"{"accounts":{"root":{"rows":10,"bytes":500,"open":2}},"tables":{"shop/orders":7},
-            "uncommitted":["shop/orders"],"void":5,"distrust":3,"streak":1}"#;
+            "uncommitted":["shop/orders"],"void":5,"distrust":3}"#;
         hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Counters>(old).unwrap()));
     }
 
     fn root(rows: u64, bytes: u64, open: u64) -> Counters {
-        Counters { accounts: [("root".to_owned(), Account { rows, bytes, open })].into(), ..Counters::default() }
+        Counters {
+            accounts: [("root".to_owned(), Account { rows, bytes, open, rollbacks: 0 })].into(),
+            ..Counters::default()
+        }
     }
 
     fn extent(before: &Counters, now: &Counters) -> Option<Extent> {
@@ -291,11 +323,21 @@ mod tests {
 
     #[test]
     fn rows_without_logged_bytes_make_the_changed_tables_suspect() {
-        let (before, steady) = (root(10, 500, 0), Counters { streak: STEADY_READINGS, ..root(10, 500, 0) });
-        assert_eq!(extent(&steady, &root(11, 500, 0)), Some(Extent::AllRows));
+        let before = root(10, 500, 0);
+        assert_eq!(extent(&before, &root(11, 500, 0)), Some(Extent::AllRows));
         assert_eq!(extent(&before, &root(1, 0, 0)), Some(Extent::AllRows));
         assert_eq!(extent(&before, &root(11, 700, 0)), Some(Extent::FirstRows));
-        assert_eq!(extent(&steady, &root(11, 700, 0)), None);
+    }
+
+    #[test]
+    fn standby_is_not_expected_to_have_rows_that_are_open_undone_or_of_other_accounts() {
+        let expected = |app, changed| {
+            let mut now = root(100, 700, 0);
+            now.accounts.insert("app".to_owned(), app);
+            now.expected_rows(&root(10, 500, 0), &["root".to_owned()], changed)
+        };
+        assert_eq!(expected(Account::default(), 500), 90);
+        assert_eq!(expected(Account { rollbacks: 2, open: 5, ..Account::default() }, 90), 65);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use crate::mariadb::clone::{self, Progress};
 use crate::mariadb::decide::Step;
 use crate::mariadb::instance::{Instance, LONG_TIMEOUT, Mark};
-use crate::mariadb::{launch, standby};
+use crate::mariadb::{launch, read_only, standby};
 use crate::shared::backoff::Backoff;
 use crate::shared::job::Job;
 use crate::shared::replica::ReplicaSetup;
@@ -149,6 +149,7 @@ fn perform(instance: &Instance, setup: &ReplicaSetup, step: Step, progress: &Pro
             standby::end_readers(instance, &mut session()?)?;
             hastmon_sys::program::sleep(standby::READER_GRACE);
         }
+        Step::EnforceReadOnly => read_only::enforce(&mut session()?, instance.line.user())?,
         Step::Detach => standby::detach(&mut session()?)?,
         Step::Attach(source) => standby::attach(instance, &mut session()?, setup, &source)?,
         Step::Reconnect { acknowledges } => standby::reconnect(&mut session()?, acknowledges)?,

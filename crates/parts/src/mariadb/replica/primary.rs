@@ -51,6 +51,8 @@ pub(super) struct Primary {
     acknowledgements: Unchanged<(bool, u64)>,
     stalled_for: Duration,
     surplus: Unchanged<bool>,
+    /// A replica outside hastmon acknowledges commits.
+    has_outsider: bool,
     /// The server's count of commits without an acknowledgement, while commits wait.
     unacknowledged: Option<u64>,
     exception_until: Duration,
@@ -79,6 +81,7 @@ impl Primary {
             acknowledgements: Unchanged::default(),
             stalled_for: Duration::ZERO,
             surplus: Unchanged::default(),
+            has_outsider: false,
             unacknowledged: None,
             exception_until: Duration::ZERO,
             synced: 0,
@@ -208,6 +211,9 @@ impl Primary {
             self.stalled_for >= STALL_LIMIT && seen.counter("clients") == 0 && (is_kept_out || !self.clones.is_empty());
         // After a timeout, the server stops waiting without changing the setting.
         let has_given_up = seen.waits && !seen.status.is_on("Rpl_semi_sync_master_status");
+        // Another replica's acknowledgement can complete a commit that the member lacks, so it must leave the set.
+        let has_surplus = seen.counter("clients") > 1;
+        self.has_outsider = self.surplus.age(has_surplus) > TIMEOUT && has_surplus;
         let report = self.leader.step(&Facts {
             now: now(),
             wait_for,
@@ -216,7 +222,7 @@ impl Primary {
             end: seen.applied.end(),
             synced: self.synced,
             waits: seen.waits,
-            acknowledgers: if has_given_up { 0 } else { seen.counter("clients") },
+            acknowledgers: if has_given_up || self.has_outsider { 0 } else { seen.counter("clients") },
             stalled_for: self.stalled_for,
         });
         self.links.publish(&self.leader.order);
@@ -263,11 +269,10 @@ impl Primary {
         if now() < self.exception_until {
             warn("kill", text);
         }
-        let has_surplus = seen.counter("clients") > 1;
-        if self.surplus.age(has_surplus) > TIMEOUT && has_surplus {
+        if self.has_outsider {
             warn(
                 "replica",
-                "a replica outside hastmon acknowledges commits, so a failover can lose them. Run there: \
+                "a replica outside hastmon acknowledges commits, so no standby is in sync. Run there: \
                 STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled=0; START SLAVE",
             );
         }

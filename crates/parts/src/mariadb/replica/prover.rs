@@ -8,7 +8,7 @@ use hastmon_sys::program::now;
 use crate::mariadb::client::Session;
 use crate::mariadb::compare::changed;
 use crate::mariadb::compare::round::Rounds;
-use crate::mariadb::instance::{Instance, Mark, TIMEOUT};
+use crate::mariadb::instance::{Instance, Mark};
 use crate::mariadb::link::{Downlinks, Statuses};
 use crate::mariadb::logs;
 use crate::mariadb::observe::Observation;
@@ -24,8 +24,6 @@ pub(super) struct Prover {
     pub(super) proofs: Proofs,
     session: Option<Session>,
     rounds: Rounds,
-    /// Until then, a confirmation may have been given for a planned move.
-    unsure_until: Duration,
     job: Option<Job<(Option<Session>, Outcome)>>,
     /// While a commit is overdue: the newest file of the binary log, and its size.
     log: Option<(String, u64)>,
@@ -39,7 +37,6 @@ impl Prover {
             proofs: Proofs::default(),
             session: None,
             rounds: Rounds::default(),
-            unsure_until: Duration::ZERO,
             job: None,
             log: None,
         }
@@ -64,9 +61,6 @@ impl Prover {
         (links, chosen): (&Downlinks, Option<&String>),
         is_moving: bool,
     ) {
-        if is_moving {
-            self.unsure_until = now() + TIMEOUT;
-        }
         let log =
             if self.proofs.is_overdue(now()) { self.instance.line.act(logs::newest).ok().flatten() } else { None };
         let has_grown = std::mem::replace(&mut self.log, log) != self.log;
@@ -95,8 +89,7 @@ impl Prover {
             }
             None => true,
         };
-        // For a planned move, the standby confirms a commit before it has read all of a large table.
-        let compared = if now() < self.unsure_until { 0 } else { self.rounds.last_named().min(proof.time) };
+        let compared = self.rounds.last_named().min(proof.time);
         if has_changes || compared > record.journal_compared {
             // A failure only causes a further comparison.
             let _ = changed::update_record(&self.instance, record.id, |record| {

@@ -1,5 +1,5 @@
 //! A standby's side of the test commits. It confirms one when it has read the row, and has compared every table that had
-//! changed by then. A planned move does not wait for the end of a large table.
+//! changed by then.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -26,9 +26,6 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 /// The row must be outdated after this many test commits in a row. A restored dump sets it back once.
 const MAX_MISSES: u8 = 3;
 
-/// A planned move waits this long for the reading of large tables. The former primary then compares them, and keeps its data
-/// if they differ.
-const MOVE_WAIT: Duration = Duration::from_secs(4);
 /// The time between two checks that fail.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -50,7 +47,6 @@ pub(super) struct Verifier {
     is_unfinished: bool,
     /// `Record::has_crashed`, once it is known.
     has_crashed: Option<bool>,
-    moving_since: Option<Duration>,
     /// The commit that is checked next or now, and the last one for which a check has begun.
     awaited: Option<Proof>,
     last_begun: Option<Proof>,
@@ -75,7 +71,6 @@ impl Verifier {
             progress: Arc::default(),
             rounds: Rounds::default(),
             is_unfinished: false,
-            moving_since: None,
             has_crashed: None,
             awaited: None,
             last_begun: None,
@@ -90,7 +85,6 @@ impl Verifier {
 
     pub(super) fn step(&mut self, instance: &Instance, order: Option<&Order>, seen: &Observation) {
         let is_moving = order.is_some_and(|order| order.is_moving);
-        self.moving_since = is_moving.then(|| self.moving_since.unwrap_or_else(now));
         self.collect(Duration::ZERO);
         if self.has_crashed != Some(false) {
             self.has_crashed = instance.record().ok().map(|record| record.has_crashed);
@@ -144,12 +138,7 @@ impl Verifier {
         let time = self.last_begun.map_or(0, |proof| proof.time);
         match checked {
             Checked::Compared(Compared::Equal) => (self.confirmed, self.misses) = (time, 0),
-            Checked::Compared(Compared::Unfinished) => {
-                self.misses = 0;
-                if self.moving_since.is_some_and(|since| now() >= since + MOVE_WAIT) {
-                    self.confirmed = time;
-                }
-            }
+            Checked::Compared(Compared::Unfinished) => self.misses = 0,
             Checked::Compared(Compared::Different(damage)) => self.damage = Some(damage),
             // Only a new test commit counts as a miss.
             Checked::OutdatedRow if self.missed.replace(time) == Some(time) => {}
@@ -171,9 +160,9 @@ impl Verifier {
         self.unconfirmed_since.filter(|since| progress.is_suspect || now() >= *since + WARN_AFTER)?;
         Some(match (&self.error, &progress.table) {
             (Some(why), _) => format!("its tables cannot be compared with the primary's: {why}"),
-            (None, Some((table, why))) => format!(
-                "{table} {why}, and is being compared with the primary's; until then, a move or failover may serve other values"
-            ),
+            (None, Some((table, why))) => {
+                format!("{table} {why}, and is being compared with the primary's; a move waits for that")
+            }
             (None, None) => "its server has not answered a check of the primary's test commit".to_owned(),
         })
     }
