@@ -358,6 +358,24 @@ mod slow {
     }
 
     #[test]
+    fn no_standby_is_in_sync_while_another_replica_acknowledges() {
+        let Some(mut cluster) = Cluster::running(3) else { return };
+        cluster.nodes[A].sql("CREATE USER feed; GRANT REPLICATION SLAVE ON *.* TO feed");
+        cluster.catch_up(C);
+        cluster.nodes[C].end_helper();
+        cluster.nodes[C].sql(
+            "STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = 1; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', \
+             MASTER_PORT = 3310, MASTER_USER = 'feed', MASTER_PASSWORD = '', MASTER_USE_GTID = slave_pos; START SLAVE",
+        );
+        let has_no_follower = |node: &Node| node.report.leader.as_ref().is_some_and(|it| it.followers.is_empty());
+        cluster.until(A, |node| node.says("a replica outside hastmon") && has_no_follower(node));
+        cluster.set_waiting(&[]);
+        assert!(has_no_follower(&cluster.nodes[A]));
+        cluster.nodes[C].sql("STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = 0; START SLAVE");
+        cluster.join(B);
+    }
+
+    #[test]
     fn only_the_member_acknowledges_among_three_nodes() {
         let Some(mut cluster) = Cluster::running(3) else { return };
         cluster.catch_up(C);
