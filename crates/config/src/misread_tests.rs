@@ -133,3 +133,13 @@ fn a_file_of_the_first_release_may_name_hosts_like_later_parameters() {
         assert_eq!(friends(mistake), None, "{mistake}");
     }
 }
+
+#[test]
+fn host_on_a_line_of_its_own_may_look_like_a_misspelt_keyword() {
+    let remotes = |line: &str| {
+        let text = alloc::format!("resource r {{\nexec /r\non a {{\nremote b\n{line}\n}}\n}}\n");
+        let config = crate::load(&text, &crate::NodeName::new("a").unwrap()).config;
+        config.map(|config| config.resources[0].remotes.len())
+    };
+    assert_eq!([remotes("hemore"), remotes("priorty 5")], [Some(2), None]);
+}

@@ -662,6 +662,8 @@ impl<'t> Parser<'t, '_> {
         }
         // A contextual keyword alone on a line may be a host name in a list.
         let is_keyword = self.next_keyword().is_some_and(|keyword| !(keyword.is_contextual && self.next_is_alone()));
+        // A misspelt keyword has its value beside it.
+        let is_listed_host = matches!(parameter.kind, ValueKind::Addresses { .. }) && self.next_is_alone();
         let next = self.tokens.peek()?;
         let word = raw(self.text, next);
         match next.kind {
@@ -671,6 +673,7 @@ impl<'t> Parser<'t, '_> {
             Lexeme::Word if is_keyword => None,
             Lexeme::Word
                 if next.first_on_line
+                    && !is_listed_host
                     && word.len() > 3
                     && looks_like_keyword(word)
                     && params::suggest(word, scope).is_some() =>
