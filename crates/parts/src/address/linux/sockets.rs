@@ -1,6 +1,7 @@
 //! Lists the TCP connections of this host: its sockets, as ss(8) does, and those that it forwards to containers.
 //! Also closes sockets.
 
+use std::fs::read_to_string;
 use std::io;
 use std::net::SocketAddr;
 
@@ -76,6 +77,28 @@ pub fn counters() -> Option<Vec<String>> {
 
 /// Calls `found` with the address of each listening socket, and the number of connections that it has yet to accept.
 pub(in crate::address) fn visit_listeners(found: &mut dyn FnMut(SocketAddr, u32)) -> io::Result<()> {
+    // Some kernels lack sock_diag. The tables in /proc are slower to read.
+    ask_for_listeners(found).or_else(|_| read_listeners(found))
+}
+
+fn read_listeners(found: &mut dyn FnMut(SocketAddr, u32)) -> io::Result<()> {
+    // A host without IPv6 has no second table.
+    let tables = read_to_string("/proc/net/tcp")? + &read_to_string("/proc/net/tcp6").unwrap_or_default();
+    tables.lines().filter_map(listener_in).for_each(|(local, waiting)| found(local, waiting));
+    Ok(())
+}
+
+/// Reads a line such as `0: 0100007F:1538 00000000:0000 0A 00000000:00000002`. An address has words in the host's order.
+fn listener_in(line: &str) -> Option<(SocketAddr, u32)> {
+    let fields: Vec<&str> = line.split([' ', ':']).filter(|field| !field.is_empty()).collect();
+    let [_, ip, port, _, _, "0A", _, waiting, ..] = fields[..] else { return None };
+    let number = |digits: &str| u32::from_str_radix(digits, 16).ok();
+    let words = (0..ip.len()).step_by(8).map(|at| Some(number(ip.get(at..at + 8)?)?.to_ne_bytes()));
+    let port = u16::from_str_radix(port, 16).ok()?.to_be_bytes();
+    end(&words.collect::<Option<Vec<_>>>()?.concat(), &port).zip(number(waiting))
+}
+
+fn ask_for_listeners(found: &mut dyn FnMut(SocketAddr, u32)) -> io::Result<()> {
     for family in [AF_INET, AF_INET6] {
         dump_sockets(family, LISTENING, &mut |_, message| {
             let queue = message.get(QUEUE_OFFSET..).and_then(<[u8]>::first_chunk);
@@ -162,5 +185,25 @@ fn attribute(mut bytes: &[u8], kind: u16) -> Option<&[u8]> {
             return Some(value);
         }
         bytes = bytes.get(length.next_multiple_of(4)..)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn listeners_are_found_without_sock_diag() {
+        let listener = TcpListener::bind("127.0.0.2:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let _client = TcpStream::connect(address).unwrap();
+        let mut found = Vec::new();
+        read_listeners(&mut |local, waiting| found.extend((local == address).then_some(waiting))).unwrap();
+        assert_eq!(found, [1]);
+        let any =
+            "0: 00000000000000000000000000000000:1538 00000000000000000000000000000000:0000 0A 00000000:00000000 00";
+        assert_eq!(listener_in(any), Some(("[::]:5432".parse().unwrap(), 0)));
     }
 }

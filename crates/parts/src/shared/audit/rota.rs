@@ -17,6 +17,8 @@ const REPEATED_WHEN_IDLE: usize = 2;
 /// While the server's settings and files stay the same, one database is tried in this many rounds. Each login forks.
 /// The server gets no other login, so this is also how soon it is seen to refuse them.
 const IDLE_DATABASE_ROUNDS: u64 = 2;
+/// More databases are tried in each round if one would otherwise wait for more rounds than this, which take 2 minutes.
+const LONGEST_WAIT_ROUNDS: usize = 24;
 /// A subject that could not be tested rests for this many rounds, because each refused login is logged.
 const REST_ROUNDS: u64 = 12;
 
@@ -75,10 +77,12 @@ impl Rota {
         others.sort_unstable();
         let outdated = others.iter().take_while(|(round, _)| *round < self.state.1).count();
         let least = match check {
-            Check::Database => usize::from(self.round.is_multiple_of(IDLE_DATABASE_ROUNDS)),
+            Check::Database => {
+                usize::from(self.round.is_multiple_of(IDLE_DATABASE_ROUNDS)) + subjects.len() / LONGEST_WAIT_ROUNDS
+            }
             _ => REPEATED_WHEN_IDLE,
         };
-        others.truncate(outdated.clamp(least, REPEATED));
+        others.truncate(outdated.max(least).min(REPEATED));
         let (until, mut missing) = (now() + ROUND_TIME, new.len());
         let chosen = failing.into_iter().take(Audit::MAX_FINDINGS).chain(new).chain(others);
         for (_, name) in chosen.take_while(|_| now() < until) {
@@ -123,8 +127,11 @@ mod tests {
         subjects.insert("500".into(), "changed".into());
         assert_eq!([round(&subjects, "500").1, round(&subjects, "500").1, round(&subjects, "").1], [1, 1, 0]);
         is_busy.set(false);
-        let counts: Vec<_> = (0..200).map(|_| round(&subjects, "").0.len()).collect();
-        assert_eq!([counts[0], counts[1000 / REPEATED - 1]], [REPEATED, REPEATED]);
-        assert_eq!(counts[188..].iter().sum::<usize>(), 6, "logins in an idle minute");
+        for (count, logins) in [(100, 54), (5, 6)] {
+            subjects.retain(|name, _| name.parse::<usize>().unwrap() < count);
+            let rounds: Vec<_> = (0..200).map(|_| round(&subjects, "").0).collect();
+            assert_eq!(rounds[188..].iter().map(BTreeSet::len).sum::<usize>(), logins, "logins in an idle minute");
+            assert_eq!(rounds[200 - LONGEST_WAIT_ROUNDS..].iter().flatten().collect::<BTreeSet<_>>().len(), count);
+        }
     }
 }
