@@ -207,6 +207,11 @@ impl Worker {
         self.runner.epoch
     }
 
+    /// Whether the resource runs under a lease, as it does unless the daemon has `--legacy-peers`.
+    pub const fn uses_lease(&self) -> bool {
+        self.setup.uses_lease
+    }
+
     /// The current configuration of the resource.
     pub fn resource(&self) -> &Resource {
         &self.setup.resource
@@ -370,8 +375,8 @@ impl Worker {
                 RunnerStep::Hook(HookAction::Slow(hook, running_for)) => {
                     self.event(Event::HookSlow { hook, running_for })
                 }
-                // Only a script knows what it has started.
-                RunnerStep::CutOff(_) if matches!(self.resource().exec, Program::Script(_)) => {}
+                // Without a lease, only a script knows what it has started.
+                RunnerStep::CutOff(_) if matches!(self.resource().exec, Program::Script(_)) && !self.uses_lease() => {}
                 RunnerStep::CutOff(how) => self.out.push(Action::CutOff(how)),
                 RunnerStep::Hook(HookAction::Dropped(hook)) => self.event(Event::HookDropped(hook)),
                 RunnerStep::Hook(HookAction::Finished(finished)) => {

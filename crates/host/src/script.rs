@@ -14,6 +14,7 @@ use std::time::Duration;
 use hastmon_core::config::Program;
 use hastmon_core::hooks::Exit;
 use hastmon_core::types::Role;
+use hastmon_parts::script_group::ScriptGroup;
 use rustix::process::Pid;
 use tokio::process::{Child, Command};
 
@@ -26,6 +27,21 @@ use crate::helper::parts;
 /// # Errors
 /// Fails if the resource has parts and this program's executable cannot be found.
 pub fn prepare(
+    program: (&Program, &str, bool),
+    node: &str,
+    role: Role,
+    event: (&str, Duration),
+    reason: &str,
+) -> io::Result<Command> {
+    prepare_in(None, program, node, role, event, reason)
+}
+
+/// Like [`prepare`], for a run whose scripts start their processes in this group.
+///
+/// # Errors
+/// Fails if this program's executable is needed and cannot be found.
+pub fn prepare_in(
+    group: Option<&ScriptGroup>,
     (exec, name, inherit_locale): (&Program, &str, bool),
     node: &str,
     role: Role,
@@ -37,6 +53,7 @@ pub fn prepare(
     let mut command = match exec {
         // The script of a detached resource must not stop it.
         Program::Script(_) if is_hook_of_detached => parts::command(&[])?.into(),
+        Program::Script(path) if group.is_some() => parts::script_in_group(path)?.into(),
         Program::Script(path) => Command::new(path),
         Program::Parts(parts) => parts::command(parts)?.into(),
     };
@@ -47,6 +64,7 @@ pub fn prepare(
         .env("HASTMON_EVENT", event)
         .env("HASTMON_REASON", reason)
         .envs(locale(inherit_locale))
+        .envs(group.map(|group| (ScriptGroup::REQUEST, &group.0)))
         .env(parts::TIMEOUT, limit.as_secs_f64().to_string())
         .stdin(Stdio::null())
         .process_group(0);

@@ -8,6 +8,7 @@ use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::shared::script_group::{ScriptGroup, start_in};
 use crate::{PARTS_VARIABLE, Part, PartState};
 
 /// The mode bits for execute permission.
@@ -25,6 +26,7 @@ pub struct Script {
     supports_kill: bool,
     start_event: &'static str,
     stop_event: &'static str,
+    group: Option<ScriptGroup>,
     /// Whether a signal ended the last call, or a program in it.
     was_killed: AtomicBool,
 }
@@ -40,6 +42,7 @@ impl Script {
             supports_kill: true,
             start_event: "start",
             stop_event: "stop",
+            group: None,
             was_killed: AtomicBool::new(false),
         }
     }
@@ -59,9 +62,16 @@ impl Script {
         self
     }
 
+    /// Sets the group for the processes that the script starts.
+    #[must_use]
+    pub fn in_group(self, group: Option<ScriptGroup>) -> Self {
+        Self { group, ..self }
+    }
+
     /// Runs the script. It inherits this process's stdout and stderr.
     fn run(&self, event: &str) -> io::Result<ExitStatus> {
-        let status = self.command(event).status()?;
+        let group = self.group.as_ref().filter(|_| event == self.start_event);
+        let status = start_in(group, |mark| self.command(event).envs(mark.iter().copied()).status())?;
         self.was_killed.store(status.signal().or_else(|| signal_of_child(status)).is_some(), Ordering::Relaxed);
         Ok(status)
     }

@@ -28,7 +28,8 @@ pub use hastmon_sys::program::PARTS_VARIABLE;
 #[cfg(target_os = "linux")]
 pub use shared::pidfile;
 pub use shared::{
-    channel, detached, disk, ending, footprint, journal, lockout, pgbouncer, plugin, replica, sequence, volume, watch,
+    channel, detached, disk, ending, footprint, journal, lockout, pgbouncer, plugin, replica, script_group, sequence,
+    volume, watch,
 };
 
 /// The implementation of a built-in replicated part; `None` for any other part.

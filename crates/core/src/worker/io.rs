@@ -47,14 +47,14 @@ pub enum CutOff {
     Addresses,
     /// The servers that `kill` would only send SIGKILL.
     AsKill,
-    /// All servers, including those that the hook would end more gently. The hook is late.
+    /// All servers, including those that the hook would end more gently, and the processes of scripts. The hook is late.
     Everything,
 }
 
 /// An action that the worker's process must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// End the built-in parts directly, before any other action of this step.
+    /// End the resource directly, before any other action of this step.
     CutOff(CutOff),
     /// Start the script, and report its exit with [`Input::HookExited`].
     RunHook(HookRun),

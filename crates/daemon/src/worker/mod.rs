@@ -11,6 +11,7 @@ mod predecessor;
 mod script;
 mod sigterm;
 mod sleep;
+mod started;
 mod to_daemon;
 mod watchdog_deadline;
 
@@ -45,6 +46,7 @@ use self::predecessor::wait_for_predecessor;
 use self::script::HookProcesses;
 use self::sigterm::Sigterm;
 use self::sleep::Sleeper;
+use self::started::Started;
 use self::to_daemon::{DaemonChannel, Received};
 use self::watchdog_deadline::PromiseSender;
 use crate::ipc::adoption_socket::AdoptionSocket;
@@ -172,6 +174,7 @@ async fn begin(daemon: OwnedFd) -> io::Result<Option<Box<WorkerShell>>> {
             worker_setup.role,
             run_file,
             Rc::clone(&aborted),
+            Started::of(&worker, &worker_setup.node, &setup.lock),
             starter,
         ),
         promises: PromiseSender::new(setup.feeder, &worker),
@@ -237,13 +240,14 @@ fn open_run_file(path: &Path, resource: &str) -> Option<HookRunFile> {
         .ok()
 }
 
-/// Ends the built-in parts in this process, which gets the daemon's priority for the rest of its life.
+/// Ends the resource in this process, which gets the daemon's priority for the rest of its life.
 #[inline(never)]
-fn cut_off(worker: &Worker, node: &str, how: CutOff) {
+fn cut_off(worker: &Worker, node: &str, started: Option<&Started>, how: CutOff) {
     let resource = worker.resource();
     // The daemon has already logged a missing permission.
     let _ = realtime::raise_priority();
     parts::cut_off(&resource.exec, node, &resource.name, how);
+    started.inspect(|started| started.cut_off(how));
 }
 
 /// Accepts the next connection on the adoption socket, which is open only while there is no daemon.
@@ -391,7 +395,7 @@ impl WorkerShell {
         // Everything else may have to wait for a disk.
         let cut_offs =
             actions.iter().filter_map(|action| if let Action::CutOff(how) = action { Some(*how) } else { None });
-        cut_offs.max().into_iter().for_each(|how| cut_off(worker, &self.node, how));
+        cut_offs.max().into_iter().for_each(|how| cut_off(worker, &self.node, self.scripts.started.as_deref(), how));
         self.files.save_state(worker);
         let resource = worker.resource();
         for action in actions {

@@ -19,7 +19,7 @@ use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{heap, process, reboot, thread};
 use hastmon_host::script::fence;
 use hastmon_host::script::output::HookOutput;
-use hastmon_host::script::{exit_of_wait, group_of, prepare, why_not_started};
+use hastmon_host::script::{exit_of_wait, group_of, prepare_in, why_not_started};
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use super::InputSender;
 use super::aborted_start::AbortedStarts;
 use super::orphan::{HookRunFile, MARK};
+use super::started::Started;
 
 /// The maximum number of outputs read at once. Leftover processes keep an output open after the hook ends, such as each
 /// service that `start` leaves. A script that leaves one at every run would otherwise use up all descriptors.
@@ -45,6 +46,7 @@ pub(super) struct HookProcesses {
     role: Role,
     run_file: Option<Rc<HookRunFile>>,
     aborted_starts: Rc<AbortedStarts>,
+    pub(super) started: Option<Rc<Started>>,
     /// Starts the processes; `None` if the host had no room for that thread.
     starter: Option<Rc<Starter>>,
     running: Running,
@@ -111,6 +113,7 @@ impl HookProcesses {
         role: Role,
         run_file: Option<Rc<HookRunFile>>,
         aborted: Rc<AbortedStarts>,
+        started: Option<Started>,
         starter: Option<Starter>,
     ) -> Self {
         Self {
@@ -119,6 +122,7 @@ impl HookProcesses {
             role,
             run_file,
             aborted_starts: aborted,
+            started: started.map(Rc::new),
             starter: starter.map(Rc::new),
             running: Rc::default(),
             outputs: Rc::default(),
@@ -151,7 +155,7 @@ impl HookProcesses {
         };
         let (exec, name, hook) = (resource.exec.clone(), resource.name.clone(), call.hook);
         let (to_loop, running, run_file) = (self.to_loop.clone(), Rc::clone(&self.running), self.run_file.clone());
-        let aborted = Rc::clone(&self.aborted_starts);
+        let (aborted, left) = (Rc::clone(&self.aborted_starts), self.started.clone());
         spawn_local(async move {
             let started = async { begun?.child().await }.await;
             if let Ok(child) = &started {
@@ -169,6 +173,9 @@ impl HookProcesses {
                 start.into_iter().for_each(|mark| aborted.note_started(mark));
             }
             let exit = aborted.check(hook, exit, last_signal).await;
+            if let (Some(left), true, Exit::Code(0)) = (left, hook.is_stop(), &exit) {
+                left.on_stopped().await;
+            }
             let is_denied = running.borrow_mut().remove(&id).is_some_and(|group| group.is_denied);
             run_file.inspect(|run_file| run_file.end(id));
             // The main loop ends only with the process.
@@ -248,7 +255,8 @@ impl HookProcesses {
     fn command(&self, worker: &Worker, call: &HookRun, mark: Option<&str>) -> io::Result<(Command, Option<OwnedFd>)> {
         let (resource, limit) = (worker.resource(), worker.hook_timeout(call.hook));
         let (output, writer) = self.output(resource)?;
-        let mut command = prepare(
+        let mut command = prepare_in(
+            self.started.as_deref().filter(|_| call.hook == Hook::Start).map(Started::begin),
             (&resource.exec, &resource.name, resource.inherit_locale),
             &self.node,
             self.role,

@@ -19,6 +19,8 @@ mod operator;
 mod paused;
 mod peers;
 mod released;
+#[cfg(target_os = "linux")]
+mod started;
 mod steady;
 mod takeover;
 #[cfg(target_os = "linux")]

@@ -6,6 +6,7 @@ pub mod check;
 mod options;
 mod order;
 pub mod restart;
+pub mod scripts;
 mod stopping;
 
 use std::io;
@@ -26,6 +27,7 @@ use hastmon_parts::footprint::Footprint;
 use hastmon_parts::journal::Journal;
 use hastmon_parts::ocf::Pace;
 use hastmon_parts::process::{self, Owner};
+use hastmon_parts::script_group::ScriptGroup;
 use hastmon_parts::sequence::{self, Named};
 use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState, plugin_of};
 use sha2::{Digest as _, Sha256};
@@ -49,11 +51,14 @@ const TIMEOUT_PERCENT: u32 = 90;
 
 /// A pseudo-event: replace this process with the program named by the other arguments.
 const LAUNCH: &str = "launch";
+/// A pseudo-event: the same for a script, which first enters its [`ScriptGroup`].
+const ENTER: &str = "enter";
 /// The exit code if the program cannot be launched, as in a shell.
 const NOT_LAUNCHED: u8 = 127;
 /// The variables that concern only the hook run, and are removed for a launched program. Its messages may be in any
 /// language.
-const HOOK_VARIABLES: [&str; 5] = [PARTS_VARIABLE, TIMEOUT, "HASTMON_EVENT", "HASTMON_REASON", "LC_ALL"];
+const HOOK_VARIABLES: [&str; 6] =
+    [PARTS_VARIABLE, ScriptGroup::REQUEST, TIMEOUT, "HASTMON_EVENT", "HASTMON_REASON", "LC_ALL"];
 
 /// The event that checks whether the parts could work on this node. Scripts never receive it.
 pub const CHECK: &str = "check";
@@ -80,6 +85,13 @@ pub fn command(parts: &[Part]) -> io::Result<Command> {
     Ok(command)
 }
 
+/// The command that runs a script within the requested [`ScriptGroup`].
+pub(crate) fn script_in_group(path: &str) -> io::Result<Command> {
+    let mut command = Command::new(self_program()?);
+    command.arg0(TITLE).args([ENTER, path]);
+    Ok(command)
+}
+
 /// The command that launches a program of a resource.
 pub fn launcher() -> io::Result<Command> {
     let mut command = Command::new(self_program()?);
@@ -93,8 +105,8 @@ pub fn launcher() -> io::Result<Command> {
 pub fn main() -> ExitCode {
     title::set_short_name();
     let mut args = std::env::args().skip(1).peekable();
-    if args.next_if(|arg| arg == LAUNCH).is_some() {
-        eprintln!("hastmon: {}", process::launch(args));
+    if let Some(event) = args.next_if(|arg| arg == LAUNCH || arg == ENTER) {
+        eprintln!("hastmon: {}", if event == LAUNCH { process::launch(args) } else { scripts::enter(args) });
         return ExitCode::from(NOT_LAUNCHED);
     }
     let parts = std::env::var(PARTS_VARIABLE).ok().and_then(|text| serde_json::from_str::<Vec<Part>>(&text).ok());
@@ -196,7 +208,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
     let resource = args.first().cloned().unwrap_or_default();
     let (mut programs, mut agents) = (0, 0);
     let mut mount_points = Vec::new();
-    let mut part = |part: &Part| -> Result<Box<dyn hastmon_parts::Part>, String> {
+    let mut part = |part: &Part, group| -> Result<Box<dyn hastmon_parts::Part>, String> {
         Ok(match part.clone() {
             Part::Optional(_) => return Err("a part has the word optional twice".into()),
             Part::Address { address, prefix, interface, label } => {
@@ -219,6 +231,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 Box::new(
                     hastmon_parts::ocf::Ocf::new(agent, parameters, &resource, agents)?
                         .with_pace(pace)
+                        .in_group(group)
                         .with_planned_stop(options.is_planned),
                 )
             }
@@ -231,7 +244,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 plugin_of(part).ok_or("the part does not replicate")?.hooks(&resource, node, launcher)?
             }
             Part::Exec(path) | Part::ReplicatedExec(path) => {
-                let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started);
+                let script = hastmon_parts::exec::Script::new(path, args.to_vec(), why_not_started).in_group(group);
                 let script = if part.is_replicated() { script.replicating() } else { script };
                 Box::new(script.with_kill_support(options.defaults.kill.is_none()))
             }
@@ -242,7 +255,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
         let journal = one.properties().needs_journal.then(|| Journal::new(&resource, node, &journal_key(at, &name)));
         Ok(Named {
             name,
-            part: part(one.plain())?,
+            part: part(one.plain(), scripts::group_at(parts, at))?,
             journal: journal.unwrap_or_default(),
             is_optional: one.is_optional(),
         })

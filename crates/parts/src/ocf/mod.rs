@@ -14,6 +14,7 @@ use std::time::Duration;
 use hastmon_sys::program::{PATH, RunOutput, last_lines, now, run};
 use hastmon_sys::sync::lock;
 
+use crate::shared::script_group::{ScriptGroup, start_in};
 use crate::{Part, PartState};
 
 use metadata::Metadata;
@@ -70,6 +71,7 @@ pub struct Ocf {
     parameters: Vec<(String, String)>,
     instance: String,
     pace: Option<Pace>,
+    group: Option<ScriptGroup>,
     /// The agent's metadata, cached because some agents take a second to print it.
     metadata: OnceLock<Result<Metadata, String>>,
     /// The exit code and the error of `validate-all`, once it was run. `None` inside: it passed.
@@ -118,6 +120,7 @@ impl Ocf {
             parameters,
             instance: instance(resource, number),
             pace: None,
+            group: None,
             metadata: OnceLock::new(),
             validation: OnceLock::new(),
             is_stop_planned: false,
@@ -137,6 +140,12 @@ impl Ocf {
     #[must_use]
     pub fn with_pace(self, pace: Option<Pace>) -> Self {
         Self { pace, ..self }
+    }
+
+    /// Sets the group for the processes that the agent starts.
+    #[must_use]
+    pub fn in_group(self, group: Option<ScriptGroup>) -> Self {
+        Self { group, ..self }
     }
 
     /// Runs `start` or `stop`. No result of a monitor before or during the action is reused.
@@ -338,7 +347,7 @@ impl Part for Ocf {
 
     /// The OCF standard requires `start` to be idempotent and to return only when the service works.
     fn start(&self) -> Result<(), String> {
-        let result = self.change_state("start", &[], None)?;
+        let result = start_in(self.group.as_ref(), |mark| self.change_state("start", mark, None))?;
         if result.succeeded() { Ok(()) } else { Err(self.failure("start", &result)) }
     }
 

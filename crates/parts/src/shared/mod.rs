@@ -26,6 +26,7 @@ pub mod pidfile;
 pub mod plugin;
 pub mod replica;
 pub(crate) mod role_signal;
+pub mod script_group;
 pub mod sequence;
 pub(crate) mod unchanged;
 pub mod volume;

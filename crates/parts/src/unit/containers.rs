@@ -15,12 +15,14 @@ use rustix::fs::{Mode, OFlags};
 use super::command::now;
 use super::environment::{self, Environment};
 use super::family::{UnitFamily, UnitProperties};
-use crate::shared::container::{self, Call, Kind};
+use crate::shared::container::{self, Call, Container, Kind, groups};
 
 /// Prefix of the recorded lines that hold the properties of a unit.
 const PROPERTY: &str = "container ";
 /// A noted line: the engine has answered a query during this run, so it may have started containers.
 pub(super) const ENGINE_WORKS: &str = "engine works";
+/// A property of the record: the IDs of the unit's containers, by which their control groups are found.
+const IDS: &str = "ContainerIds";
 /// The properties with commands that may end containers.
 const STOPS: [&str; 2] = ["ExecStop", "ExecStopPost"];
 /// Errors of engines that mean that a container does not run.
@@ -72,11 +74,34 @@ impl Containers {
         self.0.iter().flat_map(UnitProperties::lines).map(|line| format!("{PROPERTY}{line}")).collect()
     }
 
-    /// Adds a later record. It replaces what is known of the same units.
-    pub(super) fn and(mut self, later: Self) -> Self {
+    /// Adds a later record. It replaces what is known of the same units, but keeps the IDs unless it has any.
+    pub(super) fn and(mut self, mut later: Self) -> Self {
+        for new in later.0.iter_mut().filter(|new| new.get(IDS).is_empty()) {
+            let old = self.0.iter().find(|old| old.id() == new.id());
+            new.set(IDS, old.map_or("", |old| old.get(IDS)));
+        }
         self.0.retain(|old| later.0.iter().all(|new| old.id() != new.id()));
         self.0.extend(later.0);
         self
+    }
+
+    /// Adds the IDs of the running containers. The engine is asked only if one of those that are `noted` is gone.
+    pub(super) fn with_ids(mut self, noted: &[String], path: &OsStr, until: Duration) -> Self {
+        let noted = Self::parse(noted);
+        for unit in &mut self.0 {
+            let known = noted.0.iter().find(|old| old.id() == unit.id()).map(ids_of).unwrap_or_default();
+            unit.set(IDS, &known.join(" "));
+            if known.is_empty() || groups::of(&known).len() < known.len() {
+                let running = survey::of_unit(unit, path, until).into_iter().filter(Container::is_alive);
+                unit.set(IDS, &running.map(|container| container.id).collect::<Vec<_>>().join(" "));
+            }
+        }
+        self
+    }
+
+    /// Kills the recorded containers without their engine, and does not wait.
+    pub(super) fn cut_off(&self) {
+        groups::kill(&self.0.iter().flat_map(ids_of).collect::<Vec<_>>());
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -107,7 +132,7 @@ impl Containers {
     /// Ends all of them at once. A failure for one unit does not spare the containers of the next.
     pub(super) fn end(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
         let results: Vec<_> = self.engines(path, ending, until).map(|engine| engine?.end(ending)).collect();
-        results.into_iter().collect()
+        results.into_iter().collect::<Result<(), _>>().inspect_err(|_| self.cut_off())
     }
 
     /// A missing user or environment file is no error for a unit that has never started: it is the reason.
@@ -120,6 +145,10 @@ impl Containers {
         let all = self.0.iter().map(move |unit| Engine::of(unit, path, until));
         all.filter(move |engine| engine.is_ok() || ending != Ending::NeverStarted || now() >= until)
     }
+}
+
+fn ids_of(unit: &UnitProperties) -> Vec<String> {
+    unit.get(IDS).split_whitespace().map(str::to_owned).collect()
 }
 
 /// The client by which a unit starts a container, if the unit has no command that ends it.

@@ -342,12 +342,13 @@ impl Part for Systemd {
     /// `kill` then depends on systemd. So this waits until `kill` is late.
     fn cut_off(&self, is_late: bool) {
         let Some(guard) = self.guard().ok().filter(|_| is_late) else { return };
-        let groups = guard.groups();
+        let (groups, containers) = (guard.groups(), recorded_containers(&guard));
         if !groups.is_empty() {
-            guard.set_pending_cleanup(&recorded_containers(&guard).lines());
+            guard.set_pending_cleanup(&containers.lines());
             let _ = guard.forbid();
             groups.iter().for_each(|group| control_group::kill_all_of(group));
         }
+        containers.cut_off();
     }
 
     /// Also saves the run state. If systemd has restarted a crashed unit since the last check, that is reported once.
@@ -540,7 +541,8 @@ impl Systemd {
 
     /// The run state to save for a running family.
     fn notes(&self, family: &UnitFamily, guard: &UnitGuard) -> Vec<String> {
-        let containers = Containers::of(family).notes(&guard.run_state(), &self.path, now() + ENGINE_TIMEOUT);
+        let (noted, until) = (guard.run_state(), now() + ENGINE_TIMEOUT);
+        let containers = Containers::of(family).with_ids(&noted, &self.path, until).notes(&noted, &self.path, until);
         [family.run_state(), restarts::failures(family, guard), containers, super::footprint::last_change(family)]
             .concat()
     }

@@ -51,7 +51,11 @@ pub(in super::super) fn any_runs(family: &UnitFamily, path: &OsStr, until: Durat
 
 /// The containers that the engine describes, also those that stay in the control group of their unit.
 pub(in super::super) fn containers(family: &UnitFamily, path: &OsStr, until: Duration) -> Vec<Container> {
-    family.all().filter_map(|unit| engine_of(unit, path, until)).flat_map(|engine| list(&engine)).collect()
+    family.all().flat_map(|unit| of_unit(unit, path, until)).collect()
+}
+
+pub(super) fn of_unit(unit: &UnitProperties, path: &OsStr, until: Duration) -> Vec<Container> {
+    engine_of(unit, path, until).as_ref().map(list).unwrap_or_default()
 }
 
 /// Warns of a container that its engine starts at boot.

@@ -98,3 +98,27 @@ fn containers_of_others_and_those_inside_the_unit_are_left_alone() {
     assert!(containers("", "/usr/sbin/nginx", "docker kill -s HUP web").is_empty());
     assert!(containers("", "podman run --cgroups=split --name web nginx", "podman rm -f web").is_empty());
 }
+
+#[test]
+fn container_whose_engine_fails_is_killed_through_its_control_group() {
+    let id = format!("{:064x}", std::process::id());
+    let group = std::path::Path::new("/sys/fs/cgroup");
+    let root = [group.to_owned(), group.join("systemd")].into_iter().find(|root| root.join("cgroup.procs").exists());
+    let Some(group) =
+        root.map(|root| root.join(format!("docker-{id}.scope"))).filter(|it| std::fs::create_dir(it).is_ok())
+    else {
+        // The quick tier must pass without root.
+        return eprintln!("not tested: no control group can be created");
+    };
+    let mut process = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+    std::fs::write(group.join("cgroup.procs"), process.id().to_string()).unwrap();
+    let (engine, unit) = (engine(), || containers("", "docker run --name web nginx", "docker stop web"));
+    engine.put("error", "the engine is busy");
+    let noted = [unit().lines(), vec![format!("{PROPERTY}{IDS}={id}")]].concat();
+    // The ID outlasts a check at which the engine fails, and the fresh record of a stop.
+    let recorded = Containers::parse(&unit().with_ids(&noted, &engine.path(), now()).lines()).and(unit());
+    assert!(end(&engine, &recorded, Ending::Killed).is_err());
+    let status = process.wait().unwrap();
+    std::fs::remove_dir(group).unwrap();
+    assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(9));
+}
