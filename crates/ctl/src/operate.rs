@@ -144,11 +144,27 @@ pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>, yes: bool
     let reply = forward::switchover(control, name, to)?;
     print(&steps_text(&reply.steps))?;
     reply.outcome.map_err(ControlError::Refused)?;
-    match before.map_or(Ok(()), |before| verdict::of_primary(control, name, &before)) {
+    let checked = before.map_or(Ok(()), |before| verdict::of_primary(control, name, &before));
+    match checked.and_then(|()| check_steady(control, name)) {
         Ok(()) => Ok(sysexits::OK),
         Err(why) => Err(ControlError::Refused(format!(
             "{name} has moved, but {why}. Correct that, or move it back with: hastmonctl switchover {name}"
         ))),
+    }
+}
+
+/// Fails if the service has exited on its new primary. A stack counts as started while it retries such a container.
+fn check_steady(control: &Path, name: &str) -> Result<(), String> {
+    let Some(own) = detail_of(control, name) else { return Ok(()) };
+    let detail = match remote_holder(&own) {
+        Some(node) => forward::status_on(control, node, name).ok().and_then(|mut all| all.pop()?.outcome.ok()?.detail),
+        None => Some(own),
+    };
+    match detail {
+        Some(detail) if detail.is_unsteady => {
+            Err(format!("it does not stay up on {}: see hastmonctl explain {name}", detail.node))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -86,6 +86,7 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
         recent_exits: supervisor
             .role_machine()
             .and_then(|machine| machine.crash_loop_exits().filter(|_| !machine.has_recovered())),
+        is_unsteady: supervisor.is_unsteady(),
         standbys: standbys::verdicts(now, supervisor),
         ..StatusDetail::default()
     };

@@ -344,7 +344,11 @@ impl Primary {
     }
 
     pub(crate) fn has_recovered(&self, now: Instant, base: &RoleShared) -> bool {
-        base.state == State::Run && self.exits.count_within(now, RECOVERY_TIME) == 0
+        base.state == State::Run && !self.has_just_exited(now)
+    }
+
+    pub(crate) fn has_just_exited(&self, now: Instant) -> bool {
+        self.exits.count_within(now, RECOVERY_TIME) > 0
     }
 
     /// Leaves the resource as it is when the script cannot be started, for example because the host is out of processes

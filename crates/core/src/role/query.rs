@@ -40,6 +40,11 @@ impl RoleMachine {
         self.quorum().filter(|_| self.role() == Role::Secondary && self.base.shutdown.is_none())?.grant()
     }
 
+    /// Whether the resource has exited unexpectedly a moment ago.
+    pub(crate) fn has_just_exited(&self) -> bool {
+        matches!(&self.role_state, RoleState::Primary(primary) if primary.has_just_exited(self.now))
+    }
+
     /// The number of recent unexpected exits, if the resource is in a crash loop.
     pub(crate) fn crash_loop_exits(&self) -> Option<u32> {
         if let RoleState::Primary(primary) = &self.role_state { primary.crash_loop_exits(self.now) } else { None }

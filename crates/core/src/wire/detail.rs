@@ -245,6 +245,8 @@ pub struct StatusDetail {
     pub is_last_resort: bool,
     /// Whether the service is down after a failure, so that a start in progress is only another attempt.
     pub is_retrying: bool,
+    /// Whether the service has just exited on this primary, or a container keeps exiting while its stack starts.
+    pub is_unsteady: bool,
     /// Whether this node's vote is bound only by the record from before the daemon started, because the holder has been
     /// silent since then.
     pub is_vote_recovered: bool,
@@ -410,6 +412,7 @@ impl StatusDetail {
             .with_flag(&name("continues_alone"), self.continues_alone)
             .with_flag(&name("last_resort"), self.is_last_resort)
             .with_flag(&name("retrying"), self.is_retrying)
+            .with_flag(&name("unsteady"), self.is_unsteady)
             .with_flag(&name("needs_takeover"), self.needs_takeover)
             .with_some(self.replication.as_ref(), |list, copies| replication::with_detail(list, i, copies))
     }
@@ -532,6 +535,7 @@ impl StatusDetail {
             continues_alone: fields.flag(&name("continues_alone")),
             is_last_resort: fields.flag(&name("last_resort")),
             is_retrying: fields.flag(&name("retrying")),
+            is_unsteady: fields.flag(&name("unsteady")),
             needs_takeover: fields.flag(&name("needs_takeover")),
             lacks_data: fields.flag(&name("lacks_data")),
             starts_earlier_files: fields.flag(&name("earlier_files")),
@@ -717,6 +721,7 @@ mod tests {
                 continues_alone: pause.3,
                 is_last_resort: pause.3,
                 is_retrying: !pause.3,
+                is_unsteady: !pause.2,
                 needs_takeover: pause.2,
                 lacks_data: pause.3,
                 starts_earlier_files: !pause.2,

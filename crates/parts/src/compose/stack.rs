@@ -246,11 +246,12 @@ impl Stack {
     }
 
     fn judge<'a>(&self, services: &'a [Service], containers: &'a [Container]) -> Judgement<'a> {
-        Judgement::of(services, containers, &self.engine.0, self.may_retry())
+        Judgement::of(services, containers, &self.engine.0, self.may_retry(containers))
     }
 
-    fn may_retry(&self) -> bool {
-        self.record.read(Fact::RetriesUntil).is_some_and(|until: Duration| now() < until)
+    fn may_retry(&self, containers: &[Container]) -> bool {
+        let left = self.record.read(Fact::RetriesUntil).map_or(Duration::ZERO, |at: Duration| at.saturating_sub(now()));
+        start::may_retry(left, containers)
     }
 
     fn model(&self, containers: &[Container]) -> Result<&Model, String> {

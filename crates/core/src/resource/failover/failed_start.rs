@@ -15,6 +15,7 @@ use crate::reason::Reason;
 use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize_to;
 use crate::resource::{Context, Supervisor};
+use crate::role::RoleMachine;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
@@ -104,6 +105,11 @@ impl Supervisor {
             cx.out.push(Action::RecordFailedStart { resource: self.settings.name.clone(), why: text });
             self.carryover.failed_start.why = why;
         }
+    }
+
+    /// Whether the service has just exited here, or a container has exited in a start that is not over.
+    pub(crate) fn is_unsteady(&self) -> bool {
+        self.carryover.failed_start.exited.is_some() || self.role_machine().is_some_and(RoleMachine::has_just_exited)
     }
 
     /// The failure, with the way to end it.

@@ -28,6 +28,15 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(2);
 /// not ready. That covers the crash recovery of a database. An engine would retry forever, but a container that cannot
 /// work on this host looks the same, and the stack must then move.
 const RETRY_TIME: Duration = Duration::from_secs(5 * 60);
+/// The shorter time while all other containers pass their health checks, so that there is nothing left to wait for.
+const READY_RETRY_TIME: Duration = Duration::from_secs(30);
+
+/// Whether a container may still exit, if so much of [`RETRY_TIME`] is `left`.
+pub(super) fn may_retry(left: Duration, containers: &[Container]) -> bool {
+    let is_ready = |it: &Container| it.state == State::Running(Health::Good) && !it.health_check.is_empty();
+    let mut others = containers.iter().filter(|it| it.is_alive() && !it.is_retried);
+    if others.all(is_ready) { left + READY_RETRY_TIME > RETRY_TIME } else { !left.is_zero() }
+}
 
 impl Stack {
     pub(super) fn start_or_repair(&self) -> Result<(), String> {
@@ -42,11 +51,11 @@ impl Stack {
             return self.up(&containers);
         }
         // The next status reports a failure.
-        let _ = self.restart(&found.minor);
+        let _ = self.restart(&found.minor, &containers);
         if found.failed.is_empty() && found.due.is_empty() {
             return Ok(());
         }
-        self.restart(&found.failed)?;
+        self.restart(&found.failed, &containers)?;
         self.complete(&services)
     }
 
@@ -68,16 +77,19 @@ impl Stack {
         self.record.write(Fact::Phases, &phases)
     }
 
-    /// Restarts those containers that have run in this start.
-    fn restart(&self, containers: &[&Container]) -> Result<(), String> {
+    /// Restarts those containers that have run in this start. `others` has the whole stack.
+    fn restart(&self, containers: &[&Container], others: &[Container]) -> Result<(), String> {
         let with = |is_meant: fn(State) -> bool| ids(containers.iter().copied().filter(|it| is_meant(it.state)));
         let (all, unhealthy) =
             (with(|state| state != State::Created), with(|it| it == State::Running(Health::Failing)));
         if !all.is_empty() {
             self.while_starting(|| self.engine.run(&["restart"], &all, None))?;
         }
-        let retried =
-            if self.may_retry() { with(|state| matches!(state, State::Exited(Some(1..) | None))) } else { Vec::new() };
+        let retried = if self.may_retry(others) {
+            with(|state| matches!(state, State::Exited(Some(1..) | None)))
+        } else {
+            Vec::new()
+        };
         if unhealthy.is_empty() && retried.is_empty() {
             return Ok(());
         }
@@ -188,7 +200,7 @@ impl Stack {
             }
             if found.is_starting && now() >= restart_at {
                 // The container that is starting may need these. The next round sees a failure.
-                let _ = self.restart(&found.minor);
+                let _ = self.restart(&found.minor, &containers);
                 restart_at = now() + RESTART_INTERVAL;
             }
             sleep(HEALTH_INTERVAL);
@@ -218,5 +230,23 @@ impl Stack {
             }
         }
         is_ready
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn container_is_not_retried_for_long_beside_healthy_ones() {
+        let retries = |seconds, health, check: &[&str]| {
+            let health_check = check.iter().map(|word| (*word).to_owned()).collect();
+            let db = Container { state: State::Running(health), health_check, ..Container::default() };
+            let web = Container { state: State::Exited(Some(1)), ..Container::default() };
+            may_retry(RETRY_TIME.saturating_sub(Duration::from_secs(seconds)), &[db, web])
+        };
+        assert_eq!([20, 40].map(|seconds| retries(seconds, Health::Good, &["true"])), [true, false]);
+        assert!(retries(290, Health::Starting, &["true"]) && retries(290, Health::Good, &[]));
+        assert!(!retries(300, Health::Good, &[]));
     }
 }
