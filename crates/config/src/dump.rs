@@ -138,6 +138,17 @@ pub(super) fn top_value(config: &Config, name: Name) -> Option<String> {
     }
 }
 
+/// Like [`value`], but with both states of the switches whose default depends on whether the file has `node` lines.
+pub(super) fn value_in_effect(resource: &Resource, name: Name) -> Option<String> {
+    let is_on = match name {
+        Name::OnlyCopyNeedsQuorum => !resource.replication.as_ref()?.pins_only_copy,
+        Name::PrimaryNeedsPeer if resource.nodes.len() != 2 || resource.fence.is_some() => return None,
+        Name::PrimaryNeedsPeer => resource.pair_mode().is_none(),
+        _ => return value(resource, name),
+    };
+    Some(if is_on { "on" } else { "off" }.to_owned())
+}
+
 pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
     Some(match name {
         Name::Exec => match &resource.exec {
@@ -156,7 +167,11 @@ pub(super) fn value(resource: &Resource, name: Name) -> Option<String> {
             nodes.map(|node| quote(node).into_owned()).reduce(|all, node| all + " " + &node)?
         }
         Name::OnlyCopyNeedsQuorum => return resource.pins_only_copy().then(|| "off".to_owned()),
-        Name::PrimaryNeedsPeer => if resource.pair.primary_needs_peer? { "on" } else { "off" }.to_owned(),
+        // Every file with `node` lines has this value, but it has an effect only on two nodes.
+        Name::PrimaryNeedsPeer if resource.pair.primary_needs_peer == Some(false) => {
+            return resource.pair_mode().map(|_| "off".to_owned());
+        }
+        Name::PrimaryNeedsPeer => return resource.pair.primary_needs_peer.map(|_| "on".to_owned()),
         Name::AllowAddressOnBoth => return resource.pair.allows_address_on_both.then(|| "on".to_owned()),
         Name::MaxLag => {
             resource.exec.database()?;

@@ -19,8 +19,16 @@ const NODES: &str = "secret \"a long random text\"\nnode a 192.0.2.1\nnode b 192
 /// The check is there because `on_check_failure` has no value without one.
 const SCRIPT: &str = "exec /web\ncheck tcp://127.0.0.1:80\n";
 const WITHOUT_NODE_LINES: &str = "without node lines";
-/// The parameters that these tests set, or whose default is a list of nodes.
-const NOT_COMPARED: [Name; 5] = [Name::Exec, Name::Key, Name::Nodes, Name::Remote, Name::Friends];
+/// The parameters that these tests set, whose default is a list of nodes, or that need two nodes or data (see `pair.rs`).
+const NOT_COMPARED: [Name; 7] = [
+    Name::Exec,
+    Name::Key,
+    Name::Nodes,
+    Name::Remote,
+    Name::Friends,
+    Name::OnlyCopyNeedsQuorum,
+    Name::PrimaryNeedsPeer,
+];
 /// The other conditions that a clause may have, each with a node and a resource that meet it.
 const CONDITIONS: [(&str, &str, &str); 14] = [
     ("on a witness", "w", SCRIPT),
@@ -89,7 +97,6 @@ fn mismatch(parameter: &Parameter, clause: &str, config: &Config) -> Option<Stri
     let resource = config.resource("r").unwrap();
     let value = dump::top_value(config, parameter.name).or_else(|| dump::value(resource, parameter.name));
     let absent = match parameter.kind {
-        ValueKind::Switch if matches!(parameter.name, Name::OnlyCopyNeedsQuorum | Name::PrimaryNeedsPeer) => "on",
         ValueKind::Switch => "off",
         _ => "none",
     };

@@ -190,7 +190,8 @@ fn shortened(text: &str, names: &[&str]) -> String {
     let short = short(&files).unwrap();
     for name in names {
         let [old, new] = [text, &short.with_secrets].map(|text| load(text, &node(name)).config.unwrap());
-        assert_eq!(old.dump(), new.dump(), "{}", *short.with_secrets);
+        // The file without `node` lines has this by default.
+        assert_eq!(old.dump(), new.dump().replace("\tprimary_needs_peer on\n", ""), "{}", *short.with_secrets);
         let keys = |config: &Config| config.resources.iter().map(|resource| resource.key.clone()).collect::<Vec<_>>();
         assert_eq!(keys(&old), keys(&new));
     }

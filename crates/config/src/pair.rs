@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::Resource;
 use super::program::{Part, Program};
 
-/// The settings for two nodes, as the file has them.
+/// The settings for two nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairSettings {
-    /// `primary_needs_peer`, if it is set.
+    /// `primary_needs_peer`. `None` in a file of hastmon 0.3 that does not set it.
     pub primary_needs_peer: Option<bool>,
     /// `allow_address_on_both`.
     pub allows_address_on_both: bool,
@@ -51,7 +51,7 @@ impl Resource {
         if self.pair.allows_address_on_both && has_only_addresses {
             return Some(PairMode::AddressOnBoth);
         }
-        // Operators of anything with data may rely on a cut-off primary stopping.
+        // Operators of hastmon 0.3 with anything but addresses may rely on a cut-off primary stopping.
         let needs_peer = self.pair.primary_needs_peer.unwrap_or(!has_only_addresses);
         (!needs_peer).then_some(PairMode::PrimaryContinues)
     }
@@ -79,11 +79,12 @@ mod tests {
     }
 
     #[test]
-    fn mode_needs_two_nodes_without_fencing_and_is_a_default_only_for_addresses() {
+    fn mode_needs_two_nodes_without_fencing_and_is_the_default() {
         for (top, lines, mode) in [
             ("", ADDRESS, Some(PairMode::PrimaryContinues)),
             ("primary_needs_peer on", ADDRESS, None),
-            ("", "exec /r", None),
+            ("", "exec /r", Some(PairMode::PrimaryContinues)),
+            ("primary_needs_peer on", "exec /r", None),
             ("primary_needs_peer off", "postgresql /db", Some(PairMode::PrimaryContinues)),
             ("", ON_BOTH, Some(PairMode::AddressOnBoth)),
             ("witness w 192.0.2.3", ON_BOTH, None),
@@ -107,5 +108,23 @@ mod tests {
     fn nodes_compare_their_modes() {
         let [here, there] = [ADDRESS, ON_BOTH].map(|lines| resource("", lines).unwrap().shared);
         assert!(here.differences(&there).eq([("allow_address_on_both", "off", "on")]));
+    }
+
+    #[test]
+    fn file_without_node_lines_keeps_its_defaults_also_in_its_short_form() {
+        let old = "secret x\nresource r {\npostgresql /db\non a { remote 192.0.2.2 }\non b { remote 192.0.2.1 }\n}";
+        let short = crate::short(&crate::ConfigFiles::new("", alloc::string::String::from(old).into())).unwrap();
+        assert!(short.has_lines);
+        for text in [old, short.with_secrets.as_str()] {
+            let found = load(text, &NodeName::new("a").unwrap()).config.unwrap().resources.remove(0);
+            assert_eq!((found.pair_mode(), found.pins_only_copy()), (None, false), "{text}");
+        }
+        assert!(resource("", "postgresql /db").unwrap().pins_only_copy());
+    }
+
+    #[test]
+    fn default_outlasts_the_addition_of_a_witness() {
+        let next = resource("witness w 192.0.2.3", "exec /r").unwrap();
+        assert_eq!((next.pair_mode(), next.pair_mode_with(2)), (None, Some(PairMode::PrimaryContinues)));
     }
 }

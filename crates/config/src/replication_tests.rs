@@ -36,7 +36,7 @@ fn all_nodes_agree_on_replication_and_it_survives_rewriting() {
                     max_lag,
                     data_nodes: ["a".into(), "b".into()].into(),
                     replica_only: [].into(),
-                    pins_only_copy: false,
+                    pins_only_copy: true,
                 })
             );
             assert!(found.exec.replicated_part().is_some());
@@ -178,11 +178,9 @@ fn password_in_a_command_is_masked_wherever_it_is_shown() {
 }
 
 #[test]
-fn only_copy_needs_a_quorum_unless_that_is_turned_off() {
-    assert!(!resource("postgresql /db", "a").pins_only_copy());
-    assert!(
-        ["a", "w"].iter().all(|node| resource("postgresql /db\nonly_copy_needs_quorum off", node).pins_only_copy())
-    );
+fn only_copy_needs_no_quorum_unless_that_is_turned_on() {
+    assert!(!resource("postgresql /db\nonly_copy_needs_quorum on", "a").pins_only_copy());
+    assert!(["a", "w"].iter().all(|node| resource("postgresql /db", node).pins_only_copy()));
 }
 
 #[test]

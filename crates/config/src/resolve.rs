@@ -408,7 +408,7 @@ fn resource(section: &Section, layers: &Layers<'_>, file: &Section, cluster: Opt
         key: layers.key(),
         secret_file: layers.secret_file().map(|(path, _)| path),
         is_vote_only: false,
-        pair: pair::settings(layers),
+        pair: pair::settings(layers, file.has_lines),
         nodes: all_nodes(section, cluster),
         shared: SharedSettings::default(),
         own_addresses: Vec::new(),

@@ -34,8 +34,9 @@ pub const PARTS: &str = "parts";
 /// each other at different addresses.
 const HOSTS: &str = "hosts";
 
-/// Ends the names of the lease and the parts on the wire.
+/// Ends some names on the wire, so that a release with other defaults does not compare them.
 const SUFFIX: &str = ".2";
+const ONLY_COPY: &str = "only_copy_needs_quorum";
 
 /// Names and values in a fixed order, each followed by `END`. Clones share one string, because a daemon stores this for
 /// each resource and node.
@@ -89,7 +90,7 @@ impl SharedSettings {
             data_nodes.retain(|node| resource.is_replica_only(node));
             pairs.extend((!data_nodes.is_empty()).then(|| ("replica_only".to_owned(), shorten(data_nodes.join(" ")))));
             let needs_quorum = if replication.pins_only_copy { "off" } else { "on" };
-            pairs.push(("only_copy_needs_quorum".to_owned(), needs_quorum.to_owned()));
+            pairs.push((format!("{ONLY_COPY}{SUFFIX}"), needs_quorum.to_owned()));
             pairs.extend(dump::value(resource, Name::MaxLag).map(|lag| ("max_lag".to_owned(), lag)));
         }
         Self::new(pairs)
@@ -110,8 +111,9 @@ impl SharedSettings {
         if resource.nodes.len() != 2 || resource.fence.is_some() {
             return self;
         }
+        let needs_peer = format!("primary_needs_peer{SUFFIX}");
         let switches = [
-            ("primary_needs_peer", resource.pair_mode().is_none()),
+            (needs_peer.as_str(), resource.pair_mode().is_none()),
             ("allow_address_on_both", resource.may_be_on_both()),
         ];
         let added = switches.map(|(name, is_on)| (name, if is_on { "on" } else { "off" }));
@@ -144,6 +146,11 @@ impl SharedSettings {
             let differs = here != theirs && name != HOSTS;
             differs.then(|| (name.trim_end_matches(SUFFIX), here, theirs))
         })
+    }
+
+    /// Whether these are the settings of a node that has the earlier default of `only_copy_needs_quorum`.
+    pub fn has_earlier_default(&self) -> bool {
+        self.iter().any(|pair| pair == (ONLY_COPY, "on"))
     }
 
     /// The `lease` of the configuration.

@@ -218,6 +218,8 @@ fn unshared(mut config: Config) -> Config {
     for resource in &mut config.resources {
         (resource.shared, resource.own_addresses) = (SharedSettings::default(), Vec::new());
         resource.peer_names.clear();
+        // The dump leaves this setting out where it is off without an effect.
+        resource.pair.primary_needs_peer = Some(resource.pair_mode().is_none());
     }
     config
 }

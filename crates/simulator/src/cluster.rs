@@ -138,6 +138,7 @@ impl Cluster {
 
     fn program_lines(&self) -> String {
         match self.pair {
+            None if self.uses_node_lines => self.service_lines() + "\n primary_needs_peer on",
             None => self.service_lines(),
             Some(PairMode::PrimaryContinues) => self.service_lines() + "\n primary_needs_peer off",
             Some(PairMode::AddressOnBoth) => "address 192.0.2.10/24\n allow_address_on_both on".to_string(),
@@ -145,7 +146,7 @@ impl Cluster {
     }
 
     fn service_lines(&self) -> String {
-        let pins = if self.pins_only_copy { "\n only_copy_needs_quorum off" } else { "" };
+        let pins = if self.pins_only_copy { "\n only_copy_needs_quorum off" } else { "\n only_copy_needs_quorum on" };
         match self.replication {
             Some(ReplicationMode::Async) => format!("postgresql /data\n replication async\n max_lag {MAX_LAG}{pins}"),
             Some(mode) => format!("postgresql /data\n replication {}{pins}", mode.as_str()),

@@ -350,7 +350,7 @@ fn only_the_host_that_was_shut_down_last_starts_alone() {
 fn primary_stops_if_only_one_host_has_the_setting() {
     for host in [A, B] {
         let world = &mut running(&cluster(PrimaryContinues, None), 0);
-        world.kernel.host_mut(host).config.resources[0].pair.primary_needs_peer = None;
+        world.kernel.host_mut(host).config.resources[0].pair.primary_needs_peer = Some(true);
         expect(world, &[Fault::Hangup(host)], &[A]);
         expect(world, &PARTITION, &[]);
     }

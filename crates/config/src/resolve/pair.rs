@@ -7,9 +7,10 @@ use crate::problem::Problem;
 use crate::value::Value;
 use crate::{PairSettings, Resource};
 
-pub(super) fn settings(layers: &Layers<'_>) -> PairSettings {
+/// `has_lines`: the file has `node` lines, and so is not one of hastmon 0.3.
+pub(super) fn settings(layers: &Layers<'_>, has_lines: bool) -> PairSettings {
     PairSettings {
-        primary_needs_peer: layers.get(Name::PrimaryNeedsPeer, Value::try_as_switch),
+        primary_needs_peer: layers.get(Name::PrimaryNeedsPeer, Value::try_as_switch).or(has_lines.then_some(false)),
         allows_address_on_both: layers.switch(Name::AllowAddressOnBoth, false),
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn replication(file: &Section, section: &Section) -> Option<Replicati
     let replica_only = data_nodes.iter().filter(|node| named.iter().any(|(name, _)| name == *node)).cloned().collect();
     let server_lines = section.server_lines.iter().map(|(line, _)| line.clone()).collect();
     let (max_lag, pins_only_copy) =
-        (max_lag.unwrap_or(DEFAULT_MAX_LAG), !layers.switch(Name::OnlyCopyNeedsQuorum, true));
+        (max_lag.unwrap_or(DEFAULT_MAX_LAG), !layers.switch(Name::OnlyCopyNeedsQuorum, !file.has_lines));
     Some(Replication { server_lines, mode, max_lag, data_nodes, replica_only, pins_only_copy })
 }
 

@@ -10,7 +10,7 @@ use alloc::{format, vec};
 use zeroize::Zeroizing;
 
 use super::super::cluster::priority_of;
-use super::super::dump::{probe_lines, top_value, value};
+use super::super::dump::{probe_lines, top_value, value_in_effect};
 use super::super::format::{in_quotes, quote};
 use super::super::key::Key;
 use super::super::params::{Name, PARAMETERS, Parameter, Scope};
@@ -187,7 +187,7 @@ impl Draft {
         // With `node` lines, these are derived for each node.
         let is_derived = self.has_lines() && matches!(name, Name::Friends | Name::RoleOnStart);
         let for_all = |resolved: &ResolvedCluster| {
-            resolved.common.iter().map(|resource| value(resource, name)).collect::<Vec<_>>()
+            resolved.common.iter().map(|resource| value_in_effect(resource, name)).collect::<Vec<_>>()
         };
         let (mut goals, mut bases) = (for_all(wanted), for_all(found));
         if !is_compared(parameter) {

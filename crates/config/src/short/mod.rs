@@ -53,7 +53,15 @@ struct ResolvedCluster {
 /// are written before them.
 const DEPENDENT: [&[Name]; 2] = [
     &[Name::RoleOnStart, Name::Priority, Name::Remote, Name::Friends, Name::Notify, Name::StopTimeout],
-    &[Name::Lease, Name::Timeout, Name::FenceShared, Name::MaxLag, Name::ReplicaOnly, Name::OnlyCopyNeedsQuorum],
+    &[
+        Name::Lease,
+        Name::Timeout,
+        Name::FenceShared,
+        Name::MaxLag,
+        Name::ReplicaOnly,
+        Name::OnlyCopyNeedsQuorum,
+        Name::PrimaryNeedsPeer,
+    ],
 ];
 
 /// Settings that decide whether a resource has a script or parts. Other defaults depend on that, so these come first.
@@ -140,6 +148,7 @@ fn is_same(one: &Config, other: &Config) -> bool {
             // Shared settings are compared below. The inferred addresses are not settings of this node.
             (resource.shared, resource.own_addresses) = (SharedSettings::default(), Vec::new());
             resource.peer_names.clear();
+            resource.pair.primary_needs_peer = Some(resource.pair_mode().is_none());
         });
         config
     };
@@ -163,7 +172,7 @@ impl ResolvedCluster {
 
     /// The value of a resource's setting on each node.
     fn values(&self, resource: usize, name: Name) -> Vec<Option<String>> {
-        let of = |config: &Config| dump::value(config.resources.get(resource)?, name);
+        let of = |config: &Config| dump::value_in_effect(config.resources.get(resource)?, name);
         self.nodes.iter().map(of).collect()
     }
 }

@@ -10,7 +10,8 @@
 //! | The flag `sync_clears` of a copy's status | `wire/replication.rs` |
 //! | The first warning in place of a copy's missing detail | `wire/warnings.rs` |
 //! | Reasons as fixed sentences | `wire/sentences.rs` |
-//! | Compared settings without the defaults for a stop, and the suffix `.2` of two names | `config/shared.rs` |
+//! | Compared settings without the defaults for a stop, and the suffix `.2` of four names | `config/shared.rs` |
+//! | No pins for the only in-sync copy beside a node with the earlier default | `has_earlier_default` in `config/shared.rs` |
 //! | The flags `changes_addresses` and `restarts_parts` of a waiting worker, for a downgrade | `worker/protocol.rs` |
 //! | The empty field `Survey::settings` | `host/left_behind.rs` |
 //! | The details of an alert in a field of their own | `alert.rs` |

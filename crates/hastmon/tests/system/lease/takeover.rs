@@ -87,3 +87,21 @@ mod slow {
         expect(&lab, "a", "takeover --yes res", 1, &["does NOT RUN on a"]);
     }
 }
+
+/// Follows "The disk with hastmon's programs has failed" in docs/recovery.md.
+#[test]
+fn service_leaves_a_host_that_cannot_run_its_programs_once_that_is_off() {
+    for nodes in [&["a", "b", "w"][..], &["a", "b"]] {
+        let lab = plan(nodes).set("secret", "\"of the laboratory alone\"").set("primary_needs_peer", "off").loopback();
+        lab.run_standard();
+        std::fs::remove_file(lab.script("a")).unwrap();
+        lab.kill_service("a", "res");
+        wait_for("cluster reports the outage", || lab.ctl("b", &["cluster"]).stdout.starts_with("CRITICAL"));
+        assert_eq!(lab.running("b"), 0);
+        lab.power_off("a");
+        if nodes.len() == 2 {
+            wait_for("the takeover is accepted", || lab.ctl("b", &["takeover", "--yes", "res"]).code == 0);
+        }
+        lab.wait_runs("b");
+    }
+}

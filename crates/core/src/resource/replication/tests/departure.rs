@@ -131,7 +131,8 @@ fn no_write_waits_for_a_standby_that_shuts_down() {
 #[test]
 fn standby_stays_a_member_if_its_removal_would_not_keep_the_primary_serving() {
     let strict = format!("{DATABASE}\nreplication strict");
-    for (lines, nodes) in [(&*strict, &[B][..]), (DATABASE, &[B, C]), (PINNED, &[B, C, A]), (SCRIPT, &[B, C, A])] {
+    let unpinned = format!("{DATABASE}\nonly_copy_needs_quorum on");
+    for (lines, nodes) in [(&*strict, &[B][..]), (&unpinned, &[B, C]), (PINNED, &[B, C, A]), (SCRIPT, &[B, C, A])] {
         let mut cluster = Cluster::running("witness", lines);
         cluster.shut_down(nodes, 4000);
         assert_eq!(cluster.net.calls(B, Hook::Start), 0);

@@ -5,7 +5,7 @@ use super::*;
 /// A pair whose host b has died, and whose survivor has been told so.
 fn survivor() -> Lab {
     let lab = prepare();
-    edit(&lab, "a", &node_lines(&lab, "w"), "primary_needs_peer off\n");
+    edit(&lab, "a", &node_lines(&lab, "w"), "");
     fs::write(path(&lab, "b"), text(&lab, "a")).unwrap();
     ["a", "b"].into_iter().for_each(|node| start_under(&lab, node, &[]));
     wait_for("the pair is whole", || ctl(&lab, "a", "cluster").stdout.starts_with("OK"));
@@ -50,9 +50,9 @@ fn witness_is_added_while_the_other_host_is_dead() {
     let lab = survivor();
     let stops = lab.count("a", "stop res");
     expect(&lab, "a", "takeover --yes res", 0, "is not interrupted");
-    edit(&lab, "a", "primary_needs_peer off\n", &node_lines(&lab, "w"));
+    edit(&lab, "a", "resource res {", &format!("{}primary_needs_peer on\nresource res {{", node_lines(&lab, "w")));
     expect(&lab, "a", "apply --yes", 78, "Keep the line");
-    edit(&lab, "a", "remote_apply on\n", "remote_apply on\nprimary_needs_peer off\n");
+    edit(&lab, "a", "primary_needs_peer on\n", "");
     fs::write(path(&lab, "w"), text(&lab, "a")).unwrap();
     start_under(&lab, "w", &[]);
     expect(&lab, "a", "apply --yes", 75, "b was not reached");
