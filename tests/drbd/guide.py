@@ -20,6 +20,7 @@ from rig import HERE, a, b, c, d, fresh, require, say, start_hastmon, wait_for
 PAGE = HERE / "../../docs/drbd.md"
 NODES = """secret "only for the guests of this test"
 remote_apply on
+apply_key 391a89430ae77be687dabbc691bd14d453ea7937f8b74ecd36ab47619ec5ba55
 node a 192.0.2.1
 node b 192.0.2.2
 witness w 192.0.2.3

@@ -340,6 +340,7 @@ def fresh(mode="tiny", disk_mb=96, extra=None):
 def start_hastmon(configuration):
     for node in a, b, w:
         node.write("/etc/hastmon/hastmon.conf", os.environ.get("HASTMON_DRBD_SETTINGS", "") + "\n" + configuration)
+        node.write("/etc/hastmon/apply.key", "one\n")
     w.power_on()
     for guest in a, b:
         guest.do("systemctl enable --now hastmon && sync" if guest.mode == "systemd" else "start-hastmon")

@@ -42,7 +42,7 @@ from rig import (
 DISK = "/dev/mapper/data"
 INIT = "hastmonctl replica init --yes files"
 KILL_DAEMON = "kill -9 $(cat /run/hastmon.pid)"
-WITH_DRBD = f"drbd {DISK}\n    filesystem /dev/drbd0 /srv/files ext4"
+WITH_DRBD = f"drbd {DISK} protected=on\n    filesystem /dev/drbd0 /srv/files ext4"
 EXISTING_RESOURCE = f"""resource r0 {{
     device /dev/drbd0;
     disk {DISK};
@@ -64,8 +64,9 @@ def scenario(function):
 
 
 def configuration(storage=WITH_DRBD):
-    return f"""secret "Zk3mXq8Tn2vYw5Rb7Jc1Lf9H"
+    return f"""secret "only for the guests of this test"
 remote_apply on
+apply_key 391a89430ae77be687dabbc691bd14d453ea7937f8b74ecd36ab47619ec5ba55
 node a 192.0.2.1
 node b 192.0.2.2
 witness w 192.0.2.3
@@ -238,7 +239,7 @@ def apply():
     require(code != 0, f"apply has accepted a wrong device:\n{output}")
     say(output)
     primary, _ = settle()
-    say(primary.do(edit.format(f"s,drbd /.*,drbd {DISK} port=7799,", "--at-once")))
+    say(primary.do(edit.format(f"s,drbd /.*,drbd {DISK} protected=on port=7799,", "--at-once")))
     wait_for("DRBD uses the new port", lambda: all(":7799" in node.run("drbdsetup show all")[1] for node in (a, b)))
     settle()
     # The other scenarios cut the default port.
@@ -630,7 +631,7 @@ def second_resource():
         node.do("dmsetup create two --table '0 65536 zero' && dmsetup mknodes && cp /etc/hastmon/hastmon.conf /root/before")
         node.write("/etc/drbd.d/r9.res", EXISTING_RESOURCE.replace("r0", "r9").replace("drbd0", "drbd9").replace("7788", "7789").replace(DISK, "/dev/vdz"))
     apply_with = "cp /root/before /etc/hastmon/hastmon.conf && printf '{}' >>/etc/hastmon/hastmon.conf && hastmonctl apply --yes --wait 20s"
-    second = "resource two {{\\n drbd /dev/mapper/two minor=1 {}\\n}}\\n"
+    second = "resource two {{\\n drbd /dev/mapper/two protected=on minor=1 {}\\n}}\\n"
 
     def has_file():
         return [node for node in (a, b) if node.run("test -e /etc/drbd.d/hastmon1.res")[0] == 0]
@@ -714,7 +715,7 @@ def token_deployed():
 @scenario
 def two_hosts_deployed_with_fencing():
     prepare_ssh()
-    options = f"--resource files --drbd /dev/vdb --mount /srv/files --process /usr/local/bin/writer --address {FLOATING}/24"
+    options = f"--resource files --drbd '/dev/vdb protected=on' --mount /srv/files --process /usr/local/bin/writer --address {FLOATING}/24"
     code, output = a.run(f"hastmonctl setup --deploy --yes a=192.0.2.1 b=192.0.2.2 --fence /usr/local/sbin/power-switch {options}")
     say(output)
     require(code == 75 and "hastmonctl replica init files" in output, "setup does not name the next step")
@@ -743,7 +744,7 @@ def lvm_on_top():
         node.write("/etc/hastmon/lvm", script)
         node.write("/etc/lvm/lvmlocal.conf", 'devices { global_filter = ["a|^/dev/drbd|", "r|.*|"] }\nactivation { udev_sync = 0 udev_rules = 0 }')
         node.do("mkdir -p /srv/files && chmod 755 /etc/hastmon/lvm && sync")
-    bare = f'{configuration().split("resource")[0]}resource files {{\n    drbd {DISK}\n}}'
+    bare = f'{configuration().split("resource")[0]}resource files {{\n    drbd {DISK} protected=on\n}}'
     start_hastmon(bare)
     wait_until_init_is_offered()
     a.do(INIT)

@@ -9,6 +9,7 @@ from rig import HERE, WORK, a, b, fresh, host, require, say, start_hastmon, wait
 # Each call of Docker takes an emulated processor a second or more.
 CONFIGURATION = """secret "only for the guests of this test"
 remote_apply on
+apply_key 391a89430ae77be687dabbc691bd14d453ea7937f8b74ecd36ab47619ec5ba55
 node a 192.0.2.1
 node b 192.0.2.2
 witness w 192.0.2.3
@@ -18,7 +19,7 @@ resource shop {
     lease 40
     start_timeout 180
     status_timeout 60
-    drbd /dev/mapper/data
+    drbd /dev/mapper/data protected=on
     filesystem /dev/drbd0 /srv/data ext4
 }"""
 STACK = """services:

@@ -1,4 +1,4 @@
-//! Finds the control socket and the state directory in a configuration that may have errors. A daemon may have been
+//! Finds the hosts, the control socket and the state directory in a configuration that may have errors. A daemon may have been
 //! running since before the errors were made. The errors are not reported here.
 
 use alloc::borrow::ToOwned as _;
@@ -12,6 +12,11 @@ use super::resolve::{Layers, find_own_section};
 use super::syntax::{self, Section};
 use super::value::Value;
 use super::{ConfigFiles, NodeName};
+
+/// The number of `node` and `witness` lines in the files.
+pub fn count_hosts(files: &ConfigFiles) -> usize {
+    syntax::tree(files).node_lines.len()
+}
 
 /// All control socket paths in the files, without duplicates, this node's first. The others are included because a
 /// missing brace may have moved a setting into the wrong section.

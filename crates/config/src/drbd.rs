@@ -44,6 +44,8 @@ pub struct DrbdOptions {
     pub detach_after: Option<Duration>,
     /// The index of the nodes' addresses that DRBD uses.
     pub network: usize,
+    /// The operator has stated that nobody else can read that network.
+    pub is_protected: bool,
 }
 
 impl DrbdOptions {
@@ -54,6 +56,7 @@ impl DrbdOptions {
             compares: option("compare").is_none_or(|text| value::switch(text).unwrap_or(true)),
             detach_after: option("detach_after").and_then(detach_time),
             network: option("network").and_then(|text| text.parse::<usize>().ok()?.checked_sub(1)).unwrap_or(0),
+            is_protected: option("protected").is_some_and(|text| value::switch(text).unwrap_or(false)),
         }
     }
 }
@@ -109,10 +112,11 @@ pub(super) fn parse<'t>(disk: &'t str, rest: &'t [Cow<'t, str>]) -> PathAndOptio
                 value.parse::<u8>().is_ok_and(|at| at > 0),
                 "`network` must be 1 for the nodes' first addresses, 2 for their second, and so on",
             ),
+            "protected" => (value::switch(value).is_ok(), "`protected` must be on or off"),
             "minor" => (value.parse::<u8>().is_ok(), "`minor` must be a number from 0 to 255"),
             "port" => (value.parse::<u16>().is_ok_and(|port| port > 0), "`port` must be a number from 1 to 65535"),
             "meta" => (is_backing_device(value) && value != disk, "`meta` must be the path of another block device"),
-            _ => (false, "the options of `drbd` are minor, port, meta, network, compare and detach_after"),
+            _ => (false, "the options of `drbd` are minor, port, meta, network, protected, compare and detach_after"),
         };
         if !is_valid {
             return Err((at, Problem::InvalidDrbd(why)));

@@ -100,7 +100,8 @@ impl ConfigFiles {
     }
 
     /// Another text with the same secret files.
-    pub(super) fn with_text(&self, text: Zeroizing<String>) -> Self {
+    #[must_use]
+    pub fn with_text(&self, text: Zeroizing<String>) -> Self {
         Self { secrets: self.secrets.clone(), ..Self::new("", text) }
     }
 

@@ -110,7 +110,7 @@ pub use address_change::AddressChange;
 pub use alert::{AlertFormat, AlertTarget};
 pub use client_proxy::{ClientProxy, Pgbouncer, ProxyControl};
 pub use compose::{ComposeLine, ContainerEngine};
-pub use control_sockets::{control_sockets, statedir};
+pub use control_sockets::{control_sockets, count_hosts, statedir};
 pub use diagnostic::{Diagnostic, MAX_SHOWN};
 pub use drbd::{DrbdLine, DrbdOptions};
 pub use fence_agent::FenceAgent;

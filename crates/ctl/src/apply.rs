@@ -30,6 +30,7 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 use self::give_back::GiveBack;
 use self::nodes::{Nodes, TIMEOUT};
 use self::summary::Outcome;
+use super::check::encryption;
 use super::client::{ControlError, about, call, confirm, control_in_use, done, print};
 use super::forward::detail_of;
 use super::left_behind::Search;
@@ -38,6 +39,8 @@ use super::unlogged;
 use crate::cli::{ApplyArgs, CtlArgs};
 
 const AT_ONCE: &str = "warning: with --at-once, all servers restart together, and a change that fails is not undone\n";
+const ALREADY_UNDONE: &str =
+    "the last apply has been undone already, and the configuration from before it is in effect";
 const DRY_RUN: &str = "This was a dry run: nothing was changed.\n";
 
 /// Runs `hastmonctl reload --dry-run`.
@@ -69,6 +72,7 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         found = validate(&nodes, &files)?;
     }
     found.run_guards(&nodes, options, &source.as_if(&files));
+    found.faults.extend(encryption::new_exposures(&config, &control));
     let Validation { reports, absent, faults } = &found;
     let plan = match if faults.is_empty() { plan(nodes.me, &found.previews(), absent) } else { Err(faults.clone()) } {
         Ok(plan) => plan,
@@ -78,7 +82,8 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     let standings = commit::look(&nodes, &plan.order);
     let is_idle = options.restart.is_empty() && standings.values().all(|of| !of.phase.is_open());
     if is_idle && reports.values().all(|report| report.is_current && report.preview.is_same) {
-        let text = format!("Nothing to do: the configuration is already in effect on {reached}.\n");
+        let what = if options.rollback { ALREADY_UNDONE } else { "the configuration is already in effect" };
+        let text = format!("Nothing to do: {what} on {reached}.\n");
         print(&if options.json { summary::json(reports, absent, Outcome::Unchanged(&text)) } else { text })?;
         return Ok(report_absent(absent));
     }

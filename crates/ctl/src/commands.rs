@@ -122,6 +122,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Detach { resource, undo: true, .. } => crate::detach::undo(args, resource, &[]),
         CtlCommand::Detach { resource, yes, .. } => crate::detach::detach(args, resource, *yes),
         CtlCommand::RemovalNotice => crate::detach::notice::print_notice(args),
+        CtlCommand::StopStandbys => crate::detach::standbys::stop(args),
         CtlCommand::InSync { resource, nodes } => replication::in_sync(args, resource, nodes),
         CtlCommand::TestExec { resource, yes } => crate::test_exec::test_exec(args, resource, *yes),
         CtlCommand::Upgrade { .. } => crate::upgrade::upgrade(args),
@@ -172,6 +173,12 @@ fn shorten_file(args: &CtlArgs, output: Option<&Path>) -> Result<u8, ControlErro
         None => print(&short.masked)?,
     }
     hint.into_iter().for_each(|hint| log::warn!("{hint}"));
+    let files = source.files()?.with_text(short.with_secrets);
+    if let Ok((config, _)) = source.parse(&files)
+        && let Err(why) = source.check_secret(&files, &config)
+    {
+        log::warn!("No daemon accepts the short form yet. {why}");
+    }
     Ok(sysexits::OK)
 }
 
@@ -368,11 +375,17 @@ fn reload(args: &CtlArgs) -> Result<u8, ControlError> {
 const FOLLOW_BACKLOG: u64 = 10;
 
 fn show_history(args: &CtlArgs, history: &cli::HistoryArgs) -> Result<u8, ControlError> {
+    let now = jiff::Zoned::now();
     let since = history
         .since
         .as_ref()
-        .map(|text| since::parse(text, &jiff::Zoned::now()).ok_or_else(|| ControlError::InvalidTime(text.clone())));
-    let filter = EventFilter { since_ms: since.transpose()?, resource: history.resource.clone(), level: history.level };
+        .map(|text| since::parse(text, &now).ok_or_else(|| ControlError::InvalidTime(text.clone())));
+    let since_ms = since.transpose()?;
+    if since_ms.is_some_and(|ms| i128::from(ms) > i128::from(now.timestamp().as_millisecond())) {
+        log::error!("the time of --since is in the future: this host has {}", now.strftime("%F %T %Z"));
+        return Ok(sysexits::USAGE);
+    }
+    let filter = EventFilter { since_ms, resource: history.resource.clone(), level: history.level };
     // Configuration errors are left to other commands to report.
     let config = ConfigSource::new(&args.common).and_then(|source| source.read()).map(|(config, _)| config);
     if let (Some(name), Ok(config)) = (&history.resource, &config)

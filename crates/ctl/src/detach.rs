@@ -4,6 +4,7 @@
 mod boot_units;
 mod database;
 pub(crate) mod notice;
+pub(crate) mod standbys;
 
 use std::path::PathBuf;
 

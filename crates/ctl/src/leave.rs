@@ -28,7 +28,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
     }
     // If the next daemon rejected the configuration, the running resources would be left unmanaged.
     if for_service || args.control.is_none() || args.common.config.is_some() {
-        ConfigSource::new(&args.common)?.load().inspect_err(|_| {
+        ConfigSource::new(&args.common)?.load_with_files().inspect_err(|_| {
             log::error!(
                 "The next hastmon would refuse the configuration. {}",
                 if for_service {
@@ -73,7 +73,7 @@ pub(crate) fn leave(args: &CtlArgs, for_service: bool) -> Result<u8, ControlErro
         print(
             "hastmon has ended. Its resources keep running until their lease expires, and are then stopped unless \
              they are paused or hastmon is started again.\nIf a resource has `fence`, another node may then fence \
-             this host.\nWith `only_copy_needs_quorum off`, the lease of the only in-sync copy never expires.\n",
+             this host.\nThe lease of the only in-sync copy never expires, unless it has `only_copy_needs_quorum on`.\n",
         )?;
     }
     Ok(sysexits::OK)

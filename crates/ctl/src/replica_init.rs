@@ -12,6 +12,7 @@ use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::log::clean;
 use hastmon_host::os::sysexits;
 
+use crate::check::encryption::{self, awaits_init};
 use crate::cli::CtlArgs;
 use crate::client::{ControlError, confirm, control_in_use, print, status};
 use crate::forward::{ask, detail_of};
@@ -41,9 +42,14 @@ pub(super) fn run(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlEr
     let detail = detail
         .ok_or_else(|| ControlError::Refused(format!("the daemon has not loaded {name} yet: hastmonctl apply")))?;
     let copies = detail.replication.map(|replication| replication.copies).unwrap_or_default();
+    if copies.iter().all(awaits_init)
+        && let Some(why) = encryption::refusal(resource)
+    {
+        return Err(ControlError::Refused(format!("Nothing was done: {why}")));
+    }
     for copy in &copies {
         // The advice after the description of a device is to run this command.
-        let device = copy.detail.as_deref().filter(|_| is_new(copy)).and_then(|text| text.rsplit_once("; "));
+        let device = copy.detail.as_deref().filter(|_| awaits_init(copy)).and_then(|text| text.rsplit_once("; "));
         let line = device.map_or_else(|| copy.describe(true), |(device, _)| format!("{}: {device}", copy.node));
         print(&(clean(&line) + "\n"))?;
     }
@@ -64,7 +70,7 @@ pub(super) fn run(args: &CtlArgs, name: &str, yes: bool) -> Result<u8, ControlEr
     // A blank device asks for this command until it finds the primary, so `cluster` would advise to repeat it.
     let begun = verdict::wait(name, Duration::ZERO, || {
         let copies = detail_of(&control, name).and_then(|detail| detail.replication).map(|data| data.copies);
-        match copies.is_some_and(|copies| !copies.iter().any(is_new)) {
+        match copies.is_some_and(|copies| !copies.iter().any(awaits_init)) {
             true => Verdict::Passed,
             false => Verdict::Pending(START_TIME, "the copies have not connected yet".into()),
         }
@@ -85,15 +91,10 @@ fn filesystem(program: &Program) -> Option<&str> {
     Some(kind.as_deref().filter(|kind| *kind != "auto").unwrap_or(DEFAULT_FILESYSTEM))
 }
 
-/// Whether a device waits for this command. It is `Empty` if it holds nothing that is recognized, and otherwise `Down`.
-fn is_new(copy: &CopyDetail) -> bool {
-    copy.needs_operator && matches!(copy.state, Some(CopyState::Empty | CopyState::Down))
-}
-
 /// The order for each node. The source comes first, because it may still refuse, and nothing is changed then.
 fn plan<'c>(copies: &'c [CopyDetail], filesystem: Option<&str>) -> Result<Vec<(&'c str, Initialization)>, String> {
-    let is_known = |copy: &&CopyDetail| is_new(copy) || copy.state.is_some_and(CopyState::is_promotable);
-    let new: Vec<&CopyDetail> = copies.iter().filter(|copy| is_new(copy)).collect();
+    let is_known = |copy: &&CopyDetail| awaits_init(copy) || copy.state.is_some_and(CopyState::is_promotable);
+    let new: Vec<&CopyDetail> = copies.iter().filter(|copy| awaits_init(copy)).collect();
     if let Some(copy) = copies.iter().find(|copy| !is_known(copy)) {
         let node = &copy.node;
         return Err(format!(
@@ -120,7 +121,7 @@ fn plan<'c>(copies: &'c [CopyDetail], filesystem: Option<&str>) -> Result<Vec<(&
     };
     let mut orders = Vec::new();
     let format = filesystem.filter(|_| !has_data(&source)).map(|kind| Initialization::Format(kind.to_owned()));
-    orders.extend(is_new(source).then(|| (source.node.as_str(), format.unwrap_or(Initialization::Source))));
+    orders.extend(awaits_init(source).then(|| (source.node.as_str(), format.unwrap_or(Initialization::Source))));
     for copy in new.iter().filter(|copy| copy.node != source.node) {
         if let Some(missing) =
             source.size.zip(copy.size).and_then(|(data, room)| data.checked_sub(room)).filter(|bytes| *bytes > 0)

@@ -124,9 +124,13 @@ impl Cluster {
         self.wait_until_healthy();
     }
 
-    /// Replaces the configuration file of each host that is on. It gets the secret, the nodes and this text.
+    /// Replaces the configuration file of each host that is on. It keeps its apply key, and gets the secret, the nodes and
+    /// this text.
     pub fn configure(&self, text: &str) {
-        self.edit_config(|_| secret_and_nodes(&self.settings) + text);
+        self.edit_config(|old| {
+            let key: String = old.split_inclusive('\n').filter(|line| line.starts_with("apply_key ")).collect();
+            key + &secret_and_nodes(&self.settings) + text
+        });
     }
 
     /// Edits the configuration file of each host that is on.
@@ -422,6 +426,7 @@ fn configuration(settings: &Settings) -> String {
         text += &alerts::line();
     }
     if settings.is_pair() {
+        // The last release has another default.
         text += "primary_needs_peer off\n";
     }
     let mut db = format!("postgresql {DATA} bin={}\n{}\n", postgresql_bin().display(), settings.line);

@@ -108,6 +108,7 @@ impl ConfigSource {
     pub fn load_for_next_start(&self) -> Result<Config, String> {
         let files = self.files().map_err(|error| error.to_string())?;
         let (config, _) = self.parse(&files).map_err(|error| error.to_string())?;
+        self.check_secret(&files, &config)?;
         let name = if self.is_host_name { host::host_name() } else { self.node().to_owned() };
         if name == self.node() {
             return Ok(config);
@@ -139,7 +140,10 @@ impl ConfigSource {
 
     /// The same for files that have already been read.
     pub fn load_from(&self, files: &ConfigFiles) -> Result<(Config, Snapshot), LoadError> {
-        let ((mut config, warnings), files) = (self.parse(files)?, Snapshot::of(files));
+        let (mut config, warnings) = self.parse(files)?;
+        self.check_secret(files, &config)
+            .map_err(|why| LoadError::Invalid { report: format!("{why}\n"), summary: why })?;
+        let files = Snapshot::of(files);
         warnings.iter().for_each(|warning| log::warn!("{warning}"));
         config.files_digest = config.remote_apply.then(|| files.digest());
         config.identity = config.remote_apply.then(|| files.identity(&config));
@@ -237,8 +241,35 @@ impl ConfigSource {
         &self.path
     }
 
+    /// Checks that a cluster has a secret of its own, without which no daemon runs. Files of hastmon 0.3 need none. The
+    /// commands still read such a file, because the daemon that they talk to may have been started before an upgrade.
+    ///
+    /// # Errors
+    /// The refusal, with the command that makes a secret.
+    pub fn check_secret(&self, files: &ConfigFiles, config: &Config) -> Result<(), String> {
+        let is_own = |key: &config::Key| !EXAMPLE_SECRETS.contains(&key.secret.as_bytes());
+        let Some(open) = config.resources.iter().find(|it| !it.key.as_ref().is_some_and(is_own)) else { return Ok(()) };
+        if config::count_hosts(files) < 2 {
+            return Ok(());
+        }
+        let (what, steps) = match open.key {
+            Some(_) => ("the secret of an example", "then run on each: hastmonctl reload"),
+            None => (
+                "no secret",
+                "and if hastmon runs: hastmonctl pause all; on each host hastmonctl reload; hastmonctl resume all",
+            ),
+        };
+        Err(format!(
+            "{}: {} has {what}, so anyone on the network could act as a node. Make a line with: {MAKE_SECRET}. Put the same \
+             line into the file on all hosts, {steps}",
+            self.path.display(),
+            open.name
+        ))
+    }
+
     /// Logs the security weaknesses of this configuration. The daemon calls it at startup and on reload.
     pub fn warn_of_weak_secrets(&self, config: &Config) {
+        check_apply_key(config).unwrap_or_else(|why| log::error!("{why}"));
         for (resource, warning) in self.weak_secrets(config) {
             match resource {
                 Some(name) => log::warn!(target: name, "{warning}"),
@@ -289,6 +320,14 @@ impl ConfigSource {
     }
 }
 
+/// Checks that `remote_apply` has its key. A daemon without the key runs, but accepts no configuration from other nodes.
+///
+/// # Errors
+/// The refusal, with the command that makes the key.
+pub fn check_apply_key(config: &Config) -> Result<(), &'static str> {
+    if config.remote_apply && config.apply_key.is_none() { Err(NEEDS_APPLY_KEY) } else { Ok(()) }
+}
+
 /// The command-line options that start a daemon for the same file and node. Defaults are left out.
 pub fn options(given: &CommonArgs) -> String {
     let default = || DEFAULT_PATHS.iter().find(|path| std::fs::symlink_metadata(path).is_ok());
@@ -317,6 +356,11 @@ fn current_default_path<'a>(path: &'a Path, candidates: &'a [&str]) -> &'a Path 
     Some(path).into_iter().chain(candidates.iter().map(Path::new)).find(is_there).unwrap_or(path)
 }
 
+/// Prints a `secret` line with 192 random bits.
+const MAKE_SECRET: &str = r#"echo "secret \"$(head -c 24 /dev/urandom | base64)\"""#;
+const NEEDS_APPLY_KEY: &str = "remote_apply needs an apply_key, or every host with the secret could run programs as root \
+    on the others. On a data node, run: hastmonctl apply --make-key. Add the line that it prints to the file on all hosts, \
+    then run on each: hastmonctl reload";
 /// The mode bit for read access by others.
 pub const OTHERS_MAY_READ: u32 = 0o004;
 /// The placeholder secrets in the example, the manual and error hints. The last one looks real, and may have been

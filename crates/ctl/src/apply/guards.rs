@@ -8,11 +8,12 @@ use hastmon_core::rollout::LostUpdates;
 use hastmon_core::types::Role;
 use hastmon_host::cluster::apply::Report;
 use hastmon_host::cluster::apply_key::ApplyKey;
-use hastmon_host::config_file::ConfigSource;
+use hastmon_host::config_file::{ConfigSource, check_apply_key};
 use hastmon_host::script::printable;
 
 /// This host's apply keys. One must be that of the new configuration, which is at `path`.
 pub(super) fn keys(path: &Path, config: &Config) -> Result<Vec<ApplyKey>, String> {
+    check_apply_key(config)?;
     let (keys, file) = (ApplyKey::all(path)?, ApplyKey::path(path));
     match &config.apply_key {
         Some(_) if keys.is_empty() => Err(format!(

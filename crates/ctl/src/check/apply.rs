@@ -8,6 +8,7 @@ use hastmon_core::config::Config;
 use hastmon_core::types::Role;
 use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::cluster::call;
+use hastmon_host::config_file::check_apply_key;
 
 use super::{Findings, ResourceNodes};
 use crate::client;
@@ -20,17 +21,8 @@ const OTHERS: u32 = 0o007;
 pub(super) fn check_key(path: &Path, config: &Config, nodes: &ResourceNodes, found: &mut Findings) {
     let all = || nodes.values().flat_map(|(nodes, _)| nodes);
     let runs_nothing = |name: &&str| all().all(|node| node.name != *name || node.role_on_start == Role::Witness);
-    let mut witnesses = all().filter(|node| node.role_on_start == Role::Witness).map(|node| node.name.as_str());
     let is_witness = !nodes.is_empty() && runs_nothing(&config.own_name());
-    if config.remote_apply
-        && config.apply_key.is_none()
-        && let Some(witness) = witnesses.find(runs_nothing)
-    {
-        found.warning(format!(
-            "with remote_apply and no apply_key, the witness {witness} can apply a file, and so run programs as root on \
-             the other nodes. On a data node, add the line that this prints: hastmonctl apply --make-key"
-        ));
-    }
+    check_apply_key(config).unwrap_or_else(|why| found.error(why.to_owned()));
     let file = ApplyKey::path(path);
     let (Ok(metadata), file) = (file.metadata(), file.display()) else { return };
     if is_witness {

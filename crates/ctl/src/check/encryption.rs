@@ -1,38 +1,64 @@
-//! Warns of unprotected replication with a public address. The secret encrypts only hastmon's own messages.
+//! Finds DRBD traffic on a public network. DRBD cannot encrypt, so a new resource is refused there.
 
-use hastmon_core::config::Resource;
-use hastmon_core::types::Role;
+use std::path::Path;
+
+use hastmon_core::config::{Config, DrbdLine, Resource};
+use hastmon_core::replication::{CopyDetail, CopyState};
 use hastmon_host::route::local::is_public;
-use hastmon_parts::plugin_of;
 
 use super::Findings;
 use super::network::ResolvedNames;
+use crate::client::about;
+use crate::forward::detail_of;
 
-/// The installed page with the remedies.
-const GUIDE: &str = "/usr/share/doc/hastmon/docs/encryption.md";
+pub(super) fn check(resource: &Resource, control: &Path, names: &mut ResolvedNames, found: &mut Findings) {
+    match exposure(resource, names, found) {
+        Some(why) if is_new(resource, control) => found.error(why),
+        Some(why) => found.warning(why),
+        None => {}
+    }
+}
 
-pub(super) fn check(resource: &Resource, names: &mut ResolvedNames, found: &mut Findings) {
-    if resource.role_on_start == Role::Witness {
-        return;
+/// Why this resource may not be created.
+pub(crate) fn refusal(resource: &Resource) -> Option<String> {
+    exposure(resource, &mut ResolvedNames::default(), &mut Findings::default())
+}
+
+/// The refusals of the resources that have no copy yet.
+pub(crate) fn new_exposures(config: &Config, control: &Path) -> Vec<String> {
+    let exposed = config.resources.iter().filter_map(|resource| Some((resource, refusal(resource)?)));
+    exposed.filter(|(resource, _)| is_new(resource, control)).map(|(_, why)| why).collect()
+}
+
+/// Whether the daemon shows that the resource has no copy yet.
+fn is_new(resource: &Resource, control: &Path) -> bool {
+    let copies = || detail_of(control, &resource.name).and_then(|detail| detail.replication).map(|data| data.copies);
+    about(control).is_some() && copies().is_none_or(|all| !all.is_empty() && all.iter().all(awaits_init))
+}
+
+/// Whether a device waits for `replica init`. It is `Empty` if it holds nothing that is recognized, and otherwise `Down`.
+pub(crate) fn awaits_init(copy: &CopyDetail) -> bool {
+    copy.needs_operator && matches!(copy.state, Some(CopyState::Empty | CopyState::Down))
+}
+
+/// A resource that is defined in DRBD's own files has its addresses there.
+fn exposure(resource: &Resource, names: &mut ResolvedNames, found: &mut Findings) -> Option<String> {
+    let part = resource.exec.replicated_part()?;
+    let options = part.drbd_options()?;
+    if options.is_protected || !matches!(part.drbd(), Some(DrbdLine::Device { .. })) {
+        return None;
     }
-    let Some(part) = resource.replica_part() else { return };
-    let Some(plugin) = plugin_of(&part) else { return };
-    let mut public = Vec::new();
-    for (address, node) in &resource.peer_names {
-        if !resource.data_nodes().any(|name| name == node.as_str()) {
-            continue;
-        }
-        for (_, path) in address.paths().enumerate().filter(|(network, _)| plugin.uses_network(*network)) {
-            let ip = names.ips(path, found).into_iter().find(|ip| is_public(*ip));
-            public.extend(ip.map(|ip| format!("{node} at {ip}")));
-        }
-    }
-    if !public.is_empty()
-        && let Some(why) = plugin.exposure()
-    {
-        let (name, peers) = (&resource.name, public.join(", "));
-        found.warning(format!("{name}: replication with a public address ({peers}) {why}; see {GUIDE}"));
-    }
+    let peers = resource.peer_names.iter().filter(|(_, node)| resource.data_nodes().any(|name| name == node.as_str()));
+    let peers: Vec<_> = peers.map(|(address, _)| address).collect();
+    // A witness has both data nodes as its peers.
+    let own = resource.own_addresses.iter().take(2_usize.saturating_sub(peers.len()));
+    let paths = peers.into_iter().chain(own).filter_map(|address| address.paths().nth(options.network));
+    let ip = paths.flat_map(|path| names.ips(path, found)).find(|ip| is_public(*ip))?;
+    Some(format!(
+        "{}: DRBD sends its data unencrypted, and {ip} is a public address. Select a private network or a tunnel with \
+         network= on the drbd line. If nobody else can read that path, as with IPsec, add protected=on instead",
+        resource.name
+    ))
 }
 
 #[cfg(test)]
@@ -41,16 +67,14 @@ mod tests {
 
     use super::*;
 
-    /// The warnings on `node`, if b has the addresses `peer`.
-    fn warnings(node: &str, peer: &str, part: &str) -> String {
+    /// The refusal on `node`, if b has the addresses `peer`.
+    fn refused(node: &str, peer: &str, part: &str) -> String {
         let text = format!(
             "secret \"only for these tests\"\nnode a 10.0.0.1 10.1.0.1\nnode b {peer}\nwitness w 192.0.2.3 10.1.0.3\n\
              resource db {{\n{part}\n}}\n"
         );
         let resource = load(&text, &NodeName::new(node).unwrap()).config.unwrap().resources.remove(0);
-        let mut found = Findings::default();
-        check(&resource, &mut ResolvedNames::default(), &mut found);
-        found.warnings.concat()
+        refusal(&resource).unwrap_or_default()
     }
 
     #[test]
@@ -66,21 +90,11 @@ mod tests {
     #[test]
     fn drbd_is_exposed_only_on_the_network_that_it_uses() {
         let peer = "192.0.2.2 10.1.0.2";
-        assert!(warnings("a", peer, "drbd /dev/sdb").contains("(b at 192.0.2.2) is not encrypted"));
-        assert_eq!(warnings("a", peer, "drbd /dev/sdb network=2"), "");
-        assert_eq!(warnings("w", peer, "drbd /dev/sdb"), "");
-    }
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn redis_is_exposed_on_any_network_until_it_replicates_with_tls() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("redis.conf");
-        let part = format!("redis {} user={}", file.display(), rustix::process::geteuid().as_raw());
-        std::fs::write(&file, "dir /\ntls-port 6380").unwrap();
-        assert!(warnings("a", "10.0.0.2 192.0.2.2", &part).contains("is not encrypted"));
-        assert_eq!(warnings("a", "10.0.0.2 10.1.0.2", &part), "");
-        std::fs::write(&file, "dir /\ntls-port 6380\ntls-replication yes").unwrap();
-        assert_eq!(warnings("a", "10.0.0.2 192.0.2.2", &part), "");
+        for node in ["a", "b", "w"] {
+            assert!(refused(node, peer, "drbd /dev/sdb").contains("192.0.2.2 is a public address"), "{node}");
+            for part in ["drbd /dev/sdb network=2", "drbd /dev/sdb protected=on", "drbd r0", "postgresql /db"] {
+                assert_eq!(refused(node, peer, part), "", "{node}: {part}");
+            }
+        }
     }
 }

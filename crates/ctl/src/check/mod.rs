@@ -6,7 +6,7 @@ mod apply;
 mod client_proxies;
 mod control;
 mod directories;
-mod encryption;
+pub(crate) mod encryption;
 mod fence_agents;
 mod fence_script;
 mod files;
@@ -151,7 +151,7 @@ pub(crate) fn check(
         max_hooks: config.max_hooks,
         ..CheckReport::default()
     };
-    checked.check_file(source, &config);
+    checked.check_file(source, &config)?;
     // Prefer the state directory that a running daemon reports: it may have been started with a different one.
     let about = client::about(control.unwrap_or(Path::new(&config.control)));
     let statedir = about.as_ref().map_or(&config.statedir, |about| &about.statedir);
@@ -175,7 +175,7 @@ pub(crate) fn check(
         }
         let (nodes, address_lists) = nodes.get(&resource.name).cloned().unwrap_or_default();
         network::check_outbound(&config, resource, &address_lists, own, &mut names, &mut checked.found);
-        encryption::check(resource, &mut names, &mut checked.found);
+        encryption::check(resource, control.unwrap_or(Path::new(&config.control)), &mut names, &mut checked.found);
         let found = forecast(resource, &nodes);
         found.warnings.iter().for_each(|warning| checked.found.warning(format!("{}: {warning}", resource.name)));
         checked.resources.push((resource.name.clone(), found));
@@ -211,15 +211,20 @@ impl CheckReport {
         !self.found.errors.is_empty()
     }
 
-    fn check_file(&mut self, source: &ConfigSource, config: &Config) {
-        for (resource, warning) in source.weak_secrets(config) {
-            self.found.warning(resource.map_or(String::new(), |name| format!("{name}: ")) + &warning);
+    fn check_file(&mut self, source: &ConfigSource, config: &Config) -> Result<(), LoadError> {
+        if let Err(why) = source.check_secret(&source.files()?, config) {
+            self.found.error(why);
+        } else {
+            for (resource, warning) in source.weak_secrets(config) {
+                self.found.warning(resource.map_or(String::new(), |name| format!("{name}: ")) + &warning);
+            }
         }
         let mode = fs::metadata(source.path()).map(|file| file.permissions().mode());
         if mode.is_ok_and(|mode| mode & OTHERS_MAY_WRITE != 0) {
             let path = source.path().display();
             self.found.error(format!("{path} is writable by all users: chmod 600 {path}"));
         }
+        Ok(())
     }
 
     /// Warns if the running daemon uses a different configuration. `runs`: its node name and configuration digest.

@@ -160,6 +160,9 @@ pub enum CtlCommand {
     /// Say what stops if hastmon is removed from this host
     #[command(hide = true)]
     RemovalNotice,
+    /// Stop the standby servers that have outlived the daemon
+    #[command(hide = true)]
+    StopStandbys,
     /// Suspend starts, stops and failovers cluster-wide
     #[command(after_help = help::PAUSE_HELP, override_usage = help::PAUSE_USAGE)]
     Pause {

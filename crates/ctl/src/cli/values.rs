@@ -158,10 +158,13 @@ impl SetupArgs {
             };
             for mut path in paths.iter().map(String::as_str) {
                 let mut options = Vec::new();
-                while kind == ReplicatedKind::Directory
-                    && let Some((rest, last)) = path.rsplit_once(' ')
-                    && let Some((name @ ("exclude" | "max_lag" | "keep" | "owners" | "databases"), value)) =
-                        last.split_once('=')
+                let known: &[&str] = match kind {
+                    ReplicatedKind::Directory => &["exclude", "max_lag", "keep", "owners", "databases"],
+                    ReplicatedKind::Drbd => &["network", "protected"],
+                    _ => &[],
+                };
+                while let Some((rest, last)) = path.rsplit_once(' ')
+                    && let Some((name, value)) = last.split_once('=').filter(|(name, _)| known.contains(name))
                 {
                     options.insert(0, (name.to_owned(), value.to_owned()));
                     path = rest;

@@ -52,7 +52,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<u8, ControlError> {
     text.extend(remarks.lines().into_iter().map(|line| line + "\n"));
     text.extend(["secret  \"", &setup::secret()?, "\"\n", &setup::cluster_lines(&nodes, &args.witnesses)]);
     let key = args.output.as_deref().map(setup::key::KeyFile::beside).transpose()?;
-    text.extend(key.as_ref().map(setup::key::KeyFile::line));
+    text.extend(key.as_ref().map(|key| [setup::REMOTE_APPLY, &key.line()].concat()));
     text.push_str(&resources::text(&hosts, &names));
     match &args.output {
         Some(path) => setup::write(path, &text)?,

@@ -6,6 +6,7 @@ mod members;
 mod plan;
 mod protocol;
 mod ssh;
+mod steadiness;
 pub(crate) mod step;
 mod trees;
 
@@ -37,6 +38,7 @@ const INCOMPLETE: &str = "\nThe service would move, but MAY NOT WORK AFTERWARDS.
     you add lines to the resource, run: hastmonctl apply\n";
 const UNKNOWN: &str =
     "\nThe service would move, but it is unknown whether anything stays behind. To compare again: hastmonctl check\n";
+const BROKEN: &str = "The service DOES NOT WORK: it fails, or does not stay up.\n";
 
 /// Enough to clone a database of some gigabytes. The cluster carries on after the wait has ended.
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
@@ -119,7 +121,7 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         Ok(outcome) => outcome,
         Err(why) => {
             let undone = if plan::needs_undo(&hosts, reached.started) {
-                undo(&hosts, &logins, &shared.files, &reached)
+                undo(&hosts, &logins, &shared.files, &reached).0
             } else {
                 String::new()
             };
@@ -128,6 +130,15 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         }
     };
     print(&format!("\n{}", printable::text(&outcome.text)))?;
+    if outcome.is_broken {
+        log_sink::report(&give_up(&hosts, &logins, &shared.files, &reached));
+        return Ok(sysexits::REFUSED);
+    }
+    conclude(&outcome)
+}
+
+/// Prints the result of a deployment whose service has not failed.
+fn conclude(outcome: &Outcome) -> Result<u8, ControlError> {
     for line in &outcome.left_behind {
         print(&format!("warning: {}\n", printable::line(line)))?;
     }
@@ -325,8 +336,25 @@ fn carry_out(
     first.ask(Step::Await(options.wait.unwrap_or(DEFAULT_WAIT))).map_err(|why| format!("{}: {why}", first.node))
 }
 
-/// Stops the daemons of a first deployment that has failed, and gives the units back. Returns the lines for the user.
-fn undo(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) -> String {
+/// Undoes a deployment whose service does not work, if that is safe. Returns the lines for the user.
+fn give_up(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) -> String {
+    if !plan::can_undo_started(hosts) {
+        return format!(
+            "{BROKEN}hastmon keeps trying. Correct the cause above, and run hastmonctl apply if you change the file."
+        );
+    }
+    let (mut text, has_withdrawn) = undo(hosts, logins, files, reached);
+    for (host, login) in hosts.iter().zip(logins).filter(|_| has_withdrawn) {
+        let step = Step::Forget { files: files.clone(), was_new: host.facts.diff.is_none() };
+        text.extend(login.ask::<()>(step).err().map(|why| format!("{}: {why}\n", host.name())));
+    }
+    let undone = if has_withdrawn { "hastmon is stopped and disabled again on all hosts.\n" } else { "" };
+    format!("{BROKEN}{undone}{text}Correct the cause above, and run setup again.")
+}
+
+/// Stops the daemons of a first deployment that has failed, and gives the units back. Returns the lines for the user,
+/// and whether all daemons have stopped.
+fn undo(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) -> (String, bool) {
     let among = |names: &[String]| -> Vec<_> {
         hosts.iter().zip(logins).filter(|(host, _)| names.iter().any(|name| name == host.name())).collect()
     };
@@ -339,7 +367,7 @@ fn undo(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) 
     }
     // Those daemons could start a second instance.
     if left.len() * 2 >= hosts.len() {
-        return lines.concat() + "The services were NOT started again.\n";
+        return (lines.concat() + "The services were NOT started again.\n", false);
     }
     for (host, login) in among(&reached.prepared) {
         let (name, Facts { enabled, active, .. }) = (host.name(), &host.facts);
@@ -352,5 +380,5 @@ fn undo(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) 
             Err(why) => format!("{name}: its units may be STOPPED or disabled: {why}\n"),
         });
     }
-    lines.concat()
+    (lines.concat(), left.is_empty())
 }

@@ -39,6 +39,9 @@ const EXAMPLE: [&str; 2] = [
     "unit nginx               # or `process`, `filesystem`, `exec`: hastmon.conf(5)",
 ];
 
+/// The line that precedes the `apply_key`.
+pub(super) const REMOTE_APPLY: &str = "remote_apply on      # hastmonctl apply on another node may replace this file\n";
+
 /// The choices for two hosts without a witness or fencing.
 const TWO_HOSTS: &str = "\
 With two hosts, the loss of the standby stops nothing. For the loss of the primary, you have these choices:
@@ -102,12 +105,15 @@ fn validate(text: &str, wanted: &SetupArgs, here: &str) -> Result<NodeName, Load
     let node = member.map_or("", |member| &member.name);
     let node = NodeName::new(node).map_err(|_| LoadError::InvalidNodeName(node.to_string()))?;
     let outcome = config::load(text, &node);
-    if outcome.config.is_none() {
-        let messages = outcome.diagnostics.iter().map(|found| found.render("what would be written", text) + "\n");
-        let report = messages.collect::<String>() + "Nothing was written.\n";
-        return Err(LoadError::Invalid { summary: report.clone(), report });
+    let faults: Vec<String> = match &outcome.config {
+        Some(config) => config.resources.iter().filter_map(crate::check::encryption::refusal).collect(),
+        None => outcome.diagnostics.iter().map(|found| found.render("what would be written", text)).collect(),
+    };
+    if faults.is_empty() {
+        return Ok(node);
     }
-    Ok(node)
+    let report = faults.join("\n") + "\nNothing was written.\n";
+    Err(LoadError::Invalid { summary: report.clone(), report })
 }
 
 /// The configuration, the same for all nodes.
@@ -119,10 +125,7 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
         "# The same file on all nodes, readable by root alone. What else can be set: hastmon.conf(5)\nsecret  \"{secret}\""
     );
     text.push_str(&cluster_lines(&wanted.nodes, &wanted.witnesses));
-    text.push_str(key_line);
-    if is_unfenced_pair(wanted) {
-        text.push_str("primary_needs_peer off    # of two hosts, the primary continues without the other\n");
-    }
+    text.extend([REMOTE_APPLY, key_line]);
     text.extend(option_lines(wanted).map(|line| line + "\n"));
     let default = if wanted.exec.is_some() && parts(wanted).len() == 1 { "1 s" } else { "1 minute" };
     if !has_database(wanted) {
@@ -132,7 +135,7 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
     if wanted.exec.is_some() {
         text.push_str("# kill_timeout 333ms    # only if the script implements `kill`; it shortens a failover\n");
     }
-    let (comment, parts) = match [parts(wanted), probes_and_routes(wanted), recommended_settings(wanted)].concat() {
+    let (comment, parts) = match [parts(wanted), probes_and_routes(wanted)].concat() {
         // A newline in the name would end the comment. Outside of a comment such a name is refused.
         parts if parts.is_empty() && !wanted.resource.contains(char::is_control) => {
             ("# ", EXAMPLE.map(str::to_string).to_vec())
@@ -150,8 +153,7 @@ fn text_of(wanted: &SetupArgs, secret: &str, key_line: &str) -> Zeroizing<String
 /// The lines that define the cluster in a new file.
 pub(super) fn cluster_lines(nodes: &[HostSpec], witnesses: &[HostSpec]) -> String {
     let nodes = nodes.iter().map(|host| member_line(host, false));
-    let text: String = nodes.chain(witnesses.iter().map(|host| member_line(host, true))).collect();
-    text + "remote_apply on      # hastmonctl apply on another node may replace this file\n"
+    nodes.chain(witnesses.iter().map(|host| member_line(host, true))).collect()
 }
 
 fn member_line(HostSpec { name, address }: &HostSpec, is_witness: bool) -> String {
@@ -211,12 +213,6 @@ fn advice(wanted: &SetupArgs) -> Vec<Advice> {
 /// Whether a replicated part is a service by itself.
 fn has_database(wanted: &SetupArgs) -> bool {
     advice(wanted).iter().any(|advice| !advice.is_storage)
-}
-
-/// The settings that are off by default, and that a new cluster should have.
-fn recommended_settings(wanted: &SetupArgs) -> Vec<String> {
-    let replicates = !wanted.replicated_parts().is_empty();
-    if replicates { vec!["only_copy_needs_quorum off".to_string()] } else { Vec::new() }
 }
 
 /// The `check`, `require`, `local_path` and `route` lines of the resource.
@@ -398,6 +394,15 @@ mod tests {
     fn directory_takes_the_options_of_its_line() {
         let wanted = SetupArgs { directories: vec!["/home exclude=.ssh".into(), "/srv/a b=c".into()], ..wanted(None) };
         assert_eq!(parts(&wanted), ["directory /home exclude=.ssh", "directory \"/srv/a b=c\""]);
+    }
+
+    #[test]
+    fn drbd_on_public_addresses_needs_the_option_of_its_line() {
+        let is_valid = |drbd: &str| {
+            let wanted = SetupArgs { drbd: Some(drbd.to_string()), ..wanted(None) };
+            validate(&text_of(&wanted, "a secret that nobody guesses", ""), &wanted, "a").is_ok()
+        };
+        assert_eq!(["/dev/vdb", "/dev/vdb protected=on"].map(is_valid), [false, true]);
     }
 
     #[test]

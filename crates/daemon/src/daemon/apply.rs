@@ -19,6 +19,7 @@ use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::apply::{self, Report, Step};
 use hastmon_host::cluster::apply_key::Verifier;
 use hastmon_host::cluster::call::{Call, Caller, failure, json_of, with_json};
+use hastmon_host::config_file::check_apply_key;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError, expiry};
 use hastmon_host::os::task::spawn_local;
@@ -270,9 +271,12 @@ impl Shell {
 /// Returns the node on which the operator runs `apply`. Even a validation runs programs that the configuration names,
 /// so every step needs the full authorization.
 fn authorize<'a>(daemon: &'a Daemon, caller: &'a Caller, step: Step) -> Result<&'a str, &'static str> {
+    if let Caller::Remote(_) = caller {
+        check_apply_key(daemon.config())?;
+    }
     match caller {
         Caller::Remote(_) if !daemon.config().remote_apply => Err(
-            "it accepts no configuration from other nodes. Add `remote_apply on` to its file, and run hastmonctl reload there",
+            "it accepts no configuration from other nodes. Add `remote_apply on` and the `apply_key` to its file, and run hastmonctl reload there",
         ),
         Caller::Remote(_) if step == Step::Previous => {
             Err("only hastmonctl on that node may read its previous configuration")

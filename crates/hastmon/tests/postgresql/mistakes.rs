@@ -83,7 +83,8 @@ mod extended {
     fn one_word_mistakes_lose_no_write_and_need_no_repair() {
         let settings = Settings { resources: &["db", "cache", "web"], ..postgresql::settings(&TWO_COPIES) };
         let Some(mut cluster) = Cluster::create(&settings) else { return };
-        let (good, mut random) = (working_file(), Random::new(variable("HASTMON_TEST_SEED").unwrap_or(1)));
+        let key = cluster.ctl("a", &["apply", "--make-key"]).stdout;
+        let (good, mut random) = (key + &working_file(), Random::new(variable("HASTMON_TEST_SEED").unwrap_or(1)));
         cluster.edit_config(|_| good.clone());
         cluster.site.nodes().for_each(|node| node.save("/var/lib/web/index.html", ""));
         cluster.launch();

@@ -287,6 +287,21 @@ fn check_finds_an_example_or_truncated_secret() {
     assert!(!format!("{output:?}").contains("Lm0R") && !format!("{output:?}").contains("Wq8Z"), "{output:?}");
 }
 
+#[test]
+fn several_hosts_need_a_secret_of_their_own() {
+    let files = Files::new();
+    let (dir, command) = (files.0.path().display(), "head -c 24 /dev/urandom | base64");
+    let one =
+        format!("control {dir}/ctl\nstatedir {dir}/state\nnode a 127.0.0.1\nresource web {{ exec {dir}/web.sh }}\n");
+    files.assert_check(&one, 0, "no key for web");
+    for (secret, what) in [("", "no secret"), ("secret \"put a long random text here\"", "the secret of an example")] {
+        files.assert_check(&format!("{secret}\nnode b 127.0.0.2\n{one}"), CONFIG, what);
+        let conf = files.0.path().join("hastmon.conf");
+        let daemon = run(Command::new(hastmon()).args(["-F", "-n", "a", "-P", &format!("{dir}/pid"), "-c"]).arg(conf));
+        assert!(daemon.code == CONFIG && daemon.stderr.contains(command), "{daemon:?}");
+    }
+}
+
 /// Runs in a private mount namespace that has no other agents.
 #[test]
 fn check_reports_an_agent_that_advises_a_longer_timeout() {

@@ -238,3 +238,11 @@ mod slow {
         }
     }
 }
+
+#[test]
+fn time_in_the_future_is_refused() {
+    let lab = Plan::new(&["a"]).loopback();
+    let output =
+        run(Command::new(hastmonctl()).args(["history", "--since", "2999-01-01", "-s"]).arg(lab.state_dir("a")));
+    assert!(output.code == 64 && output.stderr.contains("is in the future"), "{output:?}");
+}

@@ -37,10 +37,6 @@ impl Plugin for DirectoryPlugin<'_> {
         Supervision::default()
     }
 
-    fn exposure(&self) -> Option<&'static str> {
-        None
-    }
-
     /// Another path is another tree, and the old one is left as it is.
     fn move_fault(&self, _: &str) -> Option<String> {
         None

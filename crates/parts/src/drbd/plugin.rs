@@ -48,7 +48,7 @@ impl Plugin for DrbdPlugin<'_> {
 
     #[cfg(target_os = "linux")]
     fn replica(&self, setup: ReplicaSetup, _: DiskWatch) -> Result<Box<dyn Replica>, String> {
-        let config::DrbdOptions { compares, detach_after, network } = config::DrbdOptions::of(self.options);
+        let config::DrbdOptions { compares, detach_after, network, .. } = config::DrbdOptions::of(self.options);
         Ok(Box::new(DrbdReplica::new(self.line(), Options { compares, detach_after, network }, setup)))
     }
 
@@ -69,19 +69,6 @@ impl Plugin for DrbdPlugin<'_> {
     /// The plan of the reload warns of the change.
     fn move_fault(&self, _: &str) -> Option<String> {
         None
-    }
-
-    fn exposure(&self) -> Option<&'static str> {
-        Some(match config::DrbdLine::of(self.path, self.options) {
-            config::DrbdLine::Device { .. } => "is not encrypted: select a private network or a tunnel with network=",
-            config::DrbdLine::Existing(_) => {
-                "would not be encrypted: make sure that DRBD's own configuration uses a private network or a tunnel"
-            }
-        })
-    }
-
-    fn uses_network(&self, index: usize) -> bool {
-        index == config::DrbdOptions::of(self.options).network
     }
 
     fn advice(&self) -> Advice {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hastmon_replica::Replica;
+use rustix::process::Signal;
 
 use super::hooks::Mariadb;
 use super::instance::{Instance, TIMEOUT, process_in, read_record};
@@ -13,7 +14,7 @@ use super::settings::{Line, Settings, is_same_directory};
 use crate::Part;
 use crate::process::Launcher;
 use crate::shared::disk::DiskWatch;
-use crate::shared::plugin::{Advice, Contents, Plugin, Supervision, Survey};
+use crate::shared::plugin::{Advice, Contents, Plugin, Supervision, Survey, await_shutdown};
 use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct MariadbPlugin<'a> {
@@ -83,9 +84,10 @@ impl Plugin for MariadbPlugin<'_> {
         &["mariadbd", "mysqld"]
     }
 
-    fn exposure(&self) -> Option<&'static str> {
-        let advice = "is not encrypted: set ssl_cert and ssl_key in MariaDB's option files on each data node";
-        (!self.line().load().ok()?.has_tls()).then_some(advice)
+    fn shut_down(&self, resource: &str, node: &str, launcher: Launcher) -> Result<(), String> {
+        let server = Instance::new(self.line(), resource, node, launcher).server();
+        server.signal(Signal::TERM);
+        await_shutdown(|| server.is_gone())
     }
 
     fn move_fault(&self, to: &str) -> Option<String> {

@@ -4,11 +4,12 @@ use std::path::Path;
 
 use hastmon_replica::Replica;
 
+use super::processes::Postmaster;
 use super::{Postgresql, PostgresqlReplica, files};
 use crate::Part;
 use crate::process::Launcher;
 use crate::shared::disk::DiskWatch;
-use crate::shared::plugin::{Advice, Plugin, Supervision, Survey};
+use crate::shared::plugin::{Advice, Plugin, Supervision, Survey, await_shutdown};
 use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct PostgresqlPlugin<'a> {
@@ -66,8 +67,13 @@ impl Plugin for PostgresqlPlugin<'_> {
         &["postgres"]
     }
 
-    fn exposure(&self) -> Option<&'static str> {
-        self.server().act(|instance| Ok(super::tls::exposure(instance))).ok()?
+    fn shut_down(&self, _: &str, _: &str, _: Launcher) -> Result<(), String> {
+        let server = self.server();
+        if server.is_detached() || !Path::new(self.path).exists() {
+            return Ok(());
+        }
+        server.act(|instance| Ok(Postmaster::find(instance).inspect(Postmaster::shut_down)))?;
+        await_shutdown(|| server.act(|instance| Ok(Postmaster::find(instance).is_none())))
     }
 
     fn advice(&self) -> Advice {

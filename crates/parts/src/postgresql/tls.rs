@@ -17,17 +17,6 @@ fn is_off(instance: &Instance) -> bool {
     instance.configured("ssl").is_ok_and(|ssl| ssl == "off")
 }
 
-/// Why others on the network could read the replicated data.
-pub(super) fn exposure(instance: &Instance) -> Option<&'static str> {
-    if is_required(instance) {
-        None
-    } else if instance.option("sslmode") == Some("disable") || is_off(instance) {
-        Some("is not encrypted: turn on TLS in all servers, then set sslmode=require")
-    } else {
-        Some("neither requires TLS nor authenticates the primary: once all servers have ssl = on, set sslmode=require")
-    }
-}
-
 /// A warning if this server could have no standby as a primary.
 pub(super) fn warning(instance: &Instance) -> Option<String> {
     let text = "sslmode requires TLS, but this server has ssl = off, so no standby can follow it: turn that on";

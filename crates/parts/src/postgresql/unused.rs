@@ -50,6 +50,9 @@ impl Postgresql {
             let contents = Contents {
                 database,
                 use_sign: database.and_then(|_| require_unused(instance).err()),
+                is_replica: instance.standby_signal().exists()
+                    || !instance.is_new()
+                    || control::copy_file(instance).exists(),
                 major: instance.major().or_else(|| Some(check::version(instance)?.0)),
                 programs: instance.installed_majors(),
                 outer_config: Some(instance.config_file())

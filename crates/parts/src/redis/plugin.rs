@@ -1,13 +1,15 @@
 //! Connects the `redis` line to the rest of hastmon.
 
 use hastmon_replica::Replica;
+use rustix::process::Signal;
 
+use super::instance::Instance;
 use super::storage::Storage;
 use super::{Redis, RedisLine, RedisReplica};
 use crate::Part;
 use crate::process::Launcher;
 use crate::shared::disk::DiskWatch;
-use crate::shared::plugin::{Advice, Contents, Plugin, Supervision, Survey};
+use crate::shared::plugin::{Advice, Contents, Plugin, SHUTDOWN_TIME, Supervision, Survey, await_shutdown};
 use crate::shared::replica::ReplicaSetup;
 
 pub(crate) struct RedisPlugin<'a> {
@@ -44,9 +46,15 @@ impl Plugin for RedisPlugin<'_> {
         &["redis-server", "valkey-server"]
     }
 
-    fn exposure(&self) -> Option<&'static str> {
-        let (settings, _) = self.line().ok()?.load().ok()?;
-        super::tls::exposure(&settings)
+    fn shut_down(&self, resource: &str, node: &str, launcher: Launcher) -> Result<(), String> {
+        let instance = Instance::new(self.line()?, resource, node, launcher);
+        if instance.server.main()?.is_some() {
+            // This server may be the last one, and may keep its data only in memory.
+            let saved = instance.connect(SHUTDOWN_TIME).and_then(|mut client| client.call_while_stale(&["SAVE"]));
+            saved.map_err(|why| format!("it cannot save its data: {why}"))?;
+            instance.server.signal(Signal::TERM);
+        }
+        await_shutdown(|| instance.server.is_gone())
     }
 
     fn advice(&self) -> Advice {

@@ -5,12 +5,6 @@ use hastmon_replica::Goal;
 use super::instance::Instance;
 use super::settings::Settings;
 
-/// Why others on the network could read the replicated data.
-pub(super) fn exposure(settings: &Settings) -> Option<&'static str> {
-    let has_tls = settings.get("tls-replication").is_some_and(|value| value.eq_ignore_ascii_case("yes"));
-    (!has_tls).then_some("is not encrypted, nor is its password: turn on TLS, then set tls-replication yes")
-}
-
 /// The goal, with the primary's port for the protocol that this server replicates with. A primary reports the port for
 /// its own `tls-replication`, which differs while that setting changes node by node.
 pub(super) fn with_usable_port(goal: &Goal, instance: &Instance) -> Goal {

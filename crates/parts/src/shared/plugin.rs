@@ -1,13 +1,24 @@
 //! The interface through which hastmon uses every kind of replicated part. [`plugin_of`](crate::plugin_of) selects the kind.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use hastmon_replica::Replica;
+use hastmon_sys::{poll, program};
 
 use crate::Part;
 use crate::process::Launcher;
 use crate::shared::disk::DiskWatch;
 use crate::shared::replica::ReplicaSetup;
+
+/// A large server needs this long to save its data.
+pub const SHUTDOWN_TIME: Duration = Duration::from_secs(300);
+
+/// Waits for a server that was asked to shut down.
+pub(crate) fn await_shutdown(is_gone: impl FnMut() -> Result<bool, String>) -> Result<(), String> {
+    let is_gone = poll::try_until(program::now() + SHUTDOWN_TIME, Duration::from_millis(50), is_gone)?;
+    if is_gone { Ok(()) } else { Err(format!("it has not shut down within {} s", SHUTDOWN_TIME.as_secs())) }
+}
 
 /// One line of a replicated part. An error is a sentence, as for a [`Part`].
 pub trait Plugin {
@@ -54,13 +65,12 @@ pub trait Plugin {
         &[]
     }
 
-    /// For `check`: why others on the network could read the replicated data, as a phrase that follows "replication",
-    /// with the remedy. `None` also if the line is unusable, which [`Part::check`] reports.
-    fn exposure(&self) -> Option<&'static str>;
-
-    /// For `check`: whether replication may use the nodes' addresses with this index.
-    fn uses_network(&self, _index: usize) -> bool {
-        true
+    /// For the removal of the package: shuts the standby's server down cleanly, after the daemon has exited.
+    ///
+    /// # Errors
+    /// If the server still runs.
+    fn shut_down(&self, _resource: &str, _node: &str, _launcher: Launcher) -> Result<(), String> {
+        Ok(())
     }
 
     /// For `apply`: why a copy that is in use could not continue if its line had the path `to`.
@@ -122,6 +132,8 @@ pub struct Contents {
     pub database: Option<u64>,
     /// Why the database must be kept; `None` only if it is certainly unused, or absent.
     pub use_sign: Option<String>,
+    /// The database is a standby, or hastmon has managed it. A host that was cloned from an image has neither sign.
+    pub is_replica: bool,
     /// The major version of the data, or else of the newest programs.
     pub major: Option<u32>,
     /// The major versions of all installed programs.

@@ -1,17 +1,9 @@
 //! Tests of replication with TLS.
 
-use hastmon_config::{Part as Line, ReplicatedKind};
-use hastmon_parts::{Part as _, plugin_of};
+use hastmon_parts::Part as _;
 use hastmon_replica::{CopyState, Goal, Rebuild};
 
 use crate::node::{LIMIT, Node};
-
-fn exposure(node: &Node, mode: &str) -> &'static str {
-    let mut options = vec![("sslmode".to_owned(), mode.to_owned())];
-    options.extend(std::env::var("HASTMON_TEST_PG_BIN").ok().map(|bin| ("bin".to_owned(), bin)));
-    let line = Line::Replicated { kind: ReplicatedKind::Postgresql, path: node.data.display().to_string(), options };
-    plugin_of(&line).unwrap().exposure().unwrap_or_default()
-}
 
 #[test]
 fn required_tls_authenticates_the_primary_for_a_clone_a_stream_and_a_rewind() {
@@ -19,15 +11,11 @@ fn required_tls_authenticates_the_primary_for_a_clone_a_stream_and_a_rewind() {
     a.set_options(&[("sslmode", "require")]);
     b.set_options(&[("sslmode", "require")]);
     assert!(a.part.warning().unwrap().contains("no standby can follow it"));
-    assert!(exposure(&a, "prefer").contains("not encrypted"));
     a.shell(
         "cd \"$PGDATA\"; sed -i '1i host all guest 127.0.0.1/32 trust' pg_hba.conf
         openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=db -keyout server.key -out server.crt",
     );
     a.configure("ssl = on");
-    assert!(exposure(&a, "disable").contains("not encrypted"));
-    assert!(exposure(&a, "prefer").contains("nor authenticates"));
-    assert_eq!(exposure(&a, "require"), "");
     a.lead_alone();
     a.sql("CREATE USER guest");
     b.follow(&mut a, Rebuild::IfNeeded);

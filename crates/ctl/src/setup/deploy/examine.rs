@@ -173,6 +173,7 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
                 directory: found.place.unwrap_or_else(|| path.clone()),
                 id: found.database,
                 use_sign: found.use_sign,
+                is_replica: found.is_replica,
                 major: found.major,
                 programs: found.programs,
                 outer_config: found.outer_config,

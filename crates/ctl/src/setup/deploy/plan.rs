@@ -136,7 +136,8 @@ fn databases(hosts: &[Host]) -> impl Iterator<Item = (&Host, &Database)> {
     hosts.iter().flat_map(|host| host.facts.databases.iter().map(move |database| (host, database)))
 }
 
-/// Keeps the one database that may be in use, or else the first. Every other one must be a copy of it, or unused.
+/// Keeps the one database that may be in use, or else the first. Every other one must be a replica of it, or unused.
+/// An equal ID shows no replica, because hosts from one image have it too, and each has gone its own way since.
 fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<(), String> {
     let all = || databases(hosts).filter(|(_, database)| database.resource == resource);
     if all().any(|(_, database)| database.is_replaced_if_unused) {
@@ -158,7 +159,9 @@ fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<()
             let directory = path.parent().unwrap_or(path).display();
             return Err(format!("{name} has no configuration for PostgreSQL: copy {directory} from {}", keeper.name()));
         }
-        if database.id.is_none() || database.id == kept.id {
+        let replicates = [(keeper, kept), (host, database)].iter().any(|(host, it)| host.runs() || it.is_replica);
+        let is_copy = database.id == kept.id && replicates && is_used(&(host, database));
+        if database.id.is_none() || name == keeper.name() || is_copy {
             continue;
         }
         if is_used(&(host, database)) {
@@ -210,6 +213,12 @@ pub(super) fn needs_undo(hosts: &[Host], started: usize) -> bool {
     let replicates = hosts.iter().any(|host| host.facts.replicates);
     let needed = if replicates { hosts.len() } else { hosts.len() / 2 + 1 };
     !hosts.iter().any(Host::runs) && started < needed
+}
+
+/// Whether a deployment can be undone after its services have been started. Replicated data may have changed on any host
+/// by then, and a stack has lost its restart policies.
+pub(super) fn can_undo_started(hosts: &[Host]) -> bool {
+    hosts.iter().all(|Host { facts, .. }| facts.voters.is_none() && !facts.replicates && facts.stacks.is_empty())
 }
 
 /// The first start of replicated data waits for all nodes, so the node with the data starts last, which keeps its

@@ -35,6 +35,8 @@ pub(super) enum Step {
     Withdraw(Files),
     /// Enables and starts these units again after that.
     Restore { files: Files, enable: Vec<String>, start: Vec<String> },
+    /// Removes the state of a first deployment whose service does not work, and renames a configuration that was new.
+    Forget { files: Files, was_new: bool },
     /// Lets the primary's files replace those in the directories of these resources.
     YieldFiles(BTreeSet<String>),
     /// Writes the files, and runs `hastmonctl apply` with the statement that these hosts are off.
@@ -56,6 +58,7 @@ impl Step {
             Self::Start { .. } => Some("started hastmon"),
             Self::Withdraw(_) => Some("stopped hastmon"),
             Self::Restore { .. } => Some("started its services again"),
+            Self::Forget { .. } => Some("put its configuration away"),
             Self::YieldFiles(_) => Some("set its files aside"),
             Self::Run(_) => Some("finished the command"),
             Self::Apply { .. } | Self::Await(_) => None,
@@ -134,6 +137,7 @@ pub(super) struct Database {
     pub(super) directory: String,
     pub(super) id: Option<u64>,
     pub(super) use_sign: Option<String>,
+    pub(super) is_replica: bool,
     pub(super) major: Option<u32>,
     #[serde(default)]
     pub(super) programs: Vec<u32>,
@@ -158,6 +162,8 @@ pub(super) struct Tree {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Outcome {
     pub(super) is_ready: bool,
+    /// A service has failed, and has not stayed up since.
+    pub(super) is_broken: bool,
     /// A takeover needs an operator's command.
     #[serde(default)]
     pub(super) is_manual: bool,

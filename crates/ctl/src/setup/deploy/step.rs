@@ -25,6 +25,7 @@ use zeroize::Zeroizing;
 use super::examine::{examine, is_installed, parts};
 use super::protocol::{Outcome, Reply, Request, Step, Stored, VERSION};
 use super::ssh::INSTALLED;
+use super::steadiness::{Look, Steadiness};
 use crate::client::{self, ControlError, done};
 use crate::left_behind::{Search, compare_hosts};
 use crate::waiting::Wait;
@@ -34,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The nodes learn of a change within a few heartbeats, and disagree until then. A warning that outlasts this time
 /// beside ready standbys concerns something else.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
+/// A service that has had its primary for this many seconds need not prove again that it stays up.
+const ESTABLISHED_SECONDS: f64 = 120.0;
 
 pub(crate) fn deploy_step() -> Result<u8, ControlError> {
     let mut line = Zeroizing::new(String::new());
@@ -60,6 +63,7 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         Step::Start { files, stop } => json!(Target::new(&node, &files)?.start(&stop)?),
         Step::Withdraw(files) => json!(systemctl(&["disable", "--now", &Target::new(&node, &files)?.unit()])?),
         Step::Restore { files, enable, start } => json!(Target::new(&node, &files)?.restore(&enable, &start)?),
+        Step::Forget { files, was_new } => json!(Target::new(&node, &files)?.forget(was_new)?),
         Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
         Step::YieldFiles(names) => json!(names.iter().try_for_each(|name| yield_files(&node, name))?),
         Step::Run(arguments) => json!(run(&node, &arguments)?),
@@ -175,6 +179,15 @@ impl Target {
         start.iter().try_for_each(|unit| systemctl(&["start", "--", unit]))
     }
 
+    /// The next run must find a new host, and no record of failed starts.
+    fn forget(&self, was_new: bool) -> Result<(), String> {
+        let (path, statedir) = (self.source.path(), &self.config.statedir);
+        let aside = format!("{statedir}.failed-{}", jiff::Timestamp::now().as_second());
+        std::fs::rename(statedir, aside).map_err(|error| format!("cannot rename {statedir}: {error}"))?;
+        let renamed = if was_new { std::fs::rename(path, path.with_extension("conf.failed")) } else { Ok(()) };
+        renamed.map_err(|error| format!("cannot rename {}: {error}", path.display()))
+    }
+
     fn apply(&self, off: &[String]) -> Result<(), String> {
         self.back_up()?;
         let previous = self.write(&self.files)?;
@@ -239,38 +252,66 @@ fn copies(control: &Path) -> Vec<CopyDetail> {
     replicated.flat_map(|replication| replication.copies.into_iter().chain(replication.files)).collect()
 }
 
-fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
-    let config = source.read().map_err(describe)?.0;
-    let control = PathBuf::from(&config.control);
+/// Asks all nodes, because only a primary knows of its failures.
+fn look(control: &Path, view: &ClusterView) -> Look {
+    let status = |node: &str| match node == view.node {
+        true => client::status(control, &[ALL_RESOURCES.to_owned()]),
+        false => forward::status_on(control, node, ALL_RESOURCES),
+    };
+    let entries = view.nodes.iter().filter(|node| node.up).flat_map(|node| status(&node.name).unwrap_or_default());
+    if entries.filter_map(|entry| entry.outcome.ok()?.detail).any(|it| it.is_retrying || it.is_unsteady) {
+        Look::Failing
+    } else if view.resources.iter().any(|resource| resource.health != Health::Healthy) {
+        Look::Waiting
+    } else if view.resources.iter().all(|resource| resource.running_seconds > Some(ESTABLISHED_SECONDS)) {
+        Look::Established
+    } else {
+        Look::Running
+    }
+}
+
+/// Waits until a failover would work, or until waiting is useless. Returns the last view and whether it is ready.
+fn await_readiness(control: &Path, limit: Duration, services: &mut Steadiness) -> Result<(ClusterView, bool), String> {
     let (began, wait) = (clock::now(), Wait::new("the cluster is starting"));
     let (mut ready_since, mut stuck_since) = (None, None);
-    let view = loop {
-        let (view, waited) = (cluster::fetch(&control), clock::now().since(began));
-        let copies = copies(&control);
+    loop {
+        let (view, waited) = (cluster::fetch(control), clock::now().since(began));
+        services.note(waited, view.as_ref().map_or(Look::Waiting, |view| look(control, view)));
+        let copies = copies(control);
         let has_passed = copies.iter().all(|copy| copy.findings.is_empty() && !copy.is_pending);
         ready_since = (has_passed && view.as_ref().is_ok_and(is_ready)).then(|| ready_since.unwrap_or(waited));
         // Waiting longer is useless for a failed check, and for a copy that needs a command, as a new DRBD device does.
         let needs_operator = copies.iter().any(|copy| copy.needs_operator || !copy.findings.is_empty());
         stuck_since = needs_operator.then(|| stuck_since.unwrap_or(waited));
         let is_clean = view.as_ref().is_ok_and(|view| view.level == Severity::Ok);
-        if ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME)
+        let is_over = ready_since.is_some_and(|since| is_clean || waited >= since + SETTLE_TIME)
+            && services.is_steady(waited)
             || waited >= limit
-            || stuck_since.is_some_and(|since| waited >= since + SETTLE_TIME)
-        {
-            break view.map_err(|error| error.to_string())?;
+            || services.is_hopeless(waited)
+            || stuck_since.is_some_and(|since| waited >= since + SETTLE_TIME);
+        if is_over && !services.is_pending(waited) {
+            return Ok((view.map_err(|error| error.to_string())?, ready_since.is_some() && services.is_steady(waited)));
         }
         let cause = view.as_ref().ok().and_then(|view| view.causes.first());
         let cause = cause.map_or(String::new(), |cause| format!(". {}", cause.problem));
-        wait.set(view.map_or_else(|error| error.to_string(), |view| view.summary) + &cause);
+        let stays = if services.is_pending(waited) { ". Watching whether the service stays up" } else { "" };
+        wait.set(view.map_or_else(|error| error.to_string(), |view| view.summary) + &cause + stays);
         crate::sleep(POLL_INTERVAL);
-    };
+    }
+}
+
+fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, String> {
+    let config = source.read().map_err(describe)?.0;
+    let control = PathBuf::from(&config.control);
+    let mut services = Steadiness::default();
+    let (view, is_ready) = await_readiness(&control, limit, &mut services)?;
     let mut lines: Vec<String> = cluster::lines(&view).into_iter().map(|(_, line)| line).collect();
     let is_well = |resource: &&ResourceView| {
         resource.health == Health::Healthy
             && (resource.takeover_node.is_some() || resource.manual_takeover_node.is_some())
             && resource.standbys.iter().all(|it| it.ready)
     };
-    for resource in view.resources.iter().filter(|resource| ready_since.is_none() && !is_well(resource)) {
+    for resource in view.resources.iter().filter(|resource| !is_ready && (services.is_broken() || !is_well(resource))) {
         let standbys = resource.standbys.iter().filter(|standby| !standby.ready).map(|standby| standby.text.clone());
         let sentences = forward::explain(&control, &resource.name, true).unwrap_or_default();
         let why = crate::view::sentences(&sentences, &jiff::tz::TimeZone::UTC);
@@ -281,7 +322,8 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
     let mut searches: Vec<_> = config.resources.iter().map(|it| Search::begin(it, it.own_name(&config.node))).collect();
     compare_hosts(&mut searches, &control);
     Ok(Outcome {
-        is_ready: ready_since.is_some(),
+        is_ready,
+        is_broken: services.is_broken(),
         is_manual,
         left_behind: searches.iter().flat_map(Search::file_warnings).collect(),
         is_incomplete: searches.iter().any(Search::has_entries),

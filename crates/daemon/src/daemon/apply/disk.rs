@@ -34,6 +34,7 @@ impl Disk {
         let installed = Installation::new(self.source.current_path(), new);
         let (installation, files) = installed.map_err(|why| ReloadError::Parts(vec![why]))?;
         let (config, mut warnings) = self.source.parse(&files)?;
+        self.source.check_secret(&files, &config).map_err(|why| ReloadError::Parts(vec![why]))?;
         let added = config.resources.iter().filter(|resource| !known.contains(&resource.name));
         let faults: Vec<String> = added.flat_map(script_faults).chain(installation.check_access().err()).collect();
         if !faults.is_empty() {

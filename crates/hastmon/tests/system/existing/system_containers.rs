@@ -38,7 +38,6 @@ fn root_settings_mounts_and_bridge_are_found() {
         "directory /var/lib/machines/app owners=numbers databases=allow exclude=\"/var/log/journal/*\"",
         "unit \"systemd-nspawn@app\"",
         "require link br0",
-        "only_copy_needs_quorum off",
     ];
     assert_eq!(resource_lines(&file), expected, "{output:?}");
     assert!(!output.stdout.contains("belong to each host"), "{output:?}");
@@ -51,7 +50,6 @@ fn root_settings_mounts_and_bridge_are_found() {
         "directory /srv/files owners=numbers databases=allow",
         "directory /var/lib/lxc/box owners=numbers databases=allow exclude=\"/rootfs/var/log/journal/*\"",
         "unit \"lxc@box.service\"",
-        "only_copy_needs_quorum off",
     ];
     assert_eq!(resource_lines(&file), expected, "{output:?}");
     assert!(output.stderr.contains("box is on no bridge of your network"), "{output:?}");

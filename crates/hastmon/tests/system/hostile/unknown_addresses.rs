@@ -203,7 +203,17 @@ fn node_with_wrong_or_no_secret_gets_no_reply_and_both_sides_log_addresses() {
     let [to_a, _to_b, _to_w] = gateways(&lab, FIRST);
     let text = one_resource(&lab, &[FIRST]);
     for (node, secret) in [("a", SECRET), ("b", "secret \"of another laboratory\"\n"), ("w", "")] {
-        lab.write_config(&text.replace(SECRET, secret));
+        // Only a file without `node` lines can do without a secret.
+        let old_form = format!(
+            "control {}\nlisten tcp4://{}\nresource res {{\nexec /bin/false\nrole_on_start watchdog\n\
+             on a {{ remote {b} friends {w} }}\non b {{ remote {a} friends {w} }}\non w {{ remote {a} {b} }}\n}}\n",
+            lab.control_socket("w").display(),
+            socket_address(&lab, "w", INSIDE),
+            a = lab.ip("a"),
+            b = lab.ip("b"),
+            w = lab.ip("w")
+        );
+        lab.write_config(&if secret.is_empty() { old_form } else { text.replace(SECRET, secret) });
         lab.start(node);
     }
     for (node, advice) in [("b", "has another secret"), ("w", "With a `secret`, it is accepted from any address")] {

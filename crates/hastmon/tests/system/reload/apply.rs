@@ -20,6 +20,8 @@ use hastmon_harness::time::{wait_for, wait_some};
 
 const NODES: [&str; 3] = ["a", "b", "w"];
 const SECRET: &str = "secret \"of the laboratory alone\"";
+/// The line for a file apply.key that has the text `one`.
+const APPLY_KEY: &str = "apply_key 391a89430ae77be687dabbc691bd14d453ea7937f8b74ecd36ab47619ec5ba55\n";
 /// The user and group ID of `nobody`.
 const NOBODY: u32 = 65534;
 
@@ -51,11 +53,15 @@ fn edit(lab: &Lab, node: &str, old: &str, new: &str) {
 fn prepare() -> Lab {
     let lab = Plan::new(&["a", "b", "w", "v"]).loopback();
     let nodes = NODES.map(|node| node_lines(&lab, node)).concat();
-    let head = format!("{SECRET}\nremote_apply on\nattempts 5\nlease 5s\nkill_timeout 2s\nstop_timeout 60s\n");
+    let head =
+        format!("{SECRET}\nremote_apply on\n{APPLY_KEY}attempts 5\nlease 5s\nkill_timeout 2s\nstop_timeout 60s\n");
     lab.write_config(&format!("{head}{nodes}{}include ./conf.d/*.conf\n", resource(&lab, "res")));
     for node in lab.nodes() {
         fs::create_dir_all(path(&lab, node).with_file_name("conf.d")).unwrap();
         fs::copy(lab.config(), path(&lab, node)).unwrap();
+        let key = path(&lab, node).with_file_name("apply.key");
+        fs::write(&key, "one\n").unwrap();
+        fs::set_permissions(key, Permissions::from_mode(0o600)).unwrap();
     }
     lab
 }

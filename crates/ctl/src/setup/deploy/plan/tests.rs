@@ -54,13 +54,22 @@ fn only_an_unused_database_that_is_no_copy_is_set_aside() {
         ([(1, false), (2, false)], "a", "b"),
         ([(1, true), (2, false)], "a", "b"),
         ([(1, false), (2, true)], "b", "a"),
-        ([(1, true), (1, true)], "a", ""),
-        ([(1, true), (1, false)], "a", ""),
+        ([(1, true), (1, false)], "a", "b"),
+        ([(1, false), (1, true)], "b", "a"),
+        ([(1, false), (1, false)], "a", "b"),
         ([(0, false), (2, false)], "b", ""),
     ] {
         let plan = plan(&with_data(fresh("a b w"), &data)).unwrap();
         assert_eq!((plan.keep[0].0.as_str(), plan.set_aside.into_keys().collect::<String>()), (keeper, aside.into()));
     }
+}
+
+#[test]
+fn used_databases_from_one_image_are_refused_unless_one_is_a_replica() {
+    let mut hosts = with_data(fresh("a b w"), &[(1, true), (1, true)]);
+    assert!(refusal(&hosts).contains("both may be in use"));
+    hosts[1].facts.databases[0].is_replica = true;
+    assert_eq!(plan(&hosts).unwrap().set_aside.len(), 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
-use super::{NODES, apply, cluster, ctl, edit, expect, path, prepare, start, start_under, text};
+use super::{APPLY_KEY, NODES, apply, cluster, ctl, edit, expect, path, prepare, start, start_under, text};
 use hastmon_harness::time::wait_for;
 
 #[test]
@@ -42,14 +42,26 @@ mod slow {
 
     #[test]
     fn key_is_added_and_replaced_and_the_witness_cannot_apply() {
-        let lab = cluster();
+        let lab = prepare();
+        for node in NODES {
+            edit(&lab, node, APPLY_KEY, "");
+            fs::remove_file(path(&lab, node).with_file_name("apply.key")).unwrap();
+        }
+        start(&lab, &[]);
         let make_key = |node| expect(&lab, node, "apply --make-key", 0, "apply_key ");
-        let warns = || ctl(&lab, "a", "check").stdout.contains("the witness w can apply");
-        assert!(warns());
+        for command in ["check", "apply --yes", "upgrade"] {
+            expect(&lab, "a", command, 78, "hastmonctl apply --make-key");
+        }
         let first = make_key("a");
         edit(&lab, "a", "attempts 5\n", &first);
+        expect(&lab, "a", "apply --yes", 78, "node b: remote_apply needs an apply_key");
+        for node in NODES {
+            fs::write(path(&lab, node), text(&lab, "a")).unwrap();
+            expect(&lab, node, "reload", 0, "");
+        }
+        edit(&lab, "a", "stop_timeout 60s", "stop_timeout 61s");
         apply(&lab, "a", "");
-        assert!(!warns() && make_key("a") == first);
+        assert_eq!(make_key("a"), first);
 
         expect(&lab, "w", "apply --yes", 78, "which this host does not have");
         expect(&lab, "w", "apply --rollback --yes", 78, "node a: it accepts a configuration only from");

@@ -48,6 +48,9 @@ fn change_that_does_not_start_is_undone_also_under_a_new_name() {
         edit(&lab, "b", old, new);
         let edited = text(&lab, "b");
         expect(&lab, "b", "apply --yes", 1, "the previous configuration is in effect on a, b, w");
+        wait_for("the undo is over", || {
+            ctl(&lab, "b", "apply --rollback --dry-run").stdout.contains("has been undone already")
+        });
         assert_eq!(fs::read_to_string(lab.state_dir("b").join("config.undone")).unwrap(), edited);
         wait_undone(&lab, &before);
     }
@@ -70,6 +73,9 @@ fn new_fault_is_undone_beside_an_old_one() {
     apply(&lab, "b", "in effect on a, b, w");
     edit(&lab, "b", &on_b, &require("new"));
     expect(&lab, "b", "apply --yes", 1, "the previous configuration is in effect on a, b, w");
+    wait_for("the undo is over", || {
+        ctl(&lab, "b", "apply --rollback --dry-run").stdout.contains("has been undone already")
+    });
 }
 
 #[test]
