@@ -71,6 +71,8 @@ fn config_mismatches(lab: &Lab, node: &str) -> Vec<String> {
 fn old_configuration_and_its_short_form_work_in_one_cluster() {
     let lab = Plan::new(&NODES).set("lease", "5").set("stop_timeout", "5").loopback();
     let new = lab.dir().join("new.conf");
+    assert!(lab.ctl("a", &["dump", "--short"]).stderr.contains("No daemon accepts the short form yet"));
+    lab.write_config(&format!("secret \"of the laboratory alone\"\n{}", lab.standard_config()));
     let output = lab.ctl("a", &["dump", "--short", "-o", new.to_str().unwrap()]);
     assert_eq!((output.code, output.stdout.as_str(), output.stderr.as_str()), (0, "", ""));
     assert_eq!(fs::metadata(&new).unwrap().permissions().mode() & 0o777, 0o600);

@@ -28,7 +28,8 @@ fn content(lab: &Lab, name: &str) -> String {
 
 /// Writes a configuration for the lab's nodes with these top-level lines and one resource.
 fn configure(lab: &Lab, top: &str, resource: &str, lines: &str) {
-    let mut text = format!("secret \"of the laboratory alone\"\nlease 5\n{top}\n");
+    let secret = if top.starts_with("secret") { "" } else { "secret \"of the laboratory alone\"\n" };
+    let mut text = format!("{secret}lease 5\n{top}\n");
     for node in lab.nodes() {
         let (keyword, control) = (if node == "w" { "witness" } else { "node" }, lab.control_socket(node));
         text += &format!("{keyword} {node} {}\n", lab.ip(node));

@@ -194,13 +194,13 @@ fn failing_check_and_rename_of_a_stopped_resource_are_refused() {
 }
 
 #[test]
-fn cluster_without_a_secret_refuses() {
-    let lab = prepare();
-    NODES.into_iter().for_each(|node| edit(&lab, node, SECRET, ""));
-    start(&lab, &[]);
-    edit(&lab, "a", "attempts 5", "attempts 6");
-    expect(&lab, "a", "apply --yes", 78, "secret");
-    assert!(text(&lab, "b").contains("attempts 5"));
+fn secret_cannot_be_removed() {
+    let lab = cluster();
+    edit(&lab, "a", SECRET, "");
+    for command in ["apply --yes", "reload"] {
+        expect(&lab, "a", command, 78, "res has no secret");
+    }
+    assert!(text(&lab, "b").contains(SECRET));
 }
 
 #[test]

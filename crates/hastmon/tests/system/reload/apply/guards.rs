@@ -64,7 +64,7 @@ mod slow {
         assert_eq!(make_key("a"), first);
 
         expect(&lab, "w", "apply --yes", 78, "which this host does not have");
-        expect(&lab, "w", "apply --rollback --yes", 78, "node a: it accepts a configuration only from");
+        expect(&lab, "w", "apply --rollback --yes", 78, "which this host does not have");
         let own = make_key("w");
         expect(&lab, "w", "apply --yes", 78, "does not belong to");
         edit(&lab, "w", &first, &own);

@@ -105,8 +105,9 @@ mod released {
         let lab = prepare();
         let program = program_of(release, "hastmon");
         start(&lab, &["sh", "-c", "shift; exec \"$0\" \"$@\"", program.to_str().unwrap()]);
-        let key = expect(&lab, "b", "apply --make-key", 0, "apply_key ");
-        edit(&lab, "b", "attempts 5\n", &format!("attempts 5\n{key}"));
+        fs::rename(path(&lab, "b").with_file_name("apply.key"), path(&lab, "b").with_file_name("apply.key.old"))
+            .unwrap();
+        edit(&lab, "b", APPLY_KEY, &expect(&lab, "b", "apply --make-key", 0, "apply_key "));
         apply(&lab, "b", "in effect on a, b, w");
         let before = text(&lab, "b");
         end(&lab, begin(&lab, "apply --yes", 3));
