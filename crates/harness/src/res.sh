@@ -20,6 +20,17 @@ alive() {
     read -r pid 2>/dev/null <"$run" && [ "/proc/$pid/cwd" -ef "$dir/run" ]
 }
 
+# The service leaves hastmon's group, as one that a service manager starts, so that only `stop` ends it and the log shows when.
+if [ -n "${HASTMON_GROUP-}" ] && [ ! -e "$lab/stay-in-group" ]; then
+    while read -r line; do
+        case $line in 0::*/"$HASTMON_GROUP")
+            for root in /sys/fs/cgroup/unified /sys/fs/cgroup; do echo 0 2>/dev/null >>"$root${line#0::}/../cgroup.procs" && break; done
+            ;;
+        esac
+    done </proc/self/cgroup
+    unset HASTMON_GROUP
+fi
+
 [ "$kind" = file ] && [ "$event" = status ] || log "$@"
 [ -e "$dir/before/$event" ] && . "$dir/before/$event"
 

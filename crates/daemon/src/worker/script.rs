@@ -20,6 +20,7 @@ use hastmon_host::os::{heap, process, reboot, thread};
 use hastmon_host::script::fence;
 use hastmon_host::script::output::HookOutput;
 use hastmon_host::script::{exit_of_wait, group_of, prepare_in, why_not_started};
+use hastmon_parts::script_group::ScriptGroup;
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
@@ -53,6 +54,8 @@ pub(super) struct HookProcesses {
     /// Each output being read holds a clone of this counter.
     outputs: Rc<()>,
     logged_output_limit: Cell<bool>,
+    /// The last hook could not be started.
+    was_not_started: Rc<Cell<bool>>,
 }
 
 type Running = Rc<RefCell<HashMap<u64, Group>>>;
@@ -127,6 +130,7 @@ impl HookProcesses {
             running: Rc::default(),
             outputs: Rc::default(),
             logged_output_limit: Cell::default(),
+            was_not_started: Rc::default(),
         }
     }
 
@@ -156,8 +160,10 @@ impl HookProcesses {
         let (exec, name, hook) = (resource.exec.clone(), resource.name.clone(), call.hook);
         let (to_loop, running, run_file) = (self.to_loop.clone(), Rc::clone(&self.running), self.run_file.clone());
         let (aborted, left) = (Rc::clone(&self.aborted_starts), self.started.clone());
+        let was_not_started = Rc::clone(&self.was_not_started);
         spawn_local(async move {
             let started = async { begun?.child().await }.await;
+            was_not_started.set(started.is_err());
             if let Ok(child) = &started {
                 note_start(&running, id, child);
             }
@@ -255,15 +261,20 @@ impl HookProcesses {
     fn command(&self, worker: &Worker, call: &HookRun, mark: Option<&str>) -> io::Result<(Command, Option<OwnedFd>)> {
         let (resource, limit) = (worker.resource(), worker.hook_timeout(call.hook));
         let (output, writer) = self.output(resource)?;
+        let group = self.started.as_deref().filter(|_| call.hook == Hook::Start).map(Started::begin);
+        let is_script = matches!(resource.exec, Program::Script(_));
         let mut command = prepare_in(
-            self.started.as_deref().filter(|_| call.hook == Hook::Start).map(Started::begin),
+            // The helper that enters the group would turn a script that cannot be started into one that fails.
+            if is_script && self.was_not_started.get() { None } else { group },
             (&resource.exec, &resource.name, resource.inherit_locale),
             &self.node,
             self.role,
             (call.hook.name(), limit),
             &call.reason,
         )?;
-        if call.hook.is_stop() && matches!(resource.exec, Program::Parts(_)) {
+        if is_script {
+            command.envs(group.map(|group| (ScriptGroup::MARK, &group.0)));
+        } else if call.hook.is_stop() {
             let options = StopOptions { is_planned: !worker.is_in_haste(), defaults: worker.stop_defaults() };
             command.envs([options.variable()]);
         }

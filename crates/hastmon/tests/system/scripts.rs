@@ -536,6 +536,7 @@ fn hook_has_the_daemons_environment_plus_its_own_variables() {
         "HASTMON_CALL",
         "HASTMON_EPOCH",
         "HASTMON_EVENT",
+        "HASTMON_GROUP",
         "HASTMON_NODE",
         "HASTMON_REASON",
         "HASTMON_RESOURCE",

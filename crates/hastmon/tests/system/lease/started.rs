@@ -6,7 +6,19 @@ use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::time::wait_for;
 
-use super::{cluster, plan, wait_field};
+use super::{plan, wait_field};
+
+/// Keeps the lab's service among the processes that hastmon knows.
+fn in_group(lab: Lab) -> Lab {
+    fs::write(lab.dir().join("stay-in-group"), "").unwrap();
+    lab
+}
+
+fn cluster() -> Lab {
+    let lab = in_group(plan(&["a", "b", "w"]).loopback());
+    lab.run_standard();
+    lab
+}
 
 /// Makes a lose its lease. Its `stop` runs this text in place of ending the service.
 fn lose_the_lease(lab: &Lab, stop: &str) {
@@ -40,7 +52,7 @@ fn service_is_killed_if_its_stop_does_not_wait() {
 /// `ip netns exec` hides the control groups.
 #[test]
 fn script_beside_an_address_is_killed_on_a_host_without_control_groups() {
-    let Some(lab) = Plan::new(&["a", "b", "w"]).hosts() else { return };
+    let Some(lab) = Plan::new(&["a", "b", "w"]).hosts().map(in_group) else { return };
     let lines =
         format!("lease 5\nstop_timeout 5\nfailback on\naddress 192.0.2.10/24 eth0\nexec {}", lab.script("a").display());
     crate::one_resource::configure(&lab, &format!("nodes a\n{lines}"));
@@ -54,7 +66,7 @@ fn process_that_has_cleared_its_environment_is_found_in_the_control_group() {
     if hastmon_harness::hosts::are_skipped() {
         return;
     }
-    let lab = plan(&["a", "b", "w"]).loopback();
+    let lab = in_group(plan(&["a", "b", "w"]).loopback());
     lab.before_hook("a", "start", "setsid env -i sleep 300 </dev/null >/dev/null 2>&1 & echo $! >\"$dir/other\"");
     lab.run_standard();
     let other = fs::read_to_string(lab.node_dir("a").join("other")).unwrap().trim().parse().unwrap();

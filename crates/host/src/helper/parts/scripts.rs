@@ -38,12 +38,9 @@ pub(super) fn group_at(parts: &[Part], at: usize) -> Option<ScriptGroup> {
 
 /// Replaces this process with the script in the arguments, within the requested group. Returns why that has failed.
 pub(super) fn enter(mut args: impl Iterator<Item = String>) -> String {
-    let (path, mut mark) = (args.next().unwrap_or_default(), None);
-    if let Some(group) = ScriptGroup::requested() {
-        let _ = group.enter();
-        mark = Some((ScriptGroup::MARK, group.0));
-    }
-    why_not_started(&path, &Command::new(&path).args(args).env_remove(ScriptGroup::REQUEST).envs(mark).exec())
+    let path = args.next().unwrap_or_default();
+    let _ = ScriptGroup::requested().and_then(|group| group.enter());
+    why_not_started(&path, &Command::new(&path).args(args).env_remove(ScriptGroup::REQUEST).exec())
 }
 
 /// Kills the control group, and does not wait.
