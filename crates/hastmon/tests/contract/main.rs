@@ -22,6 +22,7 @@ mod idle {
 }
 mod kinds;
 mod released;
+mod removal;
 mod sabotage;
 mod scripts;
 mod servers;
