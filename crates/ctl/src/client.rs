@@ -261,8 +261,8 @@ pub(crate) fn call(control: &Path, node: Option<&str>, message: &List, timeout: 
     };
     let relay = node.map(|to| Relay { to: to.to_string(), by: operator(), timeout, message: message.clone() }.encode());
     // The daemon enforces the timeout of a relayed request, once for connecting and once for the reply.
-    let timeout = if relay.is_some() { timeout * 2 + REPLY_TIMEOUT } else { timeout };
-    let reply = exchange(control, relay.as_ref().unwrap_or(message), |reply| Ok(reply.clone()), Some(timeout));
+    let timeout = relay.is_none().then_some(timeout);
+    let reply = exchange(control, relay.as_ref().unwrap_or(message), |reply| Ok(reply.clone()), timeout);
     let reply = reply.map_err(|error| match error {
         ControlError::NoAnswer { .. } => CallError::Lost(error.to_string()),
         ControlError::Refused(why) => CallError::Refused(why),
@@ -292,8 +292,12 @@ fn exchange<T>(
     let began = clock::now();
     loop {
         let wait = RESTART_TIMEOUT.saturating_sub(clock::now().since(began));
-        let stream = write_request(connect(path, wait)?, path, request, timeout);
-        match read_reply(stream, path, decode) {
+        let stream = write_request(connect(path, wait)?, path, request, timeout.or(Some(REPLY_TIMEOUT)));
+        match read_reply(
+            stream.map(|stream| Awaited { stream, probe: timeout.is_none().then_some(path) }),
+            path,
+            decode,
+        ) {
             // The daemon died before it read the request, so it is safe to retry.
             Err(ControlError::Unread { .. }) if clock::now().since(began) < RESTART_TIMEOUT => {}
             reply => return reply,
@@ -301,8 +305,30 @@ fn exchange<T>(
     }
 }
 
+/// The connection on which a reply will arrive.
+struct Awaited<'a> {
+    stream: UnixStream,
+    /// For a wait without a limit: the control socket. The wait lasts while the daemon answers other requests there.
+    probe: Option<&'a Path>,
+}
+
+impl Read for Awaited<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let is_stuck = |path| {
+            let about = read_reply(send(path, &Request::About, Some(REPLY_TIMEOUT)), path, AboutReply::decode);
+            matches!(about, Err(ControlError::NoAnswer { .. }))
+        };
+        loop {
+            match (self.stream.read(buffer), self.probe) {
+                (Err(error), Some(path)) if error.kind() == io::ErrorKind::WouldBlock && !is_stuck(path) => {}
+                (result, _) => return result,
+            }
+        }
+    }
+}
+
 fn read_reply<T>(
-    stream: Result<UnixStream, ControlError>,
+    stream: Result<impl Read, ControlError>,
     path: &Path,
     decode: fn(&List) -> Result<T, MissingField>,
 ) -> Result<T, ControlError> {
@@ -441,6 +467,19 @@ mod tests {
             assert!(asks.join().unwrap());
             drop(listener);
         });
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn wait_without_a_limit_ends_if_the_daemon_is_frozen() {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("control");
+            let _listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
+            let reply = exchange(&path, &Request::About.encode(Via::ControlSocket), AboutReply::decode, None);
+            assert!(matches!(reply, Err(ControlError::NoAnswer { .. })));
+        }
     }
 
     #[test]

@@ -176,13 +176,17 @@ impl Supervisor {
             }
         };
         let (here, runs_on, why_not) = (self.current.state(), self.inbound.runs_on(), why_not.as_deref());
-        let (route, replies) = match self.switchover.partner() {
-            Some(Partner::To(to)) => {
-                (self.routes.awaited_on(&self.facts(), to), self.current.quorum().is_some_and(|it| it.is_connected(to)))
-            }
-            _ => (self.routes.awaited_on(&self.facts(), self.inbound.me()), false),
+        // The connection of a host that has lost its power stays open.
+        let is_heard = |node: &str| {
+            self.current.quorum().is_some_and(|it| it.is_connected(node))
+                || self.inbound.hears_heartbeats(cx.now, &self.settings, node)
         };
-        let (is_connected, route) = (replies || there.is_some(), route.as_ref());
+        let (route, is_connected) = match self.switchover.partner() {
+            Some(Partner::To(to)) => (self.routes.awaited_on(&self.facts(), to), is_heard(to)),
+            Some(Partner::From(from)) => (self.routes.awaited_on(&self.facts(), self.inbound.me()), is_heard(from)),
+            _ => (None, false),
+        };
+        let route = route.as_ref();
         let facts = Facts { now: cx.now, role: self.role, here, there, is_connected, runs_on, why_not, route };
         cx.out.extend(self.switchover.step(&facts));
     }

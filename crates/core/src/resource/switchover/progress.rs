@@ -77,9 +77,9 @@ pub(super) struct Progress {
     conn: ConnId,
     began: Instant,
     deadline: Instant,
-    /// How long a lost target may take to return, or another node to take its place.
+    /// How long a lost partner may take to return, or another node to take its place.
     patience: Duration,
-    /// When that time ends, while the target is lost.
+    /// When that time ends, while the partner is lost.
     give_up_at: Option<Instant>,
     last_step_at: Instant,
     partner: Partner,
@@ -139,6 +139,8 @@ impl Progress {
 
     /// Updates the progress, and returns the reply once the switchover is over.
     pub(super) fn step(&mut self, facts: &Facts<'_>) -> Option<Action> {
+        let is_lost = self.partner != Partner::Unchosen && !facts.is_connected && facts.role != Role::Primary;
+        self.give_up_at = is_lost.then(|| self.give_up_at.unwrap_or(facts.now + self.patience));
         match self.partner.clone() {
             Partner::From(from) => self.check_incoming(facts, &from),
             Partner::Unchosen => self.check_outgoing(facts, None),
@@ -227,6 +229,11 @@ impl Progress {
             let why = self.route_fault.as_ref().map_or(String::new(), |why| format!(", because {why}"));
             return Some(self.reply(Err(format!("the resource was started on {node} instead of this node{why}"))));
         }
+        if self.give_up_at.is_some_and(|at| now >= at) {
+            let why =
+                format!("{from} no longer answers, and no other node runs the resource yet. Next: hastmonctl cluster");
+            return Some(self.reply(Err(why)));
+        }
         (now >= self.deadline).then(|| {
             let state = here.map_or("not known".to_string(), |state| state.to_string());
             let waited = now.since(self.began);
@@ -247,8 +254,6 @@ impl Progress {
         let Facts { now, role, here, there, runs_on, why_not, .. } = *facts;
         self.follow_stop(now, here, "here");
         let to = target.unwrap_or_default();
-        let is_lost = target.is_some() && !facts.is_connected && role != Role::Primary;
-        self.give_up_at = is_lost.then(|| self.give_up_at.unwrap_or(now + self.patience));
         if let Some((Role::Primary, state)) = there {
             self.advance(now, Phase::Starting, format!("{to} holds the lease"));
             if state == State::Run {

@@ -80,6 +80,27 @@ fn switchover_ends_soon_after_the_loss_of_its_target_if_no_node_takes_over() {
 }
 
 #[test]
+fn switchover_ends_soon_after_the_loss_of_its_source_if_no_node_takes_over() {
+    use crate::testing::net::{A, B, C, Net};
+
+    for is_lost in [true, false] {
+        let mut net = Net::steady(&[RESOURCE]);
+        net.nodes[A].host.slow = Some((Hook::Stop, s(50)));
+        net.control(B, &Request::Switchover { resource: RESOURCE.into(), to: Some("b".into()) });
+        net.wait(ms(200));
+        [A, C].into_iter().filter(|_| is_lost).for_each(|at| net.cut_off(at));
+        net.wait(s(30));
+        let is_given_up = |action: &Action| match action {
+            Action::Reply { message, .. } => {
+                SwitchoverReply::decode(message).unwrap().outcome.is_err_and(|why| why.contains("a no longer answers"))
+            }
+            _ => false,
+        };
+        assert_eq!(net.count(B, is_given_up), usize::from(is_lost));
+    }
+}
+
+#[test]
 fn node_without_the_lease_names_the_holder() {
     let mut bench = DaemonBench::with_lease("", "");
     bench.set_role(Role::Secondary);
