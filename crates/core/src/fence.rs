@@ -136,8 +136,13 @@ impl FencePeer {
             return longer_hold;
         }
         // The hold is a sum, in which a shorter `fence_timeout` or stop budget can hide a longer lease.
-        let longer_lease = self.lease.saturating_sub(settings.lease);
-        if self.epoch.is_some() { longer_hold.max(longer_lease) } else { Duration::ZERO }
+        if self.epoch.is_some() { longer_hold.max(self.longer_lease(settings)) } else { Duration::ZERO }
+    }
+
+    /// How much later than by the local `lease` the peer may fence this node. It goes by its own lease, or by the one that
+    /// it has last heard from this node.
+    fn longer_lease(&self, settings: &Resource) -> Duration {
+        self.lease.max(self.confirmed_lease.unwrap_or_default()).saturating_sub(settings.lease)
     }
 
     /// How long the peer must be silent before it may be fenced.
@@ -635,7 +640,7 @@ impl Fence {
 
     /// How much later than by the local `lease` `node` would fence this host.
     pub(crate) fn longer_lease(&self, settings: &Resource, node: &str) -> Duration {
-        self.peers.get(node).map_or(Duration::ZERO, |other| with_drift(other.lease.saturating_sub(settings.lease)))
+        self.peers.get(node).map_or(Duration::ZERO, |other| with_drift(other.longer_lease(settings)))
     }
 
     /// The time since `node` was last heard; `None` if it was never heard.

@@ -285,6 +285,19 @@ mod changed_times {
     }
 
     #[test]
+    fn hosts_change_their_leases_in_opposite_directions() {
+        for more in ["", "resource other {\nexec /o\nnodes b a\n}"] {
+            let mut net = pair("lease 3", more);
+            net.reload(B, &file("lease 20", more));
+            net.wait(s(30));
+            net.cut_off(A);
+            net.reload(A, &file("lease 20", more));
+            net.reload(B, &file("lease 3", more));
+            assert_head_start(&mut net);
+        }
+    }
+
+    #[test]
     fn second_host_holds_another_resource() {
         for reloaded in [&[A][..], &[A, B]] {
             let other = "resource other {\nexec /o\nnodes b a\n}";
