@@ -1,19 +1,23 @@
 //! Records in which parts of the replication stream clients have changed data. The stream also has pings, and nothing
 //! can read it back, so two answers of the server are compared: its offset, and its count of changes.
 //!
-//! The record describes one replication ID, whose stream never changes. So it stays true for any later server.
+//! A record describes one replication ID, whose stream never changes. So it stays true for any later server.
 
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use hastmon_replica::{ClientWrites, Report};
 use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::program::now;
 use serde::{Deserialize, Serialize};
 
 use super::client::Info;
 
-/// The file with the [`Stream`] of the last demotion.
+/// The file with the latest [`Stream`]. It is written at a demotion, and at most once in `SAVE_INTERVAL` after changes.
 const FILE: &str = "redis-changes";
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The most earlier streams that are kept. Each restart of a primary begins a stream.
+const MAX_EARLIER: usize = 8;
 /// The length of a ping in the stream. Every command that changes data is longer.
 const PING_BYTES: u64 = 14;
 /// The most periods that are kept. The older half is then merged in pairs.
@@ -50,6 +54,9 @@ struct Stream {
     begin: u64,
     end: u64,
     periods: Vec<Period>,
+    /// The streams of this node before this one, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<Self>,
 }
 
 /// The count of changes of a server that receives none from a primary.
@@ -77,13 +84,15 @@ pub(super) struct Changes {
     /// The count at the last answer, if the server was writable then.
     counter: Option<Counter>,
     was_writable: bool,
+    /// The end of the last period at the last save, and when the next save may follow.
+    saved: (Option<u64>, Duration),
 }
 
 impl Changes {
     pub(super) fn open(directory: &Path) -> Self {
         let path = directory.join(FILE);
         let stream = serde_json::from_slice(&files::read(&path).unwrap_or_default()).unwrap_or_default();
-        Self { path, stream, counter: None, was_writable: false }
+        Self { path, stream, counter: None, was_writable: false, saved: Default::default() }
     }
 
     /// Takes in an answer of a server that has loaded its data.
@@ -95,7 +104,10 @@ impl Changes {
         }
         let (id, offset, stream) = (info.id("master_replid"), info.offset(), &mut self.stream);
         if id != stream.id {
-            *stream = Stream { id, begin: offset, end: offset, periods: Vec::new() };
+            let mut last = std::mem::replace(stream, Stream { id, begin: offset, end: offset, ..Stream::default() });
+            stream.earlier = std::mem::take(&mut last.earlier);
+            stream.earlier.extend((last.end > last.begin).then_some(last));
+            stream.earlier.drain(..stream.earlier.len().saturating_sub(MAX_EARLIER));
         }
         if offset > stream.end {
             let count = match earlier.zip(counter) {
@@ -107,11 +119,13 @@ impl Changes {
             };
             stream.extend(offset, count, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
         }
+        let changed_until = stream.periods.last().map(|period| period.end);
+        let mut is_due = self.was_writable;
         if info.is_writable() {
-            self.counter = counter;
-        } else if self.was_writable
-            && let Ok(text) = serde_json::to_vec(stream)
-        {
+            (self.counter, is_due) = (counter, changed_until != self.saved.0 && now() >= self.saved.1);
+        }
+        if is_due && let Ok(text) = serde_json::to_vec(stream) {
+            self.saved = (changed_until, now() + SAVE_INTERVAL);
             // Without the file, the changes are unknown after a restart.
             let _ = replace_file(&self.path, text, Replace::UNSYNCED);
         }
@@ -120,27 +134,37 @@ impl Changes {
 
     /// The changes that the copy of this report has after the offset `after`.
     pub(super) fn since(&self, after: u64, copy: &Report) -> Option<ClientWrites> {
-        let (until, stream) = (copy.position?, &self.stream);
-        let branch = copy.ancestry.branches.iter().rfind(|branch| branch.begin < until.offset)?;
-        let mut writes = ClientWrites { after, until, are_changes: true, ..ClientWrites::default() };
-        if branch.id != Some(stream.id) {
-            writes.is_complete = until.offset <= after;
-            return Some(writes);
-        }
-        writes.is_complete = branch.begin.max(stream.begin) <= after && until.offset <= stream.end;
-        for period in stream.periods.iter().filter(|period| period.end > after && period.begin < until.offset) {
-            let is_inside = period.begin >= after && period.end <= until.offset;
-            writes.is_complete &= is_inside && period.is_complete;
-            if is_inside && period.count > 0 {
-                writes.add(period.count, period.times.0);
-                writes.add(0, period.times.1);
+        let (until, branches) = (copy.position?, &copy.ancestry.branches);
+        let is_complete = branches.first()?.begin <= after;
+        let mut writes = ClientWrites { after, until, are_changes: true, is_complete, ..ClientWrites::default() };
+        let mut end = until.offset;
+        for branch in branches.iter().rev() {
+            let begin = branch.begin.max(after);
+            match self.stream.earlier.iter().chain([&self.stream]).rfind(|stream| branch.id == Some(stream.id)) {
+                _ if begin >= end => {}
+                Some(stream) => stream.count(begin, end, &mut writes),
+                None => writes.is_complete = false,
             }
+            end = end.min(begin);
         }
         Some(writes)
     }
 }
 
 impl Stream {
+    /// Adds the changes between two offsets.
+    fn count(&self, begin: u64, end: u64, writes: &mut ClientWrites) {
+        writes.is_complete &= self.begin <= begin && end <= self.end;
+        for period in self.periods.iter().filter(|period| period.end > begin && period.begin < end) {
+            let is_inside = period.begin >= begin && period.end <= end;
+            writes.is_complete &= is_inside && period.is_complete;
+            if is_inside && period.count > 0 {
+                writes.add(period.count, period.times.0);
+                writes.add(0, period.times.1);
+            }
+        }
+    }
+
     /// `count` is the number of changes up to `end`, if that is known.
     fn extend(&mut self, end: u64, count: Option<u64>, time: u64) {
         let begin = std::mem::replace(&mut self.end, end);
@@ -164,8 +188,12 @@ mod tests {
     use super::*;
 
     fn answer(role: &str, offset: u64, changes: u64, saves: u64) -> Info {
+        answer_of(7, role, offset, changes, saves)
+    }
+
+    fn answer_of(id: u64, role: &str, offset: u64, changes: u64, saves: u64) -> Info {
         Info::new(format!(
-            "role:{role}\nrepl_backlog_active:1\nmaster_replid:0000000000000007\nmaster_repl_offset:{offset}\n\
+            "role:{role}\nrepl_backlog_active:1\nmaster_replid:{id:016}\nmaster_repl_offset:{offset}\n\
              rdb_changes_since_last_save:{changes}\nrdb_saves:{saves}\n"
         ))
     }
@@ -200,6 +228,23 @@ mod tests {
             let found = [(100, 340), (200, 340), (150, 340), (99, 340), (200, 341)].map(|(a, b)| since(&changes, a, b));
             assert_eq!(found, [(3, true), (0, true), (0, false), (3, false), (0, false)]);
         }
+    }
+
+    #[test]
+    fn changes_are_counted_across_a_crash_and_the_next_promotion() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut changes = Changes::open(directory.path());
+        [(100, 0), (200, 3)]
+            .into_iter()
+            .for_each(|(offset, count)| changes.observe(&answer("master", offset, count, 0)));
+        let mut changes = Changes::open(directory.path());
+        for (offset, count) in [(200, 0), (300, 2)] {
+            changes.observe(&answer_of(8, "master", offset, count, 0));
+        }
+        let branches = [(7, 0), (8, 200)].map(|(id, begin)| Branch { generation: id, begin, id: Some(id) }).into();
+        let ancestry = Ancestry { branches, ..Ancestry::default() };
+        let copy = Report { position: Some(Position { generation: 8, offset: 300 }), ancestry, ..Report::default() };
+        assert_eq!(changes.since(100, &copy).map(|writes| (writes.count, writes.is_complete)), Some((5, true)));
     }
 
     #[test]
