@@ -3,8 +3,10 @@
 use alloc::string::String;
 
 use super::pair::CANNOT_WRITE;
+use crate::config::Part;
 use crate::config::part_output::PartReport;
 use crate::event::Event;
+use crate::hooks::Hook;
 use crate::hooks::failures::part_message;
 use crate::reason::message::Message;
 use crate::resource::{Context, Supervisor};
@@ -41,6 +43,45 @@ impl Supervisor {
             // The fault explains the starts that have just failed, and the checks notice its repair.
             self.set_failed_start(cx, None);
         }
+        let start = self.exits.give_up_failures.iter().find(|failure| failure.hook == Hook::Start);
+        if result.is_ok() && start.and_then(|start| start.failed_part(self.program())).is_some_and(Part::is_address) {
+            // The check covers what an address needs. A cable may have been out only between two checks.
+            self.set_failed_start(cx, None);
+            if self.holds_off(cx.now).is_none() {
+                self.exits.give_up_failures.clear();
+            }
+        }
         (self.parts_fault, self.carryover.has_checked_parts) = (result.err(), true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::node::Input;
+    use crate::testing::net::{A, B, Net};
+    use crate::testing::{RESOURCE, s};
+    use crate::wire::request::Request;
+
+    const FILE: &str = "heartbeat_interval 1 timeout 2 secret \"a secret that nobody guesses\"
+        node a 10.0.0.1
+        node b 10.0.0.2
+        witness c 10.0.0.3
+        resource r {
+            address 10.0.0.9/24
+            unit web
+        }";
+
+    #[test]
+    fn passed_check_ends_a_failed_start_only_if_an_address_has_caused_it() {
+        for (line, is_ended) in [("address 10.0.0.9/24: eth0 has no carrier", true), ("unit web: failed", false)] {
+            let mut net = Net::of([FILE; 3]);
+            net.wait(s(10));
+            net.nodes[B].host.cannot_start.insert(RESOURCE.into());
+            net.nodes[B].host.output = [line.into()].into();
+            net.control(A, &Request::Switchover { resource: RESOURCE.into(), to: Some("b".into()) });
+            net.wait(s(120));
+            net.give(B, Input::PartsChecked { resource: RESOURCE.into(), result: Ok(()) });
+            assert_eq!(net.resource(B, RESOURCE).carryover.failed_start.why.is_none(), is_ended, "{line}");
+        }
     }
 }
