@@ -80,6 +80,8 @@ pub struct ReplicaStatus {
     pub is_disputed: bool,
     /// An operator has chosen this disputed copy, so the primary must stop, and no other copy may start.
     pub is_chosen: bool,
+    /// See [`Candidate::is_fuller`]. The members leave the next lease to this node.
+    pub is_fuller: bool,
     /// See [`Candidate::is_first_start`].
     pub is_first_start: bool,
     /// With two voters: the node takes its peer to be off, so it may change the set alone.
@@ -112,6 +114,10 @@ impl ReplicaStatus {
         self.report.as_ref()?.copy
     }
 
+    pub(crate) fn set_id(&self) -> Option<(u64, u64)> {
+        self.set.as_ref().map(InSyncSet::id)
+    }
+
     pub(crate) fn disk(&self) -> Option<DiskFault> {
         self.report.as_ref()?.disk
     }
@@ -127,7 +133,7 @@ impl ReplicaStatus {
 
     pub(crate) fn as_candidate<'a>(&'a self, node: &'a str) -> Candidate<'a> {
         let copy = self.copy().zip(self.position().map(|position| position.offset));
-        Candidate { node, copy, set: self.set.as_ref(), is_first_start: self.is_first_start }
+        Candidate { node, copy, set: self.set.as_ref(), is_first_start: self.is_first_start, is_fuller: self.is_fuller }
     }
 }
 

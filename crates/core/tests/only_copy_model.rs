@@ -164,7 +164,13 @@ impl Scenario {
         let mut claim = Claim::new("b", all_voters(), TERMS);
         claim.observe_epoch(1);
         let (request, known) = (claim.campaign(world.now, ["b", "w"].map(String::from)), world.newest(B));
-        let candidate = Candidate { node: "b", copy: Some((CopyId(0), 0)), set: known.as_ref(), is_first_start: false };
+        let candidate = Candidate {
+            node: "b",
+            copy: Some((CopyId(0), 0)),
+            set: known.as_ref(),
+            is_first_start: false,
+            is_fuller: false,
+        };
         for at in [B, W] {
             world.voters[at].1.judge(&candidate, self.flaw != Some(Flaw::VotesWithoutSet)).ok()?;
             let reply = world.vote(at, &request);

@@ -287,9 +287,7 @@ fn end_restore(db: &Database, record: &Record) -> Result<String, ControlError> {
             "the backup is restored and runs, but the old database stays on {nodes}. Run there: {command}"
         )))
     } else {
-        Ok(format!(
-            "The backup is restored. No rebuild could be ordered on {nodes}. If that copy then needs a decision, run there: {command}\n"
-        ))
+        Ok(format!("The backup is restored. There is no new copy on {nodes} yet; see: hastmonctl cluster\n"))
     }
 }
 

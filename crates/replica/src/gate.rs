@@ -231,8 +231,8 @@ impl Refusal {
                 format!("it may have data of its own{after} that the primary lacks, and is left as it is. {rebuild}")
             }
             Self::Acknowledged => format!(
-                "it has acknowledged writes that the primary lacks, and is left as it is. {rebuild}. To serve it instead, \
-                 run on {node}: hastmonctl takeover {resource}"
+                "it has acknowledged writes that the primary lacks, and is left as it is. To compare the two and \
+                 choose, run: hastmonctl explain {resource}"
             ),
             Self::NoRoom => format!(
                 "it may have writes that the primary lacks, and there is no room to keep them. Free some space. {rebuild}"

@@ -85,8 +85,9 @@ pub(crate) fn verify(world: &mut World, generator: &mut FaultGenerator) -> Resul
     restart_after_refused_rename(world, &voters, beat);
     let took = world.await_write(limit);
     world.run_for(beat * SETTLE_BEATS);
-    // Crashes and cuts alone must never need an operator.
+    // Crashes and cuts alone need an operator only if a standby has restarted before it replaced a crashed primary.
     let may_conflict = has_lost_state(world)
+        || world.has_unproven_promotion(&voters)
         || world.kernel.database.has_first_starts
         || world.faults.contains_key("copies run by hand");
     if may_conflict {

@@ -40,8 +40,21 @@ pub struct InSyncSet {
     /// Set while the version is provisional, because a forced primary has written it without a quorum: the ID of the
     /// newest regular version that it has replaced.
     pub overrides: Option<(u64, u64)>,
+    /// The promotions that matter to the copies that have missed them.
+    pub breaks: Breaks,
     /// This node's record of its own copy. It outlasts all versions, and no other node adopts it.
     pub own_floor: Option<OwnFloor>,
+}
+
+/// The last promotion of each kind that may have left writes behind: the epoch of the version that it replaced, or zero.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Breaks {
+    /// The promoted member had been down since it last followed, so it may have been restored from a snapshot.
+    pub restarted: u64,
+    /// An operator has chosen the promoted data over that of the other copies.
+    pub chosen: u64,
+    /// An operator has replaced an in-sync copy with a backup.
+    pub restored: u64,
 }
 
 /// The acknowledged writes of one copy. Every primary that is promoted by the rules has them.
@@ -58,6 +71,10 @@ pub struct OwnFloor {
 impl OwnFloor {
     /// Replaces the epoch of a disputed copy, and of one that has taken over without the knowledge of the other host.
     pub const ABOVE_ALL_FORCINGS: u64 = u64::MAX;
+    /// Replaces the epoch of a disputed copy that an operator has decided against.
+    pub const OVERRULED: u64 = u64::MAX - 1;
+    /// Replaces the epoch of a copy from before a restore. Its node orders the rebuild that the restore could not order.
+    pub const BEFORE_RESTORE: u64 = u64::MAX - 2;
     /// Marks the epoch of a primary that has written on while a member did not keep up. A mark needs no new line in the
     /// record, and makes an epoch that no forcing exceeds.
     pub const ALONE: u64 = 1 << 62;
@@ -65,12 +82,18 @@ impl OwnFloor {
     /// The floor of a copy that is kept until an operator decides about it, unless the primary has all its writes.
     #[must_use]
     pub const fn disputed(self) -> Self {
-        Self { epoch: Self::ABOVE_ALL_FORCINGS, until: Position::END, ..self }
+        let epoch = if self.is_given_up() { self.epoch } else { Self::ABOVE_ALL_FORCINGS };
+        Self { epoch, until: Position::END, ..self }
+    }
+
+    /// Whether an operator has chosen other data.
+    pub const fn is_given_up(self) -> bool {
+        matches!(self.epoch, Self::OVERRULED | Self::BEFORE_RESTORE)
     }
 
     /// The epoch without the mark [`Self::ALONE`].
     pub const fn plain_epoch(self) -> u64 {
-        if self.epoch == Self::ABOVE_ALL_FORCINGS { self.epoch } else { self.epoch & !Self::ALONE }
+        if self.epoch >= Self::BEFORE_RESTORE { Self::ABOVE_ALL_FORCINGS } else { self.epoch & !Self::ALONE }
     }
 }
 
@@ -120,6 +143,26 @@ impl InSyncSet {
         // The mark of an unshared takeover protects the copy too, and is needed until one of the two hosts serves.
         let is_safe = !has_takeover || next.members.iter().any(has_writes) || self.has_unshared_takeover();
         Some(if is_safe || is_disabled(Rule::Takeover) { floor } else { floor.disputed() })
+    }
+
+    /// The own floor once `next` replaces this version, after the [`Breaks`] that this node has missed (R10). The floor
+    /// `is_outdated` if it was read from the disk.
+    fn own_floor_after(&self, next: &Self, is_outdated: bool) -> Option<OwnFloor> {
+        let (before, floor) = self.own_floor.zip(self.own_floor_under(next))?;
+        let is_member = |set: &Self| set.members.iter().any(|member| member.copy == floor.copy);
+        let missed = |of: fn(Breaks) -> u64| Some(of(next.breaks)).filter(|at| *at > of(self.breaks));
+        // A takeover before the restore may have left writes behind that the restored host never had.
+        let precedes_restore = |at| (self.epoch..self.epoch.saturating_add(FORCED_EPOCH_JUMP / 2)).contains(&at);
+        let is_kept = |floor: OwnFloor| floor.until == Position::END || self.has_unshared_takeover();
+        Some(if missed(|it| it.restored).is_some_and(precedes_restore) && !is_kept(before) && !is_member(next) {
+            OwnFloor { epoch: OwnFloor::BEFORE_RESTORE, ..floor.disputed() }
+        } else if missed(|it| it.chosen) >= Some(self.epoch) && is_kept(floor) && !is_member(next) {
+            OwnFloor { epoch: OwnFloor::OVERRULED, ..floor.disputed() }
+        } else if missed(|it| it.restarted).is_some_and(|at| at <= self.epoch) && is_outdated && is_member(self) {
+            OwnFloor { until: Position { offset: u64::MAX, ..floor.until }, ..floor }
+        } else {
+            floor
+        })
     }
 
     /// The member on this node, if it has one.

@@ -10,13 +10,13 @@ use hastmon_replica::{CopyId, Coverage, Member, Position};
 use sha2::{Digest, Sha256};
 
 use super::Voters;
-use super::in_sync::{InSyncSet, OwnFloor};
+use super::in_sync::{Breaks, InSyncSet, OwnFloor};
 use crate::config::{MAX_NAME_LEN, MAX_NODES};
 use crate::time::Duration;
 
 /// The maximum size of a record in bytes: one line each for the holder, the voters and the in-sync copies, plus about
-/// 600 bytes for the fixed part.
-pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + MAX_NODES * (MAX_NAME_LEN + 24) + 768;
+/// 700 bytes for the fixed part.
+pub const MAX_TEXT_LEN: usize = (MAX_NODES + 1) * (MAX_NAME_LEN + 8) + MAX_NODES * (MAX_NAME_LEN + 24) + 840;
 
 /// The first line, up to the version number.
 const TITLE: &str = "hastmon vote ";
@@ -165,7 +165,7 @@ impl VoteRecord {
 
 /// Formats `in_sync EPOCH VERSION FLOOR sync|async`, a line `copy ID NODE` for each member, and the optional lines
 /// `covered GENERATION OFFSET`, `lossless GENERATION OFFSET`, `forced EPOCH`, `overrides EPOCH VERSION`,
-/// `files GENERATION OFFSET`, `acknowledged ID EPOCH GENERATION OFFSET` and `retired yes`.
+/// `breaks EPOCH EPOCH EPOCH`, `files GENERATION OFFSET`, `acknowledged ID EPOCH GENERATION OFFSET` and `retired yes`.
 fn format_set(set: &InSyncSet) -> String {
     let mode = if set.is_synchronous { "sync" } else { "async" };
     let mut text = format!("in_sync {} {} {} {mode}\n", set.epoch, set.version, set.floor);
@@ -182,6 +182,9 @@ fn format_set(set: &InSyncSet) -> String {
     }
     if let Some((epoch, version)) = set.overrides {
         let _ = writeln!(text, "overrides {epoch} {version}");
+    }
+    if set.breaks != Breaks::default() {
+        let _ = writeln!(text, "breaks {} {} {}", set.breaks.restarted, set.breaks.chosen, set.breaks.restored);
     }
     if let Some(OwnFloor { copy, epoch, until }) = set.own_floor {
         let _ = writeln!(text, "acknowledged {copy} {epoch} {} {}", until.generation, until.offset);
@@ -208,6 +211,11 @@ fn parse_set(text: &str) -> Option<InSyncSet> {
             ["files", generation, offset] => set.files_floor = at(generation, offset)?,
             ["forced", epoch] => set.forced_epoch = epoch.parse().ok()?,
             ["overrides", epoch, version] => set.overrides = Some((epoch.parse().ok()?, version.parse().ok()?)),
+            ["breaks", restarted, rest] => {
+                let (chosen, restored) = rest.split_once(' ')?;
+                let [restarted, chosen, restored] = [restarted, chosen, restored].map(|epoch| epoch.parse().ok());
+                set.breaks = Breaks { restarted: restarted?, chosen: chosen?, restored: restored? };
+            }
             ["acknowledged", id, rest] => {
                 let [epoch, generation, offset] = *rest.split(' ').collect::<Vec<_>>() else { return None };
                 let copy = CopyId(u64::from_str_radix(id, 16).ok()?);

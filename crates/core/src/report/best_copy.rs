@@ -56,7 +56,9 @@ impl<'a> Comparison<'a> {
     pub(super) fn contains((one, of_one): Heard<'_>, (other, of_other): Heard<'_>) -> bool {
         let Some((ours, theirs)) = of_one.report.as_ref().zip(of_other.report.as_ref()) else { return false };
         let has_files = of_one.files.is_none() || files_position(of_one) >= files_position(of_other);
-        has_files && check_contains((one, ours), (other, theirs), false, "").is_ok()
+        let is_diverged = matches!(theirs.relation_to(ours), Relation::Diverged(_));
+        (has_files && check_contains((one, ours), (other, theirs), false, "").is_ok())
+            || (is_diverged && of_other.adds_to(of_one, true) == Some(false) && of_one.has_more_than(of_other))
     }
 
     /// Whether the first copy is at least as good as the second.

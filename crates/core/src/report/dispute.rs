@@ -8,7 +8,8 @@ use hastmon_replica::Relation;
 use crate::pause::TimeOfDay;
 use crate::replication::ReplicaStatus;
 
-/// Says what clients wrote on each side and when, and names the command for each choice.
+/// Says what clients wrote on each side and when, and names the command for each choice. The first loses less. If
+/// neither does, or an operator has chosen already, the first keeps the primary.
 pub(super) fn describe(
     resource: &str,
     (node, status): (&str, &ReplicaStatus),
@@ -17,7 +18,13 @@ pub(super) fn describe(
     if status.is_chosen {
         return Some(format!("an operator has chosen it, and it waits until {primary} has stopped"));
     }
+    if status.wants_rebuild {
+        return Some(format!("an operator has chosen the data of {primary}, which replaces it"));
+    }
     let (own, theirs) = (status.report.as_ref()?, of_primary.report.as_ref()?);
+    if own.client_writes.is_some() && theirs.client_writes.is_none() && !own.contains(theirs) {
+        return Some(format!("it has diverged from the primary {primary}, whose writes are still being counted"));
+    }
     let [own_files, their_files] = [status, of_primary].map(|status| status.of_files()?.report.as_ref());
     let files = own_files.zip(their_files).map(|(own, theirs)| own.relation_to(theirs));
     let has_own_files = files.and_then(Relation::fork).is_some();
@@ -38,19 +45,23 @@ pub(super) fn describe(
         Some(Relation::Behind) => format!(" Files have changed on {primary}."),
         _ => String::new(),
     };
-    Some(format!(
-        "it {} acknowledged writes that the primary {primary} lacks.{writes}{files} To keep the data of {node}, run on \
-         {node}: hastmonctl takeover {resource} ({primary} may then need a rebuild in turn). To keep that of \
-         {primary}, run on {node}: hastmonctl replica rebuild {resource}",
-        if has_writes { "has" } else { "may have" }
-    ))
+    let choice = |kept: &str, lost: &str, command: &str| {
+        format!(
+            "To keep the data of {kept} and lose the writes of {lost}, run on {node}: hastmonctl {command} {resource}"
+        )
+    };
+    let (rebuild, takeover) = (choice(primary, node, "replica rebuild"), choice(node, primary, "takeover"));
+    let [first, second] = if status.has_more_than(of_primary) { [takeover, rebuild] } else { [rebuild, takeover] };
+    let has = if has_writes { "has" } else { "may have" };
+    Some(format!("it {has} acknowledged writes that the primary {primary} lacks.{writes}{files} {first}. {second}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use hastmon_replica::{Ancestry, Branch, ClientWrites, FilesReport, Position, Report};
+    use hastmon_replica::{Ancestry, Branch, ClientWrites, CopyId, FilesReport, Position, Report};
 
     use super::*;
+    use crate::lease::in_sync::{InSyncSet, OwnFloor};
 
     /// A copy that has left the first branch at offset 10, if its generation is a later one.
     fn copy(generation: u64, offset: u64, client_writes: Option<ClientWrites>) -> ReplicaStatus {
@@ -89,6 +100,28 @@ mod tests {
             sides(&copy(1, 20, None), &copy(2, 90, Some(ClientWrites { after: 50, ..none }))),
             "it may have .... It is unknown what clients wrote on each side since they diverged."
         );
+    }
+
+    #[test]
+    fn first_command_loses_less_or_keeps_the_primary() {
+        let wrote = |count| Some(ClientWrites { after: 10, count, is_complete: true, ..ClientWrites::default() });
+        let first = |own: &ReplicaStatus, theirs| {
+            let text = describe("db", ("b", own), ("a", &copy(2, 90, theirs))).unwrap();
+            text.split("hastmonctl ").nth(1).map(|rest| String::from(rest.split_once(" db").unwrap().0))
+        };
+        let mut own = copy(1, 20, wrote(5));
+        let unknown = wrote(0).map(|writes| ClientWrites { is_complete: false, ..writes });
+        for (theirs, expected) in [
+            (wrote(4), Some("takeover")),
+            (wrote(5), Some("replica rebuild")),
+            (unknown, Some("replica rebuild")),
+            (None, None),
+        ] {
+            assert_eq!(first(&own, theirs).as_deref(), expected, "{theirs:?}");
+        }
+        let own_floor = Some(OwnFloor { copy: CopyId(1), epoch: OwnFloor::OVERRULED, until: Position::END });
+        own.set = Some(InSyncSet { own_floor, ..InSyncSet::default() });
+        assert_eq!(first(&own, wrote(0)).unwrap(), "replica rebuild");
     }
 
     #[test]

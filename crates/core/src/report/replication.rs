@@ -250,6 +250,9 @@ fn force_warning(now: Instant, supervisor: &Supervisor, copies: &[CopyDetail]) -
                 "{me} was in sync when it last heard the other nodes, {when}. It lacks any writes made without it since."
             )
         }
+        (_, Some(set)) if set.keeps_whole_copy() => {
+            format!("{me} is NOT in sync: it lacks all writes that other nodes have taken since its copy diverged.")
+        }
         (Some(own), Some(set)) => {
             let position = supervisor
                 .copy_report()

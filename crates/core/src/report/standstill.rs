@@ -87,7 +87,8 @@ pub(super) fn data_obstacle<'a>(
 
 /// Whether the copy on a node is being started, or passes the checks of that node and of enough voters.
 fn may_start(now: Instant, supervisor: &Supervisor, (node, status): Heard<'_>, heard: &[Heard<'_>]) -> bool {
-    if status.is_holder || status.is_forced || status.is_chosen || status.state() == Some(CopyState::Preparing) {
+    let is_next = status.is_chosen || status.is_fuller;
+    if status.is_holder || status.is_forced || is_next || status.state() == Some(CopyState::Preparing) {
         return true;
     }
     let is_barred = if node == supervisor.inbound().me() {

@@ -17,6 +17,7 @@ use crate::lease::{Refusal, VoteKind, VoteRequest};
 use crate::readiness::NoVote;
 use crate::reason::Reason;
 use crate::replication::{ReplicaCommand, ReplicaStatus, Report};
+use crate::restriction::Maintenance;
 use crate::role::{RoleMachine, SessionId};
 use crate::time::Instant;
 use crate::types::Role;
@@ -38,6 +39,11 @@ impl Supervisor {
             is_paused: self.is_paused(),
             is_restricted: self.why_barred().is_some(),
             is_stopped: self.is_stopped(),
+            is_restoring: self
+                .restrictions()
+                .maintenance()
+                .is_some_and(|(task, of)| task == Maintenance::Restore && of.node == self.inbound.me()),
+            may_fail_to_start: self.parts_fault.is_some() || self.carryover.failed_start.why.is_some(),
             last_takeover_on: self.restrictions().last_takeover().map(|takeover| takeover.node.as_str()),
             is_leaving: self.leaving,
             is_removed: self.leaving && !self.daemon_stopping,
@@ -91,6 +97,8 @@ impl Supervisor {
 
     /// Each step sees the effects of the steps before it, such as a new role or a new set.
     fn drive_replicas(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        self.step_replicas(cx.now, Replicas::track_kept_copies);
+        self.step_replicas(cx.now, Replicas::track_restore);
         if let Some(reason) = self.step_replicas(cx.now, Replicas::check_forcing)? {
             self.force_now(cx, reason);
         }

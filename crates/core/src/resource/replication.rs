@@ -3,7 +3,8 @@
 //! `exchange.rs` handles the status that nodes send each other. `promotion.rs` and `member.rs` decide on a promotion.
 //! On the primary, `lead.rs` commits changes of the in-sync set, and `membership.rs` chooses them. `commands.rs` handles
 //! operators' requests, `forcing.rs` their forced promotions, and `departure.rs` a shutdown. `own_floor.rs` records which
-//! writes were acknowledged. `files.rs`, `beside.rs`, `last_round.rs` and `last_writer.rs` add the rules for directories.
+//! writes were acknowledged, and `fuller.rs` lets a kept copy replace members that no client has written to.
+//! `files.rs`, `beside.rs`, `last_round.rs` and `last_writer.rs` add the rules for directories.
 //! The safety rules themselves are in [`crate::lease::in_sync`].
 //!
 //! [`Replicas`] reads the rest of the resource only through [`Facts`]. `drive_replication.rs` acts on its results.
@@ -17,6 +18,7 @@ mod facts;
 mod files;
 mod final_position;
 mod forcing;
+mod fuller;
 mod last_round;
 mod last_writer;
 mod lead;
@@ -30,7 +32,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use hastmon_replica::{Act, Evidence, Rebuild, Refusal, Upstream};
+use hastmon_replica::{Act, Evidence, Rebuild, Refusal, Relation, Upstream};
 
 use super::Context;
 use crate::config::{Host, Resource};
@@ -71,6 +73,9 @@ pub(super) struct Replicas {
     /// Set from the decision to promote this copy.
     lead: Option<Lead>,
     forced: forcing::Forced,
+    deference: fuller::Deference,
+    /// The server has been down since it last followed a primary, so its files may have been replaced with older ones.
+    has_restarted: bool,
     /// The primary is being restarted on purpose, and its copy has not been writable since.
     is_restarting: bool,
     /// The last report before the latest such restart.
@@ -227,6 +232,9 @@ impl Replicas {
             return;
         }
         self.rebuild.take_if(|copy| beside::are_in_use(&report) || report.copy.is_some_and(|new| new != *copy));
+        self.has_restarted |=
+            report.state == CopyState::Down || (self.report.is_none() && !report.state.is_promotable());
+        self.has_restarted &= report.state != CopyState::Streaming;
         if self.report().is_none_or(|before| before.state != report.state) {
             let detail = report.summary().cloned();
             cx.event(facts.settings, Event::CopyChanged { state: report.state, detail });
@@ -309,14 +317,22 @@ impl Replicas {
         Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, peer_offset, initialization, ..known }
     }
 
-    /// The offset at which a disputed copy leaves the primary's history, if this copy is one of the two.
+    /// The offset at which a disputed copy leaves the primary's history, if this copy is one of the two. Without a
+    /// primary: the offset at which this copy leaves the history of another one.
     fn disputed_fork(&self, facts: &Facts<'_>) -> Option<u64> {
         let own = self.report()?;
         if own.state == CopyState::Writable {
             let mut disputed = self.recent_copies(facts).filter(|(_, status)| status.is_disputed);
             return disputed.find_map(|(_, status)| status.report.as_ref()?.fork_from(own));
         }
-        let fork = own.relation_to(self.leader(facts)?.1.report.as_ref()?).fork()?;
+        let Some((_, primary)) = self.leader(facts) else {
+            return self.recent_copies(facts).find_map(|(_, other)| match own.relation_to(other.report.as_ref()?) {
+                Relation::Diverged(fork) => Some(fork.offset),
+                Relation::Ahead(fork) if self.is_kept(facts, facts.me) => Some(fork.offset),
+                _ => None,
+            });
+        };
+        let fork = own.relation_to(primary.report.as_ref()?).fork()?;
         self.is_disputed(facts).then_some(fork.offset)
     }
 

@@ -13,7 +13,7 @@ use super::audit::{audit, findings, with_audit, with_findings};
 use super::nv::{Fields, List, nth};
 use super::warnings;
 use crate::config::{MAX_NODES, NodeName};
-use crate::lease::in_sync::{InSyncSet, OwnFloor};
+use crate::lease::in_sync::{Breaks, InSyncSet, OwnFloor};
 use crate::reason::sanitize::sanitize;
 use crate::replication::{CopyDetail, CopyId, CopyState, Member, Position, ReplicaStatus, ReplicationDetail, Report};
 use crate::time::Duration;
@@ -46,6 +46,7 @@ pub(super) fn with_status(list: List, status: &ReplicaStatus) -> List {
         .with_flag("sync_hears_forcing", status.hears_forced)
         .with_flag("copy_disputed", status.is_disputed)
         .with_flag("copy_chosen", status.is_chosen)
+        .with_flag("copy_fuller", status.is_fuller)
         .with_flag("copy_refused", status.needs_operator)
         .with_flag("copy_rebuild", status.wants_rebuild)
         .with_flag("sync_departing", status.is_departing)
@@ -89,6 +90,7 @@ fn status_without_files(list: &List) -> Option<Box<ReplicaStatus>> {
             hears_forced: list.flag("sync_hears_forcing"),
             is_disputed: list.flag("copy_disputed"),
             is_chosen: list.flag("copy_chosen"),
+            is_fuller: list.flag("copy_fuller"),
             needs_operator: list.flag("copy_refused"),
             wants_rebuild: list.flag("copy_rebuild"),
             is_departing: list.flag("sync_departing"),
@@ -231,6 +233,9 @@ fn with_set(list: List, set: &InSyncSet) -> List {
         .with_some(set.coverage.lossless_since, |list, at| list.with_u64s("sync_lossless", &[at.generation, at.offset]))
         .with_some(Some(set.forced_epoch).filter(|epoch| *epoch > 0), |list, epoch| list.with_u64("sync_forced", epoch))
         .with_some(set.overrides, |list, (epoch, version)| list.with_u64s("sync_overrides", &[epoch, version]))
+        .with_some(Some(set.breaks).filter(|it| *it != Breaks::default()), |list, it| {
+            list.with_u64s("sync_breaks", &[it.restarted, it.chosen, it.restored])
+        })
         .with_some(set.own_floor, |list, OwnFloor { copy, epoch, until }| {
             list.with_u64s("sync_acknowledged", &[copy.0, epoch, until.generation, until.offset])
         })
@@ -258,6 +263,10 @@ fn set(list: &List) -> Option<InSyncSet> {
         is_retired: list.flag("sync_retired"),
         forced_epoch: list.u64("sync_forced").unwrap_or(0),
         overrides: pair(list, "sync_overrides"),
+        breaks: match list.u64s("sync_breaks") {
+            Some(&[restarted, chosen, restored, ..]) => Breaks { restarted, chosen, restored },
+            _ => Breaks::default(),
+        },
         own_floor: match list.u64s("sync_acknowledged") {
             Some(&[copy, epoch, generation, offset]) => {
                 Some(OwnFloor { copy: CopyId(copy), epoch, until: Position { generation, offset } })

@@ -363,7 +363,7 @@ impl PairModel {
             self.with_facts(me, heard, |facts| (check_member(facts), facts.may_start_first()));
         require(matches!(check, Ok(()) | Err(Obstacle::Unready(_))))?;
         let set = me.record.voter.published();
-        let candidate = Candidate { node: me.name, copy: Some((me.copy, 1)), set, is_first_start };
+        let candidate = Candidate { node: me.name, copy: Some((me.copy, 1)), set, is_first_start, is_fuller: false };
         let accepts = |voter: &Host| voter.record.voter.judge(&candidate, needs_set(&self.settings)).is_ok();
         require(accepts(me))?;
         let epoch = me.record.epoch.max(me.memory.heard_epoch.unwrap_or_default()) + 1;

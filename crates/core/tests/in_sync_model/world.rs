@@ -224,7 +224,9 @@ impl Scenario {
         require(!world.leads(at) && world.nodes[at].step == sent.step && self.voters[sent.step].contains(&at))?;
         let (copy, set) = (Some((sent.copy, sent.offset)), sent.voter.published());
         set.iter().for_each(|set| world.store(at, set, false));
-        let verdict = world.nodes[at].voter.judge(&Candidate { node: NAMES[node], copy, set, is_first_start }, true);
+        let verdict = world.nodes[at]
+            .voter
+            .judge(&Candidate { node: NAMES[node], copy, set, is_first_start, is_fuller: false }, true);
         world.election.as_mut()?.votes[at] |= verdict.is_ok() || self.has(Flaw::VotersDoNotJudge);
         Some(())
     }

@@ -64,8 +64,8 @@ pub(super) fn upgrade_this(db: &Database, wanted: &PostgresqlArgs) -> Result<u8,
     done("This node now clones the primary, and keeps its old data. After the last standby, run: hastmonctl apply\n")
 }
 
-/// Has the standbys replace their copies after a restore. They would keep them otherwise, because the backup lacks writes
-/// that were acknowledged. Returns the standbys that did not take the order.
+/// Has the standbys replace their copies after a restore, also those that would not do so by themselves because they may
+/// have writes that this node never had. Returns the standbys that did not take the order.
 pub(super) fn rebuild_all(db: &Database) -> Result<Vec<String>, ControlError> {
     let detail = db.detail()?;
     // A copy that is in sync already has the restored data.

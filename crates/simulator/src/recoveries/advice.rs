@@ -1,4 +1,5 @@
-//! An operator who reads `hastmonctl explain` on any node, and runs one of the commands that it names. A takeover passes
+//! An operator who reads `hastmonctl explain` on any node, and runs the first command that it names, or sometimes
+//! another. After a choice, the first command must not change sides. A takeover passes
 //! the checks of the real command, and may lose only the writes of the nodes that its question names.
 
 use hastmon_core::replication::ReplicaCommand;
@@ -12,6 +13,8 @@ use crate::kernel::ids::HostId;
 
 /// Each of three copies may need a decision, after a first command has started the service.
 const MAX_COMMANDS: usize = 5;
+/// The share of decisions in which the operator picks any of the commands.
+const OWN_CHOICE_PERCENT: u64 = 30;
 const TAKEOVER: &str = "hastmonctl takeover";
 const REBUILD: &str = "hastmonctl replica rebuild";
 
@@ -27,15 +30,16 @@ impl Site {
             let host = self.rng.pick(&hosts);
             let text = self.world.explain(host).unwrap_or_default();
             let mut commands = self.commands_in(&text, &hosts);
-            // After a takeover, the other copy waits in turn. The operator does not change sides again.
-            if has_chosen && commands.iter().any(|command| matches!(command, Fault::Replica(..))) {
-                commands.retain(|command| !matches!(command, Fault::Force(_)));
+            commands.sort_by_key(|command| self.place_in(&text, command));
+            if has_chosen && self.primary().is_some() && matches!(commands.first(), Some(Fault::Force(_))) {
+                return Err(format!("the advice on {host:?} changes sides again:\n{text}"));
             }
             if commands.is_empty() {
                 return Err(format!("not reached: {goal}, and explain on {host:?} names no command:\n{text}"));
             }
             self.world.kernel.log(host, "explain", || text);
-            let command = self.rng.pick(&commands);
+            let is_own_choice = !has_chosen && self.rng.percent(OWN_CHOICE_PERCENT);
+            let command = if is_own_choice { self.rng.pick(&commands) } else { commands.remove(0) };
             if let Fault::Force(host) = command {
                 self.ask_about_takeover(host)?;
                 has_chosen |= self.primary().is_some();
@@ -81,6 +85,16 @@ impl Site {
             }
         }
         false
+    }
+
+    /// Where a text names a command.
+    fn place_in(&self, text: &str, command: &Fault) -> Option<usize> {
+        let (host, words) = match command {
+            Fault::Force(host) => (host, TAKEOVER),
+            Fault::Replica(host, _) => (host, REBUILD),
+            _ => return None,
+        };
+        text.find(&format!("run on {}: {words}", self.world.kernel.host(*host).name))
     }
 
     pub(super) fn commands_in(&self, text: &str, hosts: &[HostId]) -> Vec<Fault> {

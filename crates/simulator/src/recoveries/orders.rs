@@ -1,11 +1,13 @@
 //! Sequences in which orders meet that have not seen each other. The last one must hold, and one that has failed must
 //! have no effect.
 
+use hastmon_core::config::ReplicationMode;
 use hastmon_core::restriction::Scope;
+use hastmon_core::types::Role;
 use hastmon_core::wire::operation::Operation;
 
 use super::{LONG, Site};
-use crate::kernel::faults::Fault;
+use crate::kernel::faults::{Fault, StoreFault};
 use crate::kernel::ids::HostId;
 
 const STOP: Operation = Operation::Restrict(Scope::Everywhere);
@@ -37,8 +39,8 @@ impl Site {
 
     /// Whether one host can serve, and keeps the resource when the others are back.
     fn may_serve_alone(&self) -> bool {
-        let is_strict = self.cluster.replication == Some(hastmon_core::config::ReplicationMode::Strict);
-        !is_strict && self.cluster.nodes[0].role != hastmon_core::types::Role::Primary
+        let is_strict = self.cluster.replication == Some(ReplicationMode::Strict);
+        !is_strict && self.cluster.nodes[0].role != Role::Primary
     }
 
     /// Two hosts take over in turn, each while all others are off.
@@ -66,6 +68,65 @@ impl Site {
             self.world.apply(Fault::LoseRecords(second));
         }
         self.apply_to(&self.voters.clone(), Fault::Boot);
+        Ok(())
+    }
+
+    fn set_idle(&mut self, is_idle: bool) {
+        self.world.apply(Fault::Store(self.data_hosts()[0], StoreFault::Idle(is_idle)));
+    }
+
+    /// A stale standby takes over, and no client writes there. The takeover is withdrawn, its server crashes, or hosts
+    /// reboot. The old primary's writes must be served again without a command.
+    pub(super) fn take_over_without_clients(&mut self) -> Result<(), String> {
+        let (Some(old), new) = (self.primary(), self.some_standby()) else { return Ok(()) };
+        if !self.may_serve_alone() || self.data_hosts().len() > 2 {
+            return Ok(());
+        }
+        self.world.apply(Fault::PowerLoss(new));
+        self.world.run_for(LONG);
+        self.set_idle(true);
+        self.apply_to(&self.others(new), Fault::PowerLoss);
+        self.world.apply(Fault::Boot(new));
+        self.world.run_for(LONG / 2);
+        self.obey(Fault::Force(new));
+        self.world.try_until(LONG, |world| world.runs_on(new)).ok_or("the takeover fails")?;
+        self.wait();
+        let written = self.world.data(old).ok_or("the old primary has no data")?.log.tip();
+        let mishap = [Fault::SetRole(new, Role::Init), Fault::PowerLoss(new), Fault::Store(new, StoreFault::Crash)];
+        let mishap = self.rng.pick(&mishap);
+        let is_withdrawn = matches!(mishap, Fault::SetRole(..));
+        self.world.apply(mishap);
+        self.wait();
+        self.boot_all();
+        if is_withdrawn {
+            // Both copies are heard before the start, so clients cannot reach the wrong one.
+            self.world.run_for(self.cluster.heartbeat * 4);
+            self.set_idle(false);
+            self.world.apply(Fault::SetRole(new, Role::Secondary));
+        }
+        let voters = self.voters.clone();
+        let has_writes = |world: &crate::world::World| world.data(new).is_some_and(|data| data.log.has(written));
+        let result = self.world.try_until(LONG * 2, |world| world.is_in_sync(&voters) && has_writes(world));
+        self.set_idle(false);
+        self.world.count("takeovers without clients");
+        result.map(drop).ok_or_else(|| format!("the unused copy on {new:?} outranks that on {old:?}"))
+    }
+
+    /// All hosts fail moments after an image of a standby was taken. That standby is restored, and starts first. The
+    /// floor on the primary's disk is older than the image.
+    pub(super) fn restore_the_standby(&mut self) -> Result<(), String> {
+        let (Some(old), new) = (self.primary(), self.some_standby()) else { return Ok(()) };
+        if self.cluster.replication == Some(ReplicationMode::Async) || self.data_hosts().len() > 2 {
+            return Ok(());
+        }
+        let image = self.take_image(new);
+        self.world.await_write(LONG).ok_or("no write is acknowledged")?;
+        self.apply_to(&self.voters.clone(), Fault::PowerLoss);
+        self.install(new, image);
+        // No allowance for the age of the floor.
+        self.world.kernel.database.ledger.iter_mut().for_each(|ledger| ledger.has_restored_image = false);
+        self.apply_to(&self.others(old), Fault::Boot);
+        self.world.run_for(LONG / 2);
         Ok(())
     }
 

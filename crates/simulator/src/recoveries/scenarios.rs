@@ -169,6 +169,19 @@ mod tests {
     }
 
     #[test]
+    fn unused_takeover_and_restored_standby_lose_no_write() {
+        for seed in 0..SEEDS * 4 {
+            for sequence in [Site::take_over_without_clients, Site::restore_the_standby] {
+                let modes = [ReplicationMode::Sync, ReplicationMode::Async];
+                for mut site in modes.into_iter().flat_map(|mode| [site(mode, seed), pair(mode, seed)]) {
+                    assert_eq!(sequence(&mut site).and_then(|()| site.make_whole()), Ok(()), "seed {seed}");
+                    assert_eq!(site.world.kernel.violations(), [""; 0], "seed {seed}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn lost_state_directory_does_not_lift_the_protection() {
         let mut site = site(ReplicationMode::Sync, 0);
         primary_writes_alone_for_a_moment(&mut site);

@@ -20,6 +20,8 @@ pub(super) const ALL: &[Sequence] = &[
     Site::replace_some_hosts,
     Site::shut_some_host_down,
     Site::take_over_in_turn,
+    Site::take_over_without_clients,
+    Site::restore_the_standby,
     Site::restrict_before_takeover,
     Site::stop_and_lose_hosts,
     Site::stop_on_cut_off_standby,

@@ -34,6 +34,11 @@ impl World {
         self.recorded_set(host).is_some() && !others.any(|(at, _)| has_set(HostId(at)))
     }
 
+    /// Whether a member that had been down has been promoted without another one, which has not returned to the set.
+    pub(crate) fn has_unproven_promotion(&self, voters: &[HostId]) -> bool {
+        voters.iter().filter_map(|voter| self.recorded_set(*voter)).any(|set| set.breaks.restarted > 0)
+    }
+
     /// Whether `voter` has recorded the present copy on `host` as a member.
     pub(crate) fn is_member(&self, voter: HostId, host: HostId) -> bool {
         let found = self.recorded_set(voter).zip(self.data(host));

@@ -14,6 +14,8 @@ pub struct InSyncVoter {
     newest: Option<InSyncSet>,
     /// The version on disk.
     recorded: Option<InSyncSet>,
+    /// The own floor is from this daemon, and not from the disk, where it may be seconds old.
+    has_current_floor: bool,
 }
 
 /// The facts that a candidate sends with its vote request.
@@ -28,6 +30,8 @@ pub struct Candidate<'a> {
     /// The candidate has heard every voter, and [`is_first_start`] holds for their sets. If one of them is retired:
     /// it has compared all copies.
     pub is_first_start: bool,
+    /// The candidate's copy has all that clients wrote on the members, and more (R16).
+    pub is_fuller: bool,
 }
 
 /// Whether the sets of **all** voters show that no node other than `candidate` has ever been a member.
@@ -79,7 +83,7 @@ fn replaces(set: &InSyncSet, known: &InSyncSet, is_from_holder: bool, forcing: F
 impl InSyncVoter {
     /// Starts from the version found in the vote record.
     pub fn new(found: Option<InSyncSet>) -> Self {
-        Self { newest: found.clone(), recorded: found }
+        Self { newest: found.clone(), recorded: found, has_current_floor: false }
     }
 
     /// The newest known version, which belongs in the next vote record.
@@ -134,7 +138,7 @@ impl InSyncVoter {
     /// Records the acknowledged writes of this node's copy.
     pub fn set_own_floor(&mut self, floor: OwnFloor) {
         if let Some(set) = &mut self.newest {
-            set.own_floor = Some(floor);
+            (set.own_floor, self.has_current_floor) = (Some(floor), true);
         }
     }
 
@@ -153,7 +157,8 @@ impl InSyncVoter {
         if known.id() == set.id() && known.members == set.members {
             (known.floor, known.is_retired) = (known.floor.max(set.floor), is_retired);
             known.files_floor = known.files_floor.max(set.files_floor);
-            // A stored version may lack these two.
+            // A stored version may lack these.
+            known.breaks = known.breaks.max(set.breaks);
             known.forced_epoch = known.forced_epoch.max(set.forced_epoch);
             known.overrides = known.overrides.max(set.overrides);
             // The version before this one is published until a write succeeds, and must not hide the lag meanwhile.
@@ -163,7 +168,8 @@ impl InSyncVoter {
             }
         } else if replaces(set, known, is_from_holder, forcing) {
             let overrides = set.overrides.map(|id| id.max(known.regular_id()));
-            *known = InSyncSet { is_retired, overrides, own_floor: known.own_floor_under(set), ..set.clone() };
+            let own_floor = known.own_floor_after(set, !self.has_current_floor);
+            *known = InSyncSet { is_retired, overrides, own_floor, ..set.clone() };
         }
     }
 
@@ -185,6 +191,6 @@ impl InSyncVoter {
             return Err(Veto::NewerSet);
         }
         let (copy, offset) = candidate.copy.ok_or(Veto::NoCopy)?;
-        if known.is_synchronous { known.admits(candidate.node, copy, offset) } else { Ok(()) }
+        if known.is_synchronous && !candidate.is_fuller { known.admits(candidate.node, copy, offset) } else { Ok(()) }
     }
 }

@@ -34,7 +34,7 @@ impl Explainer<'_> {
 
     /// Names the best reachable copy with its command, or all that an operator must choose from.
     pub(super) fn advise_takeover(&self, heard: &[Heard<'_>]) -> Option<String> {
-        let (name, best) = (self.name(), Comparison::new(heard).best());
+        let (name, mut best) = (self.name(), Comparison::new(heard).best());
         if let [node] = best.as_slice() {
             return Some(format!("To start the best reachable copy, run on {node}: hastmonctl takeover {name}"));
         }
@@ -50,6 +50,14 @@ impl Explainer<'_> {
         if let Some(last) = self.detail.restrictions.last_takeover() {
             text += &format!(". The last takeover was on {} at {}", last.node, TimeOfDay(last.since_unix_s));
         }
+        // The copy that loses least comes first, or else the one that has served last.
+        let last = self.detail.restrictions.last_takeover().map(|last| last.node.as_str());
+        let beaten_by = |node: &str| {
+            let own = heard.iter().filter(|(name, _)| *name == node);
+            own.flat_map(|(_, own)| heard.iter().filter(move |(name, it)| *name != node && it.has_more_than(own)))
+                .count()
+        };
+        best.sort_by_key(|node| (beaten_by(node), Some(*node) != last));
         for node in best {
             text += &format!(". To serve the data of {node}, run on {node}: hastmonctl takeover {name}");
         }

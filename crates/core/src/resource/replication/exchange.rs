@@ -65,6 +65,7 @@ impl Replicas {
             hears_forced: self.hears_forced(facts),
             is_disputed,
             is_chosen: self.forced.is_chosen(),
+            is_fuller: self.is_fuller(facts, false),
             is_first_start: self.member_facts(facts).may_start_first(),
             is_alone: facts.peer.may_go_alone(facts.peer_vote, facts.has_fenced_peer),
             needs_operator: is_disputed

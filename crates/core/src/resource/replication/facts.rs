@@ -33,6 +33,10 @@ pub(in crate::resource) struct Facts<'a> {
     pub is_restricted: bool,
     /// An operator has stopped the resource in the whole cluster.
     pub is_stopped: bool,
+    /// A restore on this node has not ended.
+    pub is_restoring: bool,
+    /// The parts have a fault, or the last start has failed.
+    pub may_fail_to_start: bool,
     /// The node of the latest takeover, unless a stop has followed.
     pub last_takeover_on: Option<&'a str>,
     /// The daemon is shutting down, or the resource was removed from the configuration.

@@ -4,11 +4,14 @@
 
 use alloc::string::String;
 
+use hastmon_replica::Origin;
+
+use super::member::is_admitted;
 use super::{Facts, Replicas};
 use crate::event::RoleReason;
-use crate::lease::in_sync::InSyncSet;
 use crate::lease::in_sync::voter::Forcing;
-use crate::replication::{CopyState, ReplicaStatus};
+use crate::lease::in_sync::{Breaks, InSyncSet, OwnFloor};
+use crate::replication::{CopyState, ReplicaStatus, Report};
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 
@@ -32,6 +35,10 @@ pub(super) struct Forced {
     choice: Option<Choice>,
     /// This daemon has repeated the last takeover. It does so only once, so that a failing start ends.
     has_repeated: bool,
+    /// Until the promotion is recorded: the operator could see the other copies, and has chosen this one.
+    pub(super) is_informed: bool,
+    /// From the beginning of a restore on this node until its promotion is recorded: whether the old data was in sync.
+    restore: Option<bool>,
 }
 
 impl Forced {
@@ -115,6 +122,9 @@ impl Replicas {
         }
         let member_facts = self.member_facts(facts);
         let Some((node, rival)) = member_facts.rival_takeover() else { return false };
+        if self.check_kept_copies(facts).is_err() || self.is_fuller(facts, false) {
+            return false;
+        }
         let has_votes = facts.votes_for == Some(node) || rival.votes_for.as_deref() == Some(node);
         !rival.is_holder && !rival.is_forced && !has_votes
     }
@@ -145,10 +155,13 @@ impl Replicas {
     /// Tracks the forcing of this node. Returns the reason for its new role if it must be forced now.
     pub(in crate::resource) fn check_forcing(&mut self, facts: &Facts<'_>) -> Option<RoleReason> {
         if facts.runs_by_force && !self.forced.was_in_effect {
+            let hears_all = self.recent_copies(facts).count() + 1 == facts.settings.data_nodes().count();
             self.forced.at = Some(facts.now);
+            self.forced.is_informed = self.forced.is_chosen() || (hears_all && !self.forced.has_repeated);
         } else if self.forced.at.is_some() && self.leader(facts).is_some() {
             self.forced.at = None;
         }
+        self.forced.is_informed &= facts.role == Role::Primary && !self.has_committed();
         self.forced.was_in_effect = facts.runs_by_force;
         if self.must_repeat_takeover(facts) {
             self.forced.has_repeated = true;
@@ -157,9 +170,57 @@ impl Replicas {
         self.check_choice(facts)
     }
 
+    fn has_committed(&self) -> bool {
+        self.lead.as_ref().is_some_and(|lead| lead.holder.committed().is_some())
+    }
+
+    /// Tracks a restore on this node, and orders the rebuild of a copy that has missed one on another node.
+    pub(in crate::resource) fn track_restore(&mut self, facts: &Facts<'_>) {
+        if facts.is_restoring {
+            let is_in_sync =
+                facts.valid_set().zip(self.report()).is_some_and(|(set, own)| is_admitted(set, facts.me, own));
+            self.forced.restore.get_or_insert(is_in_sync);
+        } else if self.forced.restore.is_some() && (self.has_committed() || self.leader(facts).is_some()) {
+            self.forced.restore = None;
+        }
+        let Some(floor) = facts.own_floor().filter(|floor| floor.epoch == OwnFloor::BEFORE_RESTORE) else { return };
+        if self.is_disputed(facts) && !facts.is_paused && !self.forced.is_chosen() {
+            self.rebuild = Some(floor.copy);
+        }
+    }
+
+    /// The breaks of the set once this copy has been promoted.
+    pub(super) fn breaks_after_promotion(&self, facts: &Facts<'_>, own: &Report) -> Breaks {
+        let Some(set) = facts.in_sync.newest() else { return Breaks::default() };
+        let mut breaks = set.breaks;
+        if own.state == CopyState::Writable {
+            return breaks;
+        }
+        // An operator goes back in time on purpose with a backup, or with a delayed replica.
+        let is_deliberate = self.forced.restore.is_some()
+            || own.ancestry.origin == Origin::OutsidePrimary
+            || facts.settings.is_replica_only(facts.me);
+        if self.forced.is_informed || (facts.runs_by_force && is_deliberate) {
+            breaks.chosen = set.epoch;
+        }
+        if facts.runs_by_force && self.forced.restore == Some(true) {
+            breaks.restored = set.epoch;
+        }
+        // Asynchronous writes are set aside in any case, and a disk is compared before it is promoted.
+        let has_log = set.is_synchronous && !own.ancestry.branches.is_empty();
+        let is_contained = |node: &str| {
+            let theirs = self.recent_status(facts, node).and_then(|status| status.report.as_ref());
+            node == facts.me || theirs.is_some_and(|theirs| theirs.state.is_promotable() && own.contains(theirs))
+        };
+        if self.has_restarted && has_log && !set.members.iter().all(|member| is_contained(&member.node)) {
+            breaks.restarted = set.epoch;
+        }
+        breaks
+    }
+
     /// Ends a choice that is done or withdrawn. Returns the reason for this node's new role once the primary has stopped.
     fn check_choice(&mut self, facts: &Facts<'_>) -> Option<RoleReason> {
-        let is_done = self.lead.as_ref().is_some_and(|lead| lead.holder.committed().is_some());
+        let is_done = self.has_committed();
         let is_withdrawn = facts.is_paused || facts.is_leaving || self.rebuild.is_some();
         let choice = self.forced.choice.as_ref()?;
         if is_done || is_withdrawn || facts.now >= choice.until {

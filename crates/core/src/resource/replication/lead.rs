@@ -1,5 +1,5 @@
 //! The primary's side of replication: begins and ends the lead, and takes changes of the in-sync set to the voters.
-//! `docs/in-sync.md` states the rules R1 to R15.
+//! `docs/in-sync.md` states the rules R1 to R16.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -15,9 +15,9 @@ use crate::eligibility::Members;
 use crate::event::{Event, GiveUpReason};
 use crate::hooks::Hook;
 use crate::lease::in_sync::holder::InSyncHolder;
-use crate::lease::in_sync::{InSyncSet, Veto};
+use crate::lease::in_sync::{Breaks, InSyncSet, Veto};
 use crate::lease::rules::{Rule, is_disabled};
-use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, Report};
+use crate::replication::{CopyId, CopyState, DiskFault, Goal, Member, ReplicaStatus, Report};
 use crate::resource::Context;
 use crate::role::RoleMachine;
 use crate::time::{Duration, Instant};
@@ -43,6 +43,8 @@ pub(super) struct Lead {
     is_forced: bool,
     /// The coverage that this promotion continues. `None` if it begins with the first version.
     inherited: Option<Coverage>,
+    /// The breaks of the first version.
+    breaks: Breaks,
     pub(super) was_writable: bool,
     /// The writes that this promotion is known to lose.
     pub(super) loss: Option<Loss>,
@@ -208,6 +210,11 @@ impl Replicas {
         if may_yield && let Some(node) = self.chosen_node(facts) {
             return Some(LeadStep::GiveUp(GiveUpReason::Forced { remote: node.into() }));
         }
+        let may_move = may_yield && facts.settings.auto_takeover && !self.deference.has_yielded;
+        if may_move && let Some(why) = self.why_yield(facts) {
+            self.deference.has_yielded = true;
+            return Some(LeadStep::GiveUp(GiveUpReason::CopyFailed(why)));
+        }
         let newest = facts.valid_set()?;
         if facts.runs_by_force && Some(newest.epoch) > facts.epoch {
             return Some(LeadStep::ForceAgain);
@@ -247,6 +254,7 @@ impl Replicas {
             began: facts.epoch.zip(report.position.map(|end| end.offset)),
             is_forced: facts.runs_by_force,
             inherited,
+            breaks: self.breaks_after_promotion(facts, report),
             was_writable: false,
             loss: None,
             was_running: false,
@@ -345,6 +353,7 @@ impl Replicas {
         if lead.holder.is_new() {
             known.coverage = lead.inherited.unwrap_or(Coverage { since: position, lossless_since: None });
         }
+        known.breaks = if lead.holder.is_new() { lead.breaks } else { self.unseen_breaks(facts, &known) };
         // A daemon that adopts a forced primary continues the same forcing.
         if lead.holder.is_new() && !(lead.is_resumed && known.is_provisional()) {
             if lead.is_forced {
@@ -365,9 +374,25 @@ impl Replicas {
         known.files_floor = self.next_files_floor(facts, known.files_floor);
         let set = self.lead.as_mut()?.holder.propose(&known, epoch, replicas)?;
         let removed = &mut self.removed;
-        removed.extend(known.members.into_iter().map(|member| (member.node, (facts.now, Duration::ZERO))));
+        if known.member_on(facts.me).is_some() {
+            removed.extend(known.members.into_iter().map(|member| (member.node, (facts.now, Duration::ZERO))));
+        } else {
+            // The other copies lack the writes of this one since the fork, whose time is unknown.
+            removed.clear();
+        }
         removed.retain(|node, _| set.member_on(node).is_none() && facts.settings.nodes.contains(node));
         Some(set)
+    }
+
+    /// The breaks of `known`, unless no copy can have missed them.
+    fn unseen_breaks(&self, facts: &Facts<'_>, known: &InSyncSet) -> Breaks {
+        let streams =
+            |node| self.recent_status(facts, node).and_then(ReplicaStatus::state) == Some(CopyState::Streaming);
+        if facts.settings.data_nodes().all(|node| node == facts.me || streams(node)) {
+            Breaks::default()
+        } else {
+            known.breaks
+        }
     }
 
     /// Commits the proposed version once this node and a quorum have it on disk (R4, R7).

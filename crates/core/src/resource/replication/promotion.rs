@@ -22,8 +22,12 @@ const HEAD_START_BEATS: u32 = 3;
 impl Replicas {
     /// Checks whether this node's copy may be promoted now (R1), and its files too (R14).
     pub(super) fn check_copy(&self, facts: &Facts<'_>) -> Result<(), Obstacle> {
+        if self.is_fuller(facts, true) {
+            return Ok(());
+        }
         check_member(&self.member_facts(facts))?;
-        self.check_files(facts)
+        self.check_files(facts)?;
+        self.check_kept_copies(facts)
     }
 
     /// The inputs of the rules for the copy that the in-sync set lists.
@@ -63,7 +67,9 @@ impl Replicas {
             return false;
         }
         let head_start = facts.settings.lease + facts.settings.stop_budget() + heartbeat * HEAD_START_BEATS;
-        if facts.now < self.barred_at + head_start && self.was_primary_elsewhere(facts) {
+        if facts.now < self.barred_at + head_start
+            && (self.was_primary_elsewhere(facts) || self.may_lack_last_writes(facts))
+        {
             return true;
         }
         if self.awaits_last_writer(facts, head_start) {
@@ -113,6 +119,16 @@ impl Replicas {
         }
         let mut others = self.recent_copies(facts).filter_map(|(_, status)| status.report.as_ref());
         others.any(|other| other.ancestry.origin == Origin::OutsidePrimary && other.contains(own))
+    }
+
+    /// Whether another member is still starting after an outage of both, or has more. If this copy went first, the last
+    /// writes of that member would need an operator's decision (R10).
+    fn may_lack_last_writes(&self, facts: &Facts<'_>) -> bool {
+        let Some(set) = facts.valid_set().filter(|set| set.is_synchronous && self.has_restarted) else { return false };
+        self.recent_copies(facts).any(|(node, status)| {
+            let is_starting = matches!(status.state(), None | Some(CopyState::Down | CopyState::Preparing));
+            set.member_on(node).is_some() && (is_starting || self.is_better(facts, node))
+        })
     }
 
     pub(super) fn has_failed_disk(&self) -> bool {

@@ -32,7 +32,7 @@ fn copy_that_is_ahead_only_by_pings_rejoins() {
     let (old, new) = take_over_behind(cluster, "GET shared");
     assert_eq!(wait_in_sync(cluster), new);
     assert!(call(cluster, old, "EXISTS shared later").contains(":2"));
-    assert!(!log(cluster, old).contains("replica rebuild"));
+    assert!(!log(cluster, old).contains("acknowledged writes that the primary lacks"));
 }
 
 #[test]

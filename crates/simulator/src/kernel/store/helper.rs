@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hastmon_core::replication::CopyOrder;
 use hastmon_replica::{
-    Act, Ancestry, Approval, CopyState, Evidence, Facts, Goal, Ground, LeaderReport, Member, Origin, Rebuild, Refusal,
-    Relation, Report, Upstream, authorize,
+    Act, Ancestry, Approval, ClientWrites, CopyState, Evidence, Facts, Goal, Ground, LeaderReport, Member, Origin,
+    Rebuild, Refusal, Relation, Report, Upstream, authorize,
 };
 
 use super::{Damage, Data, FLOOR_LAG, SILENT_PERIODS, START_PERIODS, Server, Store, StoreEvent};
@@ -25,6 +25,24 @@ const GOAL_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::fr
 
 fn ancestry(data: &Data) -> Ancestry {
     Ancestry { branches: data.log.branches(), origin: data.origin, ..Ancestry::default() }
+}
+
+/// Only a running server's log is counted.
+fn client_writes(store: &Store, after: Option<u64>) -> Option<ClientWrites> {
+    let runs = matches!(store.server, Server::Standby { .. } | Server::Writable(_));
+    let (log, after) = (&store.data.as_ref().filter(|_| runs)?.log, after?);
+    Some(ClientWrites {
+        after,
+        until: log.tip().end,
+        count: log.writes_after(after),
+        is_complete: true,
+        ..Default::default()
+    })
+}
+
+fn fork_from_primary(store: &Store, evidence: &Evidence) -> Option<u64> {
+    let data = store.data.as_ref()?;
+    Some(ancestry(data).compare(data.log.tip().end.offset, &evidence.primary, u64::MAX).fork()?.offset)
 }
 
 fn rebuild_facts(store: &Store, primary: &Upstream, rebuild: Rebuild, evidence: &Evidence) -> Facts {
@@ -72,6 +90,12 @@ impl Kernel {
             self.carry_out(host, order);
             let mut report = self.report(host, &order.goal);
             report.detail = report.refused.map(|refusal| refusal.explain(&order.settings.name, &order.node));
+            let store = self.store(host);
+            let after = match order.goal {
+                Goal::Follow { .. } => report.refused.and(fork_from_primary(store, &order.evidence)),
+                _ => order.evidence.disputed_after,
+            };
+            report.client_writes = client_writes(store, after);
             self.deliver_now(*daemon, ProcessEvent::CopyReport(*resource, order.id, Box::new(report)));
         }
         self.store(host).orders = orders;
@@ -177,7 +201,10 @@ impl Kernel {
             }
             _ if needs_rebuild && has_source => {
                 let facts = rebuild_facts(store, primary, rebuild, evidence);
-                if let Some(approval) = self.ask_gate(host, Act::Clone, &facts, evidence) {
+                let own_writes = client_writes(store, fork_from_primary(store, evidence));
+                if let Some(approval) =
+                    self.ask_gate(host, Act::Clone, &facts, &Evidence { own_writes, ..evidence.clone() })
+                {
                     self.log(host, "store", || format!("discards its copy: {approval:?}, {facts:?}"));
                     let source = self.store(from).data.as_ref().map(|data| data.log.clone());
                     if self.store(host).data.as_ref().is_some_and(|data| data.damage.is_some()) {

@@ -56,6 +56,11 @@ impl Log {
         self.0.last_mut().unwrap().end.offset += 1;
     }
 
+    /// The number of clients' writes after an offset. The first record of a segment is its promotion.
+    pub(crate) fn writes_after(&self, after: u64) -> u64 {
+        self.segments().map(|(begin, segment)| segment.end.offset.saturating_sub(after.max(begin + 1))).sum()
+    }
+
     /// Whether this log has everything of the log that ends in `tip`.
     pub(crate) fn has(&self, tip: Segment) -> bool {
         self.0.iter().rev().any(|own| own.promotion == tip.promotion && own.end >= tip.end)
