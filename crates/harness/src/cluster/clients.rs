@@ -130,13 +130,20 @@ impl Acks {
     }
 }
 
-/// Keeps the clients of shop from writing, so that its copies can be compared.
+/// Keeps the clients of db and shop from writing, for example so that the copies can be compared.
 #[derive(Clone, Default)]
 pub struct Brake(Arc<AtomicBool>);
 
 impl Brake {
     pub fn is_on(&self) -> bool {
         self.0.load(Ordering::Relaxed)
+    }
+
+    fn guard<C>(&self, request: Request<C>) -> impl Fn(&mut C, u64) -> io::Result<Option<Origin>> + Send + use<C> {
+        let brake = self.clone();
+        move |session, number| {
+            if brake.is_on() { Err(io::ErrorKind::ReadOnlyFilesystem.into()) } else { request(session, number) }
+        }
     }
 
     /// A statement that has been sent may still commit during `work`.
@@ -178,12 +185,13 @@ impl Clients {
             if settings.has("db") && !settings.has_direct_clients {
                 let site = Arc::clone(site);
                 let open = move || Postgresql::on(site.machine(node), COMMIT_TIMEOUT);
-                clients.threads.push(client(LOCAL_INTERVAL, vec![clients.rows.clone()], open, insert_if_primary));
+                let insert = clients.brake.guard(insert_if_primary);
+                clients.threads.push(client(LOCAL_INTERVAL, vec![clients.rows.clone()], open, insert));
             }
             if settings.has("shop") {
-                let (site, brake) = (Arc::clone(site), clients.brake.clone());
-                let open = move || Ok((Mariadb::on(site.machine(node), COMMIT_TIMEOUT)?, brake.clone()));
-                clients.threads.push(client(LOCAL_INTERVAL, vec![clients.orders.clone()], open, insert_order));
+                let (site, insert) = (Arc::clone(site), clients.brake.guard(insert_order));
+                let open = move || Mariadb::on(site.machine(node), COMMIT_TIMEOUT);
+                clients.threads.push(client(LOCAL_INTERVAL, vec![clients.orders.clone()], open, insert));
             }
         }
         clients
@@ -211,7 +219,7 @@ impl Clients {
                     false => (tcp(at, 5432), client_database()),
                 };
                 let open = move || Postgresql::open(&server, "postgres", database, COMMIT_TIMEOUT);
-                client(INTERVAL, vec![served, self.rows.clone()], open, insert)
+                client(INTERVAL, vec![served, self.rows.clone()], open, self.brake.guard(insert))
             }
             "cache" => {
                 let add = |redis: &mut Redis, number| redis.call(&format!("SADD written {number}")).map(|_| None);
@@ -230,9 +238,8 @@ impl Clients {
                 client(INTERVAL, vec![served], move || Redis::open(&tcp(at, port), COMMIT_TIMEOUT), add)
             }
             "shop" => {
-                let brake = self.brake.clone();
-                let open = move || Ok((Mariadb::at(at, COMMIT_TIMEOUT)?, brake.clone()));
-                client(INTERVAL, vec![served, self.orders.clone()], open, insert_order)
+                let open = move || Mariadb::at(at, COMMIT_TIMEOUT);
+                client(INTERVAL, vec![served, self.orders.clone()], open, self.brake.guard(insert_order))
             }
             _ => client(INTERVAL, vec![served], move || Ok(at), |at, _| reach(*at).map(|()| None)),
         }
@@ -264,12 +271,14 @@ impl Clients {
     }
 }
 
+type Request<C> = fn(&mut C, u64) -> io::Result<Option<Origin>>;
+
 /// Repeats a request with a new number, and connects again after a failure.
 fn client<C: Send + 'static>(
     interval: Duration,
     records: Vec<Acks>,
     open: impl Fn() -> io::Result<C> + Send + 'static,
-    request: fn(&mut C, u64) -> io::Result<Option<Origin>>,
+    request: impl Fn(&mut C, u64) -> io::Result<Option<Origin>> + Send + 'static,
 ) -> Repeater {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let mut kept = None;
@@ -306,10 +315,7 @@ fn insert(session: &mut Postgresql, number: u64) -> io::Result<Option<Origin>> {
     Ok(Some(Origin { timeline: u32::from_str_radix(&file[..8], 16).unwrap(), host: host.chars().next().unwrap() }))
 }
 
-fn insert_order((session, brake): &mut (Mariadb, Brake), number: u64) -> io::Result<Option<Origin>> {
-    if brake.is_on() {
-        return Err(io::ErrorKind::ReadOnlyFilesystem.into());
-    }
+fn insert_order(session: &mut Mariadb, number: u64) -> io::Result<Option<Origin>> {
     session.insert(number).map(|()| None)
 }
 

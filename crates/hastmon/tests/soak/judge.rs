@@ -124,6 +124,7 @@ impl Judge<'_, '_> {
             self.await_service(limits.service, Check::PausedServiceStops, "paused")?;
         }
         let mut operator = Operator::new(&self.case.order, code, !self.case.is_unattended);
+        operator.may_decide = self.case.risks.len() > 1;
         let recovery = operator.recover(self.scene, mended, limits.recovery);
         self.report.notes.extend(operator.notes);
         recovery.map_err(|why| (Check::NoRecovery, why))?;

@@ -1,4 +1,5 @@
 //! The operator's actions that do not count as a human's help: running the commands that `cluster` prints after "Next:",
+//! running its first command about two copies that have diverged,
 //! undoing the own order, reviewing files that were set aside, and removing an edit that was not applied.
 
 use std::collections::BTreeSet;
@@ -8,6 +9,7 @@ use hastmon_core::rollout::LOCK_TIME;
 use serde_json::Value;
 
 use crate::commands::{MISTAKE, Order, Scene};
+use crate::recoveries::advice::Decision;
 use hastmon_harness::cluster::{ASK_INTERVAL, CONFIG, Cluster, describe};
 use hastmon_harness::time::pause;
 use hastmon_harness::waiting::now;
@@ -33,13 +35,15 @@ pub(crate) struct Operator<'a> {
     acted: Duration,
     repeats: usize,
     follows_advice: bool,
+    /// Two faults have struck, so a standby that has restarted may have replaced a primary that has crashed.
+    pub(crate) may_decide: bool,
     pub(crate) notes: Vec<String>,
 }
 
 impl<'a> Operator<'a> {
     /// `code` is the exit code of the order.
     pub(crate) fn new(order: &'a Order, code: Option<i32>, follows_advice: bool) -> Self {
-        Self { order, code, acted: now(), repeats: 0, follows_advice, notes: Vec::new() }
+        Self { order, code, acted: now(), repeats: 0, follows_advice, may_decide: false, notes: Vec::new() }
     }
 
     /// Acts until `cluster` says OK and all hosts have the same, correct file. Otherwise returns the reason.
@@ -88,6 +92,9 @@ impl<'a> Operator<'a> {
                 for words in advice(&view) {
                     cluster.order(self.host(scene), words);
                     self.notes.extend((!words.starts_with("explain")).then(|| format!("advised: {words}")));
+                }
+                if let Some(decision) = Decision::first(cluster, scene.member()).filter(|_| self.may_decide) {
+                    self.notes.push(decision.obey(cluster).map_err(|(_, why)| why)?);
                 }
                 self.notes.extend(cluster.recover_files(&view));
                 self.notes.extend(cluster.confirm_repairs(&view));

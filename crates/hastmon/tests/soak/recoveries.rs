@@ -4,6 +4,7 @@
 //! The judge expects every acknowledged write on the final primary. A sequence excuses writes only after an order that
 //! has given them up.
 
+pub(crate) mod advice;
 mod files;
 mod old_release;
 
@@ -74,6 +75,23 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "two-takeovers", suits: |run| run.is_pair() && run.has("db"), play: take_over_in_turn },
     Recovery { name: "stale-takeover", suits: has_two_copies_of_database, play: take_over_on_a_stale_copy },
     Recovery {
+        name: "withdrawn-takeover",
+        suits: |run| run.is_pair() && has_one_database(run),
+        play: advice::withdraw_a_takeover,
+    },
+    Recovery { name: "both-sides", suits: has_one_database, play: advice::write_on_both_sides },
+    Recovery {
+        name: "missed-restore",
+        suits: |run| run.has("db") && !run.is_pair() && has_one_database(run),
+        play: advice::restore_without_the_standby,
+    },
+    Recovery { name: "restored-standby", suits: has_one_database, play: advice::restore_the_standby },
+    Recovery {
+        name: "dying-switchover",
+        suits: |run| run.is_pair() && has_one_database(run),
+        play: advice::switch_over_from_a_dying_host,
+    },
+    Recovery {
         name: "standby-disk-full",
         suits: is_pair_with_database,
         play: |scene, case| sicken(scene, case, Victim::Standby, Sickness::Full),
@@ -120,6 +138,10 @@ fn has_two_copies_of_database(settings: &Settings) -> bool {
     nodes.count() == 2 && (settings.has("db") || settings.has("shop")) && settings.resources.iter().all(is_plain)
 }
 
+fn has_one_database(settings: &Settings) -> bool {
+    settings.resources.len() == 1 && has_two_copies_of_database(settings)
+}
+
 fn is_pair_with_database(settings: &Settings) -> bool {
     settings.is_pair() && has_two_copies_of_database(settings)
 }
@@ -131,7 +153,7 @@ enum Victim {
 }
 
 /// An order that accepts a loss.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Remedy {
     /// Gives up the writes that only this node has.
     Rebuild,

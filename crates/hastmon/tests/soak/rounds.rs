@@ -118,6 +118,21 @@ mod slow {
     }
 
     #[test]
+    fn first_printed_command_leads_a_pair_back_to_ok() {
+        recover(Settings::new(PAIR, &["db"]), CONTINUES, "withdrawn-takeover,both-sides,dying-switchover");
+    }
+
+    #[test]
+    fn restore_is_not_undone_and_a_restored_standby_erases_nothing() {
+        recover(Settings::new(&["a", "b", "w"], &["db"]), CONTINUES, "missed-restore,restored-standby");
+    }
+
+    #[test]
+    fn mariadb_serves_the_copy_that_has_more() {
+        recover(Settings::new(PAIR, &["shop"]), CONTINUES, "withdrawn-takeover,restored-standby");
+    }
+
+    #[test]
     fn old_primary_of_a_pair_keeps_the_rows_that_a_takeover_lacks() {
         recover(Settings::new(PAIR, &["db"]), CONTINUES, "stale-takeover");
     }
