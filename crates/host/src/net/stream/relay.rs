@@ -23,11 +23,11 @@ use crate::os::{clock, thread};
 
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 /// The largest Noise message.
-const MAX_MESSAGE: usize = 65_535;
+pub(super) const MAX_MESSAGE: usize = 65_535;
 /// The size of the length before each message.
-const LENGTH_SIZE: usize = 2;
+pub(super) const LENGTH_SIZE: usize = 2;
 /// The size of a message's authentication tag.
-const TAG_SIZE: usize = 16;
+pub(super) const TAG_SIZE: usize = 16;
 /// The most data in a message, which also has a tag and its kind.
 const MAX_PIECE: usize = MAX_MESSAGE - TAG_SIZE - 1;
 /// The kind of a message with a piece of data.
@@ -86,11 +86,11 @@ pub fn describe(error: &io::Error) -> String {
     }
 }
 
-fn noise_error(error: snow::Error) -> io::Error {
+pub(super) fn noise_error(error: snow::Error) -> io::Error {
     io::Error::other(format!("the encrypted data is damaged ({error})"))
 }
 
-fn prepare<'a>(connection: &TcpStream, key: &'a StreamKey) -> io::Result<Builder<'a>> {
+pub(super) fn prepare<'a>(connection: &TcpStream, key: &'a StreamKey) -> io::Result<Builder<'a>> {
     connection.set_nonblocking(false)?;
     connection.set_read_timeout(Some(SILENCE_LIMIT))?;
     connection.set_write_timeout(Some(SILENCE_LIMIT))?;
@@ -98,7 +98,7 @@ fn prepare<'a>(connection: &TcpStream, key: &'a StreamKey) -> io::Result<Builder
 }
 
 /// Builds a frame from the message of at most `room` bytes that `seal` writes.
-fn frame(room: usize, seal: impl FnOnce(&mut [u8]) -> Result<usize, snow::Error>) -> io::Result<Vec<u8>> {
+pub(super) fn frame(room: usize, seal: impl FnOnce(&mut [u8]) -> Result<usize, snow::Error>) -> io::Result<Vec<u8>> {
     let mut frame = vec![0; LENGTH_SIZE + room];
     let (length, message) = frame.split_at_mut(LENGTH_SIZE);
     let size = seal(message).map_err(noise_error)?;
@@ -107,11 +107,15 @@ fn frame(room: usize, seal: impl FnOnce(&mut [u8]) -> Result<usize, snow::Error>
     Ok(frame)
 }
 
-fn write_handshake(mut connection: &TcpStream, noise: &mut HandshakeState, payload: &[u8]) -> io::Result<()> {
+pub(super) fn write_handshake(
+    mut connection: &TcpStream,
+    noise: &mut HandshakeState,
+    payload: &[u8],
+) -> io::Result<()> {
     connection.write_all(&frame(MAX_MESSAGE, |message| noise.write_message(payload, message))?)
 }
 
-fn read_handshake(mut connection: &TcpStream, noise: &mut HandshakeState) -> io::Result<Vec<u8>> {
+pub(super) fn read_handshake(mut connection: &TcpStream, noise: &mut HandshakeState) -> io::Result<Vec<u8>> {
     let mut length = [0; LENGTH_SIZE];
     connection.read_exact(&mut length)?;
     let mut message = vec![0; u16::from_be_bytes(length).into()];
