@@ -37,8 +37,8 @@ pub(crate) struct HostFacts {
     pub(crate) parts: Option<Message>,
     /// Set while `parts` is, and the promotion of this node's database would give up writes of an unreachable node.
     pub(crate) lossy_attempt: Option<Message>,
-    /// Set while this node has another version of a container image than the last primary ran.
-    pub(crate) other_image: Option<Message>,
+    /// Set while this node would run the data with other software than the last primary, which only an operator may order.
+    pub(crate) needs_order: Option<Reason<NoFailover>>,
     /// Set while this node alone reaches no other node on the network of the resource's address.
     pub(crate) network: Option<String>,
     /// A `require` line that this node does not meet.
@@ -155,8 +155,10 @@ fn check_without_data(host: &HostFacts, script: ScriptFacts<'_>) -> Eligibility 
         // On the last node, `role primary` is the operator's decision to go on with a stale copy.
         return if host.by_operator { Eligibility::LastResort(why) } else { Eligibility::Barred(why) };
     }
-    if let Some(why) = host.other_image.as_ref().filter(|_| !host.by_operator) {
-        return Eligibility::Barred(Reason::new(NoFailover::OtherImage, why.clone()));
+    if let Some(why) = &host.needs_order
+        && !host.by_operator
+    {
+        return Eligibility::Barred(why.clone());
     }
     if let Some(why) = &host.lossy_attempt
         && !host.by_operator

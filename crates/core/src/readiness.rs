@@ -74,6 +74,8 @@ pub enum NoFailover {
     Restricted,
     /// It has another version of a container image. A switchover that names the node is an upgrade, and is allowed.
     OtherImage,
+    /// Its server sorts text differently from the primary's. A switchover that names the node is allowed too.
+    OtherSorting,
     /// Any other reason.
     #[default]
     Other,
@@ -84,7 +86,12 @@ impl NoFailover {
     pub(crate) const fn fails_eligibility(self) -> bool {
         match self {
             Self::NotReady | Self::BrokenScript | Self::WorkerSilent | Self::Data | Self::Restricted => true,
-            Self::StartsFailed | Self::FailedBefore | Self::AwaitsMoment | Self::OtherImage | Self::Other => false,
+            Self::StartsFailed
+            | Self::FailedBefore
+            | Self::AwaitsMoment
+            | Self::OtherImage
+            | Self::OtherSorting
+            | Self::Other => false,
         }
     }
 
@@ -103,6 +110,7 @@ impl Kind for NoFailover {
             Self::FailedBefore => ("its last start has failed", ": ", ""),
             Self::WorkerSilent => ("its worker does not respond", ": ", ""),
             Self::OtherImage => ("it has another image", ": ", ""),
+            Self::OtherSorting => ("it sorts text differently", ": ", ""),
             Self::Data | Self::AwaitsMoment | Self::Restricted | Self::Other => ("", "", ""),
         };
         if detail.is_empty() { f.write_str(head) } else { write!(f, "{head}{open}{detail}{close}") }

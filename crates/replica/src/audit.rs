@@ -131,6 +131,13 @@ impl Audit {
         self.settings.keys().chain(other.settings.keys()).filter(differs).map(String::as_str).collect()
     }
 
+    /// Whether one server would misread the other's indexes; `None` until both have been examined.
+    pub fn sorts_differently(&self, other: &Self) -> Option<bool> {
+        let differs = !self.sorting_differences(other).is_empty();
+        let is_known = self.scheme != 0 && self.scheme == other.scheme && !self.is_pending && !other.is_pending;
+        (differs || is_known).then_some(differs)
+    }
+
     /// Those of the differences with which one server would misread the other's indexes.
     pub fn sorting_differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
         let mut names = self.differences(other);

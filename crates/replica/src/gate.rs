@@ -105,6 +105,15 @@ pub struct Evidence {
     /// The [`Report::eviction_limits`](crate::Report::eviction_limits) of the primary to be followed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_eviction_limits: Option<(u64, u64)>,
+    /// The [`Report::unarchived_from`](crate::Report::unarchived_from) of the primary to be followed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unarchived_from: Option<u64>,
+    /// Whether this server and the primary to be followed sort text differently, if both have been examined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sorts_differently: Option<bool>,
+    /// The other nodes that [lack tunnels](crate::Report::lacks_tunnels).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub direct_peers: Vec<String>,
     /// For a store without a log: the offset of the primary to be followed, or of the copy that is streaming.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_offset: Option<u64>,

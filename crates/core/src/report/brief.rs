@@ -67,6 +67,7 @@ pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) 
         NoFailover::AwaitsMoment => return public!("the files on {node} are too old for a failover"),
         NoFailover::Restricted => return public!("{node} is drained"),
         NoFailover::OtherImage => return public!("{node} lacks the primary's container images"),
+        NoFailover::OtherSorting => return public!("the server on {node} sorts text differently"),
         NoFailover::Other => {}
     }
     let is_unmet = |report: &&ProbeReport| report.kind != ProbeKind::Check && report.state == ProbeState::Failing;
@@ -98,7 +99,7 @@ pub(super) fn name_of_obstacle(program: &Program, readiness: &Readiness) -> Caus
         NoFailover::OtherImage => CauseName::StackCannotStart,
         NoFailover::Other if matches!(faulty_part, Some(Part::Compose(_))) => CauseName::StackCannotStart,
         NoFailover::Other if readiness.has_given_up => CauseName::ServiceFails,
-        NoFailover::Other | NoFailover::NotReady => CauseName::StandbyNotReady,
+        NoFailover::Other | NoFailover::NotReady | NoFailover::OtherSorting => CauseName::StandbyNotReady,
     }
 }
 

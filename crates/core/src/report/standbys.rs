@@ -131,7 +131,8 @@ pub(super) fn see_explain(resource: &str, node: &str) -> Message {
     public!("; see hastmonctl explain {resource} on {node}")
 }
 
-/// The failed connections to this standby's server, and from the standby to the primary's.
+/// The failed connections to this standby's server, which its clients would get too. A port that is closed on all nodes
+/// counts as closed on purpose. The primary's port matters only to a standby that does not replicate.
 fn closed_ports<'a>(standby: &'a Node<'_>, nodes: &'a [Node<'_>]) -> impl Iterator<Item = Message> {
     let closed = |from: &Node<'_>, to: &str| {
         let (_, why) = from.copy?.audit.unreached.iter().find(|(node, _)| node == to)?;
@@ -140,9 +141,11 @@ fn closed_ports<'a>(standby: &'a Node<'_>, nodes: &'a [Node<'_>]) -> impl Iterat
             from.name
         ))
     };
-    let primaries = nodes.iter().filter(|node| node.role == Role::Primary);
-    let outbound = primaries.filter_map(move |primary| closed(standby, primary.name));
-    outbound.chain(nodes.iter().filter_map(move |from| closed(from, standby.name)))
+    let is_streaming = standby.copy.is_some_and(|copy| copy.state == CopyState::Streaming);
+    let primaries = nodes.iter().filter(move |node| node.role == Role::Primary && !is_streaming);
+    let one_way = move |from: &Node<'_>, to: &Node<'_>| closed(to, from.name).map_or(closed(from, to.name), |_| None);
+    let outbound = primaries.filter_map(move |primary| one_way(standby, primary));
+    outbound.chain(nodes.iter().filter_map(move |from| one_way(from, standby)))
 }
 
 /// The faults that a standby's copy has by itself.
@@ -181,7 +184,7 @@ fn other_sorting(copy: &Report, (primary, theirs): (&str, &Report)) -> Option<Me
     }
     Some(
         public!("its server may sort differently from that on {primary} (other {})", names.join(" and "))
-            + ", so its indexes would miss rows: use the same operating system on both, or after a move run \
+            + ", so it takes over only by your order: use the same operating system on both, or switch over and run \
                reindexdb --all before clients write",
     )
 }

@@ -666,7 +666,9 @@ fn causes_outage(supervisor: &Supervisor, detail: &StatusDetail, obstacle: NoFai
     let lacks_a_node = detail.reachable.is_some_and(|reachable| reachable < detail.voters);
     match obstacle {
         NoFailover::NotReady | NoFailover::Data | NoFailover::AwaitsMoment => true,
-        NoFailover::OtherImage | NoFailover::BrokenScript | NoFailover::Restricted => lacks_a_node,
+        NoFailover::OtherImage | NoFailover::OtherSorting | NoFailover::BrokenScript | NoFailover::Restricted => {
+            lacks_a_node
+        }
         NoFailover::Other => lacks_a_node && supervisor.parts_fault().is_some(),
         NoFailover::StartsFailed | NoFailover::FailedBefore | NoFailover::WorkerSilent => false,
     }
@@ -692,6 +694,7 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
     let is_effect = readiness.has(NoFailover::Data)
         || readiness.has(NoFailover::AwaitsMoment)
         || readiness.has(NoFailover::OtherImage)
+        || readiness.has(NoFailover::OtherSorting)
         || (readiness.has_given_up && detail.is_retrying);
     let brief = brief::no_takeover(supervisor.program(), &of.node, readiness);
     let name = brief::name_of_obstacle(supervisor.program(), readiness);

@@ -285,7 +285,7 @@ impl Supervisor {
     }
 
     /// The latest report about this node's copy.
-    pub(crate) fn copy_report(&self) -> Option<&Report> {
+    pub fn copy_report(&self) -> Option<&Report> {
         self.replicas.as_ref()?.report()
     }
 

@@ -277,7 +277,8 @@ impl Replicas {
     fn evidence(&self, facts: &Facts<'_>, goal: &Goal) -> Evidence {
         let (leader, set) = (self.leader(facts).map(|(_, status)| status), facts.in_sync.newest());
         let is_spare = |(node, status): (&str, &ReplicaStatus)| {
-            let report = status.report.as_ref().filter(|report| report.state.is_promotable() && report.doubt.is_none());
+            let takes_over = |it: &&Report| it.state.is_promotable() && it.doubt.is_none() && !it.sorts_differently;
+            let report = status.report.as_ref().filter(takes_over);
             set.zip(report).is_some_and(|(set, report)| !set.is_retired && member::is_admitted(set, node, report))
         };
         // Two standbys that are being stopped must not rely on each other.
@@ -293,6 +294,8 @@ impl Replicas {
                 primary_size: report.size,
                 primary_has_no_slots: report.has_no_slots,
                 primary_eviction_limits: report.eviction_limits,
+                unarchived_from: report.unarchived_from,
+                sorts_differently: self.report().and_then(|own| own.audit.sorts_differently(&report.audit)),
                 peer_offset: report.position.filter(|_| !report.ancestry.generations.is_empty()).map(|at| at.offset),
                 ..Evidence::default()
             },
@@ -313,8 +316,22 @@ impl Replicas {
         let peer_offset = if matches!(goal, Goal::Lead { .. }) { follower_offset } else { of_primary.peer_offset };
         let streaming = followers.iter().map(|member| member.copy).collect();
         let initialization = self.command.as_ref().and_then(PendingCommand::initialization);
-        let known = Evidence { disputed_after: self.disputed_fork(facts), ..of_primary };
+        let known = Evidence {
+            disputed_after: self.disputed_fork(facts),
+            direct_peers: self.direct_peers(facts),
+            ..of_primary
+        };
         Evidence { ports, has_spare, confirmed, wants_checkpoint, streaming, peer_offset, initialization, ..known }
+    }
+
+    /// The nodes that carry no tunnels. One without a report keeps its kind, so that its stream is not interrupted.
+    fn direct_peers(&self, facts: &Facts<'_>) -> Vec<String> {
+        let earlier = self.order.as_ref().map_or(&[][..], |order| &order.evidence.direct_peers);
+        let is_direct = |node: &&str| match self.peers.get(*node).and_then(|(_, status)| status.report.as_ref()) {
+            Some(report) => report.lacks_tunnels,
+            None => earlier.iter().any(|known| known == node),
+        };
+        facts.settings.data_nodes().filter(is_direct).map(String::from).collect()
     }
 
     /// The offset at which a disputed copy leaves the primary's history, if this copy is one of the two. Without a

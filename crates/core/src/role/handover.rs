@@ -71,6 +71,11 @@ impl RoleMachine {
         } else if !is_named && quorum.reply_of(&to).is_some_and(|reply| reply.readiness.has(NoFailover::OtherImage)) {
             let name = &self.base.resource.name;
             Some(format!("{to} has another version of an image. To start that one: hastmonctl switchover {name} {to}"))
+        } else if !is_named && quorum.reply_of(&to).is_some_and(|reply| reply.readiness.has(NoFailover::OtherSorting)) {
+            let name = &self.base.resource.name;
+            Some(format!(
+                "{to} sorts text differently. To move there and rebuild the indexes: hastmonctl switchover {name} {to}"
+            ))
         } else {
             quorum.why_not_ready(&to).filter(|_| !quorum.may_be_ready_soon(&to))
         };

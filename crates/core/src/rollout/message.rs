@@ -50,6 +50,9 @@ pub struct Report {
     pub diff: String,
     /// One line each.
     pub warnings: Vec<String>,
+    /// The resources whose server on this node listens on a new address only after a restart.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restarts: Vec<String>,
     /// The files are already on disk and in effect.
     pub is_current: bool,
     /// Changes with each reload and restart.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | The flags `asks_holder` and `reads_notice` of a hello | `Hello::encode` |
 //! | The flag `sync_clears` of a copy's status | `wire/replication.rs` |
+//! | Replication without a tunnel: `Report::lacks_tunnels`, `Evidence::direct_peers` | `parts/shared/tunnel.rs` |
 //! | The first warning in place of a copy's missing detail | `wire/warnings.rs` |
 //! | Reasons as fixed sentences | `wire/sentences.rs` |
 //! | Compared settings without the defaults for a stop, and the suffix `.2` of four names | `config/shared.rs` |

@@ -119,6 +119,9 @@ fn with_report(list: List, report: &Report) -> List {
         .with_flag("copy_held", report.is_held)
         .with_flag("copy_busy", report.is_busy)
         .with_flag("copy_no_slots", report.has_no_slots)
+        .with_flag("copy_sorts_differently", report.sorts_differently)
+        .with_flag("copy_tunnels", !report.lacks_tunnels)
+        .with_some(report.unarchived_from, |list, offset| list.with_u64("copy_unarchived", offset))
         .with_some(report.copy, |list, copy| list.with_u64("copy", copy.0))
         .with_some(report.database.as_ref(), |list, id| list.with_str("copy_database", id))
         .with_some(report.port, |list, port| list.with_u64("copy_port", port.into()))
@@ -157,6 +160,9 @@ fn report(list: &List) -> Option<Report> {
         is_held: list.flag("copy_held"),
         is_busy: list.flag("copy_busy"),
         has_no_slots: list.flag("copy_no_slots"),
+        unarchived_from: list.u64("copy_unarchived"),
+        sorts_differently: list.flag("copy_sorts_differently"),
+        lacks_tunnels: !list.flag("copy_tunnels"),
         kept: kept(list.fields(), "copy_kept"),
         ..Report::default()
     })

@@ -46,6 +46,7 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoFailover>] = &[
     },
     Sentence { kind: NoFailover::Data, head: "replicated data", open: ": ", close: "" },
     Sentence { kind: NoFailover::OtherImage, head: "it has another image", open: ": ", close: "" },
+    Sentence { kind: NoFailover::OtherSorting, head: "it sorts text differently", open: ": ", close: "" },
     Sentence { kind: NoFailover::FailedBefore, head: "its last start has failed", open: ": ", close: "" },
 ];
 

@@ -34,7 +34,7 @@ fn condition(now: Instant, of: &Supervisor) -> Condition {
     let basic = Condition::of(&detail);
     Condition {
         // The switchover of a rolling change names its target, which would then start its own version.
-        may_run: basic.may_run && of.other_image(now).is_none(),
+        may_run: basic.may_run && of.needs_order(now).is_none(),
         is_busy: of.role_machine().is_some_and(RoleMachine::is_starting_or_stopping),
         failure: faults.iter().find(|fault| fault.kind == FaultKind::Hook).map(|fault| fault.text.clone()),
         faults,

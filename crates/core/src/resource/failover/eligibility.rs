@@ -115,7 +115,7 @@ impl Supervisor {
             restriction: self.why_barred(),
             parts: self.parts_fault().or_else(|| self.routes.denial(&self.facts())),
             lossy_attempt: self.lossy_attempt(now),
-            other_image: self.other_image(now),
+            needs_order: self.needs_order(now),
             network: self.carryover.network.fault.clone(),
             requirement: self.health.unmet_requirement(),
             is_requirement_strict: self.settings.may_be_on_both(),

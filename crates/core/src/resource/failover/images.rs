@@ -1,5 +1,6 @@
 //! Keeps a node from starting another version of a container image by itself. An older version may damage data that a
-//! newer one has migrated, and a newer one may migrate it for good. Only an operator decides on that.
+//! newer one has migrated, and a newer one may migrate it for good. Only an operator decides on that. The same goes for a database server
+//! that sorts text differently.
 //!
 //! A version counts from the beginning of its start, because one that fails may have migrated the data first.
 
@@ -8,6 +9,8 @@ use alloc::string::String;
 use crate::config::part_output::{MISSING_IMAGE, UNKNOWN_IMAGE};
 use crate::images::{self, LastStart};
 use crate::io::action::Action;
+use crate::readiness::NoFailover;
+use crate::reason::Reason;
 use crate::reason::message::{Message, public};
 use crate::resource::{Context, Supervisor};
 use crate::role::RoleMachine;
@@ -90,11 +93,27 @@ impl Supervisor {
         }
     }
 
-    /// Why this node's images may not be started, with the commands that overrule it.
-    pub(crate) fn other_image(&self, now: Instant) -> Option<Message> {
+    /// Why only an operator may start the resource here, with the commands that do so.
+    pub(crate) fn needs_order(&self, now: Instant) -> Option<Reason<NoFailover>> {
         let last = &self.carryover.last_images;
-        let is_ordered = now < last.waived_until || last.was_stopped;
-        if !last.start.is_known() || is_ordered || last.has_begun || self.carryover.was_found_running(now) {
+        if now < last.waived_until || last.has_begun || self.carryover.was_found_running(now) {
+            return None;
+        }
+        if self.copy_report().is_some_and(|own| own.sorts_differently) {
+            let head = public!("its indexes would miss rows until you run reindexdb --all. To start it anyway: ");
+            return Some(Reason::new(NoFailover::OtherSorting, head + self.orders()));
+        }
+        Some(Reason::new(NoFailover::OtherImage, self.other_image()?))
+    }
+
+    fn orders(&self) -> Message {
+        let (name, me) = (&self.settings.name, self.inbound.me());
+        public!("hastmonctl switchover {name} {me}, or on {me} if there is no primary: hastmonctl role primary {name}")
+    }
+
+    fn other_image(&self) -> Option<Message> {
+        let last = &self.carryover.last_images;
+        if !last.start.is_known() || last.was_stopped {
             return None;
         }
         if !last.are_own_known && self.program().may_have_containers() {
@@ -105,13 +124,12 @@ impl Supervisor {
         let mut services =
             self.inbound.images.iter().filter(|own| !images.contains(own)).filter_map(|it| service_of(it));
         let service = services.find(|service| images.iter().any(|image| service_of(image) == Some(*service)))?;
-        let (name, me) = (&self.settings.name, self.inbound.me());
         let is_missing = self.inbound.images.contains(&alloc::format!("{service}={MISSING_IMAGE}"));
         let whose = if is_missing { "the version that it would download for" } else { "its version of" };
-        Some(public!(
-            "{whose} {service} could damage the data. Load the one that {node} has last started, or start it \
-             anyway: hastmonctl switchover {name} {me}, or on {me} if there is no primary: hastmonctl role primary {name}"
-        ))
+        let head = public!(
+            "{whose} {service} could damage the data. Load the one that {node} has last started, or start it anyway: "
+        );
+        Some(head + self.orders())
     }
 }
 

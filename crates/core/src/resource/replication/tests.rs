@@ -206,12 +206,37 @@ fn standby_that_would_fail_clients_takes_over_only_if_no_other_can() {
 }
 
 #[test]
+fn standby_that_sorts_differently_takes_over_only_by_an_order() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.stores[B].more.sorts_differently = true;
+    cluster.run(5000);
+    cluster.power_off(A);
+    assert!(!cluster.run(30_000));
+    cluster.assert_shows(B, "its indexes would miss rows");
+    cluster.net.set_role(B, Role::Primary);
+    assert!(cluster.run(15_000));
+    assert_eq!(cluster.primary(), Some(B));
+}
+
+#[test]
+fn ports_that_are_closed_on_both_nodes_are_no_fault() {
+    let mut cluster = Cluster::running("witness", DATABASE);
+    cluster.stores[A].audit.unreached = [("b".into(), "b:1".into())].into();
+    cluster.stores[B].audit.unreached = [("a".into(), "a:1".into())].into();
+    cluster.run(10_000);
+    assert_eq!(cluster.net.detail(C, RESOURCE).problems, []);
+}
+
+#[test]
 fn all_nodes_give_the_same_verdict_until_its_cause_ends() {
     type Fault = fn(&mut [Store; 3]);
     let cases: [(Fault, &str); 8] = [
         (|all| all[A].audit.settings = [("timezone".into(), 1)].into(), "differs from that on a in timezone: "),
         (|all| all[A].audit.unreached = [("b".into(), "b:1".into())].into(), "a cannot reach the server on b at b:1"),
-        (|all| all[B].audit.unreached = [("a".into(), "a:1".into())].into(), "b cannot reach the server on a at a:1"),
+        (
+            |all| (all[B].audit.unreached, all[B].is_cut_off) = ([("a".into(), "a:1".into())].into(), true),
+            "b cannot reach the server on a at a:1",
+        ),
         (|all| all[B].audit.space = Some("no space".into()), "no space"),
         (|all| all[B].audit.replay = Some("delayed".into()), "delayed"),
         (|all| all[B].audit.error = Some("hunter2".into()), "on its server fails: […]"),
