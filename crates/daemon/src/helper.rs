@@ -5,4 +5,5 @@ pub mod replica;
 pub mod route;
 pub mod status_runner;
 pub(crate) mod streams;
+pub mod tunnel;
 pub mod watchdog_feeder;

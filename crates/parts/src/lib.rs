@@ -25,11 +25,12 @@ mod shared;
 pub mod unit;
 
 pub use hastmon_sys::program::PARTS_VARIABLE;
+pub use shared::audit::not_listening;
 #[cfg(target_os = "linux")]
 pub use shared::pidfile;
 pub use shared::{
-    channel, detached, disk, ending, footprint, journal, lockout, pgbouncer, plugin, replica, script_group, sequence,
-    volume, watch,
+    channel, detached, disk, ending, footprint, journal, listening, lockout, pgbouncer, plugin, replica, script_group,
+    sequence, volume, watch,
 };
 
 /// The implementation of a built-in replicated part; `None` for any other part.
@@ -131,6 +132,12 @@ pub trait Part: Sync {
     /// If the part cannot be examined.
     fn boot_commands(&self) -> Result<Vec<Vec<String>>, String> {
         Ok(Vec::new())
+    }
+
+    /// The distribution's unit that starts this server after [`give_back`](Self::give_back), if the server listens only on
+    /// those addresses that exist at its start.
+    fn listening_unit(&self) -> Option<String> {
+        None
     }
 
     /// Ends the part's own start at boot, without stopping it, so that hastmon can take it over. Idempotent.

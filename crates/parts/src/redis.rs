@@ -17,6 +17,7 @@
 //! - `migrate`: converts stored formats
 //! - `audit`: whether the server is ready for the primary's clients
 
+mod access;
 mod activity;
 mod audit;
 mod changes;

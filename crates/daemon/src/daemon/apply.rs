@@ -232,6 +232,7 @@ impl Shell {
                 None => disk.validate_own(),
             }?;
             let mut faults = in_use.faults(&config);
+            report.restarts = in_use.restarts(&config);
             faults.extend(in_use.review_directories(&config, disk.source.path(), &mut report));
             match faults {
                 faults if is_apply && !faults.is_empty() => return Err(reload::ReloadError::Parts(faults)),

@@ -28,7 +28,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::LoopEvent;
-use crate::helper::replica::{self, HelperOrder, HelperSetup};
+use crate::helper::replica::{self, Clients, HelperOrder, HelperSetup};
 
 /// The least time between the starts of two helpers, so that one that cannot run does not keep the host busy.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -93,6 +93,7 @@ fn helper_setup(resource: &Resource, node: String, statedir: &str, is_for_files:
         part: directories.first().cloned().or_else(|| resource.replica_part())?,
         directories,
         resource: resource.name.clone(),
+        clients: if is_for_files { Clients::default() } else { clients(resource, &node) },
         node,
         peers: peers.map(|(address, name)| (name.clone(), hosts(address))).collect(),
         own_hosts: resource.own_addresses.iter().flat_map(hosts).collect(),
@@ -105,9 +106,24 @@ fn helper_setup(resource: &Resource, node: String, statedir: &str, is_for_files:
     })
 }
 
+fn clients(resource: &Resource, node: &str) -> Clients {
+    let mut clients = Clients { has_stack: resource.exec.has_stack(), ..Clients::default() };
+    if let Program::Parts(parts) = &resource.exec {
+        for part in parts {
+            if let Part::Address { address, .. } = part.plain() {
+                clients.addresses.push(*address);
+            }
+        }
+    }
+    for route in &resource.routes {
+        clients.routes.push((route.clone(), route.own_id(node, &resource.own_addresses)));
+    }
+    clients
+}
+
 /// The floating addresses, unless they may be meant for another program of the resource. A link-local one needs an
 /// interface, which a server's access rules cannot name.
-fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
+pub(super) fn server_addresses(resource: &Resource) -> Vec<IpAddr> {
     let Program::Parts(parts) = &resource.exec else { return Vec::new() };
     let mut addresses = Vec::new();
     for part in parts {
@@ -181,7 +197,7 @@ impl HelperTask {
     async fn run_helper(&mut self, starter: &Starter) -> io::Result<()> {
         let mut command = replica::command(&self.orders.borrow().setup)?;
         // Other nodes ask for the helper by this name.
-        let name = if self.is_for_files() { "files" } else { "database" };
+        let name = if self.is_for_files() { "files" } else { super::streams::DATABASE };
         let input = super::streams::attach(&mut command, &self.resource, name, &self.to_loop).await?;
         let mut child = starter.start(command.into()).await?;
         child.stdin = Some(input);

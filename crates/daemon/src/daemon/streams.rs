@@ -17,6 +17,11 @@ use super::{LoopEvent, Shell};
 use crate::helper::streams::{Incoming, Outcome, Request};
 use crate::ipc::{self, Channel};
 
+/// The name by which other nodes ask for the helper of a database.
+pub(super) const DATABASE: &str = "database";
+/// The name by which they ask for a tunnel to its server.
+const TUNNEL: &str = "tunnel";
+
 /// Identifies a replica helper in the same way on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HelperId {
@@ -30,7 +35,7 @@ pub(super) enum StreamEvent {
     /// The helper is being started, with the other end of this channel.
     Started(Channel),
     /// The helper requests a connection.
-    Call { peer: String, reply: Channel },
+    Call { request: Request, reply: Channel },
     /// A connection from a peer has been admitted for the helper.
     Admitted { peer: String, admitted: Box<Admitted> },
 }
@@ -65,11 +70,12 @@ impl Shell {
                 self.streams.helpers.insert(helper.clone(), Rc::downgrade(&channel));
                 spawn_local(forward_requests(helper, channel, self.to_loop.clone()));
             }
-            StreamEvent::Call { peer, reply } => {
-                let peer = self.data_peer(daemon, &helper.resource, &peer);
+            StreamEvent::Call { request, reply } => {
+                let peer = self.data_peer(daemon, &helper.resource, &request.peer);
+                let name = if request.is_tunnel { TUNNEL.to_owned() } else { helper.name };
                 spawn_local(async move {
                     // Sending fails only if the helper has exited.
-                    let _ = match async { peer?.call(&helper.name).await }.await {
+                    let _ = match async { peer?.call(&name).await }.await {
                         Ok(made) => reply.try_send_with(&Outcome::Ok(made.key), &[made.connection.as_fd()]),
                         Err(error) => reply.try_send(&Outcome::Err(error.to_string())),
                     };
@@ -78,7 +84,8 @@ impl Shell {
             StreamEvent::Admitted { peer, admitted } => {
                 // Without a working helper the connection is closed, and the peer tries again.
                 let channel = self.streams.helpers.get(&helper)?.upgrade()?;
-                let _ = channel.try_send_with(&Incoming { peer, key: admitted.key }, &[admitted.connection.as_fd()]);
+                let incoming = Incoming { peer, key: admitted.key, is_tunnel: admitted.helper == TUNNEL };
+                let _ = channel.try_send_with(&incoming, &[admitted.connection.as_fd()]);
             }
         }
         None
@@ -106,7 +113,8 @@ impl Shell {
         spawn_local(async move {
             let event = match peer.answer(stream, &first).await {
                 Ok(Some(admitted)) => {
-                    let helper = HelperId { resource: caller.resource, name: admitted.helper.clone() };
+                    let name = if admitted.helper == TUNNEL { DATABASE } else { &admitted.helper };
+                    let helper = HelperId { resource: caller.resource, name: name.to_owned() };
                     LoopEvent::Stream(helper, StreamEvent::Admitted { peer: caller.node, admitted: Box::new(admitted) })
                 }
                 Err(why @ AdmissionError::Unconfirmed(_)) => LoopEvent::Input(Input::Refused(address, why.to_string())),
@@ -128,9 +136,9 @@ impl Shell {
 
 /// Passes a helper's requests to the main loop, until the helper exits.
 async fn forward_requests(helper: HelperId, channel: Rc<Channel>, to_loop: mpsc::Sender<LoopEvent>) {
-    while let Ok(Some((Request { peer }, mut descriptors))) = channel.receive().await {
+    while let Ok(Some((request, mut descriptors))) = channel.receive().await {
         if let Some(Ok(reply)) = descriptors.pop().map(Channel::new) {
-            let _ = to_loop.send(LoopEvent::Stream(helper.clone(), StreamEvent::Call { peer, reply })).await;
+            let _ = to_loop.send(LoopEvent::Stream(helper.clone(), StreamEvent::Call { request, reply })).await;
         }
     }
 }

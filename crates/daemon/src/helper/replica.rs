@@ -20,10 +20,11 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use hastmon_core::config::directory::DirectoryOptions;
-use hastmon_core::config::{Part, masked_output};
+use hastmon_core::config::{Part, Route, masked_output};
 use hastmon_host::helper::parts;
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
+use hastmon_host::route::local::possible_arrivals;
 use hastmon_parts::channel::Channel;
 use hastmon_parts::detached::DetachMark;
 use hastmon_parts::directory::{self, Tree};
@@ -69,11 +70,38 @@ pub(crate) struct HelperSetup {
     pub(crate) own_hosts: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) addresses: Vec<IpAddr>,
+    #[serde(default, skip_serializing_if = "Clients::is_empty")]
+    pub(crate) clients: Clients,
     pub(crate) state_dir: PathBuf,
     pub(crate) synchronous: bool,
     pub(crate) password: Option<String>,
     pub(crate) heartbeat: Duration,
     pub(crate) inherit_locale: bool,
+}
+
+/// The ways by which clients reach the resource, besides the node's own addresses.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Clients {
+    pub(crate) addresses: Vec<IpAddr>,
+    /// Each route, with this node's ID for it.
+    pub(crate) routes: Vec<(Route, Option<String>)>,
+    /// The resource has containers, which reach the host at their gateway.
+    pub(crate) has_stack: bool,
+}
+
+impl Clients {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn arrivals(self, state_dir: &Path) -> Vec<IpAddr> {
+        let mut all = self.addresses;
+        all.extend(self.routes.iter().flat_map(|(route, own_id)| possible_arrivals(route, own_id.as_deref())));
+        if self.has_stack {
+            all.extend(hastmon_parts::listening::container_gateways(state_dir));
+        }
+        all
+    }
 }
 
 /// A goal's ID, the goal, and the evidence for the gate.
@@ -283,6 +311,7 @@ fn build(setup: HelperSetup, disk: DiskWatch, channel: Channel) -> Result<Box<dy
         peers,
         own_hosts,
         addresses,
+        service_addresses: setup.clients.arrivals(&state_dir),
         state_dir,
         synchronous,
         password,

@@ -2,20 +2,25 @@
 //! socket that arrives with the first byte of its input.
 
 use std::io;
+use std::net::TcpStream;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
+use std::time::Duration;
 
+use hastmon_host::net::stream::tunnel::End;
 use hastmon_host::net::stream::{StreamKey, relay};
 use hastmon_host::os::thread;
-use hastmon_parts::channel::{Channel, ConnectError, Services, Stream, Transport};
+use hastmon_parts::channel::{Channel, ConnectError, Exit, Services, Stream, Transport};
 use serde::{Deserialize, Serialize};
 
+use super::tunnel;
 use crate::ipc::{self, BlockingChannel};
 
 /// A helper's request for a connection. Its packet carries the socket for the [`Outcome`].
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) peer: String,
+    pub(crate) is_tunnel: bool,
 }
 
 /// The key of a requested connection, which the packet carries, or why there is none.
@@ -26,6 +31,7 @@ pub(crate) type Outcome = Result<StreamKey, String>;
 pub(crate) struct Incoming {
     pub(crate) peer: String,
     pub(crate) key: StreamKey,
+    pub(crate) is_tunnel: bool,
 }
 
 /// Creates this helper's channel. Call it before anything is read from the standard input.
@@ -41,16 +47,24 @@ struct ViaDaemon(BlockingChannel);
 
 impl ViaDaemon {
     fn accept_all(&self, services: &Services) {
-        while let Ok(Some((Incoming { peer, key }, mut descriptors))) = self.0.receive() {
+        while let Ok(Some((Incoming { peer, key, is_tunnel }, mut descriptors))) = self.0.receive() {
             let (Some(connection), services) = (descriptors.pop(), services.clone()) else { continue };
             // After a failure the connection is closed, and the peer reports that.
-            let _ = thread::spawn("stream", move || _ = relay::serve(&connection.into(), &key, peer, &services));
+            let _ = thread::spawn("stream", move || {
+                if !is_tunnel {
+                    let _ = relay::serve(&connection.into(), &key, peer, &services);
+                } else if let Some(Exit { connect, replacement }) = services.exit()
+                    && let Ok(local) = connect()
+                {
+                    let _ = tunnel::start(&peer, [local.into(), connection], key, End::Exit(replacement));
+                }
+            });
         }
     }
 
-    fn request(&self, peer: &str) -> io::Result<(OwnedFd, StreamKey)> {
+    fn request(&self, peer: &str, is_tunnel: bool) -> io::Result<(OwnedFd, StreamKey)> {
         let (ours, theirs) = ipc::socket_pair()?;
-        let request = Request { peer: peer.to_owned() };
+        let request = Request { peer: peer.to_owned(), is_tunnel };
         let lost = || io::Error::other("the daemon on this node has not opened the connection");
         self.0.send_with(&request, &[theirs.as_fd()]).map_err(|_| lost())?;
         drop(theirs);
@@ -61,8 +75,14 @@ impl ViaDaemon {
 }
 
 impl Transport for ViaDaemon {
+    fn carry(&self, peer: &str, local: TcpStream, patience: Duration) -> io::Result<()> {
+        let (connection, key) = self.request(peer, true)?;
+        tunnel::start(peer, [local.into(), connection], key, End::Entrance(patience))
+    }
+
     fn connect(&self, peer: &str, service: &str) -> Result<Stream, ConnectError> {
-        let (connection, key) = self.request(peer).map_err(|error| ConnectError::Unreachable(error.to_string()))?;
+        let (connection, key) =
+            self.request(peer, false).map_err(|error| ConnectError::Unreachable(error.to_string()))?;
         match relay::open(connection.into(), &key, peer, service) {
             Ok(Some(stream)) => Ok(stream),
             Ok(None) => Err(ConnectError::NotListening),

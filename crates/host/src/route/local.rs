@@ -35,6 +35,16 @@ pub fn arrivals(route: &Route, own_id: Option<&str>) -> Vec<IpAddr> {
     all
 }
 
+/// The addresses at which clients of the route would arrive if it pointed here. The host may not have them yet.
+pub fn possible_arrivals(route: &Route, own_id: Option<&str>) -> Vec<IpAddr> {
+    if route.is_translated() {
+        return arrivals(route, own_id);
+    }
+    let mut found = addresses_in(own_id.unwrap_or_default());
+    found.extend(addresses().into_iter().filter(|ip| route.covers(*ip)).chain(route.address()));
+    found
+}
+
 /// The IP addresses in an ID or a holder.
 pub(super) fn addresses_in(list: &str) -> Vec<IpAddr> {
     list.split(',').filter_map(|word| word.parse().ok()).collect()

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 #[cfg(target_os = "linux")]
 pub use super::linux::sockets::counters;
@@ -100,6 +100,24 @@ pub fn is_accepted_here(server_port: u16, client_port: u16) -> bool {
 pub fn interface_addresses(like: IpAddr) -> Vec<Vec<IpAddr>> {
     let links = super::system::links(like).unwrap_or_default();
     links.iter().map(|link| link.addresses.iter().map(|assigned| assigned.ip).collect()).collect()
+}
+
+/// The IPv4 addresses of the interfaces whose names `is_wanted` selects.
+pub(crate) fn addresses_of(is_wanted: fn(&str) -> bool) -> Vec<IpAddr> {
+    let links = super::system::links(Ipv4Addr::UNSPECIFIED.into()).unwrap_or_default();
+    links.iter().filter(|link| is_wanted(&link.name)).flat_map(|link| &link.addresses).map(|it| it.ip).collect()
+}
+
+/// The user who has opened the local IPv4 connection `from` one address `to` another.
+#[cfg(target_os = "linux")]
+pub(crate) fn owner(from: SocketAddr, to: SocketAddr) -> io::Result<u32> {
+    /// The column with the user, counted from the one after the addresses.
+    const USER_COLUMN: usize = 4;
+    let (SocketAddr::V4(from), SocketAddr::V4(to)) = (from, to) else { return Err(io::ErrorKind::Unsupported.into()) };
+    let [from, to] = [from, to].map(|end| format!("{:08X}:{:04X}", u32::from_ne_bytes(end.ip().octets()), end.port()));
+    let table = std::fs::read_to_string("/proc/thread-self/net/tcp")?;
+    let (_, columns) = table.split_once(&format!(": {from} {to} ")).ok_or(io::ErrorKind::NotFound)?;
+    columns.split_whitespace().nth(USER_COLUMN).unwrap_or_default().parse().map_err(io::Error::other)
 }
 
 /// The number of bytes for each connection of an address.

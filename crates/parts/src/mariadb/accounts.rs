@@ -68,16 +68,25 @@ pub(super) fn create_check_user(session: &mut Session, setup: &ReplicaSetup) -> 
     })
 }
 
-/// Lets exactly these nodes replicate. Returns when no other node is connected.
-pub(super) fn admit(session: &mut Session, nodes: &BTreeSet<String>, password: &str) -> Result<(), Error> {
+/// Lets exactly these nodes replicate. Returns when no other node is connected. Only the accounts of the `direct` nodes
+/// work over the network; the others arrive through a tunnel.
+pub(super) fn admit(
+    session: &mut Session,
+    nodes: &BTreeSet<String>,
+    direct: &[String],
+    password: &str,
+) -> Result<(), Error> {
     let users: Vec<String> = nodes.iter().map(|node| user_of(node)).collect();
     let is_unwanted = |user: &str| user.starts_with(NODE_PREFIX) && !users.iter().any(|wanted| wanted == user);
-    for user in session.column("SELECT User FROM mysql.global_priv WHERE Host = '%'")? {
-        if is_unwanted(&user) {
-            session.run(&format!("DROP USER IF EXISTS {}", quote(&user)))?;
+    let host_of = |node| if direct.contains(node) { "%" } else { "localhost" };
+    let accounts: Vec<String> = nodes.iter().map(|node| format!("'{}'@'{}'", user_of(node), host_of(node))).collect();
+    for row in session.rows("SELECT User, Host FROM mysql.global_priv")? {
+        let account = format!("{}@{}", quote(row.text("User")), quote(row.text("Host")));
+        if row.text("User").starts_with(NODE_PREFIX) && !accounts.contains(&account) {
+            session.run(&format!("DROP USER IF EXISTS {account}"))?;
         }
     }
-    for user in &users {
+    for user in &accounts {
         // A replica that stops sends KILL for its former session ID. With more rights, that could hit a client.
         let password = quote(password);
         session.run(&format!(
@@ -99,6 +108,6 @@ pub(super) fn admit(session: &mut Session, nodes: &BTreeSet<String>, password: &
 }
 
 pub(super) fn remove_all(session: &mut Session) -> Result<(), Error> {
-    admit(session, &BTreeSet::new(), "")?;
+    admit(session, &BTreeSet::new(), &[], "")?;
     session.run(&format!("DROP USER IF EXISTS {CHECK_USER}, {CHECK_USER}@localhost; DROP DATABASE IF EXISTS hastmon"))
 }

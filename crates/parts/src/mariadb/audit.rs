@@ -19,7 +19,7 @@ use super::proof::RECREATE_AFTER;
 use super::seal::Stamp;
 use super::settings::Line;
 use super::{accounts, events, launch, logs, read_only, risks};
-use crate::shared::audit::{Inputs, Memory, Sample, TRY_TIMEOUT, lack_of_space, not_listening};
+use crate::shared::audit::{Inputs, Memory, Sample, TRY_TIMEOUT, lack_of_space, not_listening, unheard_address};
 use crate::shared::hazards::{Certificate, TlsServer};
 use crate::shared::replica::ReplicaSetup;
 
@@ -112,12 +112,9 @@ pub(super) fn sample(
         sample.findings.extend(outdated.map(|text| Finding::new(Check::Database, "mysql", text)));
     }
     let port = values.text("port").parse().unwrap_or_default();
-    for address in not_listening(&setup.addresses, port) {
-        let text = format!(
-            "the server does not listen on {address}: remove bind-address from its option files, and restart it"
-        );
-        sample.findings.push(Finding::new(Check::Address, address.to_string(), text));
-    }
+    sample
+        .findings
+        .extend(not_listening(&setup.addresses, port).map(|address| unheard_address(address, &setup.resource)));
     if is_primary && !extras.only_observes {
         test_writes((instance, setup), (&mut session, port), &mut logins, &mut extras, &mut sample)?;
     }

@@ -371,11 +371,15 @@ fn follow(facts: &Facts<'_>, answer: &Answer<'_>, target: (&Upstream, Rebuild), 
     };
     let acknowledges = order.chosen.as_deref() == Some(facts.node);
     let is_stuck = !is_streaming && answer.silent_for >= NEXT_HOST_AFTER && !seen.has_backlog();
+    // The way to the primary changes with an upgrade of either node, and with the port of a tunnel.
+    let has_moved = is_attached
+        && (seen.status.number("Master_Port") != u64::from(port)
+            || !primary.hosts.iter().any(|host| host == seen.status.text("Master_Host")));
     let step = if seen.is_receiving() && seen.acknowledges != acknowledges {
         Some(Step::Reconnect { acknowledges })
     } else if !order.admitted.contains(facts.node) {
         None
-    } else if !is_attached || is_stuck {
+    } else if !is_attached || is_stuck || has_moved {
         let later = primary.hosts.iter().skip_while(|host| *host != seen.status.text("Master_Host")).nth(1);
         let host = later.filter(|_| is_attached).or(primary.hosts.first());
         host.map(|host| Step::Attach(Source { host: host.clone(), port, server, acknowledges }))

@@ -273,10 +273,9 @@ impl Part for Mariadb {
                     .to_owned(),
             );
         }
-        if settings.listens_on_loopback() {
+        if !settings.listens_everywhere() {
             notes.push(
-                "without hastmon, MariaDB listens only on the loopback address: change bind-address for other clients"
-                    .to_owned(),
+                "without hastmon, MariaDB listens only on its bind-address: change that for other clients".to_owned(),
             );
         }
         Ok(notes)

@@ -26,6 +26,7 @@ use super::tables::{SEARCH_TIMEOUT, Tables};
 use super::{accounts, log_end, unit};
 use crate::shared::data_disk::is_mount_point;
 use crate::shared::job::Job;
+use crate::shared::listening::{Expected, NonlocalBind};
 
 /// The limit of open files in MariaDB's own unit.
 const OPEN_FILES: u64 = 32768;
@@ -147,7 +148,7 @@ pub(super) fn allow_open_files() {
 
 /// Launches the server, and waits until it accepts connections. With `truncation`, its crash recovery drops the
 /// transactions that were not committed yet.
-pub(super) fn launch(instance: &Instance, truncation: Option<Approval>) -> Result<(), String> {
+pub(super) fn launch(instance: &Instance, expected: &Expected, truncation: Option<Approval>) -> Result<(), String> {
     let (line, server) = (&instance.line, instance.server());
     let settings = if line.act(read_record)?.is_some() { line.load()? } else { check(line)? };
     settings.check(&line.data)?;
@@ -173,6 +174,12 @@ pub(super) fn launch(instance: &Instance, truncation: Option<Approval>) -> Resul
     }
     let mut argv = vec![line.program("mariadbd")?.display().to_string()];
     argv.extend(settings.arguments(line));
+    let added = expected.missing_in(&settings.bind_addresses());
+    if !added.is_empty() {
+        let more: Vec<String> = added.iter().map(ToString::to_string).collect();
+        argv.push(format!("--bind-address={},{}", settings.bind_addresses().join(","), more.join(",")));
+    }
+    let _permit = NonlocalBind::allow(&added);
     argv.extend([
         // Crash recovery may log a change of a table that it completes. With the final ID, that would count as a write
         // of a client to a replica.

@@ -54,11 +54,8 @@ impl Plugin for MariadbPlugin<'_> {
             "restart MariaDB once, run it in place of mariadb.service, and add a database and accounts named hastmon"
                 .to_owned(),
         ];
-        if settings.listens_on_loopback() {
-            changes.push(format!(
-                "make MariaDB listen on port {} of all addresses, because replicas cannot reach its bind-address",
-                settings.port()
-            ));
+        if !settings.listens_everywhere() {
+            changes.push("make MariaDB also listen on this node's address, and on those of the resource".to_owned());
         }
         if settings.values.0.contains_key("log_bin") {
             changes.push(

@@ -37,6 +37,7 @@ use crate::shared::job::Job;
 use crate::shared::kept::{KeptData, size_of};
 use crate::shared::replica::ReplicaSetup;
 use crate::shared::role_signal::RoleSignal;
+use crate::shared::tunnel::{PATIENCE, Tunnels};
 use crate::shared::unchanged::Unchanged;
 use crate::shared::write_counter::{WriteCounter, fork_from_primary};
 
@@ -128,6 +129,7 @@ pub(super) struct MariadbReplica {
     disk: DiskWatch,
     kept: KeptData,
     role: RoleSignal,
+    tunnels: Tunnels,
     began: Duration,
     /// When a server last started or ended.
     changed_at: Duration,
@@ -136,11 +138,10 @@ pub(super) struct MariadbReplica {
 
 impl Replica for MariadbReplica {
     fn step(&mut self, goal: &Goal) -> Report {
-        let report = self.try_step(goal).unwrap_or_else(|why| Report {
-            state: CopyState::Failed,
-            detail: Some(why),
-            ..Report::default()
-        });
+        let found = self.tunnels.route(goal, &self.evidence).and_then(|goal| self.try_step(&goal));
+        let mut report =
+            found.unwrap_or_else(|why| Report { state: CopyState::Failed, detail: Some(why), ..Report::default() });
+        self.tunnels.explain(goal, &mut report);
         let is_primary = report.state == CopyState::Writable;
         let is_prepared = !is_primary || self.running.last.as_ref().is_none_or(|last| last.leader.is_some());
         // The auditor's test of the other nodes' ports does not log in. MariaDB would log each, and then block this host.
@@ -192,7 +193,9 @@ impl MariadbReplica {
     pub(super) fn new(line: Line, setup: ReplicaSetup, disk: DiskWatch) -> Self {
         super::launch::allow_open_files();
         let instance = Instance::new(line, &setup.resource, &setup.node, setup.launcher);
+        let line = instance.line.clone();
         Self {
+            tunnels: Tunnels::new(&setup, Arc::new(move || Ok((line.account()?.uid, PATIENCE)))),
             evidence: Evidence::default(),
             running: Running::default(),
             actions: Actions::default(),
@@ -334,7 +337,10 @@ impl MariadbReplica {
             self.running.uplink = None;
             let primary = match &mut self.running.primary {
                 Some(primary) => primary,
-                none => none.insert(Primary::new(&self.instance, &self.setup, reading.seen.server)?),
+                none => {
+                    self.tunnels.set_exit(self.instance.read(Mark::Socket).into(), self.instance.line.account()?, None);
+                    none.insert(Primary::new(&self.instance, &self.setup, reading.seen.server)?)
+                }
             };
             let copy = record.map(Record::copy).or(self.running.last.as_ref().and_then(|last| last.copy));
             Report { copy, ..primary.step(goal, &self.evidence, record, &reading.seen) }
@@ -419,9 +425,8 @@ impl MariadbReplica {
             });
             report.warn(WarningKind::Comparison, verifier.warning().filter(|_| report.state == CopyState::Streaming));
         }
-        // A planned move waits for the comparison. A short one needs no alarm while the primary runs.
-        let is_warned = report.warnings.iter().any(|warning| warning.kind == WarningKind::Comparison);
-        if !matches!(goal, Goal::Follow { .. }) || (is_warned && !order.as_ref().is_some_and(|order| order.is_moving)) {
+        // A planned move that has begun waits for the comparison.
+        if !matches!(goal, Goal::Follow { .. }) || !order.as_ref().is_some_and(|order| order.is_moving) {
             report.doubt = record.filter(|record| record.fault().is_none()).and_then(|record| record.doubt.clone());
         }
         self.running.order = order;

@@ -1,6 +1,5 @@
 //! The `mariadb` line, the administrator's option files, and the options that hastmon puts after them.
 
-use std::net::IpAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -222,9 +221,13 @@ impl Settings {
         is_same_directory(self.datadir(), data)
     }
 
-    pub(super) fn listens_on_loopback(&self) -> bool {
-        let is_loopback = |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        self.values.text("bind_address").split(',').all(is_loopback)
+    /// The addresses on which the server listens without hastmon.
+    pub(super) fn bind_addresses(&self) -> Vec<&str> {
+        self.get("bind_address").filter(|list| !list.is_empty()).unwrap_or("*").split(',').map(str::trim).collect()
+    }
+
+    pub(super) fn listens_everywhere(&self) -> bool {
+        self.bind_addresses().iter().any(|address| ["*", "0.0.0.0"].contains(address))
     }
 
     pub(super) fn has_tls(&self) -> bool {
@@ -294,9 +297,6 @@ impl Settings {
         }
         let (name, size) = self.temporary_file();
         all.push(format!("--innodb-temp-data-file-path={name}.hastmon:{size}"));
-        if self.listens_on_loopback() {
-            all.push("--bind-address=*".to_owned());
-        }
         if self.get("slave_parallel_threads").or(self.get("slave_parallel_workers")).is_none() {
             all.push(format!("--slave-parallel-threads={REPLAY_THREADS}"));
         }

@@ -18,6 +18,7 @@ use super::relay::{Backlog, find_backlog};
 use super::seal::Stamp;
 use super::{accounts, launch, log_end, risks};
 use crate::shared::replica::ReplicaSetup;
+use crate::shared::tunnel::ENTRANCE;
 
 /// The time that readers may keep a standby without a primary from applying its relay log.
 pub(super) const READER_GRACE: Duration = Duration::from_millis(500);
@@ -43,7 +44,7 @@ pub(super) fn prepare(instance: &Instance, session: &mut Session, setup: &Replic
         record = Record { server, standbys: vec![server], ..Record::new(&instance.node, Stage::Outside)? };
         instance.save(&record)?;
     }
-    accounts::admit(session, &BTreeSet::new(), "")?;
+    accounts::admit(session, &BTreeSet::new(), &[], "")?;
     if record.gap.is_some() || record.must_keep.is_some() || record.recovery_began.is_some() {
         record = check_recovery(instance, &Observation::read(session, false)?, record)?;
         instance.save(&record)?;
@@ -324,7 +325,9 @@ pub(super) fn attach(
         instance.save(&attached)?;
     }
     let Source { host, port, server, acknowledges } = source;
-    let uses_tls = u8::from(session.row("SELECT @@have_ssl AS tls")?.is_on("tls"));
+    // A tunnel is encrypted already, and ends at a Unix socket, which satisfies `require_secure_transport`.
+    let is_direct = *host != ENTRANCE.to_string();
+    let uses_tls = u8::from(is_direct && session.row("SELECT @@have_ssl AS tls")?.is_on("tls"));
     stop(session, &History::default())?;
     session.run(&format!(
         "RESET SLAVE ALL; SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; \

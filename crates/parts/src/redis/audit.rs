@@ -13,13 +13,12 @@ use hastmon_sys::program::now;
 use super::client::Info;
 use super::instance::Instance;
 use super::settings::{CONTROL_USER, REPLICATION_USER};
-use crate::shared::audit::{Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space, listens_everywhere};
+use crate::shared::audit::{Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space};
 use crate::shared::replica::ReplicaSetup;
 
 /// The settings that clients notice, or that decide whether their writes are kept.
-const COMPARED: [&str; 13] = [
+const COMPARED: [&str; 12] = [
     "appendonly",
-    "bind",
     "databases",
     "maxclients",
     "maxmemory-policy",
@@ -45,13 +44,12 @@ pub(super) fn sample(instance: &Instance, setup: &ReplicaSetup, mut memory: Memo
     let mut client = instance.connect(QUERY_TIMEOUT)?;
     let (info, mut settings) = (client.info()?, BTreeMap::new());
     for name in COMPARED {
-        let value = client.setting(name)?.map(|value| match name {
-            "bind" => listens_everywhere(if value.is_empty() { "*" } else { &value }),
-            "save" => value.is_empty().to_string(),
-            _ => value,
-        });
+        let value =
+            client.setting(name)?.map(|value| if name == "save" { value.is_empty().to_string() } else { value });
         settings.insert(name.to_owned(), value);
     }
+    // Each node listens on its own addresses. The server checks test the floating ones.
+    settings.insert("bind".to_owned(), None);
     settings.insert("modules".to_owned(), Some(info.modules().join(" ")));
     settings.insert("ACL users".to_owned(), client.ask_if_allowed(&["ACL", "LIST"])?.as_deref().map(users));
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use hastmon_replica::{Approval, Report};
 use hastmon_sys::account::Account;
 use hastmon_sys::files::{self, Replace, replace_file};
+use hastmon_sys::poll;
 use hastmon_sys::program::{last_lines, now};
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
@@ -20,6 +21,7 @@ use super::client::{Client, DETACH, Error};
 use super::settings::{RedisLine, Settings, WITHOUT_FILES, quote, split};
 use super::storage::Storage;
 use crate::process::{Launcher, Owner, Server};
+use crate::shared::listening::{Expected, NonlocalBind};
 use crate::shared::marks::{self, failed};
 use crate::shared::replica::ReplicaSetup;
 use crate::shared::role_signal::RoleSignal;
@@ -51,6 +53,8 @@ const MAX_OBSERVATION_AGE: Duration = Duration::from_secs(3);
 pub(super) const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// The children of a dead server, which write its data files, exit within this time after SIGKILL.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time between two tests of whether a new server listens.
+const LISTEN_POLL: Duration = Duration::from_millis(5);
 
 /// The replica helper's knowledge, for the hooks and the next helper. They may be unable to ask the server.
 #[derive(Default, Serialize, Deserialize)]
@@ -145,7 +149,8 @@ impl Instance {
         self.has(PROMOTED) || !self.has(ACCESS)
     }
 
-    fn access(&self) -> io::Result<[String; 4]> {
+    /// The server's socket, hastmon's user and password, and the port for replicas.
+    pub(super) fn access(&self) -> io::Result<[String; 4]> {
         split(&fs::read_to_string(self.directory.join(ACCESS))?).try_into().map_err(|_| ErrorKind::InvalidData.into())
     }
 
@@ -220,6 +225,8 @@ impl Instance {
         created.map_err(failed(&self.directory))?;
         self.write(ACCESS, &[&settings.socket(), user, password, &settings.port().to_string()].map(quote).join(" "))?;
         let mut text = settings.launch_text(&self.line.config, &random, setup.password.as_deref());
+        let added = settings.missing_addresses(&Expected::of(setup));
+        text += &settings.bind_line(&added);
         if is_trial {
             text += WITHOUT_FILES;
             self.write(TRIAL, "")?;
@@ -230,7 +237,15 @@ impl Instance {
         self.write_json(STORAGE, &Storage::new(&settings, account.clone()))?;
         [PROMOTED, BLOCKED, DEMOTING, SUSPENDED, BY_HAND, OBSERVED].iter().for_each(|file| self.remove(file));
         let input = File::open(self.directory.join("config")).map_err(failed(&self.directory))?;
-        self.server.launch(&[program, "-".to_owned()], Some(&account), |command| _ = command.stdin(input))
+        let _permit = NonlocalBind::allow(&added);
+        let mut child =
+            self.server.launch(&[program, "-".to_owned()], Some(&account), |command| _ = command.stdin(input))?;
+        if !added.is_empty() {
+            // The server opens its Unix socket after its ports, and before it loads any data.
+            let is_over = || !matches!(child.try_wait(), Ok(None)) || self.open(CLEANUP_TIMEOUT).is_ok();
+            poll::until(now() + HUNG_AFTER, LISTEN_POLL, is_over);
+        }
+        Ok(child)
     }
 
     /// The last messages of a server that has exited, without the quoted configuration line, which may have a password.

@@ -11,6 +11,7 @@ use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal};
 
 use self::startup::Startup;
+use super::access::Access;
 use super::activity::{Activity, Usage};
 use super::audit;
 use super::changes::Changes;
@@ -24,7 +25,7 @@ use super::instance::{BLOCKED, BY_HAND, DEMOTING, Instance, OBSERVED, Observatio
 use super::keep::Keeper;
 use super::migrate;
 use super::session::Session;
-use super::settings::{REPLICATION_USER, RedisLine};
+use super::settings::RedisLine;
 use super::storage::Storage;
 use super::tls;
 use crate::shared::audit::Auditor;
@@ -53,6 +54,7 @@ const MIN_VERSION: [u32; 2] = [6, 2];
 pub struct RedisReplica {
     instance: Instance,
     setup: ReplicaSetup,
+    access: Access,
     history: History,
     changes: Changes,
     auditor: Auditor,
@@ -94,7 +96,10 @@ pub struct RedisReplica {
 
 impl Replica for RedisReplica {
     fn step(&mut self, goal: &Goal) -> Report {
-        let goal = &tls::with_usable_port(goal, &self.instance);
+        let goal = &match self.access.tunnels.route(&tls::with_usable_port(goal, &self.instance), &self.evidence) {
+            Ok(goal) => goal,
+            Err(why) => return self.last_with(CopyState::Failed, why),
+        };
         self.idle.begin_step(&[]);
         if self.stall.take().is_none() {
             self.activity = Activity::default();
@@ -109,7 +114,8 @@ impl Replica for RedisReplica {
             Some(main) => self.step_running(goal, main, present?),
             None => self.step_down(goal, present),
         });
-        let report = report.unwrap_or_else(|why| self.last_with(CopyState::Failed, why));
+        let mut report = report.unwrap_or_else(|why| self.last_with(CopyState::Failed, why));
+        self.access.tunnels.explain(goal, &mut report);
         self.share_observation(goal);
         (self.keeper, self.was_refused) = (keeper.ok(), report.refused.is_some());
         let works = matches!(report.state, CopyState::Streaming | CopyState::Writable);
@@ -165,6 +171,7 @@ impl RedisReplica {
             instance.read_json(OBSERVED).unwrap_or_default();
         Self {
             role_signal: instance.role_signal(),
+            access: Access::new(&instance, &setup),
             instance,
             auditor: Auditor::new(&setup),
             has_audit_error: false,
@@ -309,6 +316,7 @@ impl RedisReplica {
         let _ = self.history.save_before_writes();
         client.deadline = now() + TIMEOUT;
         let acted = disk_fault(&mut client, &info).and_then(|disk| {
+            self.access.update((&self.instance, &self.setup), (main, &mut client), &self.evidence)?;
             self.last.disk = disk;
             self.act(goal, keeper, &mut client, &info)
         });
@@ -331,20 +339,9 @@ impl RedisReplica {
     }
 
     fn query(&mut self) -> Result<(Client, Info), Error> {
-        let (instance, setup, deadline) = (&self.instance, &self.setup, now() + TIMEOUT);
+        let (instance, deadline) = (&self.instance, now() + TIMEOUT);
         let open = || instance.open(deadline.saturating_sub(now())).map(|(client, _)| client);
-        let log_in = |client: &mut Client| -> Result<(), Error> {
-            instance.log_in(client)?;
-            // The secret may have changed since the server was launched.
-            if let Some(password) = &setup.password
-                && instance.line.load().is_ok_and(|(settings, _)| settings.takes_users())
-            {
-                client.call_if_allowed(&["ACL", "SETUSER", REPLICATION_USER, "resetpass", &format!(">{password}")])?;
-                client.call_if_allowed(&["CONFIG", "SET", "masterauth", password])?;
-            }
-            Ok(())
-        };
-        self.session.query(deadline, open, &log_in)
+        self.session.query(deadline, open, &|client| instance.log_in(client))
     }
 
     fn describe(&mut self, goal: &Goal, info: &Info, storage: &Storage) -> Result<Report, String> {

@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use hastmon_sys::files;
 use hastmon_sys::place::Place;
 use hastmon_sys::program::PATH;
 
+use crate::shared::listening::Expected;
 use crate::unit;
 
 /// The server's user for hastmon's own commands.
@@ -226,10 +228,13 @@ impl Settings {
         self.path("unixsocket").unwrap_or_else(own).display().to_string()
     }
 
+    pub(super) fn replicates_with_tls(&self) -> bool {
+        self.is("tls-replication", "yes")
+    }
+
     /// The port to which replicas connect, or 0.
     pub(super) fn port(&self) -> u16 {
-        let port =
-            if self.is("tls-replication", "yes") { self.get("tls-port") } else { self.get("port").or(Some("6379")) };
+        let port = if self.replicates_with_tls() { self.get("tls-port") } else { self.get("port").or(Some("6379")) };
         port.and_then(|port| port.parse().ok()).unwrap_or_default()
     }
 
@@ -249,17 +254,40 @@ impl Settings {
         })
     }
 
-    /// Why other hosts cannot replicate from this server.
+    pub(super) fn has_password(&self) -> bool {
+        ["requirepass", "aclfile", "user"].into_iter().any(|name| self.get(name).is_some())
+    }
+
+    /// The addresses of the `bind` line, each of which may begin with the `-` of an optional one.
+    fn bind(&self) -> &[String] {
+        self.all("bind").last().map_or(&[], Vec::as_slice)
+    }
+
+    /// Why clients on other hosts cannot use this server.
     pub(super) fn why_unreachable(&self) -> Option<&'static str> {
         let is_loopback = |host: &String| matches!(host.trim_start_matches('-'), "127.0.0.1" | "::1" | "localhost");
-        let has_password = ["requirepass", "aclfile", "user"].into_iter().any(|name| self.get(name).is_some());
-        if self.all("bind").last().is_some_and(|hosts| hosts.iter().all(is_loopback)) {
-            Some("the server listens only on loopback, so other hosts cannot replicate from it: change bind")
-        } else if !has_password && !self.is("protected-mode", "no") {
-            Some("protected mode keeps other hosts from replicating: set requirepass")
-        } else {
-            None
+        let is_local = !self.bind().is_empty() && self.bind().iter().all(is_loopback);
+        let is_closed = is_local || !self.is("protected-mode", "no");
+        (is_closed && !self.has_password()).then_some("the server admits only local clients: set requirepass")
+    }
+
+    /// The addresses that the server needs besides those of its `bind` line. Without a password it gets none.
+    pub(super) fn missing_addresses(&self, expected: &Expected) -> Vec<IpAddr> {
+        if self.bind().is_empty() || !self.has_password() {
+            return Vec::new();
         }
+        let hosts = self.bind().iter().map(|host| match host.trim_start_matches('-') {
+            "*" => "0.0.0.0",
+            "::*" => "::",
+            other => other,
+        });
+        expected.missing_in(&hosts.collect::<Vec<_>>())
+    }
+
+    /// The line that makes the server also listen on the `added` addresses.
+    pub(super) fn bind_line(&self, added: &[IpAddr]) -> String {
+        let all = self.bind().iter().map(|host| quote(host)).chain(added.iter().map(|ip| format!("-{ip}")));
+        if added.is_empty() { String::new() } else { format!("bind {}\n", all.collect::<Vec<_>>().join(" ")) }
     }
 
     /// Whether hastmon can add its users. The server refuses `user` lines beside an ACL file.
@@ -429,7 +457,8 @@ mod tests {
         ] {
             assert!(read(lines).err().unwrap().contains(expected), "{lines}");
         }
-        assert!(read("bind 127.0.0.1 -::1").unwrap().why_unreachable().unwrap().contains("loopback"));
+        assert!(read("bind 127.0.0.1 -::1\nprotected-mode no").unwrap().why_unreachable().is_some());
+        assert_eq!(read("bind 127.0.0.1 -::1\nrequirepass x").unwrap().why_unreachable(), None);
         assert!(read("bind *").unwrap().why_unreachable().unwrap().contains("requirepass"));
         assert_eq!(read("requirepass x\nrename-command CONFIG \"\"").unwrap().why_unreachable(), None);
     }

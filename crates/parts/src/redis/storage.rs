@@ -119,8 +119,12 @@ impl Storage {
 
     /// Runs `work` as the server's user.
     pub(super) fn act<T: Send>(&self, work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
+        self.account().act(work)
+    }
+
+    pub(super) fn account(&self) -> Account {
         let (name, uid, gid, groups) = self.user.clone();
-        Account { name, uid, gid, groups, home: PathBuf::new(), shell: PathBuf::new() }.act(work)
+        Account { name, uid, gid, groups, home: PathBuf::new(), shell: PathBuf::new() }
     }
 
     pub(super) fn kept_directory(&self) -> PathBuf {

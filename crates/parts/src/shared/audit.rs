@@ -15,7 +15,8 @@ use hastmon_replica::{Audit, CopyState, Evidence, Finding, Report};
 use hastmon_sys::program::now;
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::address::{Handshake, connect_through, not_listening, try_address};
+pub use self::address::not_listening;
+pub(crate) use self::address::{Handshake, connect_through, try_address, unheard_address};
 pub(crate) use self::next_start::{Inputs, NextStart, START_TIMEOUT, free_port};
 pub(crate) use self::rota::{Rota, TRY_TIMEOUT, Tried};
 pub(crate) use self::waits::Waits;
@@ -291,12 +292,6 @@ pub(crate) fn lack_of_space(what: &str, path: &Path, wanted: u64) -> Option<Stri
         return None;
     };
     Some(format!("the file system of {what} has only {left} free: remove files, or enlarge it"))
-}
-
-/// Each node listens on its own addresses, so only this is compared: whether a floating address would be served.
-pub(crate) fn listens_everywhere(addresses: &str) -> String {
-    let is_any = |address: &str| ["*", "0.0.0.0", "::", "::*"].contains(&address.trim_start_matches('-'));
-    addresses.split([',', ' ']).any(is_any).to_string()
 }
 
 #[cfg(test)]

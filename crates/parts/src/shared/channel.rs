@@ -2,10 +2,12 @@
 //! supplies the [`Transport`], which authenticates the peer and encrypts the bytes.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use std::{fmt, io};
 
 use hastmon_sys::sync::lock;
 
@@ -45,13 +47,32 @@ impl Channel {
         }
     }
 
+    /// Connects a local server with the [`Exit`] of the data node `peer`. The connection outlives this process, and ends
+    /// if the network is silent for longer than `patience`. This can block for many seconds.
+    pub(crate) fn carry(&self, peer: &str, local: TcpStream, patience: Duration) -> io::Result<()> {
+        self.transport.as_ref().ok_or(io::ErrorKind::NotConnected)?.carry(peer, local, patience)
+    }
+
+    pub(crate) fn set_exit(&self, exit: Exit) {
+        *lock(&self.services.exit) = Some(exit);
+    }
+
     /// Offers `service` until the receiver is dropped. A second call disconnects the receiver of the first.
     #[must_use]
     pub fn listen(&self, service: &str) -> Receiver<Stream> {
         let (sender, streams) = mpsc::sync_channel(BACKLOG);
-        lock(&self.services.0).insert(service.to_owned(), sender);
+        lock(&self.services.streams).insert(service.to_owned(), sender);
         streams
     }
+}
+
+/// The server to which the tunnels of other data nodes lead.
+#[derive(Clone)]
+pub struct Exit {
+    /// Opens a connection to the server.
+    pub connect: Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>,
+    /// The login that other nodes send, and the one that the server gets in its place.
+    pub replacement: Option<[String; 2]>,
 }
 
 /// An open stream.
@@ -114,19 +135,34 @@ pub trait Transport: Send + Sync {
     /// # Errors
     /// If no stream was opened.
     fn connect(&self, peer: &str, service: &str) -> Result<Stream, ConnectError>;
+
+    /// Connects `local` with the [`Exit`] of `peer`, in a process that gives up after a silence of `patience`.
+    ///
+    /// # Errors
+    /// If the peer cannot be reached.
+    fn carry(&self, peer: &str, local: TcpStream, patience: Duration) -> io::Result<()>;
 }
 
 /// The services that one node offers.
 #[derive(Clone, Default)]
-pub struct Services(Arc<Mutex<BTreeMap<String, SyncSender<Stream>>>>);
+pub struct Services {
+    streams: Arc<Mutex<BTreeMap<String, SyncSender<Stream>>>>,
+    exit: Arc<Mutex<Option<Exit>>>,
+}
 
 impl Services {
+    /// The node's server, once it is known.
+    #[must_use]
+    pub fn exit(&self) -> Option<Exit> {
+        lock(&self.exit).clone()
+    }
+
     /// Passes an incoming stream to its service, without blocking.
     ///
     /// # Errors
     /// If the service is not offered, or too many streams wait for it.
     pub fn deliver(&self, stream: Stream) -> Result<(), ConnectError> {
-        let services = lock(&self.0);
+        let services = lock(&self.streams);
         let service = services.get(&stream.service).ok_or(ConnectError::NotListening)?;
         service.try_send(stream).map_err(|_| ConnectError::NotListening)
     }
@@ -138,6 +174,10 @@ struct InProcess {
 }
 
 impl Transport for InProcess {
+    fn carry(&self, _: &str, _: TcpStream, _: Duration) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn connect(&self, peer: &str, service: &str) -> Result<Stream, ConnectError> {
         let services = self.all.get(peer).ok_or_else(|| ConnectError::Unreachable("no such data node".to_owned()))?;
         let (near, far) = UnixStream::pair().map_err(|error| ConnectError::Unreachable(error.to_string()))?;

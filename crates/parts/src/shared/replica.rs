@@ -19,6 +19,8 @@ pub struct ReplicaSetup {
     pub own_hosts: Vec<String>,
     /// The floating addresses at which clients expect the server.
     pub addresses: Vec<IpAddr>,
+    /// All addresses at which clients of the resource may arrive, besides those of `own_hosts`.
+    pub service_addresses: Vec<IpAddr>,
     /// An existing directory for this resource alone. It survives a reboot, and only hastmon's user can enter it.
     pub state_dir: PathBuf,
     /// Whether writes wait for the in-sync copies.

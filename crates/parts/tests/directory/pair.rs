@@ -81,6 +81,7 @@ impl Pair {
             peers: vec![(NAMES[1 - node].into(), Vec::new())],
             own_hosts: Vec::new(),
             addresses: Vec::new(),
+            service_addresses: Vec::new(),
             state_dir: path.with_extension("state"),
             synchronous: false,
             password: None,

@@ -70,6 +70,7 @@ impl Node {
             peers: peers.map(|peer| (peer.to_string(), vec!["127.0.0.1".to_owned()])).collect(),
             own_hosts: Vec::new(),
             addresses: vec!["127.0.0.9".parse().unwrap()],
+            service_addresses: vec!["127.0.0.9".parse().unwrap()],
             state_dir: home.clone().into(),
             synchronous: true,
             password: Some("0f".repeat(32)),
@@ -235,6 +236,8 @@ impl Cluster {
             let has_spare = self.has_spare && self.primary == Some(index);
             let mut evidence =
                 Evidence { coverage, has_spare, wants_checkpoint: self.is_moving, ..Evidence::default() };
+            // Tunnels need daemons.
+            evidence.direct_peers = NAMES.map(String::from).to_vec();
             (evidence.acknowledged, evidence.disputed_after) = (self.acknowledged, self.disputed_after);
             let goal = match self.primary.map(|primary| &self.nodes[primary]) {
                 _ if !self.nodes[index].is_on => continue,

@@ -19,10 +19,11 @@ use hastmon_host::net::source_to;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::script::file::why_it_cannot_start;
 use hastmon_parts::directory::review;
-use hastmon_parts::plugin_of;
+use hastmon_parts::{not_listening, plugin_of};
 use hastmon_probes::Outcome;
 
 use crate::daemon::probes::try_all;
+use crate::daemon::replicas::server_addresses;
 use crate::daemon::sockets::listen_addresses;
 
 /// The pause after a failed attempt of a new probe. It is short because the operator is waiting.
@@ -39,6 +40,8 @@ struct ResourceInUse {
     role: Role,
     /// The resource runs here, is not paused, and no probe fails.
     is_healthy: bool,
+    /// The port of its database server.
+    port: Option<u16>,
 }
 
 impl InUse {
@@ -48,6 +51,7 @@ impl InUse {
             let in_use = ResourceInUse {
                 settings: of.settings().clone(),
                 role: of.role(),
+                port: of.copy_report().and_then(|report| report.port),
                 is_healthy: runs && of.health().probes().all(|(probe, _)| probe.state != ProbeState::Failing),
             };
             (of.settings().name.clone(), in_use)
@@ -101,6 +105,16 @@ impl InUse {
                 .map(|path| format!("hardware_watchdog: {path} does not exist")),
         );
         faults
+    }
+
+    /// The resources whose database server does not listen on an address that `new` gives to them.
+    pub(super) fn restarts(&self, new: &Config) -> Vec<String> {
+        let needs_restart = |(old, new): &(&ResourceInUse, &Resource)| {
+            let (before, mut added) = (server_addresses(&old.settings), server_addresses(new));
+            added.retain(|address| !before.contains(address));
+            old.port.is_some_and(|port| not_listening(&added, port).next().is_some())
+        };
+        self.kept(new).filter(needs_restart).map(|(_, new)| new.name.clone()).collect()
     }
 
     /// Adds the findings about new or changed `directory` lines to `report`, and returns their faults. `file` has `new`.
@@ -236,7 +250,12 @@ mod tests {
             ("}", "notify /no/such\n}", "notify /no/such"),
         ] {
             let mut config = parse(&old);
-            let db = ResourceInUse { settings: config.resources.remove(0), role: Role::Secondary, is_healthy: true };
+            let db = ResourceInUse {
+                settings: config.resources.remove(0),
+                role: Role::Secondary,
+                is_healthy: true,
+                port: None,
+            };
             let found = InUse { config, resources: [("db".into(), db)].into() }
                 .faults(&parse(&old.replace(word, slip)))
                 .concat();

@@ -22,6 +22,10 @@ use crate::os::task::spawn_local;
 struct NoTransport;
 
 impl Transport for NoTransport {
+    fn carry(&self, _: &str, _: TcpStream, _: std::time::Duration) -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
     fn connect(&self, _: &str, _: &str) -> Result<Stream, ConnectError> {
         Err(ConnectError::NotListening)
     }

@@ -15,6 +15,7 @@ use crate::mariadb::instance::{Instance, LONG_TIMEOUT, Mark};
 use crate::mariadb::{launch, read_only, standby};
 use crate::shared::backoff::Backoff;
 use crate::shared::job::Job;
+use crate::shared::listening::Expected;
 use crate::shared::replica::ReplicaSetup;
 
 const RETRY: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(10) };
@@ -136,7 +137,7 @@ fn perform(instance: &Instance, setup: &ReplicaSetup, step: Step, progress: &Pro
     }
     let session = || instance.connect(LONG_TIMEOUT);
     match step {
-        Step::Launch(truncation) => launch::launch(instance, truncation)?,
+        Step::Launch(truncation) => launch::launch(instance, &Expected::of(setup), truncation)?,
         Step::EndForeign => launch::end_foreign(&instance.line)?,
         Step::Clone(approval, primary) => clone::fetch(instance, (&setup.channel, &primary), approval, progress)?,
         Step::Prepare => standby::prepare(instance, &mut session()?, setup)?,

@@ -9,7 +9,7 @@ use hastmon_sys::program::now;
 use crate::redis::client::{Client, Error, Info};
 use crate::redis::instance::Instance;
 use crate::redis::migrate;
-use crate::shared::audit::{Handshake, Rota, TRY_TIMEOUT, not_listening, try_address};
+use crate::shared::audit::{Handshake, Rota, TRY_TIMEOUT, not_listening, try_address, unheard_address};
 use crate::shared::replica::ReplicaSetup;
 
 /// The server refuses this like any other write. The key does not exist, so nothing is stored or replicated.
@@ -24,10 +24,15 @@ pub(super) fn test(
 ) -> Result<bool, String> {
     let port = u16::try_from(info.number("tcp_port")).unwrap_or_default();
     let unheard: Vec<IpAddr> = not_listening(&setup.addresses, port).collect();
-    findings.extend(unheard.iter().map(|address| {
-        let text = format!("nothing listens on {address}: remove bind from the configuration, and restart the server");
-        Finding::new(Check::Address, address.to_string(), text)
-    }));
+    for address in &unheard {
+        let mut finding = unheard_address(*address, &setup.resource);
+        if instance.line.load().is_ok_and(|(settings, _)| !settings.has_password()) {
+            finding.text = format!(
+                "nothing listens on {address}, because the server has no password: set requirepass, and restart it"
+            );
+        }
+        findings.push(finding);
+    }
     if !info.is_writable() {
         findings.extend(lack_of_replicas(&mut client, setup)?);
         return Ok(false);

@@ -2,6 +2,7 @@
 //! without the data files, and is killed once it has shown whether other hosts could use it.
 
 use std::io::Write as _;
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use crate::redis::settings::{Settings, WITHOUT_FILES, quote};
 use crate::shared::audit::{
     Handshake, Inputs, NextStart, START_TIMEOUT, TRY_TIMEOUT, connect_through, free_port, not_listening,
 };
+use crate::shared::listening::Expected;
 use crate::shared::replica::ReplicaSetup;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -57,6 +59,8 @@ fn start(
     let socket = Path::new(&settings.socket()).with_file_name(format!("hm{}.test", settings.port()));
     let random = hastmon_sys::random::token().map_err(|error| format!("cannot create a password: {error}"))?;
     let mut text = settings.launch_text(config, &random, None) + WITHOUT_FILES;
+    let added = settings.missing_addresses(&Expected::of(setup));
+    text += &settings.bind_line(&added);
     text +=
         &format!("unixsocket {}\npidfile \"\"\nlogfile \"\"\nsyslog-enabled no\n", quote(&socket.to_string_lossy()));
     let other_port = |name, default| (settings.get(name).unwrap_or(default) != "0").then(free_port).transpose();
@@ -75,7 +79,7 @@ fn start(
         Ok(Some(_)) | Err(_) => Ok(false),
     };
     let outcome = poll::repeat(until, POLL_INTERVAL, attempt, Result::is_ok);
-    let obstacle = if outcome == Ok(true) { why_unusable(setup, port, tls_port) } else { None };
+    let obstacle = if outcome == Ok(true) { why_unusable(setup, &added, port, tls_port) } else { None };
     // The server may have exited.
     let _ = server.kill();
     let output = server.wait_with_output().map_err(|error| error.to_string())?;
@@ -85,10 +89,10 @@ fn start(
     Ok(if outcome? { obstacle } else { Some(reason()) })
 }
 
-/// Why the server on these ports would not serve other hosts.
-fn why_unusable(setup: &ReplicaSetup, port: Option<u16>, tls_port: Option<u16>) -> Option<String> {
-    if let Some(address) = not_listening(&setup.addresses, port.or(tls_port)?).next() {
-        return Some(format!("nothing would listen on {address}: remove bind from the configuration"));
+/// Why the server on these ports would not serve other hosts. Only the real server can listen on all `added` addresses.
+fn why_unusable(setup: &ReplicaSetup, added: &[IpAddr], port: Option<u16>, tls_port: Option<u16>) -> Option<String> {
+    if let Some(address) = not_listening(&setup.addresses, port.or(tls_port)?).find(|ip| !added.contains(ip)) {
+        return Some(format!("nothing would listen on {address}: set requirepass"));
     }
     // A name is not looked up, because that can take long.
     let mut addresses = setup.own_hosts.iter().filter_map(|host| host.parse().ok()).chain(setup.addresses.clone());

@@ -78,13 +78,20 @@ pub(crate) fn try_address(
 }
 
 /// The addresses at which no socket would accept connections to `port`, if this host had them. Only Linux tells.
-pub(crate) fn not_listening(addresses: &[IpAddr], port: u16) -> impl Iterator<Item = IpAddr> {
+pub fn not_listening(addresses: &[IpAddr], port: u16) -> impl Iterator<Item = IpAddr> {
     let found = if addresses.is_empty() { None } else { listeners(port).ok() };
     addresses.iter().copied().filter(move |address| {
         // The servers listen separately for each family.
         let serves = |own: IpAddr| own == *address || (own.is_unspecified() && own.is_ipv4() == address.is_ipv4());
         found.as_ref().is_some_and(|all| !all.iter().any(|listener| serves(listener.address)))
     })
+}
+
+/// The finding for an address on which the server does not listen, usually because it was added after the server's start.
+pub(crate) fn unheard_address(address: IpAddr, resource: &str) -> Finding {
+    let text =
+        format!("nothing listens on {address} until the server restarts: run hastmonctl apply --restart {resource}");
+    Finding::new(Check::Address, address.to_string(), text)
 }
 
 #[cfg(all(test, target_os = "linux"))]
