@@ -134,8 +134,11 @@ impl Rounds {
                     }
                     return Ok(Compared::Different(change.damage(&name)));
                 }
-                // A former primary has the rows that clients know. After a crash, only tables outside the promise are read.
-                if catalog.pending.values().any(|it| it.place != Place::FormerPrimary && it.cause != Cause::Crash) {
+                // A large table has outlasted the round. A former primary has the rows that clients know, and after a
+                // crash only tables outside the promise are read.
+                let is_doubtful =
+                    |it: &Change| it.cursor.is_some() && it.place != Place::FormerPrimary && it.cause != Cause::Crash;
+                if catalog.pending.values().any(is_doubtful) {
                     comparison.note_doubt()?;
                 }
             }
