@@ -19,6 +19,8 @@ use super::tls;
 
 /// Ends each line that admits hastmon or another node.
 pub(super) const HBA_MARK: &str = "# managed by hastmon";
+/// Ends the lines that keep the administrator's rules for all users from admitting the replication role.
+const REJECT: &str = "reject # managed by hastmon\n";
 /// Ends each `pg_hba` rule.
 const RULE_MARK: &str = "# from hastmon.conf";
 /// How long the server may take to load a new rule, and the time between logins meanwhile.
@@ -109,10 +111,22 @@ pub(super) fn update(
     let old = hastmon_sys::files::read(file).map_err(files::cannot("read", file))?;
     let (mut own, is_complete) = peer_lines(instance, cluster);
     // An outage of the name service must not lock a node out.
-    own.extend(marked(&old, HBA_MARK).into_iter().filter(|line| !is_complete || line.starts_with(b"local ")));
+    let is_kept = |line: &Vec<u8>| !line.ends_with(REJECT.as_bytes()) && (!is_complete || line.starts_with(b"local "));
+    own.extend(marked(&old, HBA_MARK).into_iter().filter(is_kept));
+    let theirs: Vec<&[u8]> =
+        lines(&old).filter(|line| !has_mark(line, HBA_MARK) && !has_mark(line, RULE_MARK)).collect();
+    // An administrator's rule for the role admits a standby that connects directly, through NAT.
+    let names_role =
+        |rule: &str| rule.starts_with("host") && rule.split('#').next().is_some_and(|text| text.contains(ROLE));
+    let has_own_rule = theirs.iter().any(|line| names_role(String::from_utf8_lossy(line).trim_start()))
+        || instance.access_rules().any(names_role);
+    let mut refusals = format!("local all {ROLE} {REJECT}");
+    if !has_own_rule {
+        refusals += &format!("host replication,all {ROLE} all {REJECT}");
+    }
     let with = |rules: &[Vec<u8>]| {
-        let theirs = lines(&old).filter(|line| !has_mark(line, HBA_MARK) && !has_mark(line, RULE_MARK));
-        own.iter().chain(rules).map(Vec::as_slice).chain(theirs).collect::<Vec<_>>().concat()
+        let first = own.iter().map(Vec::as_slice).chain([refusals.as_bytes()]).chain(rules.iter().map(Vec::as_slice));
+        first.chain(theirs.iter().copied()).collect::<Vec<_>>().concat()
     };
     let rules: Vec<_> = instance.access_rules().map(|rule| format!("{rule} {RULE_MARK}\n").into_bytes()).collect();
     let (new, rejected) = (with(&rules), instance.path(Entry::RejectedRules));
@@ -140,7 +154,7 @@ pub(super) fn update(
     Ok(error)
 }
 
-/// A line for each address of the other nodes and for each floating address, and whether all names were resolved.
+/// A line for the tunnels, for each address of the other nodes and for each floating address. Also returns whether all names were resolved.
 fn peer_lines(instance: &Instance, cluster: &Cluster) -> (BTreeSet<Vec<u8>>, bool) {
     // A host name in the file would cost every client a reverse lookup.
     let hosts = cluster.peers.iter().flat_map(|(_, hosts)| hosts);
@@ -153,5 +167,7 @@ fn peer_lines(instance: &Instance, cluster: &Cluster) -> (BTreeSet<Vec<u8>>, boo
     };
     let peers = resolved.into_iter().flatten().flatten().map(|found| line(kind, "replication,postgres", found.ip()));
     // The test of a floating address does not leave the host, so it needs no TLS.
-    (peers.chain(cluster.addresses.iter().map(|address| line("host", "postgres", *address))).collect(), is_complete)
+    let floating = cluster.addresses.iter().map(|address| line("host", "postgres", *address));
+    let tunnels = format!("local replication,postgres {ROLE} scram-sha-256 {HBA_MARK}\n").into_bytes();
+    (peers.chain(floating).chain([tunnels]).collect(), is_complete)
 }

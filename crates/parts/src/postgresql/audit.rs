@@ -22,7 +22,7 @@ use super::files;
 use super::instance::Instance;
 use super::processes::Postmaster;
 use super::wal::{PAGE_BYTES, parse_lsn};
-use crate::shared::audit::{INTERVAL, Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space, listens_everywhere};
+use crate::shared::audit::{INTERVAL, Memory, QUERY_TIMEOUT, Sample, Waits, lack_of_space};
 
 /// A smaller backlog is reported only if replay stands still.
 const MIN_BACKLOG: u64 = 1 << 20;
@@ -48,8 +48,7 @@ const SETTINGS: &str = "SET LOCAL lc_messages = 'C';
         AND key !~ '^(hastmon[.]|unix_socket_)|_(file|dir|path|keyfile)(?<!search_path)$'
         AND key NOT IN ('port', 'cluster_name', 'lc_messages', 'synchronous_standby_names', 'synchronized_standby_slots')";
 
-const SPECIAL_SETTINGS: &str = "SELECT current_setting('listen_addresses'), current_setting('ident_file'),
-    current_setting('hastmon.may_differ', true)";
+const SPECIAL_SETTINGS: &str = "SELECT current_setting('ident_file'), current_setting('hastmon.may_differ', true)";
 
 const STATE: &str = "SELECT pg_size_bytes(current_setting('max_wal_size')),
     current_setting('recovery_min_apply_delay'), pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(),
@@ -124,7 +123,7 @@ fn compared_settings(
     connection: &mut Connection,
     hosts: &[String],
 ) -> Result<BTreeMap<String, Option<String>>, String> {
-    let [listen, ident_file, exempt] = connection.row(SPECIAL_SETTINGS)?;
+    let [ident_file, exempt] = connection.row(SPECIAL_SETTINGS)?;
     let mut settings = BTreeMap::new();
     for [name, value, is_forced, file] in connection.query(SETTINGS)?.into_iter().flat_map(<[String; 4]>::try_from) {
         let is_managed = is_forced == "t" || Path::new(&file).starts_with(&instance.side);
@@ -132,7 +131,8 @@ fn compared_settings(
     }
     settings.insert("pg_hba.conf".into(), Some(access_rules(read_rules(connection)?, hosts)));
     settings.insert("pg_ident.conf".into(), Some(without_comments(&files::text(Path::new(&ident_file)))));
-    settings.insert("listen_addresses".into(), Some(listens_everywhere(&listen)));
+    // Each node listens on its own addresses. The server checks test the floating ones.
+    settings.insert("listen_addresses".into(), None);
     settings.extend(exempt.split([',', ' ']).filter(|name| !name.is_empty()).map(|name| (name.to_lowercase(), None)));
     Ok(settings)
 }

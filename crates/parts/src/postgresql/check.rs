@@ -13,7 +13,7 @@ use super::instance::{Instance, OLDEST_MAJOR};
 use super::processes::{Phase, Postmaster};
 use super::side::Marks;
 use super::subscriptions::Subscription;
-use super::{debian, files, permissions, settings, slots, tls, unlogged};
+use super::{debian, files, local_commits, permissions, settings, slots, tls, unlogged};
 
 /// The programs that are needed beside `postgres`.
 const TOOLS: [&str; 4] = ["psql", "pg_basebackup", "pg_rewind", "pg_controldata"];
@@ -27,13 +27,13 @@ const UNUSABLE: [(&str, &str); 4] = [
     ("unix_socket_directories", ""),
 ];
 /// Values with which acknowledged commits can be lost.
-const UNSAFE: [(&str, &[&str]); 2] = [("fsync", &["off"]), ("synchronous_commit", &["off", "local", "remote_write"])];
+const UNSAFE: [(&str, &[&str]); 2] = [("fsync", &["off"]), ("synchronous_commit", &["off"])];
 
-/// The roles and databases whose commits do not wait for the standbys' disks.
+/// The roles and databases whose commits wait for no disk.
 const UNSAFE_OVERRIDES: &str =
     "SELECT concat_ws(' in ', 'role ' || nullif(setrole, 0)::regrole, 'database ' || datname)
     FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
-    WHERE setting ~* '^synchronous_commit=(?!on|true|yes|1|remote_apply)'";
+    WHERE setting ~* '^synchronous_commit=(?!on|true|yes|1|remote|local)'";
 
 /// Fails if the directory belongs to another user.
 pub(super) fn owner(instance: &Instance) -> Result<(), String> {
@@ -162,7 +162,7 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
         found.extend(is(setting, values).map(|value| format!("with {setting} = {value}, a failover can lose commits")));
     }
     for owner in unsafe_overrides(instance).unwrap_or_default() {
-        found.push(format!("a failover can lose commits of {owner}, which lowers synchronous_commit"));
+        found.push(format!("a failover can lose commits of {owner}, which turns synchronous_commit off"));
     }
     if !instance.is_new() || Postmaster::find(instance).is_none() {
         found.extend(permissions::check(instance, automatic_start(instance)).err());
@@ -180,11 +180,6 @@ pub(super) fn warnings(instance: &Instance) -> Vec<String> {
     found.extend(settings::overridden(instance));
     found.extend(tls::warning(instance));
     found.extend(is("full_page_writes", &["off"]).map(|_| "with full_page_writes = off, each rewind fails".to_owned()));
-    // PostgreSQL's default is localhost too, but hastmon replaces that.
-    let is_set =
-        files::text(&instance.config_file()).lines().any(|line| line.trim_start().starts_with("listen_addresses"));
-    let local = is("listen_addresses", &["", "localhost", "127.0.0.1"]).filter(|_| is_set);
-    found.extend(local.map(|value| format!("with listen_addresses = '{value}', other hosts cannot replicate")));
     found
 }
 
@@ -198,7 +193,7 @@ pub(super) fn changes(instance: &Instance) -> Vec<String> {
         changes.extend([
             format!("create the role {ROLE}, and admit it from the other data nodes in {hba_file}"),
             "create a replication slot for each other data node".to_owned(),
-            "listen on all addresses, unless listen_addresses is set".to_owned(),
+            "make the server also listen on this node's address, and on those of the resource".to_owned(),
             format!(
                 "keep its replication settings in {}, and standby.signal in the data directory",
                 instance.side.display()
@@ -210,6 +205,9 @@ pub(super) fn changes(instance: &Instance) -> Vec<String> {
             "{}, if replication is synchronous; otherwise a failover can lose its rows",
             subscription.change()
         ));
+    }
+    for statement in ask(instance, local_commits::corrections).unwrap_or_default() {
+        changes.push(format!("run {statement}, if replication is synchronous; otherwise a failover can lose commits"));
     }
     changes.extend(automatic_start(instance).map(|path| format!("set {} to manual", path.display())));
     if Postmaster::find(instance).is_some_and(|postmaster| postmaster.is_foreign) {

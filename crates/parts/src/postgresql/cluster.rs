@@ -8,6 +8,7 @@ use hastmon_replica::{CopyId, Upstream};
 use super::instance::Instance;
 use super::side::Entry;
 use super::tls;
+use crate::shared::listening::Expected;
 
 /// The database role that standbys log in as.
 pub(super) const ROLE: &str = "hastmon_replication";
@@ -31,6 +32,8 @@ pub(super) struct Cluster {
     pub(super) peers: Vec<(String, Vec<String>)>,
     /// The floating addresses at which clients expect the server.
     pub(super) addresses: Vec<IpAddr>,
+    /// All addresses on which the server must listen.
+    pub(super) expected: Expected,
     /// Whether commits wait for the in-sync copies.
     pub(super) is_synchronous: bool,
     /// The password of the replication role. It is the same on all nodes.

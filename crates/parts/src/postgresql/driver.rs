@@ -1,13 +1,16 @@
 //! Moves this node's copy towards its goal. Each step observes the files and processes, lets `decide` choose, and acts.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use hastmon_replica::{
     Ancestry, Approval, ClientWrites, CopyId, CopyState, Evidence, Facts, Goal, Ground, Origin, Position, Rebuild,
     Refusal, Report, WarningKind,
 };
+use hastmon_sys::account::Account;
 
-use super::archive::backlog::{self, Archiver};
+use super::archive::archiver::Archiver;
+use super::archive::backlog;
 use super::checkpoint::EarlyCheckpoint;
 use super::cluster::Cluster;
 use super::compare::Comparison;
@@ -30,10 +33,11 @@ use super::settings::{self, Replication, Source};
 use super::side::Marks;
 use super::slots::{self, Slots};
 use super::unmanaged::{self, Unmanaged};
-use super::{check, client_writes, control, debian, files, migrate, mounts, promotion, unlogged};
+use super::{check, client_writes, control, debian, files, listen, migrate, mounts, promotion, sorting, unlogged};
 use crate::shared::disk::DiskWatch;
 use crate::shared::idle::Idle;
 use crate::shared::kept::KeptData;
+use crate::shared::listening::NonlocalBind;
 use crate::shared::unchanged::Unchanged;
 use crate::shared::write_counter::{WriteCounter, fork_from_primary};
 
@@ -67,6 +71,12 @@ pub(super) struct Driver {
     data: Option<Data>,
     last: Report,
     has_drop_ins: bool,
+    /// The last step wanted to start the server, or has found one that does not listen yet.
+    is_starting: bool,
+    /// Lets that server listen on the floating addresses. Only root can get it, so a start waits for the next step.
+    permit: Option<NonlocalBind>,
+    /// The Unix socket that this step has found.
+    socket: Option<PathBuf>,
     /// The migration has succeeded, with the data in place.
     is_migrated: bool,
 }
@@ -95,6 +105,9 @@ impl Driver {
             data: None,
             last: Report::default(),
             has_drop_ins: false,
+            is_starting: false,
+            permit: None,
+            socket: None,
             is_migrated: false,
         }
     }
@@ -102,6 +115,13 @@ impl Driver {
     /// Takes one step as the server's user.
     pub(super) fn step(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
         let account = self.instance.account.clone();
+        if !std::mem::take(&mut self.is_starting) {
+            self.permit = None;
+        } else if self.permit.is_none() {
+            // The start itself reports an invalid configuration.
+            let added = account.act(|| listen::write(&self.instance, &self.cluster.expected)).unwrap_or_default();
+            self.permit = Some(NonlocalBind::allow(&added));
+        }
         let Cluster { resource, node, .. } = &self.cluster;
         let marks = account.act(|| Ok(self.instance.marks()))?;
         let hold = Hold::of(&marks);
@@ -144,11 +164,18 @@ impl Driver {
             if may_act(goal) && matches!(found.state, CopyState::Failed | CopyState::Empty) {
                 self.repair.step(&self.instance, Postmaster::find(&self.instance).is_none());
             }
-            let found = self.describe_data(found);
+            let mut found = self.describe_data(found);
+            let is_writable = found.state == CopyState::Writable;
+            found.sorts_differently = sorting::differs(&self.instance, is_writable, evidence.sorts_differently);
             Ok(self.count_writes(found, evidence))
         });
         self.last = found.unwrap_or_else(failed);
         Ok(Report { is_held: hold.is_some(), detail: progress.or(self.last.detail.clone()), ..self.last.clone() })
+    }
+
+    /// The socket and the user of the running server, at which tunnels end.
+    pub(super) fn take_exit(&mut self) -> Option<(PathBuf, Account)> {
+        Some((self.socket.take()?, self.instance.account.clone()))
     }
 
     /// Whether the server has the settings, the role and the access rules that it is going to get.
@@ -185,6 +212,9 @@ impl Driver {
         // In this order, a server that has just shut down is seen with its final position.
         let postmaster = Postmaster::find(&self.instance);
         self.disk.set_running(DISKS, &self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
+        self.socket = postmaster.as_ref().and_then(|found| found.socket.clone());
+        // The server opens its Unix socket after its ports.
+        self.is_starting = is_launched && self.permit.is_some() && self.socket.is_none();
         let may_change = !matches!(goal, Goal::Observe | Goal::Stop);
         let (marks, directory) = Directory::read(&self.instance, &self.cluster.node, may_change, postmaster.is_none());
         let mut seen = Observed::new(classify(&self.instance, postmaster.as_ref(), is_launched));
@@ -211,8 +241,7 @@ impl Driver {
         let mut report = self.act(step, goal, (&seen, &marks, &directory), postmaster.as_ref()).unwrap_or_else(failed);
         report.warn(WarningKind::Record, migrated.err());
         if self.data.is_some() && may_change {
-            self.archiver.step(&self.instance, matches!(report.state, CopyState::Streaming | CopyState::Writable));
-            report.warn(WarningKind::Archive, self.archiver.problem());
+            self.archiver.step(&self.instance, &mut report, evidence.unarchived_from);
         }
         if let Some(postmaster) = &postmaster {
             let is_done = self.checkpoint.step(&self.instance, postmaster, evidence.wants_checkpoint);
@@ -279,7 +308,8 @@ impl Driver {
             _ => return,
         };
         let may_start = postmaster.is_none() && matches!(seen.clearance, Clearance::Given { .. });
-        seen.is_start_due = may_start && self.launcher.prepare(&self.instance);
+        self.is_starting = may_start && self.launcher.prepare(&self.instance);
+        seen.is_start_due = self.is_starting && self.permit.is_some();
     }
 
     fn clearance_to_start(&mut self, data: Data, is_new: bool) -> Result<Clearance, String> {

@@ -24,13 +24,14 @@ const NAMES: &str = "cluster.conf detach.conf detached kept limits links mounted
 const REBUILD: &str =
     "rewind 7724892681913864333 b208638ee852060d b\nsaving unacknowledged 2 8388856 10043490 1798591735\n";
 const MAIN: &str = "\
-# Written by hastmon at each start. Make changes in the first included file, which overrides these defaults.
-listen_addresses = '*'
-max_slot_wal_keep_size = {slots}MB
+# Written by hastmon at each start. Make changes in the file that is included by its full path.
 wal_keep_size = {kept}MB
+include_if_exists 'room.conf'
 include '{data}/postgresql.conf'
 include_if_exists 'cluster.conf'
 include_if_exists 'slots.conf'
+include_if_exists 'listen.conf'
+include_if_exists 'commit.conf'
 include 'replication.conf'
 ";
 const REPLICATION: &str = "\
@@ -127,11 +128,11 @@ fn settings_are_written_as_released() {
     Replication::standby(source.clone(), false).write(&instance).unwrap();
     settings::write_main(&instance).unwrap();
     settings::write_password(&instance, "secret").unwrap();
-    let slots = settings::slot_limit_mb(&instance).unwrap();
+    let kept = (super::slots::room::for_standby(&instance).unwrap() >> 20).min(128);
     for (name, text) in
         [("postgresql.conf", MAIN), ("replication.conf", REPLICATION), ("pgpass", "*:*:*:hastmon_replication:secret\n")]
     {
-        let text = text.replace("{slots}", &slots.to_string()).replace("{kept}", &slots.min(128).to_string());
+        let text = text.replace("{kept}", &kept.to_string());
         assert_eq!(files::text(&instance.side.join(name)), text.replace("{data}", instance.data.to_str().unwrap()));
     }
     assert_eq!(Source::read(&instance), Ok(source));

@@ -11,15 +11,16 @@
 //! - `leader`, `commit_wait`, `stand_in`: synchronous replication on the primary
 //! - `replay`, `checkpoint`: what would delay a move of the primary
 //! - `closed`, `records`: a standby that accepts no connections
-//! - `settings`, `limits`, `access`, `tls`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
+//! - `settings`, `limits`, `listen`, `access`, `tls`, `slots`, `upkeep`, `cluster`: configuration, slots and the replication role
 //! - `instance`, `side`, `processes`, `control`, `wal`: the server's files, user and processes
-//! - `archive`, `subscriptions`, `unlogged`: data that replication alone does not protect
+//! - `archive`, `subscriptions`, `local_commits`, `sorting`, `unlogged`: data that replication alone does not protect
 //! - `admin`, `hold`, `debian`, `unused`: restore, upgrade and detach; Debian's units and its default database
 //! - `audit`: whether the server serves clients or could do so, would start again, and archives its WAL
 //! - `migrate`: converts stored formats
 //! - `connection`, `password`, `session`: queries
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hastmon_replica::{CopyState, Evidence, Goal, Replica, Report};
@@ -34,8 +35,10 @@ use self::side::Entry;
 use self::writer::Writer;
 use crate::shared::audit::Auditor;
 use crate::shared::disk::DiskWatch;
+use crate::shared::listening::{Expected, NonlocalBind};
 use crate::shared::replica::ReplicaSetup;
 use crate::shared::role_signal::RoleSignal;
+use crate::shared::tunnel::{self, Tunnels};
 use crate::{Part, PartState};
 
 mod access;
@@ -67,6 +70,8 @@ mod instance;
 mod launch;
 mod leader;
 mod limits;
+mod listen;
+mod local_commits;
 mod local_wal;
 mod migrate;
 mod mounts;
@@ -86,6 +91,7 @@ mod session;
 mod settings;
 mod side;
 mod slots;
+mod sorting;
 mod stand_in;
 mod standby;
 mod subscriptions;
@@ -97,6 +103,9 @@ mod unused;
 mod upkeep;
 mod wal;
 mod writer;
+
+/// The time for which a rewind or a clone bears a silent network. A short fault must not undo hours of copying.
+const REBUILD_PATIENCE: Duration = Duration::from_secs(30);
 
 /// A PostgreSQL server as a part. The part is running while the server is writable.
 #[derive(Clone, Debug)]
@@ -149,6 +158,10 @@ impl Part for Postgresql {
         self.act(check::all)
     }
 
+    fn listening_unit(&self) -> Option<String> {
+        Some(format!("postgresql@{}.service", self.instance().ok()?.debian_name()?))
+    }
+
     /// hastmon does not start a detached server, so the resource would go down with all its other parts.
     fn check_adoptable(&self) -> Result<(), String> {
         if self.is_detached() {
@@ -182,7 +195,9 @@ impl Part for Postgresql {
             self.act(|instance| Ok(Writer::find(instance))).map(|found| found.inspect(|it| it.note(&self.directory)))
         };
         note()?;
-        // The promotion may restart the server.
+        // The promotion restarts a server whose limits were raised.
+        let restart = |of: &Instance| Ok(if limits::raised(of).is_empty() { Vec::new() } else { listen::written(of) });
+        let _permit = NonlocalBind::allow(&self.act(restart)?);
         self.act(hooks::promote).and_then(|()| note()).map(drop)
     }
 
@@ -237,6 +252,7 @@ pub struct PostgresqlReplica {
     /// The hosts of all data nodes.
     hosts: Vec<String>,
     role: RoleSignal,
+    tunnels: Tunnels,
     /// The last report had no fault, and awaited no server check.
     is_settled: bool,
     disk: DiskWatch,
@@ -248,7 +264,16 @@ impl PostgresqlReplica {
     pub fn new(server: Postgresql, setup: ReplicaSetup) -> Self {
         let hosts = setup.peers.iter().flat_map(|(_, hosts)| hosts).chain(&setup.own_hosts).cloned().collect();
         let auditor = Auditor::new(&setup);
+        let own = server.clone();
+        let caller = move || {
+            let instance = own.instance()?;
+            let is_rebuild = instance.path(Entry::Rebuilding).exists();
+            Ok((instance.account.uid, if is_rebuild { REBUILD_PATIENCE } else { tunnel::PATIENCE }))
+        };
+        let mut tunnels = Tunnels::new(&setup, Arc::new(caller));
+        tunnels.has_own_tls = tls::is_required_by(&server.options);
         let cluster = Cluster {
+            expected: Expected::of(&setup),
             resource: setup.resource,
             node: setup.node,
             peers: setup.peers,
@@ -258,6 +283,7 @@ impl PostgresqlReplica {
         };
         Self {
             role: RoleSignal::new(&server.directory),
+            tunnels,
             is_settled: false,
             server,
             cluster,
@@ -283,7 +309,11 @@ impl PostgresqlReplica {
             Some(driver) => driver,
             None => Driver::new(self.server.instance()?, self.cluster.clone(), self.disk.clone()),
         };
-        let report = driver.step(goal, &self.evidence)?;
+        let mut report = driver.step(&self.tunnels.route(goal, &self.evidence)?, &self.evidence)?;
+        self.tunnels.explain(goal, &mut report);
+        if let Some((socket, account)) = driver.take_exit() {
+            self.tunnels.set_exit(socket, account, None);
+        }
         self.driver = Some(driver);
         Ok(report)
     }

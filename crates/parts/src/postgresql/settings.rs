@@ -8,8 +8,8 @@ use super::cluster::ROLE;
 use super::instance::{Instance, output};
 use super::processes::Postmaster;
 use super::side::Entry;
+use super::slots::room;
 use super::{files, permissions};
-use crate::shared::kept::bound::Disk;
 
 /// A value of `synchronous_standby_names` that no standby matches, so that no commit is acknowledged.
 pub(super) const BLOCKED: &str = "hastmon_blocks_commits";
@@ -39,8 +39,6 @@ const MANAGED: [&str; 5] = [
     "wal_receiver_status_interval",
 ];
 
-/// By default, slots may keep the size of the WAL's file system divided by this.
-const SLOT_SHARE_DIVISOR: u64 = 10;
 /// The default of `wal_keep_size`. A rewind needs some WAL from before the slots' positions.
 const KEPT_WAL_MB: u64 = 128;
 
@@ -163,31 +161,26 @@ pub(super) fn write_cluster(instance: &Instance) -> Result<bool, String> {
     if files::text(&path) == text { Ok(false) } else { validate(instance).and_then(|()| files::replace(&path, text)) }
 }
 
-/// The default of `max_slot_wal_keep_size`.
-pub(super) fn slot_limit_mb(instance: &Instance) -> Result<u64, String> {
-    let wal = instance.data.join("pg_wal");
-    let disk = rustix::fs::statvfs(&wal).map_err(|error| files::cannot("read", &wal)(error.into()))?;
-    Ok((Disk::from(&disk).size >> 20) / SLOT_SHARE_DIVISOR)
-}
-
 /// Writes the main configuration file and returns its path.
 pub(super) fn write_main(instance: &Instance) -> Result<PathBuf, String> {
-    let slot_mb = slot_limit_mb(instance)?;
     let text = format!(
-        "# Written by hastmon at each start. Make changes in the first included file, which overrides these defaults.\n\
-         listen_addresses = '*'\n\
-         max_slot_wal_keep_size = {slot_mb}MB\n\
+        "# Written by hastmon at each start. Make changes in the file that is included by its full path.\n\
          wal_keep_size = {}MB\n\
+         include_if_exists 'room.conf'\n\
          include {}\n\
          include_if_exists 'cluster.conf'\n\
          include_if_exists 'slots.conf'\n\
+         include_if_exists 'listen.conf'\n\
+         include_if_exists 'commit.conf'\n\
          include 'replication.conf'\n",
-        slot_mb.min(KEPT_WAL_MB),
+        (room::for_standby(instance)? >> 20).min(KEPT_WAL_MB),
         quote(&instance.config_file().to_string_lossy()),
     );
     // The server logs each missing file at each reload.
-    files::open(&instance.path(Entry::ClusterConfig))?;
-    files::open(&instance.path(Entry::SlotsConfig))?;
+    for entry in [Entry::RoomConfig, Entry::ClusterConfig, Entry::SlotsConfig, Entry::ListenConfig, Entry::CommitConfig]
+    {
+        files::open(&instance.path(entry))?;
+    }
     let path = instance.path(Entry::MainConfig);
     files::replace_unsynced(&path, &text).map(|_| path)
 }
@@ -204,6 +197,6 @@ pub(super) fn write_password(instance: &Instance, password: &str) -> Result<(), 
     files::replace_unsynced(&path, &format!("*:*:*:{ROLE}:{password}\n")).map(drop)
 }
 
-fn quote(value: &str) -> String {
+pub(super) fn quote(value: &str) -> String {
     format!("'{}'", value.replace('\\', r"\\").replace('\'', "''").replace('\n', r"\n"))
 }

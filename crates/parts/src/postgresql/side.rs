@@ -61,12 +61,18 @@ entries! {
     Links = "links",
     /// The data that rewinds and clones have set aside.
     Kept = "kept",
-    /// The file that the server starts with. It includes the administrator's file and the next three.
+    /// The file that the server starts with. It includes the administrator's file and the next ones.
     MainConfig = "postgresql.conf",
     /// The `pg_setting` lines.
     ClusterConfig = "cluster.conf",
     /// The settings that users' replication slots need.
     SlotsConfig = "slots.conf",
+    /// The default of `max_slot_wal_keep_size`, which follows the free space.
+    RoomConfig = "room.conf",
+    /// The administrator's `listen_addresses` with the cluster's addresses, if it lacks one.
+    ListenConfig = "listen.conf",
+    /// Overrides a `synchronous_commit` that waits only for the local disk.
+    CommitConfig = "commit.conf",
     /// The settings that change at run time.
     ReplicationConfig = "replication.conf",
     /// The password with which the server and the tools log in to the primary.
@@ -89,6 +95,10 @@ entries! {
     SlotsProblem = "slots.problem",
     /// The WAL that a former primary has not archived yet.
     Unarchived = "unarchived",
+    /// On a standby: the offset from which the primary's archive lacks the WAL.
+    UnarchivedFrom = "unarchived.from",
+    /// Says that the server sorts text differently from the one that has sorted its indexes.
+    Sorting = "sorting",
     /// Locked while WAL is copied to `unarchived`.
     UnarchivedLock = "unarchived.lock",
     /// The file that is being copied to `unarchived`.

@@ -11,15 +11,16 @@ use self::mirror::{Round, SlotFile};
 use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
 use super::connection::{Connection, QueryError};
 use super::control::{Control, birth_time};
+use super::files;
 use super::instance::Instance;
 use super::processes::{self, Postmaster};
 use super::side::Entry;
-use super::{files, settings};
 use crate::shared::job::Job;
 use crate::shared::unchanged::Unchanged;
 
 mod mirror;
 mod plan;
+pub(super) mod room;
 
 /// The time between two rounds. After a failover, a consumer may get the changes of this time again.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -184,8 +185,8 @@ pub(super) fn skip_lost_positions(connection: &mut Connection) -> Result<(), Str
 pub(super) fn neglected(connection: &mut Connection) -> Result<Vec<Warning>, String> {
     let found = connection.routine(&format!(
         "SELECT slot_name, format('the replication slot %s %s: SELECT pg_drop_replication_slot(%1$L)', slot_name,
-            CASE wal_status WHEN 'lost' THEN 'is invalid, perhaps because it exceeded max_slot_wal_keep_size; drop it'
-                WHEN 'unreserved' THEN 'is about to lose WAL; raise max_slot_wal_keep_size, or drop it'
+            CASE wal_status WHEN 'lost' THEN 'is invalid, perhaps because the disk was nearly full; drop it'
+                WHEN 'unreserved' THEN 'is about to lose WAL; start its consumer, make room for WAL, or drop it'
                 ELSE 'holds more WAL than max_wal_size; start its consumer, or drop it' END)
          FROM pg_replication_slots WHERE {}
             AND (wal_status IN ('lost', 'unreserved') OR (wal_status = 'extended' AND NOT active))
@@ -211,12 +212,6 @@ pub(super) fn names_without_wait(connection: &mut Connection) -> Result<Vec<Stri
 /// The warnings of `check`, given the results of [`names`] and [`names_without_wait`].
 pub(super) fn warnings(instance: &Instance, all: &[String], without_wait: &[String]) -> Vec<String> {
     let (mut found, names) = (Vec::new(), all.join(", "));
-    if !all.is_empty() && instance.configured("max_slot_wal_keep_size").is_ok_and(|size| size == "-1") {
-        found.push(format!(
-            "unless you set max_slot_wal_keep_size, a replication slot ({names}) is lost when it holds more than {} MB",
-            settings::slot_limit_mb(instance).unwrap_or_default()
-        ));
-    }
     if are_local(instance) {
         found.extend(all.first().map(|_| format!("with slots=local, replication slots ({names}) do not fail over")));
     } else if !without_wait.is_empty() {

@@ -4,7 +4,16 @@ use super::instance::Instance;
 
 /// Whether connections between the nodes fail without TLS.
 pub(super) fn is_required(instance: &Instance) -> bool {
-    matches!(instance.option("sslmode"), Some("require" | "verify-ca" | "verify-full"))
+    instance.option("sslmode").is_some_and(requires_tls)
+}
+
+/// The same for the options of a line. The servers then replicate without a tunnel.
+pub(super) fn is_required_by(options: &[(String, String)]) -> bool {
+    options.iter().any(|(name, value)| name == "sslmode" && requires_tls(value))
+}
+
+fn requires_tls(mode: &str) -> bool {
+    matches!(mode, "require" | "verify-ca" | "verify-full")
 }
 
 /// Whether the primary must prove that it knows the replication password. With `verify-full`, its certificate identifies

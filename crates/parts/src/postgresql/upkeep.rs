@@ -14,14 +14,16 @@ use postgres_protocol::password::scram_sha_256;
 use rustix::fs::OFlags;
 
 use super::access::{self, Failure};
-use super::archive::restore;
+use super::archive::{inherited, restore};
 use super::client_writes::OWN_TRANSACTION;
 use super::cluster::{Cluster, ROLE, SLOT_PREFIX, slot_name};
 use super::connection::{Connection, Home, USUAL_DATABASE};
 use super::instance::Instance;
+use super::local_commits::{self, LocalSessions};
 use super::processes::Postmaster;
 use super::side::Entry;
-use super::{files, limits, repair, settings, slots};
+use super::slots::room;
+use super::{files, limits, listen, repair, settings, slots, sorting};
 use crate::shared::job::Job;
 
 /// The time between two rounds. A lost slot or an overwritten `pg_hba.conf` is repaired this late.
@@ -63,6 +65,7 @@ pub(super) struct Upkeep {
     has_succeeded: bool,
     /// The checksum of the replication role as hastmon has last set it. The rounds share it.
     role: Arc<Mutex<Option<String>>>,
+    sessions: Arc<Mutex<LocalSessions>>,
     /// A round has ended, so the server has the configured settings unless a warning says otherwise.
     pub(super) has_run: bool,
     /// The result of the last complete round.
@@ -100,11 +103,16 @@ impl Upkeep {
         }
         let (instance, cluster, postmaster) = (instance.clone(), cluster.clone(), postmaster.clone());
         let (is_first, is_promoted, role) = (!self.has_succeeded, self.is_promoted, Arc::clone(&self.role));
+        let sessions = Arc::clone(&self.sessions);
         self.task = Some(Job::start(move || {
             rotate_log(&instance.path(Entry::ServerLog), &instance.path(Entry::EarlierServerLog));
             // This needs no login, so it also takes back a setting that prevents one. The server may have been started
             // with a main file that includes fewer others.
             let main = if is_first { settings::write_main(&instance).map(drop) } else { Ok(()) };
+            if is_first {
+                // The server reports an invalid configuration.
+                let _ = listen::write(&instance, &cluster.expected);
+            }
             let written = settings::write_cluster(&instance);
             if is_first || written == Ok(true) {
                 postmaster.reload();
@@ -118,7 +126,7 @@ impl Upkeep {
                 Err(Failure::LockedOut(why)) => return Ok(Finding::Unfit(why)),
                 result => result?,
             };
-            let slots = keep_slots(&mut connection, &cluster, copy);
+            let slots = keep_slots(&instance, &mut connection, &cluster, copy);
             if is_promoted {
                 keep_role(&mut connection, &cluster.password, &mut lock(&role))?;
             }
@@ -130,17 +138,15 @@ impl Upkeep {
                 }
                 return Ok(Finding::Unfit(why));
             }
-            limits::record(&instance, &mut connection)?;
             if is_promoted && written == Ok(true) && instance.settings().any(|(name, _)| name.starts_with("archive_")) {
                 connection.query(TRY_ARCHIVE)?;
             }
             let overridden = written.and_then(|_| settings::check_overrides(&instance)).err();
-            let restart = pending_restart(&instance, &cluster, &mut connection, is_promoted)?;
             let mut warnings = Vec::new();
             warnings.extend(rejected.map(|text| Warning::new(WarningKind::AccessRule, text)));
             warnings.extend(overridden.map(|text| Warning::new(WarningKind::Setting, text)));
-            warnings.extend(slots::neglected(&mut connection)?);
-            warnings.extend(restart.map(|text| Warning::new(WarningKind::Restart, text)));
+            let sessions = is_promoted.then_some(&*sessions);
+            warnings.extend(adjust((&instance, &postmaster), &cluster, &mut connection, sessions)?);
             if is_kept {
                 Home::keep(postmaster.pid, connection);
             } else {
@@ -149,6 +155,30 @@ impl Upkeep {
             Ok(Finding::Fit(warnings))
         }));
     }
+}
+
+/// Corrects the settings that depend on the server's state, and returns the warnings. Only a primary has `sessions`.
+fn adjust(
+    (instance, postmaster): (&Instance, &Postmaster),
+    cluster: &Cluster,
+    connection: &mut Connection,
+    sessions: Option<&Mutex<LocalSessions>>,
+) -> Result<Vec<Warning>, String> {
+    limits::record(instance, connection)?;
+    let has_other_room = room::update(instance, connection)?;
+    if local_commits::raise_for_server(instance, connection, cluster.is_synchronous)? || has_other_room {
+        postmaster.reload();
+    }
+    let mut warnings = slots::neglected(connection)?;
+    if let Some(sessions) = sessions {
+        let local = if cluster.is_synchronous { lock(sessions).raise(connection)? } else { None };
+        warnings.extend(local.map(|text| Warning { kind: WarningKind::CommitWait, subject: "sessions".into(), text }));
+        let unsorted = sorting::warning(instance, connection)?;
+        warnings.extend(unsorted.map(|text| Warning { kind: WarningKind::Setting, subject: "collation".into(), text }));
+    }
+    let restart = pending_restart(instance, cluster, connection, sessions.is_some())?;
+    warnings.extend(restart.map(|text| Warning::new(WarningKind::Restart, text)));
+    Ok(warnings)
 }
 
 fn log_in(instance: &Instance, postmaster: &Postmaster) -> Result<Connection, Failure> {
@@ -189,20 +219,26 @@ fn why_reloads_fail(connection: &mut Connection) -> Result<Option<String>, Strin
 }
 
 /// Keeps one slot for each other node. On a standby they keep the WAL since its last restartpoint, which the others
-/// need if it is promoted. Dropping or advancing one needs no approval: it frees only WAL whose changes this copy has,
+/// need if it is promoted, and the WAL that the archive lacks. Dropping or advancing one needs no approval: it frees only WAL whose changes this copy has,
 /// and the gate decides about a node that then needs a clone.
-fn keep_slots(connection: &mut Connection, cluster: &Cluster, copy: CopyId) -> Result<(), String> {
+fn keep_slots(instance: &Instance, connection: &mut Connection, cluster: &Cluster, copy: CopyId) -> Result<(), String> {
     let names: Vec<_> = cluster.peers.iter().map(|(node, _)| slot_name(node, copy)).collect();
     let wanted = format!("'{{{}}}'::name[]", names.join(","));
     let unused = format!("slot_name ~ '^{SLOT_PREFIX}.+_[0-9a-f]{{16}}$' AND slot_type = 'physical' AND NOT active");
+    let is_exceeded = room::is_exceeded(instance)?;
     connection.routine(&format!(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {unused}
-            AND (slot_name <> ALL ({wanted}) OR restart_lsn IS NULL OR wal_status = 'lost'
+            AND (slot_name <> ALL ({wanted}) OR restart_lsn IS NULL OR wal_status = 'lost' OR {is_exceeded}
                 OR (coalesce(xmin, catalog_xmin) IS NOT NULL AND EXISTS (SELECT FROM pg_stat_wal_receiver)));
          SELECT pg_create_physical_replication_slot(wanted, true) FROM unnest({wanted}) wanted
-            WHERE wanted NOT IN (SELECT slot_name FROM pg_replication_slots);
-         SELECT pg_replication_slot_advance(slot_name, redo_lsn) FROM pg_replication_slots, pg_control_checkpoint()
-            WHERE {unused} AND restart_lsn < redo_lsn AND EXISTS (SELECT FROM pg_stat_wal_receiver)"
+            WHERE wanted NOT IN (SELECT slot_name FROM pg_replication_slots)"
+    ))?;
+    let unarchived =
+        inherited::recorded(instance).map_or("NULL".to_owned(), |offset| format!("'0/0'::pg_lsn + {offset}"));
+    connection.query(&format!(
+        "SELECT pg_replication_slot_advance(slot_name, needed)
+         FROM pg_replication_slots, (SELECT least(redo_lsn, {unarchived}) AS needed FROM pg_control_checkpoint()) wal
+         WHERE {unused} AND restart_lsn < needed AND EXISTS (SELECT FROM pg_stat_wal_receiver)"
     ))?;
     Ok(())
 }

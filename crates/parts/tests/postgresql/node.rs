@@ -171,6 +171,7 @@ impl Node {
                 peers,
                 own_hosts: Vec::new(),
                 addresses: Vec::new(),
+                service_addresses: Vec::new(),
                 state_dir: self.home.path().to_owned(),
                 synchronous: self.is_synchronous,
                 password: Some("pass:word".to_owned()),
@@ -181,7 +182,9 @@ impl Node {
         });
         let coverage = Some(Coverage { since: Position::default(), lossless_since: Some(Position::default()) });
         let (confirmed, acknowledged, disputed_after) = (self.confirmed, self.acknowledged, self.disputed_after);
-        replica.set_evidence(&Evidence { coverage, confirmed, acknowledged, disputed_after, ..Evidence::default() });
+        // Tunnels need daemons.
+        let direct = Evidence { direct_peers: ["a", "b", "c"].map(String::from).to_vec(), ..Evidence::default() };
+        replica.set_evidence(&Evidence { coverage, confirmed, acknowledged, disputed_after, ..direct });
         let report = replica.step(&self.goal);
         if (report.state, &report.detail) != (self.report.state, &self.report.detail) {
             println!("{}: {:?} {:?}", self.name, report.state, report.detail);

@@ -62,7 +62,6 @@ mod slow {
         let [mut a, mut b, mut c] = subscribed("");
         a.sql("SELECT pg_create_physical_replication_slot('backup', true)");
         b.sql("SELECT pg_create_physical_replication_slot('own')");
-        assert!(a.part.warning().unwrap().contains("max_slot_wal_keep_size"));
         await_answer(&mut b, &mut a, SLOTS, "backup,feed,own");
         receive_wal(&c, &a);
         a.sql("INSERT INTO t VALUES (1)");

@@ -1,5 +1,5 @@
-//! Archives the WAL that a former primary has left unarchived. As a standby it would delete those files, and the new
-//! primary archives only its own.
+//! Archives the WAL that a former primary has left unarchived, on that node and on its successor. As a standby the first
+//! would delete those files, and the server of the second archives only its own.
 //!
 //! The backlog is a directory with the layout of `pg_wal`: `archive_status/NAME.ready` for each file, and a copy of the
 //! file if there is room. A hard link would not do, because the server overwrites old segments.
@@ -10,19 +10,17 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_replica::Kept;
 use hastmon_sys::files::sync_directory;
 use hastmon_sys::program::{now, sleep};
 use rustix::fs::{FlockOperation, OFlags, flock};
 
-use super::shell;
+use super::{restore, shell};
 use crate::postgresql::control::Control;
 use crate::postgresql::files::{self, cannot};
 use crate::postgresql::instance::Instance;
 use crate::postgresql::local_wal::LocalWal;
 use crate::postgresql::side::Entry;
 use crate::postgresql::wal::{segment_start, timeline_of};
-use crate::shared::job::Job;
 use crate::shared::kept::{KeptData, Worth, size_of};
 use crate::shared::unchanged::Unchanged;
 
@@ -31,27 +29,23 @@ const STATUS: &str = "archive_status";
 const LINK: &str = "pg_wal/pgsql_tmp.hastmon";
 /// The time limit of one call of `archive_command`. It is enough for a segment at 1 Mbit/s. After a call has exceeded it,
 /// the next one gets twice the time.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
-/// A round begins no further call after this time, because the goal may have changed.
-const ROUND_TIME: Duration = Duration::from_secs(2);
-/// The delay after a round that failed.
-const RETRY_DELAY: Duration = Duration::from_secs(3);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// A stop waits this long at most for the server's archiver, and for each of its files.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 const CATCH_UP_STALL: Duration = Duration::from_secs(4);
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
 /// The server's WAL directory and the backlog.
-fn directories(instance: &Instance) -> (PathBuf, PathBuf) {
+pub(super) fn directories(instance: &Instance) -> (PathBuf, PathBuf) {
     (instance.data.join("pg_wal"), instance.path(Entry::Unarchived))
 }
 
-fn mark(directory: &Path, name: &str) -> PathBuf {
+pub(super) fn mark(directory: &Path, name: &str) -> PathBuf {
     directory.join(STATUS).join(format!("{name}.ready"))
 }
 
 /// The files that wait for the archive, oldest first. The names become part of a shell command.
-fn waiting(directory: &Path) -> Result<Vec<String>, String> {
+pub(super) fn waiting(directory: &Path) -> Result<Vec<String>, String> {
     let marks = files::list(&directory.join(STATUS))?;
     let names = marks.iter().filter_map(|path| files::name(path).strip_suffix(".ready"));
     let is_plain = |name: &str| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '.');
@@ -104,12 +98,36 @@ pub(in crate::postgresql) fn record_as(
         Ok(_) => return Ok(()),
         Err(why) => return Err(why.clone()),
     }
-    let status = backlog.join(STATUS);
+    names.iter().try_for_each(|name| files::open(&mark(&wal, name)).map(drop))?;
+    add(&backlog, &names)
+}
+
+fn add(directory: &Path, names: &[String]) -> Result<(), String> {
+    let status = directory.join(STATUS);
     fs::create_dir_all(&status).map_err(cannot("create", &status))?;
-    for name in &names {
-        files::open(&mark(&wal, name)).and_then(|_| files::open(&mark(&backlog, name)))?;
-    }
+    names.iter().try_for_each(|name| files::open(&mark(directory, name)).map(drop))?;
     status.ancestors().take(3).try_for_each(sync_directory).map_err(cannot("sync", &status))
+}
+
+/// Adds segments that a promoted server has received. A command that rejects one of them would block the server's own
+/// archiver for good, so that gets them only if it has an `archive_library`, which hastmon cannot call.
+pub(super) fn add_inherited(instance: &Instance, names: &[String]) -> Result<(), String> {
+    let (wal, backlog) = directories(instance);
+    let names: Vec<_> = names.iter().filter(|name| !mark(&wal, name).exists()).cloned().collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    if archive_script(instance).is_ok() {
+        return add(&backlog, &names);
+    }
+    names.iter().try_for_each(|name| files::remove(&mark(&wal, name).with_extension("done")))?;
+    add(&wal, &names)
+}
+
+/// The files that wait for the server's archiver or in the backlog.
+pub(super) fn all_waiting(instance: &Instance) -> Result<Vec<String>, String> {
+    let (wal, backlog) = directories(instance);
+    Ok([waiting(&wal)?, waiting(&backlog)?].concat())
 }
 
 /// The segments of the newest timeline, except the last. The server does not sync their marks, so a crash can lose them.
@@ -162,7 +180,7 @@ pub(in crate::postgresql) fn rescue(
 }
 
 /// Copies the files into the backlog. Returns those that are still only in `pg_wal`.
-fn copy_all(instance: &Instance) -> Result<Vec<String>, String> {
+pub(super) fn copy_all(instance: &Instance) -> Result<Vec<String>, String> {
     let (wal, backlog) = directories(instance);
     let mut names = waiting(&backlog)?;
     if names.is_empty() {
@@ -188,7 +206,7 @@ fn copy_all(instance: &Instance) -> Result<Vec<String>, String> {
     files::remove(&partial).map(|()| names)
 }
 
-fn archive_script(instance: &Instance) -> Result<String, String> {
+pub(super) fn archive_script(instance: &Instance) -> Result<String, String> {
     // PostgreSQL 14 has no archive_library.
     let has_library = instance.configured("archive_library").is_ok_and(|library| !library.is_empty());
     let command = instance.configured("archive_command")?;
@@ -198,7 +216,7 @@ fn archive_script(instance: &Instance) -> Result<String, String> {
     Ok(shell::script(&command))
 }
 
-fn archive(instance: &Instance, script: &str, name: &str, limit: Duration) -> Result<(), String> {
+pub(super) fn archive(instance: &Instance, script: &str, name: &str, limit: Duration) -> Result<(), String> {
     let ((wal, backlog), link) = (directories(instance), instance.data.join(LINK));
     let (has_copy, has_original, own_mark) = (backlog.join(name).exists(), wal.join(name).exists(), mark(&wal, name));
     files::remove(&link)?;
@@ -211,9 +229,11 @@ fn archive(instance: &Instance, script: &str, name: &str, limit: Duration) -> Re
         return Err(format!("{name} is lost, so take a new base backup"));
     };
     let call = shell::call(instance, script, &[name, &format!("{directory}/{name}"), "%r"], limit);
+    let is_stored = call.as_ref().is_ok_and(|call| call.succeeded())
+        || restore::finds(instance, name, &instance.data.join(directory).join(name));
     files::remove(&link)?;
     let call = call.map_err(|why| format!("archive_command failed for {name}: {why}"))?;
-    if !call.succeeded() {
+    if !is_stored {
         // The output may contain secrets, so it goes where the server would write it.
         let line = format!("hastmon: archive_command failed for {name}: {}\n", call.reason());
         let _ = files::open(&instance.log_file()).map(|mut log| io::Write::write_all(&mut log, line.as_bytes()));
@@ -225,87 +245,11 @@ fn archive(instance: &Instance, script: &str, name: &str, limit: Duration) -> Re
 }
 
 /// Removes the copies that no longer wait, and an empty backlog.
-fn tidy(backlog: &Path) -> Result<(), String> {
+pub(super) fn tidy(backlog: &Path) -> Result<(), String> {
     let is_done = |path: &PathBuf| path.is_file() && !mark(backlog, files::name(path)).exists();
     files::list(backlog)?.into_iter().filter(is_done).try_for_each(|path| files::remove(&path))?;
     // Both fail while files are waiting.
     let _ = fs::remove_dir(backlog.join(STATUS));
     let _ = fs::remove_dir(backlog);
     Ok(())
-}
-
-/// The state of the backlog after a round of work.
-#[derive(Clone, Default)]
-struct Progress {
-    files: usize,
-    bytes: u64,
-    /// The next round begins after this file, so that one file that always fails does not hold up the others.
-    last_tried: String,
-    failure: Option<String>,
-    /// The time that is added to [`COMMAND_TIMEOUT`].
-    extra_time: Duration,
-}
-
-impl Progress {
-    fn round(mut self, instance: &Instance, may_archive: bool) -> Result<Self, String> {
-        let backlog = directories(instance).1;
-        copy_all(instance)?;
-        self.failure = if may_archive { self.archive_some(instance, &backlog).err() } else { None };
-        tidy(&backlog)?;
-        Ok(Self { files: waiting(&backlog)?.len(), bytes: size_of(&backlog), ..self })
-    }
-
-    fn archive_some(&mut self, instance: &Instance, backlog: &Path) -> Result<(), String> {
-        let (script, until) = (archive_script(instance)?, now() + ROUND_TIME);
-        let (tried, next): (Vec<_>, Vec<_>) = waiting(backlog)?.into_iter().partition(|name| *name <= self.last_tried);
-        for name in next.into_iter().chain(tried).take_while(|name| now() < until && mark(backlog, name).exists()) {
-            self.last_tried = name;
-            let (began, limit) = (now(), COMMAND_TIMEOUT + self.extra_time);
-            let result = archive(instance, &script, &self.last_tried, limit);
-            if now() >= began + limit {
-                self.extra_time += limit;
-            }
-            result?;
-        }
-        Ok(())
-    }
-}
-
-/// Works through the backlog in the background.
-#[derive(Default)]
-pub(in crate::postgresql) struct Archiver {
-    task: Option<Job<Progress>>,
-    due: Duration,
-    progress: Progress,
-}
-
-impl Archiver {
-    /// Only copies the files unless `may_archive`, which means that the copy is known to have the cluster's history.
-    pub(in crate::postgresql) fn step(&mut self, instance: &Instance, may_archive: bool) {
-        if let Some(result) = self.task.as_ref().and_then(|task| task.result(Duration::ZERO)) {
-            self.progress = result.unwrap_or_else(|why| Progress { failure: Some(why), ..self.progress.clone() });
-            let delay = if self.progress.failure.is_some() { RETRY_DELAY } else { Duration::ZERO };
-            (self.task, self.due) = (None, now() + delay);
-        }
-        if !directories(instance).1.exists() {
-            (self.progress, self.due) = Default::default();
-        } else if self.task.is_none() && now() >= self.due {
-            let (instance, progress) = (instance.clone(), self.progress.clone());
-            self.task = Some(Job::start(move || progress.round(&instance, may_archive)));
-        }
-    }
-
-    pub(in crate::postgresql) fn problem(&self) -> Option<String> {
-        let Progress { files, failure, .. } = &self.progress;
-        failure.as_ref().map(|why| format!("the archive lacks {files} of this node's WAL files: {why}"))
-    }
-
-    pub(in crate::postgresql) fn kept(&self, instance: &Instance) -> Option<Kept> {
-        let backlog = directories(instance).1;
-        backlog.exists().then(|| Kept {
-            path: backlog.display().to_string(),
-            bytes: if self.progress.files > 0 { self.progress.bytes } else { size_of(&backlog) },
-            what: "WAL that is not archived yet".to_owned(),
-        })
-    }
 }

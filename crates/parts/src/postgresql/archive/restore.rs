@@ -3,7 +3,7 @@
 
 use std::cell::LazyCell;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use hastmon_config::shell::single_quoted;
@@ -27,6 +27,9 @@ const RESERVED: &str = "# hastmon has found this timeline in the archive.\n";
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Receives a history file. The server uses names of its own meanwhile.
 const FETCHED: &str = "pg_wal/RECOVERYHISTORY.hastmon";
+/// Receives a segment for a comparison, and the time that this may take.
+const COMPARED: &str = "pg_wal/pgsql_tmp.hastmon-compared";
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
 /// The value of `%r` that allows nothing to be removed from the archive.
 const NO_RESTARTPOINT: &str = "000000000000000000000000";
 /// A standby notices a new history file within this time, even if it retries slowly.
@@ -151,6 +154,21 @@ pub(in crate::postgresql) fn reserve_timelines(real: &Instance, copy: &Instance)
     let command = copy.configured("restore_command").unwrap_or_default();
     reservations.search(copy, &if command.is_empty() { command } else { shell::script(&command) })?;
     reservations.settle()
+}
+
+/// Whether the archive has the file `name` with the content of `own`. Many commands refuse a file that is there already,
+/// and two nodes can offer the same one.
+pub(super) fn finds(instance: &Instance, name: &str, own: &Path) -> bool {
+    let guarded = instance.configured("archive_command").ok().and_then(|command| shell::fetch_guarded(&command));
+    let fetched = instance.data.join(COMPARED);
+    let mut commands = guarded.into_iter().chain(instance.configured("restore_command").ok());
+    let is_found = commands.any(|command| {
+        let arguments = [name, COMPARED, NO_RESTARTPOINT];
+        files::remove(&fetched).is_ok()
+            && shell::call(instance, &shell::script(&command), &arguments, COMPARISON_TIMEOUT).is_ok()
+            && files::read(&fetched).is_ok_and(|theirs| theirs.is_some() && Ok(theirs) == files::read(own))
+    });
+    files::remove(&fetched).is_ok() && is_found
 }
 
 /// The archive's history files for the timeline numbers that a promotion skips.

@@ -14,6 +14,14 @@ pub(super) fn script(command: &str) -> String {
     format!("exec /bin/sh -c {}\n", single_quoted(command).split("%%").map(fill).collect::<Vec<_>>().join("%"))
 }
 
+/// A `restore_command` for an `archive_command` in the form of PostgreSQL's manual, `test ! -f FILE && ...`.
+pub(super) fn fetch_guarded(archive_command: &str) -> Option<String> {
+    let (guard, _) = archive_command.split_once("&&")?;
+    let (_, file) = guard.split_once("! -f ").or_else(|| guard.split_once("! -e "))?;
+    // This also copies a file that is not compressed.
+    Some(format!("gzip -dcf {} >%p", file.trim_end_matches([' ', ']'])))
+}
+
 /// Runs a [`script`] in the data directory. timeout(1) also ends its children, even if hastmon has exited by then.
 pub(super) fn call(instance: &Instance, script: &str, args: &[&str], within: Duration) -> Result<RunOutput, String> {
     let mut command = instance.account.command(Path::new("timeout"));

@@ -19,7 +19,7 @@ use crate::postgresql::instance::Instance;
 use crate::postgresql::leader::WAITS_FOR_WAL;
 use crate::postgresql::processes::Postmaster;
 use crate::postgresql::wal::parse_lsn;
-use crate::shared::audit::{Handshake, Memory, TRY_TIMEOUT, Tried, Waits, not_listening, try_address};
+use crate::shared::audit::{Handshake, Memory, TRY_TIMEOUT, Tried, Waits, not_listening, try_address, unheard_address};
 
 /// The default of `busy_timeout`: how long a commit may wait, or a catalog stay locked, without a report.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -179,10 +179,7 @@ pub(super) fn test(
         _ => Tried::TooEarly,
     });
     let unheard: Vec<IpAddr> = not_listening(&cluster.addresses, port).collect();
-    findings.extend(unheard.iter().map(|address| {
-        let text = format!("nothing listens on {address}: set listen_addresses = '*', and restart the server");
-        Finding::new(Check::Address, address.to_string(), text)
-    }));
+    findings.extend(unheard.iter().map(|address| unheard_address(*address, &cluster.resource)));
     let addresses = cluster.addresses.iter().filter(|address| is_primary && !unheard.contains(address));
     let addresses = addresses.map(|address| (address.to_string(), String::new())).collect();
     // A refusal because of this database's own connection limit would say nothing about the address.

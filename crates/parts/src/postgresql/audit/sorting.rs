@@ -11,10 +11,12 @@ use crate::shared::audit::Memory;
 
 /// The letters of the providers, in the order of [`Audit::COLLATIONS`]. The built-in one is the same on all hosts.
 const PROVIDERS: [&str; 2] = ["c", "i"];
-/// The collations that columns, indexes and domains name. `C` and its variants have no version.
+/// The collations that columns, indexes and domains name. `pg_depend` omits the built-in ones, such as `unicode`. `C` and
+/// its variants have no version.
 const NAMED: &str =
     "SELECT collprovider, pg_collation_actual_version(oid) FROM pg_collation WHERE collprovider IN ('c', 'i')
-    AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)";
+    AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass
+        UNION SELECT unnest(indcollation) FROM pg_index UNION SELECT unnest(partcollation) FROM pg_partitioned_table)";
 /// The database's own collation.
 const DEFAULT: &str = "SELECT datlocprovider, pg_database_collation_actual_version(oid) FROM pg_database WHERE datname = current_database()";
 /// The same for PostgreSQL 14, where it is always one of the C library. All those have the library's version.
