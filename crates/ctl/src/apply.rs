@@ -88,7 +88,8 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
         return Ok(report_absent(absent));
     }
     let (id, wait) = (random::number().map_err(io::Error::other)?, options.wait.unwrap_or_default());
-    let trial = Trial::new(id, nodes.identity, nodes.me, &plan, reports, wait, &options.restart);
+    let restarts: Vec<String> = reports.values().flat_map(|of| &of.restarts).chain(&options.restart).cloned().collect();
+    let trial = Trial::new(id, nodes.identity, nodes.me, &plan, reports, wait, &restarts);
     let method = match trial.forecast(&standings) {
         _ if options.at_once => AT_ONCE.to_string(),
         Ok(moves) => moves + "If a healthy resource fails or the nodes lose contact, the change is undone.\n",

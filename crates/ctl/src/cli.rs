@@ -41,7 +41,7 @@ pub fn parse_ctl(words: impl IntoIterator<Item = OsString>) -> Result<CtlArgs, E
         CtlCommand::Role { role, names, force, .. } => check_role(*role, names, *force)?,
         CtlCommand::Pause { names, .. }
         | CtlCommand::Resume { names }
-        | CtlCommand::Stop { names }
+        | CtlCommand::Stop { names, .. }
         | CtlCommand::Start { names, .. }
         | CtlCommand::Status { names, .. }
         | CtlCommand::Watch { names, .. } => check_names(names)?,

@@ -142,11 +142,15 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Import(import) => crate::import::import(import),
         CtlCommand::Cluster { probe: true, .. } => probe_cluster(args),
         CtlCommand::Cluster { json, .. } => cluster::cluster(&control_in_use(args)?, *json),
-        CtlCommand::Drain { target, for_shutdown } => operate::drain(&control_in_use(args)?, target, *for_shutdown),
+        CtlCommand::Drain { target, for_shutdown, yes } => {
+            operate::drain(&control_in_use(args)?, target, *for_shutdown, *yes)
+        }
         CtlCommand::Undrain { target } => operate::undrain(&control_in_use(args)?, target),
-        CtlCommand::Stop { names } => operate::stop(&control_in_use(args)?, names),
+        CtlCommand::Stop { names, yes } => operate::stop(&control_in_use(args)?, names, *yes),
         CtlCommand::Start { names, yes } => operate::start(&control_in_use(args)?, names, *yes),
-        CtlCommand::Restart { resource, part } => operate::restart(&control_in_use(args)?, resource, part.clone()),
+        CtlCommand::Restart { resource, part, yes } => {
+            operate::restart(&control_in_use(args)?, resource, part.clone(), *yes)
+        }
         CtlCommand::Drill(drill) => crate::drill::drill(args, drill),
         CtlCommand::Watch { names, statedir } => watch(args, names, statedir.as_ref()),
         CtlCommand::History(history) => show_history(args, history),

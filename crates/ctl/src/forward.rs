@@ -12,7 +12,6 @@ use hastmon_core::wire::request::{ALL_RESOURCES, Request, Via};
 use hastmon_host::cluster::call::{CallError, checked};
 
 use crate::client::{ControlError, call, query, query_within, status};
-use crate::unlogged;
 
 /// The daemons enforce the time limits of the hooks and detect a dead node, so a command needs no real limit here.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -74,7 +73,6 @@ pub(super) fn status_on(control: &Path, node: &str, resource: &str) -> Result<Ve
 pub(super) fn switchover(control: &Path, resource: &str, to: Option<&str>) -> Result<SwitchoverReply, ControlError> {
     let request = Request::Switchover { resource: resource.to_string(), to: to.map(ToString::to_string) };
     let detail = detail_of(control, resource);
-    unlogged::warn(resource, detail.as_ref());
     let detail = detail.filter(|detail| to != Some(&detail.node));
     let Some(holder) = detail.as_ref().and_then(remote_holder) else {
         return ask(control, None, &request, SwitchoverReply::decode);

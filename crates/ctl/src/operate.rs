@@ -49,10 +49,12 @@ pub(super) fn request_as(
     ask(control, node, &Request::Operate { resources: names.to_vec(), operation, by }, PauseReply::decode)
 }
 
-pub(super) fn stop(control: &Path, names: &[String]) -> Result<u8, ControlError> {
+pub(super) fn stop(control: &Path, names: &[String], yes: bool) -> Result<u8, ControlError> {
+    if !unlogged::may_drop(control, names, |_| true, yes)? {
+        return Ok(sysexits::USAGE);
+    }
     for name in names {
         let detail = detail_of(control, name);
-        unlogged::warn(name, detail.as_ref());
         // A forced primary runs without a quorum, and so can the only in-sync copy.
         if detail.is_some_and(|detail| detail.runs_on.is_some() && detail.lacks_quorum()) {
             log::warn!(
@@ -113,28 +115,32 @@ pub(super) fn start(control: &Path, names: &[String], yes: bool) -> Result<u8, C
     show_pause_reply(&request(control, None, names, Operation::Lift(Scope::Everywhere))?)
 }
 
-pub(super) fn restart(control: &Path, name: &str, part: Option<String>) -> Result<u8, ControlError> {
+pub(super) fn restart(control: &Path, name: &str, part: Option<String>, yes: bool) -> Result<u8, ControlError> {
+    if part.is_none() && !unlogged::may_drop(control, &[name.into()], |_| true, yes)? {
+        return Ok(sysexits::USAGE);
+    }
     let operation = part.map_or(Operation::Restart, Operation::RestartPart);
     let detail = detail_of(control, name);
-    unlogged::warn(name, detail.as_ref());
     show_pause_reply(&request(control, detail.as_ref().and_then(remote_holder), &[name.into()], operation)?)
 }
 
-/// The warnings about the possible targets whose server would misread the primary's indexes.
-fn other_sorting(control: &Path, name: &str, to: Option<&str>) -> String {
-    let mut text = String::new();
-    for verdict in detail_of(control, name).iter().flat_map(|detail| &detail.standbys) {
-        for (cause, why) in &verdict.causes {
-            if *cause == Cause::Sorting && to.is_none_or(|to| to == verdict.node) {
-                text += &(printable::line(&format!("{}: {why}", verdict.node)) + "\n");
-            }
-        }
-    }
-    text
+/// The target and the warning about it, if its server would misread the primary's indexes. Without `to`, that is the only
+/// standby.
+fn other_sorting(control: &Path, name: &str, to: Option<&str>) -> Option<(String, String)> {
+    let mut targets = detail_of(control, name)?.standbys;
+    targets.retain(|verdict| to.is_none_or(|to| to == verdict.node));
+    let [target] = targets.as_slice() else { return None };
+    let (_, why) = target.causes.iter().find(|(cause, _)| *cause == Cause::Sorting)?;
+    Some((target.node.clone(), printable::line(&format!("{}: {why}", target.node)) + "\n"))
 }
 
 pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>, yes: bool) -> Result<u8, ControlError> {
-    let warning = other_sorting(control, name, to);
+    if !unlogged::may_drop(control, &[name.into()], |_| true, yes)? {
+        return Ok(sysexits::USAGE);
+    }
+    // Such a node takes over only if the request names it.
+    let (named, warning) = other_sorting(control, name, to).unzip();
+    let (to, warning) = (named.as_deref().or(to), warning.unwrap_or_default());
     if yes {
         eprint!("{warning}");
     } else if !warning.is_empty() && !confirm(&warning, "you will rebuild the indexes", &format!("move {name}"))? {
@@ -182,8 +188,12 @@ fn resources_of(view: ClusterView, node: &str) -> Result<Vec<String>, ControlErr
 }
 
 /// With `for_shutdown`, the command succeeds only if the host can be switched off.
-pub(super) fn drain(control: &Path, node: &str, for_shutdown: bool) -> Result<u8, ControlError> {
-    let code = run(control, Drain::new(node, resources_of(cluster::fetch(control)?, node)?));
+pub(super) fn drain(control: &Path, node: &str, for_shutdown: bool, yes: bool) -> Result<u8, ControlError> {
+    let names = resources_of(cluster::fetch(control)?, node)?;
+    if !unlogged::may_drop(control, &names, |detail| holder(detail) == Some(node), yes)? {
+        return Ok(sysexits::USAGE);
+    }
+    let code = run(control, Drain::new(node, names));
     if code != sysexits::OK {
         return Ok(code);
     }

@@ -193,6 +193,14 @@ fn check_cluster(detail: &StatusDetail, task: Maintenance, wanted: &PostgresqlAr
         Err("this node reaches no quorum: bring back or replace the missing nodes first".into())
     } else if let Err(why) = check_primaries(detail, wanted) {
         Err(why)
+    } else if detail.reachable < Some(detail.needed) && !Facts::new(detail, &wanted.host_is_off).is_taken_over {
+        // The task ends the lease, which alone keeps the database running.
+        let missing = detail.missing_nodes();
+        Err(format!(
+            "{name} could not start again without {}. Bring that back, or switch it off and add: --host-is-off {}",
+            missing.join(" or "),
+            missing.join(" --host-is-off ")
+        ))
     } else if task == Maintenance::Restore && facts.place == Place::Elsewhere {
         Err(format!("run this on the primary of {name}, or first: hastmonctl stop {name}"))
     } else if task != Maintenance::Restore && facts.place != Place::Here {

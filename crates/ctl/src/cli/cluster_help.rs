@@ -34,7 +34,7 @@ On the last of two hosts, it interrupts nothing. That host then starts alone
 after a reboot, and the other can be removed.
 Exit code 1 if a resource does not run here, 64 if it is not confirmed.";
 
-pub(super) const DRAIN_USAGE: &str = "hastmonctl drain [-d] [-c config] [-n node] [--for-shutdown] NODE";
+pub(super) const DRAIN_USAGE: &str = "hastmonctl drain [-dy] [-c config] [-n node] [--for-shutdown] NODE";
 
 pub(super) const DRAIN_HELP: &str = "\
 Moves every resource off NODE, one at a time, and keeps resources off it through
@@ -72,7 +72,7 @@ pub(super) const UNDRAIN_USAGE: &str = "hastmonctl undrain [-d] [-c config] [-n 
 pub(super) const UNDRAIN_HELP: &str = "\
 Lets NODE run resources again. Nothing moves back, unless failback is on.";
 
-pub(super) const STOP_USAGE: &str = "hastmonctl stop [-d] [-c config] [-n node] all|name...";
+pub(super) const STOP_USAGE: &str = "hastmonctl stop [-dy] [-c config] [-n node] all|name...";
 
 pub(super) const STOP_HELP: &str = "\
 Stops resources wherever they run, and keeps them down through restarts and
@@ -103,7 +103,7 @@ or drained: files that were changed there during the stop would be set aside.
 
 Exit code 1 if a resource is not running, 64 if it is not confirmed.";
 
-pub(super) const RESTART_USAGE: &str = "hastmonctl restart [-d] [-c config] [-n node] RESOURCE [PART]";
+pub(super) const RESTART_USAGE: &str = "hastmonctl restart [-dy] [-c config] [-n node] RESOURCE [PART]";
 
 pub(super) const RESTART_HELP: &str = "\
 Stops the resource and starts it again on the same node. Run it on any node. If

@@ -55,7 +55,7 @@ pub enum CtlCommand {
     /// Hand a resource to another node
     #[command(after_help = help::SWITCHOVER_HELP, override_usage = help::SWITCHOVER_USAGE)]
     Switchover {
-        /// Do not ask if the target sorts differently
+        /// Do not ask about unlogged tables or sorting
         #[arg(short, long)]
         yes: bool,
         /// The resource
@@ -100,6 +100,9 @@ pub enum CtlCommand {
     /// Move all resources off a node and keep them off
     #[command(after_help = cluster_help::DRAIN_HELP, override_usage = cluster_help::DRAIN_USAGE)]
     Drain {
+        /// Do not ask about unlogged tables
+        #[arg(short, long)]
+        yes: bool,
         /// The node
         #[arg(value_name = "NODE")]
         target: String,
@@ -117,6 +120,9 @@ pub enum CtlCommand {
     /// Keep resources down in the whole cluster
     #[command(after_help = cluster_help::STOP_HELP, override_usage = cluster_help::STOP_USAGE)]
     Stop {
+        /// Do not ask about unlogged tables
+        #[arg(short, long)]
+        yes: bool,
         /// Resources, or "all"
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -134,6 +140,9 @@ pub enum CtlCommand {
     /// Restart a resource where it runs
     #[command(after_help = cluster_help::RESTART_HELP, override_usage = cluster_help::RESTART_USAGE)]
     Restart {
+        /// Do not ask about unlogged tables
+        #[arg(short, long)]
+        yes: bool,
         /// The resource
         resource: String,
         /// Only this part: its number, or a word of its line

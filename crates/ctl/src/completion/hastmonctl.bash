@@ -35,11 +35,11 @@ _hastmonctl() {
             case $command in
             '') choice+=' -V --version' ;;
             role) choice+=' --force -y --yes' ;;
-            takeover|start|switchover) choice+=' -y --yes' ;;
+            takeover|start|stop|restart|switchover) choice+=' -y --yes' ;;
             alert) choice+=' --test' ;;
             cluster) choice+=' --json --probe' ;;
             explain) choice+=' --verbose --json' ;;
-            drain) choice+=' --for-shutdown' ;;
+            drain) choice+=' --for-shutdown -y --yes' ;;
             pause) choice+=' --for' ;;
             status) choice+=' --json --probe' ;;
             watch|report) choice+=' -s --statedir' ;;

@@ -13,7 +13,7 @@ complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -s V -l ve
 complete -c hastmonctl -n "not __fish_seen_subcommand_from $commands" -a "$commands"
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -a 'init primary secondary standby watchdog witness'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role' -l force -d 'Do not wait for votes'
-complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica postgresql drill apply takeover start switchover setup detach' -s y -l yes -d 'Do not ask'
+complete -c hastmonctl -n '__fish_seen_subcommand_from role test-exec replica postgresql drill apply takeover start stop restart drain switchover setup detach' -s y -l yes -d 'Do not ask'
 complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start help' -a all
 complete -c hastmonctl -n '__fish_seen_subcommand_from role status watch pause resume stop start switchover takeover drill restart is-primary detach explain history test-exec replica postgresql in-sync' -a '(hastmonctl complete-names resources 2>/dev/null)'
 complete -c hastmonctl -n '__fish_seen_subcommand_from switchover drill drain undrain replica in-sync' -a '(hastmonctl complete-names nodes 2>/dev/null)'

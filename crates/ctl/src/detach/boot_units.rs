@@ -38,7 +38,13 @@ pub(super) fn install<'a>(resource: &str, parts: &[(&'a Part, Named)]) -> Result
             let names = names.unwrap_or_default().iter().filter(|name| name.ends_with(".service"));
             names.cloned().collect::<Vec<_>>().join(" ")
         };
-        let (after, mut before) = (services(names.get(..at)), services(names.get(at + 1..)));
+        let (mut after, mut before) = (services(names.get(..at)), services(names.get(at + 1..)));
+        if part.is_address()
+            && let Some(server) = parts.iter().find_map(|(_, named)| named.part.listening_unit())
+        {
+            // The earlier parts may wait for that server, so an order with them could be a cycle.
+            (after, before) = (String::new(), format!("{before} {server}"));
+        }
         // A service must not write to an empty mount point.
         let is_storage = matches!(part, Part::Filesystem { .. }) || part.drbd().is_some();
         if is_storage {

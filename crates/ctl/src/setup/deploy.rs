@@ -340,7 +340,8 @@ fn carry_out(
 fn give_up(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) -> String {
     if !plan::can_undo_started(hosts) {
         return format!(
-            "{BROKEN}hastmon keeps trying. Correct the cause above, and run hastmonctl apply if you change the file."
+            "{BROKEN}Its data may have changed on any host, so hastmon keeps it and keeps trying. Correct the cause above, \
+             and run hastmonctl apply if you change the file. To run it without hastmon again: hastmonctl detach RESOURCE"
         );
     }
     let (mut text, has_withdrawn) = undo(hosts, logins, files, reached);
