@@ -16,7 +16,7 @@
 //! | `command`, `status`, `terminal`, `picture` | running commands, and reading what they print |
 //! | `peer`, `recorded` | an independent implementation of protocol 0, and the traffic of legacy nodes |
 //! | `cloud`, `webhook` | mocks of providers, and a receiver of alerts |
-//! | `guide`, `tls_recipe` | the examples of a guide, and those of docs/encryption.md |
+//! | `guide` | the examples of a guide |
 
 #![cfg(target_os = "linux")]
 #![expect(
@@ -47,7 +47,6 @@ pub mod slow_starts;
 pub mod status;
 pub mod terminal;
 pub mod time;
-pub mod tls_recipe;
 pub mod waiting;
 pub mod web;
 pub mod webhook;

@@ -319,6 +319,14 @@ impl Machine {
         self.hosts.silence(self.name);
     }
 
+    /// Keeps this host's database servers from receiving what their primaries send. The daemons still hear each other.
+    pub fn block_replication(&self) {
+        self.shell(
+            "ports=$(grep -ohE ':[0-9]+' /var/lib/hastmon/replica-*/tunnel-ports | tr -d :); [ -n \"$ports\" ]
+             for port in $ports; do iptables -w -I INPUT -i lo -p tcp --sport $port -j DROP; done",
+        );
+    }
+
     /// Returns false, with a notice, if this machine cannot cause the shortage.
     pub fn starve(&self, shortage: Shortage) -> bool {
         let is_possible = match shortage {

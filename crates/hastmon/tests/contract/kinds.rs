@@ -57,7 +57,7 @@ pub(crate) const POSTGRESQL: Kind = Kind {
     delete: "psql -h /run/postgresql -U postgres -c \"DELETE FROM written WHERE id = $0\"",
     serve_alone: "psql -h /run/postgresql -U postgres -v ON_ERROR_STOP=1 \
         -c 'SELECT CASE WHEN pg_is_in_recovery() THEN pg_promote() END' \
-        -c 'SET synchronous_commit = local' -c 'ALTER ROLE postgres SET synchronous_commit = local'",
+        -c 'SET synchronous_commit = local' -c 'ALTER ROLE postgres SET synchronous_commit = off'",
     sabotages: &scripts::POSTGRESQL,
 };
 

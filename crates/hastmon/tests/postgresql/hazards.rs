@@ -1,4 +1,4 @@
-//! The commands name a standby's expiring certificate, and the unlogged rows that they are about to drop.
+//! The commands name a standby's expiring certificate, and ask before they drop unlogged rows.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn issue(db: &Cluster, node: &str, days: u32) {
 }
 
 #[test]
-fn expiring_certificate_and_unlogged_rows_are_named_but_prevent_no_move() {
+fn expiring_certificate_and_unlogged_rows_are_named_and_planned_work_asks_first() {
     let Some(db) = postgresql::create(&TWO_COPIES, "remote_apply on", "") else { return };
     issue(&db, "a", 90);
     db.shell("a", "echo 'ssl = on' >>data/postgresql.conf");
@@ -34,6 +34,11 @@ fn expiring_certificate_and_unlogged_rows_are_named_but_prevent_no_move() {
     db.await_status("a", UNLOGGED);
     let forecast = db.ctl("a", &["apply", "--dry-run", "--restart", "db"]);
     assert!(forecast.stderr.contains(UNLOGGED), "{forecast:?}");
-    let moved = db.ctl("a", &["switchover", "db", "b"]);
+    for order in ["switchover db b", "restart db", "stop db", "drain a"] {
+        let refused = db.ctl("a", &Vec::from_iter(order.split(' ')));
+        assert!(refused.code != 0 && format!("{refused:?}").contains(UNLOGGED), "{refused:?}");
+    }
+    assert_eq!(db.sql("a", "SELECT count(*) FROM cache"), ["1"]);
+    let moved = db.ctl("a", &["switchover", "--yes", "db", "b"]);
     assert!(moved.code == 0 && moved.stderr.contains(UNLOGGED), "{moved:?}");
 }

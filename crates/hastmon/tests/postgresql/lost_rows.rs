@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::postgresql::{self, THREE_COPIES, TWO_COPIES};
-use hastmon_harness::cluster::site::address;
 use hastmon_harness::cluster::{self, CONFIG, Cluster};
-use hastmon_harness::command::run;
 use hastmon_harness::process;
 use hastmon_harness::slow_starts::StalledStarts;
 use hastmon_harness::time::{assert_stays, pause, wait_for};
@@ -97,12 +95,6 @@ fn assert_standby_waits(db: &Cluster, standby: &str) {
     assert_stays(TAKEOVER_TIME, "the outdated copy is not promoted", || !db.clients.unserved(began).is_empty());
 }
 
-/// Stops replication to the standby, while the daemons still hear each other.
-fn block_replication(db: &Cluster, primary: &str, standby: &str) {
-    let rule = format!("-w -I INPUT -s {} -p tcp --sport 5432 -j DROP", address(primary));
-    assert_eq!(run(db.site.hosts.command(standby, "iptables").args(rule.split(' '))).code, 0);
-}
-
 fn isolation(db: &Cluster, primary: &str, _: &str) {
     let backends = process::tree(db.postmaster(primary));
     db.site.hosts.isolate(primary);
@@ -172,7 +164,7 @@ fn all_off_and_on(db: &Cluster, primary: &str, standby: &str) {
 /// The switchover may be refused or may wait, but must lose nothing. The second one comes after commits without the
 /// standby.
 fn switchover_to_lagging(db: &Cluster, primary: &str, standby: &str) {
-    block_replication(db, primary, standby);
+    db.host(standby).block_replication();
     for _ in 0..2 {
         db.ctl(primary, &["switchover", "db", standby]);
         db.await_write(|_| true);
@@ -198,7 +190,7 @@ mod slow {
     fn checker_finds_lost_rows_with_asynchronous_replication() {
         let Some(db) = postgresql::start(&TWO_COPIES, "", "replication async") else { return };
         let primary = db.await_write(|_| true);
-        block_replication(&db, primary, db.standby_of(primary));
+        db.host(db.standby_of(primary)).block_replication();
         db.await_write(|_| true);
         db.switch_off(primary);
         db.await_write(|server| server != primary);

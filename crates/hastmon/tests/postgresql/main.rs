@@ -12,6 +12,7 @@
 
 mod client_hold;
 mod cost;
+mod defaults;
 mod directory;
 mod disks;
 mod documented_clients;

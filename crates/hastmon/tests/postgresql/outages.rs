@@ -165,16 +165,16 @@ mod slow {
 
         let firewall = |verb| {
             let rule =
-                format!("-w {verb} INPUT -s {} -p tcp --dport 5432 -j REJECT --reject-with tcp-reset", address("b"));
-            assert_eq!(run(db.site.hosts.command("a", "iptables").args(rule.split(' '))).code, 0);
+                format!("-w {verb} INPUT -s {} -p tcp --dport 5432 -j REJECT --reject-with tcp-reset", address("a"));
+            assert_eq!(run(db.site.hosts.command("b", "iptables").args(rule.split(' '))).code, 0);
         };
         firewall("-I");
-        let headline = "WARNING: db runs on a, without failover: b is not ready: b cannot reach the server on a";
+        let headline = "WARNING: db runs on a: b is not ready: the port of its server is not reachable";
         await_one_problem(
             &db,
             "a",
             headline,
-            "WARNING: 1 of 1 resource runs; db: b is not ready: b cannot reach the server",
+            "WARNING: 1 of 1 resource runs; db: b is not ready: a cannot reach the server",
         );
         firewall("-D");
         db.settle();

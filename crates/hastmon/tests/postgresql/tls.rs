@@ -1,27 +1,25 @@
-//! Runs the recipe of docs/encryption.md under load. Only its paths are replaced.
+//! The administrator's own TLS for replication, turned on under load.
 
-use hastmon_harness::cluster::DATA;
-use hastmon_harness::cluster::machine::{CONFIG_DIRECTORY, DATABASE_HOME, Machine, postgresql_bin};
+use hastmon_harness::cluster::CONFIG;
+use hastmon_harness::cluster::machine::{DATABASE_HOME, Machine};
 use hastmon_harness::cluster::postgresql::{self, TWO_COPIES};
-use hastmon_harness::tls_recipe;
+use hastmon_testing::certificate::issue;
 
 mod slow {
     use super::*;
 
     #[test]
-    fn tls_recipe_loses_no_row_and_survives_a_failover() {
+    fn own_tls_loses_no_row_and_survives_a_failover() {
         let Some(db) = postgresql::start(&TWO_COPIES, "remote_apply on", "") else { return };
-        let data = format!("{DATA} bin={}", postgresql_bin().display());
-        for (node, command) in tls_recipe::steps("PostgreSQL") {
-            if let Some(arguments) = command.strip_prefix("hastmonctl ") {
-                let output = db.ctl(&node, &arguments.split(' ').collect::<Vec<_>>());
-                assert_eq!(output.code, 0, "{output:?}");
-            } else {
-                let command = command.replace("/var/lib/postgresql/15/main", &data);
-                db.host(&node).shell(
-                    &command.replace("/etc/postgresql", DATABASE_HOME).replace("/etc/hastmon", CONFIG_DIRECTORY),
-                );
-            }
+        db.data_nodes().for_each(|node| _ = db.shell(node, &format!("{}; chown postgres tls.*", issue("tls", 90))));
+        let settings = format!(
+            "pg_setting ssl on\npg_setting ssl_cert_file {DATABASE_HOME}/tls.crt
+             pg_setting ssl_key_file {DATABASE_HOME}/tls.key\npostgresql "
+        );
+        for (old, new) in [("postgresql /", format!("{settings}/")), (" bin=", " sslmode=require bin=".to_owned())] {
+            db.host("a").save(CONFIG, &db.host("a").read(CONFIG).replace(old, &new));
+            let output = db.ctl("a", &["apply", "--yes"]);
+            assert_eq!(output.code, 0, "{output:?}");
         }
         db.site.nodes().for_each(Machine::sync);
         let old = db.settle();

@@ -6,6 +6,7 @@
 #![cfg(target_os = "linux")]
 
 mod directory;
+mod exposure;
 mod failing_start;
 mod left_behind;
 mod mariadb;

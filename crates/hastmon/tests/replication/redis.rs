@@ -13,6 +13,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use hastmon_harness::cluster::Cluster;
+use hastmon_harness::cluster::machine::Machine;
 use hastmon_harness::cluster::redis::resource::{
     self, NAME, boot, configure, copy, helper, log, metrics, nodes, order, other, power_off, replace_daemon, start,
     start_all, stop, wait_in_sync, worker,
@@ -54,7 +55,7 @@ fn wait_detail(cluster: &Cluster, node: &str, text: &str) {
 
 /// Cuts a primary off, after it has accepted the key `unreplicated` that no replica receives.
 fn isolate_with_a_write(cluster: &Cluster, primary: &str) {
-    cluster.site.machine(primary).shell("iptables -w -I OUTPUT -o eth0 -p tcp --sport 6379 -j DROP");
+    cluster.site.nodes().filter(|node| node.name != primary).for_each(Machine::block_replication);
     assert!(call(cluster, primary, "INCR unreplicated").contains(":1"));
     cluster.site.hosts.isolate(primary);
 }
@@ -121,7 +122,7 @@ fn writes_continue_if_the_worker_dies_while_its_stop_delays_them() {
 fn switchover_to_a_replica_that_receives_nothing_loses_nothing() {
     let Some(cluster) = &redis::create(PAIR, "", LEASE) else { return };
     let (primary, writer) = start_with_writer(cluster);
-    cluster.site.machine(other(cluster, primary)).shell("iptables -w -I INPUT -i eth0 -p tcp --sport 6379 -j DROP");
+    cluster.site.machine(other(cluster, primary)).block_replication();
     writer.wait_writes(primary);
     assert_ne!(cluster.ctl(primary, &["switchover", NAME]).code, 0);
     writer.wait_writes(primary);
@@ -317,8 +318,6 @@ fn faulty_server_configuration_is_reported_without_its_password() {
     wait_for("the copy has failed", || copy(cluster, "a", "a")["state"] == "failed");
     let shown = order(cluster, "a", &["status"]) + &log(cluster, "a");
     assert!(shown.contains("wrong number of arguments") && !shown.contains("S3cret"), "{shown}");
-    let checked = cluster.ctl("a", &["check"]).stdout;
-    assert!(checked.contains("loopback"), "{checked}");
     assert!(cluster.ctl("a", &["test-exec", "--yes", NAME]).stderr.contains("drill"));
     let valid = cluster.site.machine("a").read(redis::CONFIG).replace(" words", "");
     edit_config(cluster, "a", |_| format!("{valid}\nlogfile start.log\nbind 203.0.113.99\n"));

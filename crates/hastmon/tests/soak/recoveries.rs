@@ -82,7 +82,7 @@ pub(crate) const RECOVERIES: &[Recovery] = &[
     Recovery { name: "both-sides", suits: has_one_database, play: advice::write_on_both_sides },
     Recovery {
         name: "missed-restore",
-        suits: |run| run.has("db") && !run.is_pair() && has_one_database(run),
+        suits: |run| run.has("db") && has_one_database(run),
         play: advice::restore_without_the_standby,
     },
     Recovery { name: "restored-standby", suits: has_one_database, play: advice::restore_the_standby },

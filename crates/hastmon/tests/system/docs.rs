@@ -26,11 +26,10 @@ use hastmon_harness::time::{WAIT_TIMEOUT, now_ns, pause};
 const TESTED_PAGES: [&str; 3] = ["docs/install.md", "docs/operating.md", "docs/upgrade.md"];
 
 /// The pages that need systemd, a real power loss, a database or Patroni. Other tests run their commands.
-const TUTORIAL_PAGES: [&str; 16] = [
+const TUTORIAL_PAGES: [&str; 15] = [
     "docs/machine.md",
     "docs/second-site.md",
     "docs/upgrade-os.md",
-    "docs/encryption.md",
     "docs/recovery.md",
     "docs/drbd.md",
     "docs/mariadb.md",

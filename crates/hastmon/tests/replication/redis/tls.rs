@@ -1,32 +1,28 @@
 //! Redis with TLS.
 
 mod slow {
-    use hastmon_harness::cluster::machine::shell;
     use hastmon_harness::cluster::redis::{PASSWORD, SERVER_UID};
-    use hastmon_harness::tls_recipe;
 
     use super::super::*;
 
-    /// Runs the recipe of docs/encryption.md. Only its paths, the user, the resource's name and scp are replaced.
     #[test]
-    fn tls_recipe_keeps_the_keys_and_survives_a_failover() {
+    fn own_tls_keeps_the_keys_and_survives_a_failover() {
         let Some(cluster) = &redis::create(PAIR, "", LEASE) else { return };
         cluster.edit_config(|config| format!("remote_apply on\n{config}"));
         start_all(cluster);
         call(cluster, wait_in_sync(cluster), "SET note kept");
-        let directory = |node: &str| cluster.site.machine(node).path(DATA).display().to_string();
-        for (node, command) in tls_recipe::steps("Redis") {
-            if let Some(files) = command.strip_prefix("scp ") {
-                let files = files.replace("192.0.2.2:/etc/redis", &directory("b"));
-                shell(&format!("cp {}", files.replace("/etc/redis", &directory(&node))));
-                continue;
+        let first = cluster.site.machine("a");
+        first.shell(&format!("cd {DATA}; {}", hastmon_testing::certificate::issue("tls", 90)));
+        for node in cluster.site.nodes() {
+            for file in ["crt", "key"].map(|kind| format!("{DATA}/tls.{kind}")) {
+                node.save(&file, &first.read(&file));
+                node.shell(&format!("chown {SERVER_UID} {file}"));
             }
-            let command = command
-                .replace("hastmonctl ", &format!("hastmonctl -c {} ", hastmon_harness::cluster::CONFIG))
-                .replace("--restart cache", &format!("--restart {NAME}"))
-                .replace("chown redis", &format!("chown {SERVER_UID}"))
-                .replace("/etc/redis", DATA);
-            cluster.site.machine(&node).shell(&command);
+        }
+        let files = "tls-port 6380\ntls-cert-file tls.crt\ntls-key-file tls.key\ntls-ca-cert-file tls.crt";
+        for lines in [files, "tls-replication yes", "port 0"] {
+            ["a", "b"].iter().for_each(|node| _ = edit_config(cluster, node, |config| format!("{config}{lines}\n")));
+            order(cluster, "a", &["apply", "--yes", "--restart"]);
         }
         let old = wait_in_sync(cluster);
         sync_and_power_off(cluster, old);

@@ -177,7 +177,12 @@ pub(super) fn restore_without_the_standby(scene: &mut Scene, case: &mut Case) ->
     await_write_on(cluster, "db", primary)?;
     lose(cluster, case, &[standby]);
     await_write_on(cluster, "db", primary)?;
-    let command = format!("postgresql --yes restore db cp$IFS-a$IFS{backup}/.$IFS$PGDATA");
+    let mut command = format!("postgresql --yes restore db cp$IFS-a$IFS{backup}/.$IFS$PGDATA");
+    if cluster.settings.is_pair() {
+        assert_eq!(cluster.order(primary.name, &command), Some(1), "the database could not start again");
+        await_write_on(cluster, "db", primary)?;
+        command += &format!(" --host-is-off {}", standby.name);
+    }
     let is_idle = scene.random.below(2) == 0;
     cluster.clients.brake.during(|| {
         succeed(cluster, primary.name, &command)?;

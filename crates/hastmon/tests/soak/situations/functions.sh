@@ -18,6 +18,10 @@ says() { # PATTERN ARGUMENT...
 ok() { says '^OK' cluster; }
 warns() { says "^(WARNING|CRITICAL).*($1)" cluster; }
 has_address() { ip -o address | grep -q " $shop/"; }
+block_replication() {
+    grep -oE ':[0-9]+' /var/lib/hastmon/replica-shop/tunnel-ports | tr -d : |
+        xargs -I PORT iptables -I INPUT -i lo -p tcp --sport PORT -j DROP
+}
 is_alone() { warns "$(hostname) has the only in-sync copy"; }
 # The only copy needs its quorum until the next renewal has pinned the votes.
 has_pinned_vote() { grep -x 'only_copy yes' /var/lib/hastmon/vote.shop; }
