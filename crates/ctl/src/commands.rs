@@ -109,13 +109,7 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Status { names, json, .. } => show_resources(args, names, *json),
         CtlCommand::Explain { resource, verbose, json } => explain(&control_in_use(args)?, resource, *verbose, *json),
         CtlCommand::Report { statedir } => crate::report::report(args, statedir.as_deref()),
-        CtlCommand::Check { run, json } => {
-            let (config, mut checked) =
-                crate::check::check(&ConfigSource::new(&args.common)?, args.control.as_deref(), *run)?;
-            checked.add_cluster_findings(args.control.as_deref().unwrap_or(config.control.as_ref()));
-            print(&if *json { checked.json() } else { checked.text() })?;
-            Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
-        }
+        CtlCommand::Check { run, json } => check(args, *run, *json),
         CtlCommand::Replica(wanted) => replication::replica(args, wanted),
         CtlCommand::Postgresql(wanted) => crate::postgresql::postgresql(args, wanted),
         CtlCommand::IsPrimary { resource } => crate::is_primary::is_primary(args, resource),
@@ -167,6 +161,13 @@ fn run(args: &CtlArgs) -> Result<u8, ControlError> {
         CtlCommand::Reload { dry_run: true } => crate::apply::preview_reload(args),
         CtlCommand::Apply(options) => crate::apply::apply(args, options),
     }
+}
+
+fn check(args: &CtlArgs, run: bool, json: bool) -> Result<u8, ControlError> {
+    let (config, mut checked) = crate::check::check(&ConfigSource::new(&args.common)?, args.control.as_deref(), run)?;
+    checked.add_cluster_findings(args.control.as_deref().unwrap_or(config.control.as_ref()));
+    print(&if json { checked.json() } else { checked.text() })?;
+    Ok(if checked.has_errors() { sysexits::CONFIG } else { sysexits::OK })
 }
 
 fn shorten_file(args: &CtlArgs, output: Option<&Path>) -> Result<u8, ControlError> {

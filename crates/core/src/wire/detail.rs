@@ -683,6 +683,11 @@ mod tests {
         fields.prop_map(|(node, address, lost_for, why)| LostPath { node, address, lost_for, why })
     }
 
+    fn paused() -> impl Strategy<Value = PauseDetails> {
+        let fields = (text(), any::<u64>(), option::of(span()));
+        fields.prop_map(|(by, since_unix_s, left)| PauseDetails { by, since_unix_s, left })
+    }
+
     fn detail() -> impl Strategy<Value = StatusDetail> {
         let lease = (any::<u64>(), any::<bool>(), option::of(span()), option::of((text(), span())));
         let counts = (option::of(any::<u32>()), option::of(any::<u32>()), any::<u32>(), any::<u32>());
@@ -697,9 +702,7 @@ mod tests {
             reset,
             option::of(any::<u32>()),
         );
-        let paused = (text(), any::<u64>(), option::of(span()));
-        let paused = paused.prop_map(|(by, since_unix_s, left)| PauseDetails { by, since_unix_s, left });
-        let pause = (option::of((text(), paused)), option::of((text(), any::<u32>())), any::<bool>(), any::<bool>());
+        let pause = (option::of((text(), paused())), option::of((text(), any::<u32>())), any::<bool>(), any::<bool>());
         (lease, counts, texts, lists, pause, health).prop_map(|(lease, counts, texts, lists, pause, health)| {
             StatusDetail {
                 may_fail: health.0,

@@ -107,8 +107,7 @@ fn container_whose_engine_fails_is_killed_through_its_control_group() {
     let Some(group) =
         root.map(|root| root.join(format!("docker-{id}.scope"))).filter(|it| std::fs::create_dir(it).is_ok())
     else {
-        // The quick tier must pass without root.
-        return eprintln!("not tested: no control group can be created");
+        return hastmon_testing::skip("no control group can be created");
     };
     let mut process = std::process::Command::new("sleep").arg("60").spawn().unwrap();
     std::fs::write(group.join("cgroup.procs"), process.id().to_string()).unwrap();
