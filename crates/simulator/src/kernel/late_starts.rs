@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use hastmon_core::config::Program;
 use hastmon_core::worker::CutOff;
 
 use crate::event_queue::Time;
@@ -37,10 +38,13 @@ impl Kernel {
         delay
     }
 
-    /// A worker or a daemon signals a built-in server itself, which needs no new program.
+    /// A worker or a daemon signals a built-in server itself, which needs no new program. A script may have handed
+    /// its service to a service manager, so only its hook counts.
     pub(crate) fn cut_off(&mut self, site: Site, how: CutOff) {
+        let mut resources = self.host(site.0).config.resources.iter();
+        let is_script = resources.any(|it| it.name == site.1.name() && matches!(it.exec, Program::Script(_)));
         // Where programs start promptly, the hook must end the server in time without this help.
-        if how == CutOff::Everything && !self.late_starts.is_empty() {
+        if how == CutOff::Everything && !is_script && !self.late_starts.is_empty() {
             self.set_runs(site, false, "cut off");
         }
     }
