@@ -20,6 +20,7 @@ use crate::ipc::{self, BlockingChannel};
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) peer: String,
+    #[serde(default)]
     pub(crate) is_tunnel: bool,
 }
 
@@ -31,6 +32,7 @@ pub(crate) type Outcome = Result<StreamKey, String>;
 pub(crate) struct Incoming {
     pub(crate) peer: String,
     pub(crate) key: StreamKey,
+    #[serde(default)]
     pub(crate) is_tunnel: bool,
 }
 

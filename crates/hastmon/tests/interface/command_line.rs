@@ -124,7 +124,7 @@ fn every_command_that_asks_takes_y() {
             count += 1;
         }
     }
-    assert_eq!(count, 11);
+    assert_eq!(count, 14);
 }
 
 #[test]

@@ -159,7 +159,10 @@ fn replica_without_its_daemon_does_not_follow_a_server_started_by_hand() {
     power_off(cluster, primary);
     boot(cluster, primary);
     redis::start_by_hand(cluster, primary, &[]);
-    wait_for("the replica has tried to connect", || call(cluster, primary, "ACL LOG").contains("hastmon-replica"));
+    // The replica tries once a second, and finds no tunnel.
+    let unlinked = || info(cluster, replica, "master_link_down_since_seconds").parse::<u64>().unwrap();
+    let at_start = unlinked();
+    wait_for("the replica has tried to connect", || unlinked() >= at_start + 3);
     assert_stored(&writes, &numbers(cluster, replica));
 }
 

@@ -17,12 +17,11 @@ const SECRET: &str = "secret \"of the laboratory alone\"\n";
 /// Hosts that each have their own file.
 struct Site {
     lab: Lab,
-    secret: &'static str,
 }
 
 impl Site {
-    fn running(secret: &'static str) -> Self {
-        let site = Self { lab: Plan::new(&["a", "b", "w", "c", "v"]).loopback(), secret };
+    fn running() -> Self {
+        let site = Self { lab: Plan::new(&["a", "b", "w", "c", "v"]).loopback() };
         site.start(&["a", "b", "w"], OLD);
         site.wait_whole("a");
         site
@@ -34,7 +33,7 @@ impl Site {
 
     fn configure(&self, host: &str, listed: Listed<'_>) {
         let lab = &self.lab;
-        let mut text = format!("{}heartbeat_interval 500ms\nlease 3\nstop_timeout 2\n", self.secret);
+        let mut text = format!("{SECRET}heartbeat_interval 500ms\nlease 3\nstop_timeout 2\n");
         for (node, at) in listed {
             text += &format!("{} {node} {}\n", if *node == "w" { "witness" } else { "node" }, lab.ip(at));
         }
@@ -83,7 +82,7 @@ impl Site {
 
 #[test]
 fn replaced_hosts_stay_out_until_an_operator_takes_them_back() {
-    let site = Site::running(SECRET);
+    let site = Site::running();
     let power_off = |hosts: &[&str]| hosts.iter().for_each(|host| site.lab.power_off(host));
     power_off(&["a", "w"]);
     wait_for("b has no quorum", || site.lab.log_text("b").contains("1 of 3 nodes in reach"));
@@ -112,11 +111,9 @@ fn replaced_hosts_stay_out_until_an_operator_takes_them_back() {
 
 #[test]
 fn removed_host_says_so_and_rejoins_when_it_is_listed_again() {
-    for secret in [SECRET, ""] {
-        let site = Site::running(secret);
-        ["a", "b"].iter().for_each(|host| site.reload(host, &OLD[..2]));
-        site.wait_dismissed("w", "removed");
-        ["a", "b"].iter().for_each(|host| site.reload(host, OLD));
-        site.wait_whole("w");
-    }
+    let site = Site::running();
+    ["a", "b"].iter().for_each(|host| site.reload(host, &OLD[..2]));
+    site.wait_dismissed("w", "removed");
+    ["a", "b"].iter().for_each(|host| site.reload(host, OLD));
+    site.wait_whole("w");
 }

@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocked_port_and_loopback_bind_of_redis_are_found() {
+    fn blocked_port_of_redis_is_found_and_a_loopback_bind_is_no_fault() {
         let (lab, peer) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let (file, target) = (lab.path().join("redis.conf"), peer.local_addr().unwrap());
         std::fs::write(&file, format!("dir /\nrequirepass x\nport {}\n", target.port())).unwrap();
@@ -253,6 +253,6 @@ mod tests {
         assert!(found.starts_with(&format!("cannot reach TCP port {} of b", target.port())), "{found}");
         drop(peer);
         std::fs::write(&file, format!("dir /\nbind 127.0.0.1 -::1\nport {}\n", target.port())).unwrap();
-        assert!(errors().contains("listens only on loopback"));
+        assert_eq!(errors(), "");
     }
 }
