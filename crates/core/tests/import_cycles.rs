@@ -117,7 +117,9 @@ fn find_cycle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>>
 #[test]
 fn no_import_cycles_between_files() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    for name in ["config", "core", "ctl", "daemon", "host", "parts", "probes", "replica", "simulator", "sys"] {
+    for name in
+        ["config", "core", "ctl", "daemon", "directory", "host", "parts", "probes", "replica", "simulator", "sys"]
+    {
         let (root, mut all) = (crates.join(name).join("src"), Modules::new());
         modules(&root, &root, &mut all);
         assert!(all.contains_key(""), "{name}: the root module was not found");
@@ -150,7 +152,7 @@ fn modules_of_the_core_form_layers() {
 
 #[test]
 fn no_replicated_part_imports_another() {
-    const REPLICATED: [&str; 6] = ["directory", "drbd", "mariadb", "postgresql", "redis", "replicated_script"];
+    const REPLICATED: [&str; 5] = ["drbd", "mariadb", "postgresql", "redis", "replicated_script"];
     let (root, mut all) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../parts/src"), Modules::new());
     modules(&root, &root, &mut all);
     assert!(REPLICATED.iter().all(|part| all.contains_key(*part)));

@@ -10,7 +10,6 @@ use hastmon_config::{self as config, ReplicatedKind};
 
 pub mod address;
 pub mod compose;
-pub mod directory;
 pub mod drbd;
 pub mod exec;
 pub mod filesystem;
@@ -26,22 +25,23 @@ pub mod unit;
 
 pub use hastmon_sys::program::PARTS_VARIABLE;
 pub use shared::audit::not_listening;
-#[cfg(target_os = "linux")]
-pub use shared::pidfile;
+pub use shared::kept::bound;
 pub use shared::{
-    channel, detached, disk, ending, footprint, journal, listening, lockout, pgbouncer, plugin, replica, script_group,
-    sequence, volume, watch,
+    backoff, channel, detached, disk, ending, exclude, footprint, job, journal, listening, lockout, names, pgbouncer,
+    plugin, replica, script_group, sequence, volume, watch,
 };
+#[cfg(target_os = "linux")]
+pub use shared::{packages, pidfile};
 
-/// The implementation of a built-in replicated part; `None` for any other part.
+/// The implementation of a database or a DRBD disk; `None` for any other part.
 #[must_use]
-pub fn plugin_of(part: &config::Part) -> Option<Box<dyn plugin::Plugin + '_>> {
+pub fn store_plugin(part: &config::Part) -> Option<Box<dyn plugin::Plugin + '_>> {
     let config::Part::Replicated { kind, path, options } = part else { return None };
     Some(match kind {
         ReplicatedKind::Postgresql => Box::new(postgresql::PostgresqlPlugin { path, options }),
         ReplicatedKind::Mariadb => Box::new(mariadb::MariadbPlugin { path, options }),
         ReplicatedKind::Redis => Box::new(redis::RedisPlugin { path, options }),
-        ReplicatedKind::Directory => Box::new(directory::DirectoryPlugin { path, options }),
+        ReplicatedKind::Directory => return None,
         ReplicatedKind::Drbd => Box::new(drbd::DrbdPlugin { path, options }),
     })
 }

@@ -19,7 +19,7 @@ impl Marker {
     }
 
     /// A marker for another purpose, which `key` names.
-    pub(crate) fn with_key(resource: &str, node: &str, key: &str) -> Self {
+    pub fn with_key(resource: &str, node: &str, key: &str) -> Self {
         Self(Journal::new(resource, node, key))
     }
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 /// A deployment removes only the directory that `mktemp` has just made for its package.
 const APPROVED: [&str; 6] = [
     "parts/src/shared/kept.rs",
-    "parts/src/directory/engine/side.rs",
-    "parts/src/directory/engine/whole.rs",
+    "directory/src/engine/side.rs",
+    "directory/src/engine/whole.rs",
     "parts/src/mariadb/clone.rs",
     "parts/src/postgresql/rebuild",
     "ctl/src/setup/deploy/ssh.rs",
@@ -43,7 +43,7 @@ fn find_deleters(path: PathBuf, found: &mut Vec<PathBuf>) {
 fn only_approved_files_delete_recursively() {
     let (crates, mut found) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), Vec::new());
     // The core does no I/O, but its messages name commands.
-    for name in ["ctl", "daemon", "hastmon", "host", "parts", "probes", "sys"] {
+    for name in ["ctl", "daemon", "directory", "hastmon", "host", "parts", "probes", "sys"] {
         find_deleters(crates.join(name), &mut found);
     }
     assert!(found.contains(&crates.join(APPROVED[0])), "the search is broken");

@@ -16,8 +16,8 @@
 //! | The flags `changes_addresses` and `restarts_parts` of a waiting worker, for a downgrade | `worker/protocol.rs` |
 //! | The empty field `Survey::settings` | `host/left_behind.rs` |
 //! | The details of an alert in a field of their own | `alert.rs` |
-//! | The flag `sends_moments`, the request `Put`, and `replaces` of `Restore` | `parts/directory/engine/wire.rs` |
-//! | `is_moment` in a redo record, for a downgrade | `parts/directory/engine/redo.rs` |
+//! | The flag `sends_moments`, the request `Put`, and `replaces` of `Restore` | `directory/engine/wire.rs` |
+//! | `is_moment` in a redo record, for a downgrade | `directory/engine/redo.rs` |
 //! | The flag `compares_definitions` | `parts/mariadb/link.rs` |
 //! | A unit's second drop-in as a file of its own, because its worker rewrites the first | `parts/unit/drop_in.rs` |
 

@@ -2,7 +2,7 @@
 
 use hastmon_core::config::{Config, Resource, SourceLocations};
 use hastmon_core::types::Role;
-use hastmon_parts::directory::review;
+use hastmon_directory::review;
 
 use super::{CheckReport, prefix};
 

@@ -8,8 +8,9 @@ use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_host::helper::parts;
 use hastmon_host::helper::parts::server_lines_fault;
+use hastmon_host::plugin_of;
+use hastmon_parts::lockout;
 use hastmon_parts::sequence::Named;
-use hastmon_parts::{lockout, plugin_of};
 use hastmon_sys::confinement::{self, Module};
 
 use super::{ErrorKind, Findings, files, prefix};

@@ -8,9 +8,9 @@ use hastmon_core::config::{Config, Provider, ProxyControl, Resource, Route};
 use hastmon_core::route::{Call, Reading};
 use hastmon_core::types::Role;
 use hastmon_host::config_file::OTHERS_MAY_READ;
+use hastmon_host::plugin_of;
 use hastmon_host::route::{self, local};
 use hastmon_host::script::printable;
-use hastmon_parts::plugin_of;
 
 use super::{ErrorKind, Findings};
 

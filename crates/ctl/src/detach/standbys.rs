@@ -6,9 +6,9 @@ use hastmon_core::config::{Part, Resource};
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::helper::parts::{NODE, launcher, named};
 use hastmon_host::os::sysexits;
+use hastmon_host::plugin_of;
 use hastmon_parts::detached::DetachMark;
 use hastmon_parts::plugin::SHUTDOWN_TIME;
-use hastmon_parts::plugin_of;
 use hastmon_sys::program;
 
 use crate::cli::CtlArgs;

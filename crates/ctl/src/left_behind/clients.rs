@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use hastmon_core::config::{Part, Resource, word};
-use hastmon_parts::plugin_of;
+use hastmon_host::plugin_of;
 use hastmon_sys::proc;
 use rustix::process::Pid;
 

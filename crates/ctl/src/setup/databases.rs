@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use hastmon_core::config::Part;
-use hastmon_parts::directory::first_database;
+use hastmon_directory::first_database;
 
 use crate::cli::SetupArgs;
 

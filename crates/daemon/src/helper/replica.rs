@@ -21,15 +21,15 @@ use std::time::Duration;
 
 use hastmon_core::config::directory::DirectoryOptions;
 use hastmon_core::config::{Part, Route, masked_output};
+use hastmon_directory::{self as directory, Tree};
 use hastmon_host::helper::parts;
 use hastmon_host::os::process::self_program;
 use hastmon_host::os::{clock, file, heap, sysexits, thread, title};
+use hastmon_host::plugin_of;
 use hastmon_host::route::local::possible_arrivals;
 use hastmon_parts::channel::Channel;
 use hastmon_parts::detached::DetachMark;
-use hastmon_parts::directory::{self, Tree};
 use hastmon_parts::disk::DiskWatch;
-use hastmon_parts::plugin_of;
 use hastmon_parts::replica::ReplicaSetup;
 use hastmon_parts::replicated_script::ScriptReplica;
 use hastmon_replica::{CopyState, Evidence, Goal, Refusal, Replica, Report};

@@ -29,14 +29,14 @@ use hastmon_parts::ocf::Pace;
 use hastmon_parts::process::{self, Owner};
 use hastmon_parts::script_group::ScriptGroup;
 use hastmon_parts::sequence::{self, Named};
-use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState, plugin_of};
+use hastmon_parts::{PARTS_VARIABLE, Part as _, PartState};
 use sha2::{Digest as _, Sha256};
 
 pub use self::options::has_many_addresses;
 pub use self::stopping::StopOptions;
-use crate::left_behind;
 use crate::os::{process::self_program, title};
 use crate::script::file::why_not_started;
+use crate::{left_behind, plugin_of};
 
 /// The exact title of this process, which no other process has.
 pub const TITLE: &str = "hastmon parts";

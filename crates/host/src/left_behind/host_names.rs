@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use hastmon_core::config::Part;
-use hastmon_parts::directory::copies;
+use hastmon_parts::exclude::copies;
 use hastmon_parts::footprint::{Footprint, Sign, written_files};
 
 use super::entry::Entry;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hastmon_core::config::{Part, ProcessLine};
 use hastmon_core::time::Instant;
-use hastmon_parts::directory::copies;
+use hastmon_parts::exclude::copies;
 use hastmon_parts::footprint::{Footprint, Need, Sign};
 use hastmon_sys::proc;
 use nix::unistd::{Gid, Group, Uid, User};

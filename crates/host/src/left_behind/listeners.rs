@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 
 use hastmon_core::config::Part;
-use hastmon_parts::directory::copies;
+use hastmon_parts::exclude::copies;
 use hastmon_parts::footprint::Footprint;
 
 use super::entry::Entry;

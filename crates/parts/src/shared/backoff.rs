@@ -4,19 +4,21 @@ use std::time::Duration;
 
 /// The first and the longest value of a delay.
 #[derive(Clone, Copy)]
-pub(crate) struct Backoff {
-    pub(crate) first: Duration,
-    pub(crate) max: Duration,
+pub struct Backoff {
+    /// The delay after the first failure.
+    pub first: Duration,
+    /// The longest delay.
+    pub max: Duration,
 }
 
 impl Backoff {
     /// The delay that follows `previous`, which is zero before the first one.
-    pub(crate) fn after(self, previous: Duration) -> Duration {
+    pub fn after(self, previous: Duration) -> Duration {
         previous.saturating_mul(2).max(self.first).min(self.max)
     }
 
     /// The delay once it has doubled so many times.
-    pub(crate) fn doubled(self, times: u32) -> Duration {
+    pub fn doubled(self, times: u32) -> Duration {
         self.first.saturating_mul(2_u32.saturating_pow(times)).min(self.max)
     }
 }

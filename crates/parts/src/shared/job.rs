@@ -13,11 +13,11 @@ pub(crate) fn ended() -> usize {
 }
 
 /// Work in a thread, which has the credentials of the thread that started it.
-pub(crate) struct Job<T>(Receiver<Result<T, String>>);
+pub struct Job<T>(Receiver<Result<T, String>>);
 
 impl<T: Send + 'static> Job<T> {
     /// Begins the work, or fails if no thread can be started.
-    pub(crate) fn try_start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<Self, String> {
+    pub fn try_start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<Self, String> {
         let (sender, receiver) = channel();
         // With the box, the code that starts a thread is compiled only once.
         let work: Box<dyn FnOnce() + Send> = Box::new(move || {
@@ -31,19 +31,19 @@ impl<T: Send + 'static> Job<T> {
     }
 
     /// Begins the work. If no thread can be started, the result is an error.
-    pub(crate) fn start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Self {
+    pub fn start(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Self {
         Self::try_start(work).unwrap_or_else(|_| Self(channel().1))
     }
 
     /// Removes a job that ends `within` this time from its slot, and returns its result.
-    pub(crate) fn finish(slot: &mut Option<Self>, within: Duration) -> Option<Result<T, String>> {
+    pub fn finish(slot: &mut Option<Self>, within: Duration) -> Option<Result<T, String>> {
         let result = slot.as_ref()?.result(within)?;
         *slot = None;
         Some(result)
     }
 
     /// The result, if it is ready `within` this time.
-    pub(crate) fn result(&self, within: Duration) -> Option<Result<T, String>> {
+    pub fn result(&self, within: Duration) -> Option<Result<T, String>> {
         match self.0.recv_timeout(within) {
             Ok(result) => Some(result),
             Err(RecvTimeoutError::Timeout) => None,

@@ -6,7 +6,7 @@
 //! - `about`: three lines: `redundant` or `maybe-unique`, the time in seconds since 1970, and a description
 //! - `unfinished`: exists until the copy that replaces the data works
 
-pub(crate) mod bound;
+pub mod bound;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use hastmon_config::{Part, word};
 
-use crate::directory;
+use super::exclude;
 use crate::shared::volume;
 
 /// The units that every host needs, by what it needs them for. Each name is a pattern, without the type of the unit.
@@ -65,7 +65,7 @@ fn keys_fault(part: &Part, homes: &[PathBuf]) -> Option<String> {
     let top = volume::resolve(part.data_location()?);
     let top = top.canonicalize().unwrap_or(top);
     let unasked = homes.iter().filter(|home| home.starts_with(&top) && (**home != top || *home == Path::new("/root")));
-    let keys = unasked.map(|home| home.join(KEYS)).find(|keys| keys.exists() && directory::copies(part, keys))?;
+    let keys = unasked.map(|home| home.join(KEYS)).find(|keys| keys.exists() && exclude::copies(part, keys))?;
     Some(format!(
         "{} decides who may log in, and would replace the standby's own: add exclude={KEYS}. To replicate the keys of \
          an account, exclude its home here and give that a `directory` line",

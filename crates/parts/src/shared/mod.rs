@@ -1,26 +1,27 @@
 //! The code that several parts use, or that works on all parts of a resource. Nothing here is a part.
 
 pub(crate) mod audit;
-pub(crate) mod backoff;
+pub mod backoff;
 pub mod channel;
 pub(crate) mod container;
 pub(crate) mod data_disk;
 pub mod detached;
 pub mod disk;
 pub mod ending;
+pub mod exclude;
 pub mod footprint;
 pub(crate) mod hazards;
 pub(crate) mod idle;
-pub(crate) mod job;
+pub mod job;
 pub mod journal;
 pub(crate) mod kept;
 pub mod listening;
 pub mod lockout;
 pub(crate) mod marks;
 pub(crate) mod named;
-pub(crate) mod names;
+pub mod names;
 #[cfg(target_os = "linux")]
-pub(crate) mod packages;
+pub mod packages;
 pub mod pgbouncer;
 #[cfg(target_os = "linux")]
 pub mod pidfile;

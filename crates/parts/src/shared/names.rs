@@ -21,7 +21,7 @@ pub(crate) fn resource_directory(run: &Path, resource: &str) -> PathBuf {
 }
 
 /// Like [`file_name`], but a name that would be too long ends in its hash. No other name contains `==`.
-pub(crate) fn resource_file_name(resource: &str) -> String {
+pub fn resource_file_name(resource: &str) -> String {
     let mut name = file_name(resource);
     if name.len() > MAX_RESOURCE_LEN {
         let hash = Sha256::digest(resource).first_chunk().copied().map_or(0, u128::from_be_bytes);

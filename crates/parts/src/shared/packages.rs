@@ -16,15 +16,15 @@ const RPM_LOCKS: [&str; 2] = ["var/lib/rpm/.rpm.lock", "usr/lib/sysimage/rpm/.rp
 /// Lists the configuration files that packages install through ucf(1).
 const UCF_FILES: &str = "var/lib/ucf/hashfile";
 /// The files that dpkg renames or removes a moment later. Each host's dpkg needs its own.
-pub(crate) const TEMPORARY: [&str; 2] = ["*.dpkg-new", "*.dpkg-tmp"];
+pub const TEMPORARY: [&str; 2] = ["*.dpkg-new", "*.dpkg-tmp"];
 
 /// The directory into which packages are installed, if this tree is in its `etc`.
-pub(crate) fn root_of(tree: &Path) -> Option<&Path> {
+pub fn root_of(tree: &Path) -> Option<&Path> {
     tree.ancestors().find(|path| path.ends_with("etc"))?.parent()
 }
 
 /// Whether packages are being installed. An unattended upgrade also holds its lock between packages, which does not count.
-pub(crate) fn is_installing(root: &Path) -> bool {
+pub fn is_installing(root: &Path) -> bool {
     let dpkg = root.join(DPKG);
     if !DPKG_LOCKS.iter().any(|name| is_locked(&dpkg.join(name))) {
         return RPM_LOCKS.iter().any(|name| is_locked(&root.join(name)));
@@ -37,7 +37,7 @@ pub(crate) fn is_installing(root: &Path) -> bool {
 }
 
 /// The configuration files of the installed packages, and the directories above them.
-pub(crate) fn configuration_files(root: &Path) -> BTreeSet<PathBuf> {
+pub fn configuration_files(root: &Path) -> BTreeSet<PathBuf> {
     let (status, ucf) = (text_of(&root.join(DPKG).join("status")), text_of(&root.join(UCF_FILES)));
     let of_dpkg = status.lines().filter(|line| line.starts_with(" /etc/")).map(|line| line.split_whitespace().next());
     let names = of_dpkg.chain(ucf.lines().map(|line| line.split_whitespace().nth(1))).flatten();

@@ -1,4 +1,4 @@
-//! The interface through which hastmon uses every kind of replicated part. [`plugin_of`](crate::plugin_of) selects the kind.
+//! The interface through which hastmon uses every kind of replicated part.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use hastmon_config::{Part as Line, ReplicatedKind};
 use hastmon_parts::channel::Channel;
 use hastmon_parts::disk::DiskWatch;
 use hastmon_parts::replica::ReplicaSetup;
-use hastmon_parts::{Part, plugin_of};
+use hastmon_parts::{Part, store_plugin};
 use hastmon_replica::{Act, CopyState, Coverage, Evidence, Goal, Member, Position, Rebuild, Replica, Report, Upstream};
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
@@ -77,7 +77,7 @@ impl Node {
             launcher,
             channel,
         };
-        let part = plugin_of(&line).unwrap().hooks(resource, name, launcher).unwrap();
+        let part = store_plugin(&line).unwrap().hooks(resource, name, launcher).unwrap();
         Self {
             name,
             home,
@@ -156,7 +156,7 @@ impl Node {
     }
 
     fn step(&mut self, goal: &Goal, evidence: &Evidence) {
-        let build = || plugin_of(&self.line).unwrap().replica(self.setup.clone(), DiskWatch::default()).unwrap();
+        let build = || store_plugin(&self.line).unwrap().replica(self.setup.clone(), DiskWatch::default()).unwrap();
         let replica = self.replica.get_or_insert_with(build);
         replica.set_evidence(evidence);
         let report = replica.step(goal);

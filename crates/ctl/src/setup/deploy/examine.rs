@@ -13,7 +13,7 @@ use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::helper::parts::footprint;
 use hastmon_host::left_behind::{Inventory, Order, Scope, elsewhere, is_compared};
 use hastmon_host::os::host::host_name;
-use hastmon_parts::plugin_of;
+use hastmon_host::plugin_of;
 use hastmon_sys::systemctl;
 
 use super::protocol::{Daemon, Database, Facts};

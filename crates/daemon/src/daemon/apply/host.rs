@@ -12,14 +12,15 @@ use hastmon_core::health::{ProbeKind, ProbeState};
 use hastmon_core::node::Daemon;
 use hastmon_core::resource::Supervisor;
 use hastmon_core::types::{Role, State};
+use hastmon_directory::review;
 use hastmon_host::cluster::apply::Report;
 use hastmon_host::helper::parts::server_lines_fault;
 use hastmon_host::helper::probes;
 use hastmon_host::net::source_to;
 use hastmon_host::os::realtime::Starter;
+use hastmon_host::plugin_of;
 use hastmon_host::script::file::why_it_cannot_start;
-use hastmon_parts::directory::review;
-use hastmon_parts::{not_listening, plugin_of};
+use hastmon_parts::not_listening;
 use hastmon_probes::Outcome;
 
 use crate::daemon::probes::try_all;

@@ -1,4 +1,5 @@
 //! Decides which kept data must go, so that it never fills the disk. No I/O.
+#![expect(missing_docs, reason = "a comment on each field would only repeat its name")]
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ const SHARE_DIVISOR: u64 = 4;
 
 /// The order in which entries are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
+pub enum Rank {
     /// Goes when less than the reserve is free.
     Redundant,
     /// Goes when less than half of the reserve is free.
@@ -33,17 +34,17 @@ pub(crate) enum Rank {
 
 /// One directory of kept data.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts {
-    pub(crate) rank: Rank,
-    pub(crate) bytes: u64,
-    pub(crate) age: Duration,
+pub struct Facts {
+    pub rank: Rank,
+    pub bytes: u64,
+    pub age: Duration,
 }
 
 /// The bytes of a file system. The default stands for an unknown size, which gives no room and removes nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Disk {
-    pub(crate) size: u64,
-    pub(crate) free: u64,
+pub struct Disk {
+    pub size: u64,
+    pub free: u64,
 }
 
 impl From<&StatVfs> for Disk {
@@ -63,7 +64,7 @@ impl Disk {
 
 /// The limit that an entry exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Limit {
+pub enum Limit {
     Age,
     Number,
     Space,
@@ -76,7 +77,7 @@ pub(crate) fn leaves_reserve(disk: Disk, bytes: u64) -> bool {
 
 /// Whether an entry of this size fits, if necessary without the redundant ones. A small entry may use the reserve, so
 /// that a failover needs no operator, but only if [`next_removal`] would let it stay.
-pub(crate) fn has_room(entries: &[Facts], disk: Disk, bytes: u64) -> bool {
+pub fn has_room(entries: &[Facts], disk: Disk, bytes: u64) -> bool {
     let redundant = entries.iter().filter(|entry| entry.rank == Rank::Redundant);
     let free = redundant.fold(disk.free, |free, entry| free.saturating_add(entry.bytes));
     let removed_below = if bytes < disk.reserve() / NEGLIGIBLE_DIVISOR { 0 } else { disk.reserve() / 2 };
@@ -85,7 +86,7 @@ pub(crate) fn has_room(entries: &[Facts], disk: Disk, bytes: u64) -> bool {
 
 /// The index of the entry to remove next. `entries` has the oldest first. Only redundant entries make way for the
 /// `planned` bytes, which are not written yet.
-pub(crate) fn next_removal(entries: &[Facts], disk: Disk, planned: u64) -> Option<(usize, Limit)> {
+pub fn next_removal(entries: &[Facts], disk: Disk, planned: u64) -> Option<(usize, Limit)> {
     let ranked = |rank| entries.iter().enumerate().filter(move |(_, entry)| entry.rank == rank);
     // The first attempt at a rebuild has set the original data aside, so later attempts go before it.
     let order = || ranked(Rank::Redundant).chain(ranked(Rank::MaybeUnique)).chain(ranked(Rank::Unfinished).rev());

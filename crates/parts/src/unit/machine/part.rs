@@ -24,7 +24,7 @@ use crate::address::guest;
 use crate::shared::footprint::Footprint;
 use crate::shared::names::{resource_directory, run_directory};
 use crate::shared::watch::{SETTLING_CHECK_INTERVAL, Watch};
-use crate::{Part, PartState, directory};
+use crate::{Part, PartState, exclude};
 
 /// For this long after a start, each check announces new addresses. That covers a slow boot with DHCP.
 const BOOT_TIME: Duration = Duration::from_secs(180);
@@ -121,7 +121,7 @@ impl MachineUnit {
     }
 
     fn line_that_copies(&self, path: &Path) -> Option<&config::Part> {
-        self.directories.iter().find(|line| directory::copies(line, path))
+        self.directories.iter().find(|line| exclude::copies(line, path))
     }
 
     /// Checks the things outside the replicated directories that a start needs.

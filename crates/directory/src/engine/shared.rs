@@ -1,0 +1,55 @@
+//! The state that the threads of a copy share.
+
+use std::io;
+use std::sync::{Mutex, MutexGuard};
+
+use hastmon_parts::marker::Marker;
+use hastmon_parts::replica::ReplicaSetup;
+
+use super::lock;
+use super::progress::Transfers;
+use super::roots::Roots;
+use super::scan::Scanner;
+use super::store::{Store, superseded};
+
+/// One node's copy.
+pub(super) struct Shared {
+    pub(super) setup: ReplicaSetup,
+    pub(super) roots: Roots,
+    pub(super) mark: Marker,
+    pub(super) store: Mutex<Store>,
+    /// A thread that needs both locks takes that of the store first.
+    pub(super) scanner: Mutex<Scanner>,
+    /// Held while a standby stages files. The thread of an earlier connection may still be running, and the two must
+    /// not use the staging directories at once.
+    pub(super) staging: Mutex<()>,
+    /// The progress of the files that this standby is receiving.
+    pub(super) progress: Mutex<Transfers>,
+}
+
+impl Shared {
+    pub(super) fn store(&self) -> MutexGuard<'_, Store> {
+        lock(&self.store)
+    }
+
+    pub(super) fn scanner(&self) -> MutexGuard<'_, Scanner> {
+        lock(&self.scanner)
+    }
+
+    /// Locks the store. It fails unless this node is the writer and its index is complete, so that other nodes may copy
+    /// from it.
+    pub(super) fn writer(&self) -> io::Result<MutexGuard<'_, Store>> {
+        match self.store() {
+            store if !store.record.is_writer => Err(superseded()),
+            store if !store.is_ready || store.redo.is_some() => {
+                Err(io::Error::other("its directories are not ready: see its status"))
+            }
+            store => Ok(store),
+        }
+    }
+
+    /// Whether the service may write here.
+    pub(super) fn is_serving(&self) -> bool {
+        hastmon_parts::Part::status(&self.mark).is_up()
+    }
+}
