@@ -117,9 +117,20 @@ fn find_cycle(graph: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>>
 #[test]
 fn no_import_cycles_between_files() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    for name in
-        ["config", "core", "ctl", "daemon", "directory", "host", "parts", "probes", "replica", "simulator", "sys"]
-    {
+    for name in [
+        "config",
+        "core",
+        "ctl",
+        "daemon",
+        "directory",
+        "host",
+        "left-behind",
+        "parts",
+        "probes",
+        "replica",
+        "simulator",
+        "sys",
+    ] {
         let (root, mut all) = (crates.join(name).join("src"), Modules::new());
         modules(&root, &root, &mut all);
         assert!(all.contains_key(""), "{name}: the root module was not found");

@@ -11,9 +11,9 @@ use hastmon_core::config::{Program, Resource};
 use hastmon_core::types::Role;
 use hastmon_host::cluster::call::{checked, json_of, op, with_json};
 use hastmon_host::helper::parts::footprint;
-use hastmon_host::left_behind::{Entry, Inventory, OP, Order, Scope, Survey, is_compared, listed, other_files};
-use hastmon_host::os::sockets::listeners;
 use hastmon_host::script::printable;
+use hastmon_left_behind::sockets::listeners;
+use hastmon_left_behind::{Entry, Inventory, OP, Order, Scope, Survey, is_compared, listed, other_files};
 use rustix::process::Pid;
 
 use crate::{client, forward};

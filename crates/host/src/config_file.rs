@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 
 pub use hastmon_core::config::shell::shell_quote;
 use hastmon_core::config::{self, Config, ConfigFiles, NodeName, SourceLocations};
+use hastmon_sys::host;
 
 use self::snapshot::Snapshot;
 use crate::cli::CommonArgs;
-
-use crate::os::{host, sysexits};
+use crate::os::sysexits;
 
 /// The default configuration paths when `-c` is not given. The first that exists is used; if none does, the last is
 /// reported as missing.

@@ -8,7 +8,6 @@ pub mod cluster;
 pub mod config_file;
 pub mod helper;
 pub mod history;
-pub mod left_behind;
 pub mod net;
 pub mod os;
 pub mod route;

@@ -43,7 +43,7 @@ fn find_deleters(path: PathBuf, found: &mut Vec<PathBuf>) {
 fn only_approved_files_delete_recursively() {
     let (crates, mut found) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), Vec::new());
     // The core does no I/O, but its messages name commands.
-    for name in ["ctl", "daemon", "directory", "hastmon", "host", "parts", "probes", "sys"] {
+    for name in ["ctl", "daemon", "directory", "hastmon", "host", "left-behind", "parts", "probes", "sys"] {
         find_deleters(crates.join(name), &mut found);
     }
     assert!(found.contains(&crates.join(APPROVED[0])), "the search is broken");

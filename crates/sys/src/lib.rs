@@ -6,6 +6,7 @@ pub mod confinement;
 #[cfg(target_os = "linux")]
 pub mod control_group;
 pub mod files;
+pub mod host;
 pub mod mounts;
 pub mod place;
 pub mod poll;

@@ -14,7 +14,7 @@
 //! | Compared settings without the defaults for a stop, and the suffix `.2` of four names | `config/shared.rs` |
 //! | No pins for the only in-sync copy beside a node with the earlier default | `has_earlier_default` in `config/shared.rs` |
 //! | The flags `changes_addresses` and `restarts_parts` of a waiting worker, for a downgrade | `worker/protocol.rs` |
-//! | The empty field `Survey::settings` | `host/left_behind.rs` |
+//! | The empty field `Survey::settings` | `left-behind/lib.rs` |
 //! | The details of an alert in a field of their own | `alert.rs` |
 //! | The flag `sends_moments`, the request `Put`, and `replaces` of `Restore` | `directory/engine/wire.rs` |
 //! | `is_moment` in a redo record, for a downgrade | `directory/engine/redo.rs` |

@@ -22,8 +22,8 @@ use hastmon_core::wire::reply::{Entry, ResourceStatus, SwitchoverReply};
 use hastmon_core::wire::request::Request;
 use hastmon_host::config_file::ConfigSource;
 use hastmon_host::history::reader::{EventFilter, HistoryReader};
-use hastmon_host::left_behind::Scope;
 use hastmon_host::os::{clock, sysexits, thread};
+use hastmon_left_behind::Scope;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hastmon_core::config::{Part, Program, word};
 use hastmon_host::helper::parts::footprint;
-use hastmon_host::left_behind;
+use hastmon_left_behind as left_behind;
 use hastmon_parts::volume;
 
 use super::databases;

@@ -19,8 +19,9 @@ use hastmon_host::cli::CommonArgs;
 use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, secret_file};
-use hastmon_host::os::{host, log as log_sink, sysexits};
+use hastmon_host::os::{log as log_sink, sysexits};
 use hastmon_host::script::printable;
+use hastmon_sys::host;
 use zeroize::Zeroizing;
 
 use self::members::Member;

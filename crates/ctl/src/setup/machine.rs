@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hastmon_core::config::word;
-use hastmon_host::left_behind;
+use hastmon_left_behind as left_behind;
 use hastmon_parts::footprint::{Sign, Store};
 use hastmon_parts::unit::machine::{Engine, Machine};
 

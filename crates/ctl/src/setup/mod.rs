@@ -19,10 +19,10 @@ use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::config_file::text_file;
 use hastmon_host::config_file::{ConfigSource, LoadError, shell_quote};
 use hastmon_host::helper::parts::footprint;
-use hastmon_host::left_behind::binds_addresses;
-use hastmon_host::os::host;
 use hastmon_host::plugin_of;
+use hastmon_left_behind::binds_addresses;
 use hastmon_parts::plugin::Advice;
+use hastmon_sys::host;
 use zeroize::Zeroizing;
 
 use crate::cli::{HostSpec, SetupArgs};

@@ -98,7 +98,7 @@ impl Shell {
             hastmon_host::cluster::apply::OP => self.on_apply(daemon, call),
             hastmon_host::cluster::trial::OP => self.on_trial(daemon, call),
             hastmon_host::route::reach::OP => super::clients::try_routes(daemon, call),
-            hastmon_host::left_behind::OP => {
+            hastmon_left_behind::OP => {
                 self.comparisons.request(call.message.str("resource0"));
                 super::left_behind::on_call(daemon, Rc::clone(&self.starter), resolver, call)
             }

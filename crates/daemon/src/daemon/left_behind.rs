@@ -18,14 +18,14 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::nv::List;
 use hastmon_host::cluster::call::{Call, checked, failure, json_of, op, with_json};
 use hastmon_host::cluster::peer::Peer;
-use hastmon_host::left_behind::{
-    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Scope, Signs, Survey, compare, elsewhere,
-};
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
 use hastmon_host::script::prepare;
+use hastmon_left_behind::{
+    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Scope, Signs, Survey, compare, elsewhere,
+};
 
 /// Leaves time for the slowest answers of a container engine.
 const TIME_LIMIT: Duration = Duration::from_secs(30);

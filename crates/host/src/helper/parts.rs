@@ -20,6 +20,7 @@ use hastmon_core::config::{Part, ProcessLine, Program, Resource, masked_output};
 use hastmon_core::hooks::Hook;
 use hastmon_core::types::Role;
 use hastmon_core::worker::CutOff;
+use hastmon_left_behind as left_behind;
 use hastmon_parts::detached::DetachMark;
 use hastmon_parts::ending::{self, Ending, end};
 use hastmon_parts::filesystem::Filesystem;
@@ -35,8 +36,8 @@ use sha2::{Digest as _, Sha256};
 pub use self::options::has_many_addresses;
 pub use self::stopping::StopOptions;
 use crate::os::{process::self_program, title};
+use crate::plugin_of;
 use crate::script::file::why_not_started;
-use crate::{left_behind, plugin_of};
 
 /// The exact title of this process, which no other process has.
 pub const TITLE: &str = "hastmon parts";

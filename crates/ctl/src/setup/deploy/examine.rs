@@ -11,9 +11,9 @@ use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::helper::parts::footprint;
-use hastmon_host::left_behind::{Inventory, Order, Scope, elsewhere, is_compared};
-use hastmon_host::os::host::host_name;
 use hastmon_host::plugin_of;
+use hastmon_left_behind::{Inventory, Order, Scope, elsewhere, is_compared};
+use hastmon_sys::host::host_name;
 use hastmon_sys::systemctl;
 
 use super::protocol::{Daemon, Database, Facts};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hastmon_core::lease::unseen::{cannot_remove, require_off};
-use hastmon_host::left_behind::compare;
+use hastmon_left_behind::compare;
 
 use super::members::Member;
 use super::protocol::{Database, Facts, VERSION};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hastmon_host::left_behind::Inventory;
+use hastmon_left_behind::Inventory;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hastmon_core::time::Instant;
-use hastmon_host::left_behind::Entry;
+use hastmon_left_behind::Entry;
 
 /// The time from a start or a change until the comparison. The service opens its files and sockets meanwhile.
 const SETTLE_TIME: Duration = Duration::from_secs(15);

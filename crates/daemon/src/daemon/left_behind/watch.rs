@@ -9,12 +9,12 @@ use std::rc::Rc;
 use hastmon_core::node::{Daemon, Input};
 use hastmon_core::report::serving::is_primary;
 use hastmon_core::types::Role;
-use hastmon_host::left_behind::{Entry, Order, Scope, Signs, is_compared};
 use hastmon_host::net::resolver::Resolver;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::{clock, thread};
 use hastmon_host::script::printable;
+use hastmon_left_behind::{Entry, Order, Scope, Signs, is_compared};
 use tokio::sync::mpsc;
 
 use super::schedule::Schedule;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use hastmon_core::config::{Address, Host};
 use hastmon_core::node::Daemon;
-use hastmon_host::os::host::host_name;
+use hastmon_sys::host::host_name;
 use hyper::http::uri::Authority;
 
 /// The names that belong to this cluster, in lower case.

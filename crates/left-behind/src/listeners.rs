@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 
-use hastmon_core::config::Part;
+use hastmon_config::Part;
 use hastmon_parts::exclude::copies;
 use hastmon_parts::footprint::Footprint;
 
 use super::entry::Entry;
 use super::places::head_of;
-use crate::os::sockets::{Listener, listeners};
+use crate::sockets::{Listener, listeners};
 
 /// The UDP ports of DNS, TFTP, Kerberos, NTP, SNMP, QUIC, IKE, OpenVPN, RADIUS, STUN and SIP. Their clients wait for an
 /// answer. A server on another port may only receive, as those for logs and metrics do.

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::Part;
+use hastmon_config::Part;
 use hastmon_parts::exclude::copies;
 use hastmon_parts::footprint::{Footprint, Sign, written_files};
+use hastmon_sys::host::host_name;
 
 use super::entry::Entry;
 use super::places::{is_disposable, is_system_root};
 use super::{moved_by, real, sees_host_files};
-use crate::os::host::host_name;
 
 /// Bounds the list for a service with a file for each table or queue.
 const MAX_FILES: usize = 1000;

@@ -1,4 +1,4 @@
-//! Reads the name of this host. Which section of the configuration that selects is decided in `hastmon_core::config`.
+//! Reads the name of this host.
 
 use rustix::system::uname;
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::{Program, word};
+use hastmon_config::{Program, word};
 use hastmon_parts::exclude::NOT_ON_DISK;
 use hastmon_parts::footprint::{Sign, Store};
 use rustix::fs::{Mode, OFlags};

@@ -9,11 +9,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_core::config::{Part, ProcessLine};
-use hastmon_core::time::Instant;
+use hastmon_config::{Part, ProcessLine};
 use hastmon_parts::exclude::copies;
 use hastmon_parts::footprint::{Footprint, Need, Sign};
 use hastmon_sys::proc;
+use hastmon_sys::program::now;
 use nix::unistd::{Gid, Group, Uid, User};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,6 @@ use super::places::{self, Database, Mounts, head_of, is_disposable};
 use super::signs::Signs;
 use super::usual::{self, HostFiles, is_configuration};
 use super::{host_names, jobs, listeners, needs, real, references};
-use crate::os::clock;
 
 /// The first inventory reads this many names in each place. Most places have fewer, and most differences show among
 /// them.
@@ -420,7 +419,7 @@ struct Reader<'a> {
     host_files: HostFiles,
     mounts: Mounts,
     boot: Option<Vec<u8>>,
-    began: Instant,
+    began: Duration,
     is_only_used: bool,
     /// The names of an owner and a group, by their numbers.
     owners: RefCell<BTreeMap<(u32, u32), String>>,
@@ -430,7 +429,7 @@ impl<'a> Reader<'a> {
     fn new(order: &'a Order, settled: Vec<PathBuf>, users: BTreeMap<u32, String>) -> Self {
         let (host_files, mounts, boot) =
             (HostFiles::new(), Mounts::read(), fs::read("/proc/sys/kernel/random/boot_id").ok());
-        let (began, is_only_used, owners) = (clock::now(), order.is_only_used, RefCell::default());
+        let (began, is_only_used, owners) = (now(), order.is_only_used, RefCell::default());
         Self { key: &order.key, settled, users, host_files, mounts, boot, began, is_only_used, owners }
     }
 
@@ -469,7 +468,7 @@ impl<'a> Reader<'a> {
         let has_disposable = is_configuration(top) || top.starts_with("/var/lib");
         let (mut pending, mut room, mut is_cut) = (VecDeque::from([top.to_owned()]), limit, false);
         while let Some(path) = pending.pop_front() {
-            if clock::now().since(self.began) > TIME_LIMIT {
+            if now() > self.began + TIME_LIMIT {
                 return limit - room;
             }
             // A file that is gone by now was temporary.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use hastmon_core::config::word;
+use hastmon_config::word;
 use serde::{Deserialize, Serialize};
 
 /// A message lists at most this many names, and counts the others.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use hastmon_core::config::word;
+use hastmon_config::word;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, Rank, listed};

@@ -17,13 +17,14 @@ mod needs;
 mod places;
 mod references;
 mod signs;
+pub mod sockets;
 mod usual;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::{Part, Program, ReplicatedKind, Resource, word};
+use hastmon_config::{Part, Program, ReplicatedKind, Resource, word};
 use hastmon_parts::footprint::{Footprint, Sign, Store, written_files};
 use hastmon_parts::{lockout, volume};
 use rustix::process::Pid;
@@ -49,7 +50,7 @@ const ALLOW_DATABASES: &str = " databases=allow";
 pub struct Survey {
     /// The warning for each place that the service declares or has open on that node.
     pub data: BTreeMap<String, String>,
-    /// Always empty; see [`last_release`](hastmon_core::wire::last_release).
+    /// Always empty; see `core/wire/last_release.rs`.
     pub settings: BTreeMap<String, Option<String>>,
     /// The result of the comparison.
     pub comparison: Comparison,
@@ -284,7 +285,7 @@ fn warning(name: &str, path: &str, evidence: &str, remedy: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hastmon_core::config::Program;
+    use hastmon_config::Program;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::{Part, word};
+use hastmon_config::{Part, word};
 use hastmon_parts::unit::timers::host_timers;
 
 use super::digest::digest;

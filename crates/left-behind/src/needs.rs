@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hastmon_core::config::word;
+use hastmon_config::word;
 use hastmon_parts::footprint::{Footprint, Input, Need};
 use nix::unistd::Group;
 
