@@ -9,7 +9,7 @@ use std::time::Duration;
 use hastmon_config::{self as config, ReplicatedKind};
 
 pub mod address;
-pub mod compose;
+pub mod container;
 pub mod drbd;
 pub mod exec;
 pub mod filesystem;

@@ -3,8 +3,7 @@
 //!
 //! - `systemd`: the operations on a unit; `family`: the state that systemd reports
 //! - `drop_in`: prevents others from starting the unit
-//! - `containers`: the containers of a unit; `environment`: how their engine is called
-//! - `machine`: the system container of a unit
+//! - `environment`: the variables of a unit
 //! - `dependencies`: other units that start it or that it starts
 //! - `keep_off`: prevents a unit from starting the server of a replicating part
 //! - `timers`: the times at which persistent timers last ran
@@ -13,35 +12,34 @@
 //! - `command`: runs the programs of both service managers
 
 use hastmon_config as config;
-
-use crate::Part;
 pub use keep_off::keep_off;
 pub(crate) use keep_off::{allow, keep_off_within, units_with_argument};
 
-mod command;
+use crate::Part;
 #[cfg(target_os = "linux")]
-mod containers;
+use crate::container::machine;
+
+pub(crate) mod command;
 #[cfg(target_os = "linux")]
 mod dependencies;
 #[cfg(target_os = "linux")]
-mod drop_in;
+pub(crate) mod drop_in;
 #[cfg(target_os = "linux")]
-mod environment;
+pub(crate) mod environment;
 #[cfg(target_os = "linux")]
-mod family;
+pub(crate) mod family;
 #[cfg(target_os = "linux")]
 mod footprint;
 mod keep_off;
-pub mod machine;
 #[cfg(target_os = "linux")]
 mod migrate;
 // Also compiled for tests on Linux, which use a mock service(8).
 #[cfg(test)]
-mod mock_programs;
+pub(crate) mod mock_programs;
 #[cfg(any(test, not(target_os = "linux")))]
 mod rc;
 #[cfg(target_os = "linux")]
-mod systemd;
+pub(crate) mod systemd;
 pub mod timers;
 
 #[cfg(not(target_os = "linux"))]

@@ -373,7 +373,7 @@ async fn check_parts(
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
     command.args([CHECK, resource]).args(mode);
     if !target.last_images.is_empty() {
-        command.env(hastmon_parts::compose::LAST_IMAGES_VARIABLE, target.last_images.join("\n"));
+        command.env(hastmon_parts::container::compose::LAST_IMAGES_VARIABLE, target.last_images.join("\n"));
     }
     let Some(output) = run(starter, command, limit).await? else {
         let why = format!("the check of the parts has not finished after {}s: does a disk hang?", limit.as_secs());

@@ -224,7 +224,7 @@ fn named_with(parts: &[Part], node: &str, args: &[String], options: StopOptions)
                 Box::new(filesystem.in_resource(node, earlier).with_provided_device(is_provided))
             }
             Part::Unit(name) => hastmon_parts::unit::new(name, resource.clone(), parts),
-            Part::Compose(line) => hastmon_parts::compose::new(&line, &resource, parts, time_limit())?,
+            Part::Compose(line) => hastmon_parts::container::compose::new(&line, &resource, parts, time_limit())?,
             Part::Ocf { agent, parameters, interval } => {
                 agents += 1;
                 let pace =

@@ -15,20 +15,20 @@ use std::io;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+pub use context::Context;
 pub use hastmon_sys::account::Account;
 use hastmon_sys::program::{now, sleep};
+pub use launch::launch;
+use output::LogFile;
+use record::{ProcessRecord, RecordFile};
 use rustix::process::{Pid, Signal, kill_process};
+pub use server::Server;
 
-use crate::shared::container;
+use crate::container;
 use crate::shared::footprint::Footprint;
 #[cfg(target_os = "linux")]
 use crate::shared::watch::{Trigger, Watch};
 use crate::{Part, PartState};
-pub use context::Context;
-pub use launch::launch;
-use output::LogFile;
-use record::{ProcessRecord, RecordFile};
-pub use server::Server;
 
 mod context;
 pub mod launch;

@@ -3,7 +3,6 @@
 pub(crate) mod audit;
 pub mod backoff;
 pub mod channel;
-pub(crate) mod container;
 pub(crate) mod data_disk;
 pub mod detached;
 pub mod disk;

@@ -6,7 +6,7 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use hastmon_sys::program::{self, PATH, RunOutput};
-pub(super) use hastmon_sys::program::{now, sleep};
+pub(crate) use hastmon_sys::program::{now, sleep};
 use hastmon_sys::systemctl::{self, PLAIN_OUTPUT};
 
 /// The quarters of the stop time allowed for a graceful exit. The rest is for killing.
@@ -15,16 +15,16 @@ const GRACEFUL_QUARTERS: u32 = 3;
 const RESERVE_DIVISOR: u32 = 20;
 
 /// The three deadlines of a stop, on the clock of `now`: for the graceful exit, for killing, and for the final check.
-pub(super) fn stop_deadlines(within: Duration) -> [Duration; 3] {
+pub(crate) fn stop_deadlines(within: Duration) -> [Duration; 3] {
     let began = now();
     let last_check = began + within - within / RESERVE_DIVISOR;
     [began + within / 4 * GRACEFUL_QUARTERS, last_check - within / RESERVE_DIVISOR, last_check]
 }
 
 /// A program's exit status with its combined stdout and stderr.
-pub(super) struct CommandOutput {
-    pub(super) status: ExitStatus,
-    pub(super) text: String,
+pub(crate) struct CommandOutput {
+    pub(crate) status: ExitStatus,
+    pub(crate) text: String,
 }
 
 impl CommandOutput {
@@ -35,7 +35,7 @@ impl CommandOutput {
 }
 
 /// The search path for programs: this process's `PATH`, then the standard directories.
-pub(super) fn search_path() -> OsString {
+pub(crate) fn search_path() -> OsString {
     program::own_path_then(PATH)
 }
 
@@ -43,7 +43,7 @@ pub(super) fn search_path() -> OsString {
 ///
 /// # Errors
 /// If it cannot be started or times out.
-pub(super) fn run(
+pub(crate) fn run(
     path: &OsStr,
     program: &str,
     args: &[&str],

@@ -13,7 +13,7 @@ use hastmon_sys::files::{self, Replace, update_file};
 use crate::shared::names::{file_name, resource_directory};
 
 /// The drop-in's name. It sorts last, so that no administrator's drop-in overrides it.
-pub(super) const NAME: &str = "zz-hastmon.conf";
+pub(crate) const NAME: &str = "zz-hastmon.conf";
 /// The second drop-in of a service.
 const SERVICE_NAME: &str = "zz-hastmon-restart.conf";
 /// The setting in the first drop-in that names the permission file.
@@ -22,7 +22,7 @@ const CONDITION: &str = "ConditionPathExists=";
 const PERMISSION: &str = "may-run-";
 
 /// The drop-ins and state files of one unit in one resource.
-pub(super) struct UnitGuard {
+pub(crate) struct UnitGuard {
     /// systemd's runtime unit directory, which is cleared at boot.
     units: PathBuf,
     /// The directory of the resource.
@@ -39,7 +39,7 @@ pub(super) struct UnitGuard {
 }
 
 /// All guarded units of the host, each with the path of its permission file.
-pub(super) fn all(run: &Path) -> Vec<(String, PathBuf)> {
+pub(crate) fn all(run: &Path) -> Vec<(String, PathBuf)> {
     let guarded = |entry: fs::DirEntry| {
         let unit = entry.file_name().to_str()?.strip_suffix(".d")?.to_owned();
         let text = fs::read_to_string(entry.path().join(NAME)).ok()?;
@@ -58,7 +58,7 @@ pub(super) fn set_reload_pending(run: &Path) -> Result<(), String> {
 }
 
 /// Writes a file that only root can read, because state files may hold a unit's environment variables.
-pub(super) fn write_private(path: &Path, text: &str) -> Result<(), String> {
+pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), String> {
     let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
     let file =
         directory.and_then(|()| OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path));
@@ -68,7 +68,7 @@ pub(super) fn write_private(path: &Path, text: &str) -> Result<(), String> {
 
 impl UnitGuard {
     /// `run` is /run, which is cleared at boot.
-    pub(super) fn new(run: &Path, resource: &str, unit: &str) -> Self {
+    pub(crate) fn new(run: &Path, resource: &str, unit: &str) -> Self {
         Self::at(run, resource_directory(run, resource), &file_name(unit), resource)
     }
 
@@ -111,12 +111,12 @@ impl UnitGuard {
     }
 
     /// The drop-in of a unit.
-    pub(super) fn path(&self, unit: &str) -> PathBuf {
+    pub(crate) fn path(&self, unit: &str) -> PathBuf {
         self.units.join(format!("{unit}.d")).join(NAME)
     }
 
     /// Writes the drop-in of a unit. Returns whether it changed.
-    pub(super) fn write(&self, unit: &str) -> Result<bool, String> {
+    pub(crate) fn write(&self, unit: &str) -> Result<bool, String> {
         replace(&self.path(unit), &self.text(), unit)
     }
 
@@ -139,7 +139,7 @@ impl UnitGuard {
     }
 
     /// Removes the drop-ins of a unit. The first one goes last: it is the one that [`all`] finds.
-    pub(super) fn remove(&self, unit: &str) -> Result<(), String> {
+    pub(crate) fn remove(&self, unit: &str) -> Result<(), String> {
         for path in [self.failure_path(unit), self.path(unit).with_file_name(SERVICE_NAME), self.path(unit)] {
             files::remove(&path).map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
         }
@@ -202,12 +202,12 @@ impl UnitGuard {
     }
 
     /// The saved control groups, if any.
-    pub(super) fn groups(&self) -> Vec<String> {
+    pub(crate) fn groups(&self) -> Vec<String> {
         self.saved_lines(|line| line.starts_with('/'))
     }
 
     /// The saved PIDs of the main processes.
-    pub(super) fn main_processes(&self) -> Vec<String> {
+    pub(crate) fn main_processes(&self) -> Vec<String> {
         self.saved_lines(|line| line.starts_with(|first: char| first.is_ascii_digit()))
     }
 

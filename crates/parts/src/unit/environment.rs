@@ -15,7 +15,7 @@ use super::command::now;
 use super::family::UnitProperties;
 
 /// The properties of a unit that are used here.
-pub(super) const PROPERTIES: [&str; 6] =
+pub(crate) const PROPERTIES: [&str; 6] =
     ["WorkingDirectory", "Environment", "EnvironmentFiles", "User", "Group", "SupplementaryGroups"];
 
 /// Holds the shell commands that set the directory and the variables. They take effect only after the change of user,
@@ -23,7 +23,7 @@ pub(super) const PROPERTIES: [&str; 6] =
 const SETUP: &str = "HASTMON_UNIT_SETUP";
 
 /// The execution environment of one unit.
-pub(super) struct Environment<'a> {
+pub(crate) struct Environment<'a> {
     path: &'a OsStr,
     /// The command that changes to the unit's user; empty for root.
     change_user: Vec<String>,
@@ -50,7 +50,7 @@ pub(super) fn declared_variables(unit: &UnitProperties) -> Result<BTreeMap<Strin
 
 impl<'a> Environment<'a> {
     /// Looks up the unit's user and reads its environment files.
-    pub(super) fn of(unit: &UnitProperties, path: &'a OsStr, until: Duration) -> Result<Self, String> {
+    pub(crate) fn of(unit: &UnitProperties, path: &'a OsStr, until: Duration) -> Result<Self, String> {
         let mut this = Self { path, change_user: Vec::new(), directory: "/".into(), variables: BTreeMap::new() };
         let home = if unit.get("User").is_empty() { "/root".to_owned() } else { this.set_user(unit, until)? };
         // "!" marks a directory that may be missing.
@@ -84,7 +84,7 @@ impl<'a> Environment<'a> {
     }
 
     /// The words of a command line. As in systemd, `$NAME` as a word is split at spaces, and `${NAME}` is not.
-    pub(super) fn words(&self, line: &str) -> Vec<String> {
+    pub(crate) fn words(&self, line: &str) -> Vec<String> {
         let expand = |word: &str| match word.strip_prefix('$').filter(|name| is_variable(name)) {
             Some(name) => self.value(name).split_whitespace().map(str::to_owned).collect(),
             None => vec![self.expand(word)],
@@ -93,7 +93,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Replaces `${NAME}` and `$$`.
-    pub(super) fn expand(&self, mut text: &str) -> String {
+    pub(crate) fn expand(&self, mut text: &str) -> String {
         let mut expanded = String::new();
         while let Some((before, after)) = text.split_once('$') {
             let variable = after.strip_prefix('{').and_then(|rest| rest.split_once('}'));
@@ -112,7 +112,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Runs a command, and kills it at `until`.
-    pub(super) fn run(&self, words: &[String], until: Duration) -> Result<RunOutput, String> {
+    pub(crate) fn run(&self, words: &[String], until: Duration) -> Result<RunOutput, String> {
         let mut setup = vec![format!("unset {SETUP}"), format!("cd {} || cd /", single_quoted(&self.directory))];
         setup.extend(self.variables.iter().map(|(name, value)| format!("export {name}={}", single_quoted(value))));
         let script = format!("eval \"${SETUP}\"; exec \"$@\"");

@@ -9,7 +9,7 @@ use hastmon_sys::control_group;
 use crate::PartState;
 
 /// The properties requested from systemd.
-pub(super) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
+pub(crate) const PROPERTIES: &str = "Id,LoadState,LoadError,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,MainPID,NRestarts,Restart,Type,RemainAfterExit,CanStart,\
     ControlGroup,DropInPaths,NeedDaemonReload,InvocationID,Wants,Requires,BindsTo,WantedBy,RequiredBy,ConsistsOf,Triggers,\
     SourcePath,ExecStartPre,ExecStart,ExecStop,ExecStopEx,ExecStopPost,Job,ActiveExitTimestampMonotonic,RootDirectory,RootImage,\
     RuntimeMaxUSec,ExecMainStartTimestampMonotonic,\
@@ -42,11 +42,11 @@ const BOOT_TARGETS: [&str; 10] = [
 
 /// The properties of one unit, from `systemctl show`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnitProperties(BTreeMap<String, String>);
+pub(crate) struct UnitProperties(BTreeMap<String, String>);
 
 impl UnitProperties {
     /// Parses the output for several units: one line per property, and an empty line between units.
-    pub(super) fn parse(text: &str) -> Vec<Self> {
+    pub(crate) fn parse(text: &str) -> Vec<Self> {
         let blocks = text.split("\n\n").map(|block| {
             let mut all = BTreeMap::<String, String>::new();
             for (property, value) in block.lines().filter_map(|line| line.split_once('=')) {
@@ -59,31 +59,31 @@ impl UnitProperties {
     }
 
     /// The value of a property; empty if this systemd does not know it.
-    pub(super) fn get(&self, property: &str) -> &str {
+    pub(crate) fn get(&self, property: &str) -> &str {
         self.0.get(property).map_or("", String::as_str)
     }
 
     /// Sets a property, unless the value is empty.
-    pub(super) fn set(&mut self, property: &str, value: &str) {
+    pub(crate) fn set(&mut self, property: &str, value: &str) {
         if !value.is_empty() {
             self.0.insert(property.to_owned(), value.to_owned());
         }
     }
 
     /// The properties as [`parse`](Self::parse) reads them, `Id` first.
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         let others = self.0.iter().filter(|(property, _)| *property != "Id");
         std::iter::once(format!("Id={}", self.id()))
             .chain(others.map(|(property, value)| format!("{property}={value}")))
     }
 
     /// The unit's canonical name, even if an alias was requested.
-    pub(super) fn id(&self) -> &str {
+    pub(crate) fn id(&self) -> &str {
         self.get("Id")
     }
 
     /// The elements of list properties, which are names or paths.
-    pub(super) fn values(&self, properties: &[&str]) -> impl Iterator<Item = String> {
+    pub(crate) fn values(&self, properties: &[&str]) -> impl Iterator<Item = String> {
         properties.iter().flat_map(|property| unquoted(self.get(property)))
     }
 
@@ -129,18 +129,18 @@ impl UnitProperties {
 
     /// The command lines in a property such as `ExecStart`, as far as they can be parsed: `{ path=/bin/a ;
     /// argv[]=/bin/a -b c ; ignore_errors=no ; ... }`.
-    pub(super) fn commands(&self, property: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn commands(&self, property: &str) -> impl Iterator<Item = &str> {
         self.get(property).split(COMMAND_BEGIN).skip(1).filter_map(|rest| Some(rest.split_once(COMMAND_END)?.0))
     }
 
     /// The command lines with the prefix `+` or `!`, of a property such as `ExecStopEx`.
-    pub(super) fn privileged_commands(&self, property: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn privileged_commands(&self, property: &str) -> impl Iterator<Item = &str> {
         let all = self.get(property).split(COMMAND_BEGIN).filter_map(|rest| rest.split_once(" ; flags="));
         all.filter(|(_, flags)| flags.contains("privileged") || flags.contains("no-setuid")).map(|(line, _)| line)
     }
 
     /// Sets a property so that [`commands`](Self::commands) returns these lines.
-    pub(super) fn set_commands<'a>(&mut self, property: &str, lines: impl Iterator<Item = &'a str>) {
+    pub(crate) fn set_commands<'a>(&mut self, property: &str, lines: impl Iterator<Item = &'a str>) {
         self.set(property, &lines.flat_map(|line| [COMMAND_BEGIN, line, COMMAND_END]).collect::<String>());
     }
 
@@ -162,7 +162,7 @@ impl UnitProperties {
         self.set(RESTARTING, "yes");
     }
 
-    pub(super) fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         matches!(self.get("ActiveState"), "active" | "reloading" | "refreshing")
     }
 
@@ -187,7 +187,7 @@ impl UnitProperties {
     }
 
     /// The unit's state, including whether processes remain after it has stopped.
-    pub(super) fn state(&self) -> PartState {
+    pub(crate) fn state(&self) -> PartState {
         let id = self.id();
         match self.get("ActiveState") {
             _ if self.is_active() || !self.get(RESTARTING).is_empty() => PartState::Running,
@@ -247,14 +247,14 @@ fn unquoted(list: &str) -> Vec<String> {
 
 /// A unit and its members.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnitFamily {
-    pub(super) unit: UnitProperties,
-    pub(super) members: Vec<UnitProperties>,
+pub(crate) struct UnitFamily {
+    pub(crate) unit: UnitProperties,
+    pub(crate) members: Vec<UnitProperties>,
 }
 
 impl UnitFamily {
     /// All units, the main one first.
-    pub(super) fn all(&self) -> impl Iterator<Item = &UnitProperties> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &UnitProperties> {
         std::iter::once(&self.unit).chain(&self.members)
     }
 
@@ -264,7 +264,7 @@ impl UnitFamily {
     }
 
     /// The names of members that have not been loaded yet.
-    pub(super) fn missing(&self) -> Vec<String> {
+    pub(crate) fn missing(&self) -> Vec<String> {
         let mut missing: Vec<String> =
             self.all().flat_map(|unit| unit.values(&["ConsistsOf"]).chain(unit.triggers())).collect();
         missing.retain(|name| self.all().all(|unit| unit.id() != name));
@@ -274,7 +274,7 @@ impl UnitFamily {
     }
 
     /// Whether a member must run when the unit does. Other members may be off.
-    pub(super) fn is_wanted(&self, member: &UnitProperties) -> bool {
+    pub(crate) fn is_wanted(&self, member: &UnitProperties) -> bool {
         // A service can have optional helpers, as the NFS server has for Kerberos. A unit that only groups others cannot.
         let does_work = self.unit.commands("ExecStart").any(|line| !line.ends_with("/true"));
         !(does_work && member.was_skipped()) && self.all().any(|unit| unit.wants(member) && !self.is_on_demand(unit))
@@ -330,7 +330,7 @@ impl UnitFamily {
     }
 
     /// The combined state of the family.
-    pub(super) fn state(&self) -> PartState {
+    pub(crate) fn state(&self) -> PartState {
         let whole = self.unit.state();
         let id = self.unit.id();
         for member in &self.members {

@@ -6,7 +6,7 @@ use hastmon_sys::{control_group, files};
 
 use super::drop_in;
 use super::family::{UnitFamily, UnitProperties};
-use crate::shared::container::{Container, DEFAULT_FILES};
+use crate::container::{Container, DEFAULT_FILES};
 use crate::shared::footprint::{Footprint, Input, Need, Sign, Store};
 
 /// The properties that only this file reads.

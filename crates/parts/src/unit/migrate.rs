@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::containers::{self, Containers};
 use super::drop_in::{self, UnitGuard};
 use super::family::UnitProperties;
+use crate::container::of_unit::{self, Containers};
 
 /// A record of containers had only lines with this prefix, each with an `ExecStop=` command. Later releases wrote them
 /// beside today's lines.
@@ -39,7 +39,7 @@ pub(super) fn record(mut lines: Vec<String>) -> Vec<String> {
     unit.set_commands("ExecStop", commands.into_iter());
     lines.extend(Containers(vec![unit]).lines());
     // That release did not ask the engine, so it may have started containers.
-    lines.push(containers::ENGINE_WORKS.to_owned());
+    lines.push(of_unit::ENGINE_WORKS.to_owned());
     lines
 }
 
@@ -61,9 +61,9 @@ mod tests {
     use std::time::Duration;
 
     use super::super::command::now;
-    use super::super::containers::Ending;
     use super::super::mock_programs::engine;
     use super::*;
+    use crate::container::of_unit::Ending;
 
     const STOP: &str = "{ path=x ; argv[]=docker stop web ; ignore_errors=no ; pid=0 }";
 

@@ -12,10 +12,10 @@ use super::command::search_path;
 use crate::PartState;
 
 /// A directory with mock programs. Each logs its arguments and finds the directory in `$dir`.
-pub(super) struct MockPrograms(TempDir);
+pub(crate) struct MockPrograms(TempDir);
 
 impl MockPrograms {
-    pub(super) fn new(name: &str, script: &str) -> Self {
+    pub(crate) fn new(name: &str, script: &str) -> Self {
         let programs = Self(tempfile::tempdir().unwrap());
         programs.put("log", "");
         programs.add(name, script);
@@ -23,7 +23,7 @@ impl MockPrograms {
     }
 
     /// Adds another mock program.
-    pub(super) fn add(&self, name: &str, script: &str) {
+    pub(crate) fn add(&self, name: &str, script: &str) {
         let dir = self.0.path().display();
         // Write from another process: a concurrent test's child would inherit the open file, and it could not be
         // executed.
@@ -34,23 +34,23 @@ impl MockPrograms {
         assert!(shell.wait().unwrap().success());
     }
 
-    pub(super) fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         self.0.path()
     }
 
-    pub(super) fn put(&self, name: &str, text: &str) {
+    pub(crate) fn put(&self, name: &str, text: &str) {
         fs::write(self.0.path().join(name), text).unwrap();
     }
 
-    pub(super) fn remove(&self, name: &str) {
+    pub(crate) fn remove(&self, name: &str) {
         fs::remove_file(self.0.path().join(name)).unwrap();
     }
 
-    pub(super) fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.0.path().join("log")).unwrap()
     }
 
-    pub(super) fn path(&self) -> OsString {
+    pub(crate) fn path(&self) -> OsString {
         let mut path = self.0.path().as_os_str().to_owned();
         path.push(":");
         path.push(search_path());
@@ -60,12 +60,12 @@ impl MockPrograms {
 
 /// A mock `docker`.
 #[cfg(target_os = "linux")]
-pub(super) fn engine() -> MockPrograms {
+pub(crate) fn engine() -> MockPrograms {
     MockPrograms::new("docker", include_str!("mock_engine.sh"))
 }
 
 /// The message of an unclear state.
-pub(super) fn why(state: PartState) -> String {
+pub(crate) fn why(state: PartState) -> String {
     let PartState::Unclear(why) = state else { panic!("{state:?}") };
     why
 }

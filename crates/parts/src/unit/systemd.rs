@@ -24,13 +24,13 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::command::{CommandOutput, now, run, run_systemctl, search_path, sleep, stop_deadlines};
-use super::containers::{self, Containers, Ending, images, survey};
 use super::dependencies::{self, BootChain};
 use super::drop_in::UnitGuard;
 use super::environment::declared_variables;
 use super::family::{PROPERTIES, UnitFamily, UnitProperties};
 use super::migrate;
-use crate::shared::container::CHECK_INTERVAL;
+use crate::container::CHECK_INTERVAL;
+use crate::container::of_unit::{self, Containers, Ending, images, survey};
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
@@ -74,7 +74,7 @@ const JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
 const JOURNAL_LINES: &str = "3";
 
 /// A unit of systemd.
-pub(super) struct Systemd {
+pub(crate) struct Systemd {
     /// The unit name as configured.
     name: String,
     resource: String,
@@ -89,7 +89,7 @@ pub(super) struct Systemd {
 }
 
 impl Systemd {
-    pub(super) fn new(name: String, resource: String, siblings: Vec<String>) -> Self {
+    pub(crate) fn new(name: String, resource: String, siblings: Vec<String>) -> Self {
         Self { name, resource, siblings, path: search_path(), run: PathBuf::from("/run"), checked: OnceLock::new() }
     }
 }
@@ -117,7 +117,7 @@ impl Part for Systemd {
     fn warning(&self) -> Option<String> {
         let family = self.query().ok()?;
         let id = family.unit.id();
-        let without_stop = family.all().find_map(|unit| Some((unit.id(), containers::lacks_stop_command(unit)?)));
+        let without_stop = family.all().find_map(|unit| Some((unit.id(), of_unit::lacks_stop_command(unit)?)));
         let container = without_stop.map(|(unit, client)| {
             format!(
                 "{client} runs the container outside {unit}, so it survives a kill of the unit and may run on two nodes: run \"systemctl edit {unit}\" and \
@@ -153,7 +153,7 @@ impl Part for Systemd {
     }
 
     fn advised_kill(&self) -> Option<Duration> {
-        self.query().ok()?.all().any(containers::has_container).then_some(CONTAINER_KILL_TIME)
+        self.query().ok()?.all().any(of_unit::has_container).then_some(CONTAINER_KILL_TIME)
     }
 
     fn take_control(&self) -> Result<(), String> {
@@ -840,7 +840,7 @@ fn containers_may_have_run(guard: &UnitGuard) -> bool {
 
 /// Whether each unit with a container has failed, or keeps failing, without having been killed.
 fn fails_to_start(family: &UnitFamily) -> bool {
-    family.all().filter(|unit| containers::has_container(unit)).all(|unit| {
+    family.all().filter(|unit| of_unit::has_container(unit)).all(|unit| {
         let is_down = matches!(unit.get("ActiveState"), "inactive" | "failed")
             || unit.get("SubState").starts_with("auto-restart")
             || !matches!(unit.get("NRestarts"), "" | "0");

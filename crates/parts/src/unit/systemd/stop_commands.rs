@@ -5,9 +5,9 @@ use std::fs;
 
 use hastmon_sys::files;
 
-use super::super::containers;
 use super::super::drop_in::{UnitGuard, write_private};
 use super::super::family::{UnitFamily, UnitProperties};
+use crate::container::of_unit;
 
 /// Records the units whose stop command is about to run. An entry is the unit's name, followed by systemd's result once
 /// the command has failed.
@@ -61,7 +61,7 @@ fn depends_on_stop_command(unit: &UnitProperties) -> bool {
     unit.get("Type") == "oneshot"
         && matches!(unit.get("SubState"), "exited" | "stop")
         && unit.commands("ExecStop").next().is_some()
-        && !containers::has_container(unit)
+        && !of_unit::has_container(unit)
 }
 
 fn entries(guard: &UnitGuard) -> Vec<String> {

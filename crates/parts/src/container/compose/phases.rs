@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::shared::container::{Container, Health, State};
+use crate::container::{Container, Health, State};
 
 /// A container may fail its health check for this long before its first pass. Migrations of large databases take many
 /// minutes, and an interrupted one can leave data that no version reads. A longer `start_period` still counts.

@@ -2,7 +2,7 @@
 //! keep the container on one node.
 
 #[cfg(target_os = "linux")]
-pub(super) mod part;
+pub(crate) mod part;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@ use hastmon_config::part_output::{incomplete_stack_warning, stack_warning};
 
 use super::model::{Condition, Dependency, Service};
 use crate::PartState;
-use crate::shared::container::{Container, Health, State};
+use crate::container::{Container, Health, State};
 
 /// The containers of a stack, compared with its services.
 #[derive(Default)]

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use super::model::{Definition, Model, unescaped};
-use crate::shared::container::Container;
+use crate::container::Container;
 
 /// The end of each message about a container that its file does not describe.
 const REMEDY: &str = "Correct the file or .env, or run compose up -d as root if they are right";

@@ -1,8 +1,8 @@
 //! The containers that units run outside their control groups. systemd cannot see or kill them, so they are recorded
 //! while the unit runs, ended through their engine, and count as running until the engine says otherwise.
 
-pub(super) mod images;
-pub(super) mod survey;
+pub(crate) mod images;
+pub(crate) mod survey;
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -12,15 +12,15 @@ use hastmon_sys::files;
 use hastmon_sys::place::Place;
 use rustix::fs::{Mode, OFlags};
 
-use super::command::now;
-use super::environment::{self, Environment};
-use super::family::{UnitFamily, UnitProperties};
-use crate::shared::container::{self, Call, Container, Kind, groups};
+use crate::container::{self, Call, Container, Kind, groups};
+use crate::unit::command::now;
+use crate::unit::environment::{self, Environment};
+use crate::unit::family::{UnitFamily, UnitProperties};
 
 /// Prefix of the recorded lines that hold the properties of a unit.
 const PROPERTY: &str = "container ";
 /// A noted line: the engine has answered a query during this run, so it may have started containers.
-pub(super) const ENGINE_WORKS: &str = "engine works";
+pub(crate) const ENGINE_WORKS: &str = "engine works";
 /// A property of the record: the IDs of the unit's containers, by which their control groups are found.
 const IDS: &str = "ContainerIds";
 /// The properties with commands that may end containers.
@@ -39,7 +39,7 @@ const DEAD: [&str; 3] = ["false", "exited", "created"];
 
 /// How the units have ended. It is the only evidence for a container whose name is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(crate) enum Ending {
     /// The client and `ExecStop=` have succeeded.
     Clean,
     /// The client has ended by itself, but it or `ExecStop=` has failed.
@@ -54,28 +54,28 @@ pub(super) enum Ending {
 
 /// Units with containers, each reduced to the properties that are needed to end them.
 #[derive(Debug, Default)]
-pub(super) struct Containers(pub(super) Vec<UnitProperties>);
+pub(crate) struct Containers(pub(crate) Vec<UnitProperties>);
 
 impl Containers {
     /// The containers that a family runs when it is started.
-    pub(super) fn of(family: &UnitFamily) -> Self {
+    pub(crate) fn of(family: &UnitFamily) -> Self {
         Self(family.all().filter(|unit| has_container(unit)).map(reduce).collect())
     }
 
     /// Reads what [`lines`](Self::lines) has written, and skips other lines.
-    pub(super) fn parse(lines: &[String]) -> Self {
+    pub(crate) fn parse(lines: &[String]) -> Self {
         let properties = lines.iter().filter_map(|line| line.strip_prefix(PROPERTY));
         let with_gaps = properties.flat_map(|line| [if line.starts_with("Id=") { "\n\n" } else { "\n" }, line]);
         Self(UnitProperties::parse(&with_gaps.collect::<String>()))
     }
 
     /// The record, as lines of a file.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         self.0.iter().flat_map(UnitProperties::lines).map(|line| format!("{PROPERTY}{line}")).collect()
     }
 
     /// Adds a later record. It replaces what is known of the same units, but keeps the IDs unless it has any.
-    pub(super) fn and(mut self, mut later: Self) -> Self {
+    pub(crate) fn and(mut self, mut later: Self) -> Self {
         for new in later.0.iter_mut().filter(|new| new.get(IDS).is_empty()) {
             let old = self.0.iter().find(|old| old.id() == new.id());
             new.set(IDS, old.map_or("", |old| old.get(IDS)));
@@ -86,7 +86,7 @@ impl Containers {
     }
 
     /// Adds the IDs of the running containers. The engine is asked only if one of those that are `noted` is gone.
-    pub(super) fn with_ids(mut self, noted: &[String], path: &OsStr, until: Duration) -> Self {
+    pub(crate) fn with_ids(mut self, noted: &[String], path: &OsStr, until: Duration) -> Self {
         let noted = Self::parse(noted);
         for unit in &mut self.0 {
             let known = noted.0.iter().find(|old| old.id() == unit.id()).map(ids_of).unwrap_or_default();
@@ -100,16 +100,16 @@ impl Containers {
     }
 
     /// Kills the recorded containers without their engine, and does not wait.
-    pub(super) fn cut_off(&self) {
+    pub(crate) fn cut_off(&self) {
         groups::kill(&self.0.iter().flat_map(ids_of).collect::<Vec<_>>());
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The record of a running family. Asks the engine until it has answered once, which `noted` remembers.
-    pub(super) fn notes(&self, noted: &[String], path: &OsStr, until: Duration) -> Vec<String> {
+    pub(crate) fn notes(&self, noted: &[String], path: &OsStr, until: Duration) -> Vec<String> {
         let answers = |unit| {
             let is_known =
                 |engine: Engine<'_>| engine.targets.is_empty() || !matches!(engine.presence(), Presence::Unknown(_));
@@ -120,17 +120,17 @@ impl Containers {
     }
 
     /// Whether these notes leave it open that the engine has worked.
-    pub(super) fn engine_may_have_worked(noted: &[String]) -> bool {
+    pub(crate) fn engine_may_have_worked(noted: &[String]) -> bool {
         noted.iter().any(|line| line == ENGINE_WORKS)
     }
 
     /// Checks that none of them runs, and changes nothing.
-    pub(super) fn verify_gone(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
+    pub(crate) fn verify_gone(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
         self.engines(path, ending, until).try_for_each(|engine| engine?.verify_gone(ending))
     }
 
     /// Ends all of them at once. A failure for one unit does not spare the containers of the next.
-    pub(super) fn end(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
+    pub(crate) fn end(&self, path: &OsStr, ending: Ending, until: Duration) -> Result<(), String> {
         let results: Vec<_> = self.engines(path, ending, until).map(|engine| engine?.end(ending)).collect();
         results.into_iter().collect::<Result<(), _>>().inspect_err(|_| self.cut_off())
     }
@@ -152,12 +152,12 @@ fn ids_of(unit: &UnitProperties) -> Vec<String> {
 }
 
 /// The client by which a unit starts a container, if the unit has no command that ends it.
-pub(super) fn lacks_stop_command(unit: &UnitProperties) -> Option<&'static str> {
+pub(crate) fn lacks_stop_command(unit: &UnitProperties) -> Option<&'static str> {
     unit.commands("ExecStart").find_map(container::detached_client).filter(|_| !has_stop_command(unit))
 }
 
 /// A unit that starts its container from a script is recognised by its `ExecStop=`.
-pub(super) fn has_container(unit: &UnitProperties) -> bool {
+pub(crate) fn has_container(unit: &UnitProperties) -> bool {
     unit.commands("ExecStart").any(|line| container::detached_client(line).is_some())
         || (has_stop_command(unit) && !unit.commands("ExecStart").any(container::stays_inside))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::engine::Engine;
-use crate::shared::container::{Container, Image};
+use crate::container::{Container, Image};
 
 /// Looks up images by name or ID, and returns them in the same order. Downloads nothing.
 pub(super) fn find(engine: &Engine, names: &[String], until: Option<Duration>) -> Result<Vec<Image>, String> {

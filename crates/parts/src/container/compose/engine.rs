@@ -11,7 +11,7 @@ use hastmon_sys::account::Account;
 use hastmon_sys::program::{self, PATH, RunOutput, last_lines, now};
 use hastmon_sys::{files, proc};
 
-use crate::shared::container::{Container, DEFAULT_FILES};
+use crate::container::{Container, DEFAULT_FILES};
 
 /// The label in which every implementation of Compose records the stack's directory.
 const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";

@@ -4,14 +4,14 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use super::super::family::{UnitFamily, UnitProperties};
 use super::{Engine, Presence, Target, has_container};
 use crate::PartState;
-use crate::shared::container::{Container, Health, State};
+use crate::container::{Container, Health, State};
+use crate::unit::family::{UnitFamily, UnitProperties};
 
 /// The state of the containers of an active family. It is unclear only if a unit has none left. Lesser faults are left
 /// to the engine, because hastmon could only restart the whole unit.
-pub(in super::super) fn state(family: &UnitFamily, path: &OsStr, until: Duration) -> PartState {
+pub(crate) fn state(family: &UnitFamily, path: &OsStr, until: Duration) -> PartState {
     let mut state = PartState::Running;
     for unit in family.all().filter(|unit| unit.is_active() && has_container(unit)) {
         let Some(engine) = engine_of(unit, path, until) else { continue };
@@ -44,13 +44,13 @@ const fn is_faulty(container: &Container) -> bool {
 }
 
 /// Whether the engine reports a container of the family as running.
-pub(in super::super) fn any_runs(family: &UnitFamily, path: &OsStr, until: Duration) -> bool {
+pub(crate) fn any_runs(family: &UnitFamily, path: &OsStr, until: Duration) -> bool {
     let mut engines = family.all().filter(|unit| has_container(unit)).filter_map(|unit| engine_of(unit, path, until));
     engines.any(|engine| matches!(engine.presence(), Presence::Running(_)))
 }
 
 /// The containers that the engine describes, also those that stay in the control group of their unit.
-pub(in super::super) fn containers(family: &UnitFamily, path: &OsStr, until: Duration) -> Vec<Container> {
+pub(crate) fn containers(family: &UnitFamily, path: &OsStr, until: Duration) -> Vec<Container> {
     family.all().flat_map(|unit| of_unit(unit, path, until)).collect()
 }
 
@@ -59,7 +59,7 @@ pub(super) fn of_unit(unit: &UnitProperties, path: &OsStr, until: Duration) -> V
 }
 
 /// Warns of a container that its engine starts at boot.
-pub(in super::super) fn restart_warning(family: &UnitFamily, path: &OsStr, until: Duration) -> Option<String> {
+pub(crate) fn restart_warning(family: &UnitFamily, path: &OsStr, until: Duration) -> Option<String> {
     containers(family, path, until).into_iter().find_map(|Container { name, restart, project, .. }| {
         let policy = restart.filter(|policy| policy != "on-failure")?;
         let other_way = if project.is_empty() { "" } else { ", or replace this line with `compose DIRECTORY`" };

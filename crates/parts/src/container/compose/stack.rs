@@ -19,7 +19,7 @@ use super::model::{Model, Project, Service};
 use super::origin;
 use super::phases::Phases;
 use super::record::{Fact, Record};
-use crate::shared::container::{CHECK_INTERVAL, Container, Image, State, groups};
+use crate::container::{CHECK_INTERVAL, Container, Image, State, groups};
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, Watch};
 use crate::{Part, PartState};

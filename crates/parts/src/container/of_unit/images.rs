@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use hastmon_config::part_output::{MISSING_IMAGE, UNKNOWN_IMAGE};
 
-use super::super::family::{UnitFamily, UnitProperties};
 use super::{Engine, Target, has_container, survey};
-use crate::shared::container::{Call, Container, Image, Kind};
+use crate::container::{Call, Container, Image, Kind};
+use crate::unit::family::{UnitFamily, UnitProperties};
 
 /// Errors of engines that mean that they lack an image.
 const NO_IMAGE: [&str; 4] = ["no such image", "no such object", "image not known", "invalid reference format"];
 
 /// Each service of the family with its version. A unit's only container has the name of the unit.
-pub(in super::super) fn versions(family: &UnitFamily, path: &OsStr, until: Duration) -> Vec<(String, String)> {
+pub(crate) fn versions(family: &UnitFamily, path: &OsStr, until: Duration) -> Vec<(String, String)> {
     let mut all = Vec::new();
     for unit in family.all() {
         let Some((engine, calls)) = starts_of(unit, path, until) else { continue };
@@ -33,7 +33,7 @@ pub(in super::super) fn versions(family: &UnitFamily, path: &OsStr, until: Durat
 }
 
 /// Warns of a unit whose versions are not compared.
-pub(in super::super) fn warning(family: &UnitFamily, path: &OsStr, until: Duration) -> Option<String> {
+pub(crate) fn warning(family: &UnitFamily, path: &OsStr, until: Duration) -> Option<String> {
     family.all().find_map(|unit| {
         let (cause, remedy) = match starts_of(unit, path, until) {
             Some((engine, _)) if downloads_at_each_start(unit, &engine) => {
@@ -49,7 +49,7 @@ pub(in super::super) fn warning(family: &UnitFamily, path: &OsStr, until: Durati
 /// The calls that start the unit's containers. `None` if it has none.
 fn starts_of<'a>(unit: &UnitProperties, path: &'a OsStr, until: Duration) -> Option<(Engine<'a>, Vec<Call>)> {
     // Most units are spared the lookup of their user.
-    if !unit.commands("ExecStart").any(crate::shared::container::has_client) {
+    if !unit.commands("ExecStart").any(crate::container::has_client) {
         return None;
     }
     let engine = Engine::of(unit, path, until).ok()?;
@@ -99,7 +99,7 @@ fn services_of(engine: &Engine<'_>, call: &Call, unit: &UnitProperties) -> Optio
     let words = [call.head.as_slice(), &["config".to_owned()]].concat();
     let ran = engine.environment.run(&words, engine.until).ok().filter(|ran| ran.succeeded())?;
     let program = if call.engine.first()?.ends_with("podman") { "podman" } else { "docker" };
-    crate::compose::images_in(&ran.output, Path::new(unit.get("WorkingDirectory")), program)
+    crate::container::compose::images_in(&ran.output, Path::new(unit.get("WorkingDirectory")), program)
 }
 
 /// The version for `run`: that of the first of its arguments which is an image.
@@ -140,9 +140,9 @@ fn inspect(engine: &Engine<'_>, call: &Call, images: &[String]) -> Option<Found>
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::command::now;
-    use super::super::super::mock_programs::MockPrograms;
     use super::*;
+    use crate::unit::command::now;
+    use crate::unit::mock_programs::MockPrograms;
 
     /// The container `web` was created from the image `old`. The name `shop` refers to another one.
     const ENGINE: &str = r#"[ ! -e $dir/down ] || exit 1

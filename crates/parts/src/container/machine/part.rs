@@ -16,14 +16,14 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::super::command::{now, run, search_path, stop_deadlines};
-use super::super::drop_in::{UnitGuard, write_private};
-use super::super::systemd::Systemd;
 use super::{Engine, Machine, Settings};
 use crate::address::guest;
 use crate::shared::footprint::Footprint;
 use crate::shared::names::{resource_directory, run_directory};
 use crate::shared::watch::{SETTLING_CHECK_INTERVAL, Watch};
+use crate::unit::command::{now, run, search_path, stop_deadlines};
+use crate::unit::drop_in::{UnitGuard, write_private};
+use crate::unit::systemd::Systemd;
 use crate::{Part, PartState, exclude};
 
 /// For this long after a start, each check announces new addresses. That covers a slow boot with DHCP.
@@ -49,12 +49,12 @@ struct Run {
     began: Duration,
 }
 
-pub(in super::super) struct MachineUnit {
-    pub(in super::super) unit: Systemd,
-    pub(in super::super) machine: Machine,
-    pub(in super::super) resource: String,
+pub(crate) struct MachineUnit {
+    pub(crate) unit: Systemd,
+    pub(crate) machine: Machine,
+    pub(crate) resource: String,
     /// The `directory` lines of the resource.
-    pub(in super::super) directories: Vec<config::Part>,
+    pub(crate) directories: Vec<config::Part>,
 }
 
 fn inode(path: &Path) -> Option<Inode> {

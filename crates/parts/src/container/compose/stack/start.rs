@@ -13,12 +13,12 @@ use serde_json::json;
 use super::{QUERY_TIMEOUT, Stack, after, ids};
 use crate::Part as _;
 use crate::address::Address;
-use crate::compose::images::has_other_image;
-use crate::compose::judge::Judgement;
-use crate::compose::model::{Model, Service};
-use crate::compose::phases::Phase;
-use crate::compose::record::Fact;
-use crate::shared::container::{Container, Health, State};
+use crate::container::compose::images::has_other_image;
+use crate::container::compose::judge::Judgement;
+use crate::container::compose::model::{Model, Service};
+use crate::container::compose::phases::Phase;
+use crate::container::compose::record::Fact;
+use crate::container::{Container, Health, State};
 
 /// The pause between two health checks during a start.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);

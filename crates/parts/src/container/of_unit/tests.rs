@@ -1,7 +1,7 @@
 //! Tests with a mock engine. tests/booted/units runs container units under a real systemd.
 
-use super::super::mock_programs::{MockPrograms, engine};
 use super::*;
+use crate::unit::mock_programs::{MockPrograms, engine};
 
 /// A unit with these properties, after a round trip through its record.
 fn containers(properties: &str, start: &str, stop: &str) -> Containers {

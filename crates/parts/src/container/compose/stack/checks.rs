@@ -10,11 +10,11 @@ use hastmon_sys::files;
 use hastmon_sys::program::now;
 
 use super::{QUERY_TIMEOUT, STATUS_TIMEOUT, Stack, after};
-use crate::compose::images::has_other_image;
-use crate::compose::model::{Model, Service, env_files};
-use crate::compose::record::Fact;
-use crate::compose::{LAST_IMAGES_VARIABLE, access, origin, volumes};
-use crate::shared::container::{Container, Health, Image, State, groups};
+use crate::container::compose::images::has_other_image;
+use crate::container::compose::model::{Model, Service, env_files};
+use crate::container::compose::record::Fact;
+use crate::container::compose::{LAST_IMAGES_VARIABLE, access, origin, volumes};
+use crate::container::{Container, Health, Image, State, groups};
 use crate::shared::footprint::{Footprint, Sign, Store};
 use crate::shared::volume;
 

@@ -1,15 +1,22 @@
-//! Reads the command lines of container clients such as `docker`. A container is not a child of its client: it runs in
-//! a control group of the engine, and keeps running when the client is killed. `inspect` reads what an engine
-//! reports, and `groups` does without the engine.
+//! Containers. A container is not a child of its client: it runs in a control group of the engine, and keeps running
+//! when the client is killed. This file reads the command lines of clients such as `docker`.
+//!
+//! - `compose`: a Compose stack as a part; `machine`: a system container as a part
+//! - `of_unit`: the containers that a systemd unit starts
+//! - `inspect`: what an engine reports; `groups`: what is known without the engine
 
 #[cfg(target_os = "linux")]
 mod call;
+pub mod compose;
 #[cfg(target_os = "linux")]
 pub(crate) mod groups;
 #[cfg(target_os = "linux")]
 mod image;
 #[cfg(target_os = "linux")]
 mod inspect;
+pub mod machine;
+#[cfg(target_os = "linux")]
+pub(crate) mod of_unit;
 
 #[cfg(target_os = "linux")]
 pub(crate) use call::{Call, Kind, shell_script};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::engine::Engine;
-use crate::shared::container::text;
+use crate::container::text;
 
 /// Checks that the `external` volumes exist, and that the `replicated` ones are plain directories. hastmon creates a
 /// replicated volume that is missing.
