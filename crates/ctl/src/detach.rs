@@ -20,6 +20,7 @@ use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::helper::parts::named;
 use hastmon_host::os::{clock, sysexits};
 use hastmon_parts::Part as _;
+use hastmon_parts::adoption;
 use hastmon_parts::detached::DetachMark;
 use hastmon_parts::marker::Marker;
 use hastmon_parts::sequence::Named;
@@ -191,7 +192,7 @@ impl<'a> Subject<'a> {
                     continue;
                 }
             }
-            for note in named.part.give_back().map_err(|why| Refused(format!("{part}: {why}")))? {
+            for note in adoption::give_back(&*named.part).map_err(|why| Refused(format!("{part}: {why}")))? {
                 print(&format!("{}: {note}\n", public_name(part)))?;
             }
         }
@@ -200,7 +201,7 @@ impl<'a> Subject<'a> {
 
     fn adopt_parts(&self) -> Result<(), ControlError> {
         for (_, named) in self.runnable()? {
-            named.tell(named.part.adopt()).map_err(Refused)?;
+            named.tell(adoption::adopt(&*named.part)).map_err(Refused)?;
         }
         boot_units::remove(&self.settings.name).map_err(Refused)
     }

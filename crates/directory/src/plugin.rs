@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hastmon_config::directory::DirectoryOptions;
+use hastmon_parts::adoption::Adoption;
 use hastmon_parts::disk::DiskWatch;
 use hastmon_parts::marker::Marker;
 use hastmon_parts::plugin::{Advice, Plugin, Supervision, Survey};
@@ -61,7 +62,17 @@ struct Line {
     options: DirectoryOptions,
 }
 
+impl Adoption for Line {
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        Ok(vec!["its files stay on all hosts, and copying ends when the line is removed".to_owned()])
+    }
+}
+
 impl Part for Line {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
     fn check(&self) -> Result<(), String> {
         check(&tree_of(&self.name, self.options.clone()))
     }
@@ -69,10 +80,6 @@ impl Part for Line {
     /// Trouble with copying never keeps the service from running.
     fn check_can_start(&self) -> Result<(), String> {
         Ok(())
-    }
-
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        Ok(vec!["its files stay on all hosts, and copying ends when the line is removed".to_owned()])
     }
 
     fn start(&self) -> Result<(), String> {

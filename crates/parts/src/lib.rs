@@ -27,8 +27,8 @@ pub use hastmon_sys::program::PARTS_VARIABLE;
 pub use shared::audit::not_listening;
 pub use shared::kept::bound;
 pub use shared::{
-    backoff, channel, detached, disk, ending, exclude, footprint, job, journal, listening, lockout, names, pgbouncer,
-    plugin, replica, script_group, sequence, volume, watch,
+    adoption, backoff, channel, detached, disk, ending, exclude, footprint, job, journal, listening, lockout, names,
+    pgbouncer, plugin, replica, script_group, sequence, volume, watch,
 };
 #[cfg(target_os = "linux")]
 pub use shared::{packages, pidfile};
@@ -117,57 +117,9 @@ pub trait Part: Sync {
         Ok(())
     }
 
-    /// Makes the running part independent of hastmon, also after a boot, once the daemons have let go of its resource.
-    /// Idempotent. Returns sentences that say what is left for the operator to do.
-    ///
-    /// # Errors
-    /// If the part still depends on hastmon.
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        self.release().map(|()| vec!["it stays as it is, but nothing starts it at the next boot".to_owned()])
-    }
-
-    /// The commands that start the part at boot after [`give_back`](Self::give_back), if it needs a unit for that.
-    ///
-    /// # Errors
-    /// If the part cannot be examined.
-    fn boot_commands(&self) -> Result<Vec<Vec<String>>, String> {
-        Ok(Vec::new())
-    }
-
-    /// The distribution's unit that starts this server after [`give_back`](Self::give_back), if the server listens only on
-    /// those addresses that exist at its start.
-    fn listening_unit(&self) -> Option<String> {
+    /// The ways in which the part passes between hastmon and the host, if it needs any steps for that.
+    fn adoption(&self) -> Option<&dyn adoption::Adoption> {
         None
-    }
-
-    /// Ends the part's own start at boot, without stopping it, so that hastmon can take it over. Idempotent.
-    ///
-    /// # Errors
-    /// If a boot may still start it.
-    fn adopt(&self) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// The faults of [`check`](Self::check) that [`adopt`](Self::adopt) does not remove.
-    ///
-    /// # Errors
-    /// If the part would not work after that.
-    fn check_adoptable(&self) -> Result<(), String> {
-        self.check()
-    }
-
-    /// Reverses the adoption of a part that was running: it runs again without hastmon, also after a boot.
-    ///
-    /// # Errors
-    /// If it does not start.
-    fn undo_adoption(&self) -> Result<(), String> {
-        self.start()?;
-        self.give_back().map(drop)
-    }
-
-    /// Whether the part runs although no resource controls it.
-    fn runs_unmanaged(&self) -> bool {
-        false
     }
 
     /// Removes all traces of a test run, which has already stopped the part.

@@ -40,7 +40,7 @@ pub(super) fn install<'a>(resource: &str, parts: &[(&'a Part, Named)]) -> Result
         };
         let (mut after, mut before) = (services(names.get(..at)), services(names.get(at + 1..)));
         if part.is_address()
-            && let Some(server) = parts.iter().find_map(|(_, named)| named.part.listening_unit())
+            && let Some(server) = parts.iter().find_map(|(_, named)| named.part.adoption()?.listening_unit())
         {
             // The earlier parts may wait for that server, so an order with them could be a cycle.
             (after, before) = (String::new(), format!("{before} {server}"));
@@ -117,7 +117,8 @@ fn service(resource: &str, part: &Part, named: &Named) -> Result<Option<String>,
             text
         }
         _ => {
-            let commands = named.part.boot_commands()?;
+            let Some(part) = named.part.adoption() else { return Ok(None) };
+            let commands = part.boot_commands()?;
             if commands.is_empty() {
                 return Ok(None);
             }

@@ -12,6 +12,7 @@ use super::device::Metadata;
 use super::frozen;
 use super::kernel::{self, Disk, Entry, tool};
 use super::notes::{Note, Notes, Stage};
+use crate::shared::adoption::Adoption;
 use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
@@ -73,7 +74,41 @@ impl Drbd {
     }
 }
 
+impl Adoption for Drbd {
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        let (minor, entry) = self.primary()?.ok_or("the device is not primary")?;
+        if entry.state.disk != Disk::UpToDate {
+            return Err("this host has no good disk, so the device needs the other copy".to_owned());
+        }
+        kernel::set("disk-options", minor, &[NO_FENCING])?;
+        tool("drbdsetup", &["resource-options", &self.notes.0, NO_SUSPENSION])?;
+        kernel::disconnect(&self.notes.0)?;
+        if kernel::entry(minor)?.is_some_and(|entry| entry.state.is_frozen) {
+            kernel::set("resume-io", minor, &[])?;
+        }
+        Ok(vec![format!("/dev/drbd{minor} runs without the other copy. Keep drbd-utils and /etc/drbd.d")])
+    }
+
+    fn boot_commands(&self) -> Result<Vec<Vec<String>>, String> {
+        let (name, minor) = (self.notes.0.as_str(), self.definition()?.minor.to_string());
+        let commands: [&[&str]; 7] = [
+            &["modprobe", "drbd"],
+            &["drbdadm", "new-resource", name],
+            &["drbdadm", "new-minor", name],
+            &["drbdadm", "attach", name],
+            &["drbdsetup", "disk-options", minor.as_str(), NO_FENCING],
+            &["drbdsetup", "resource-options", name, NO_SUSPENSION],
+            &["drbdsetup", "primary", minor.as_str()],
+        ];
+        Ok(commands.iter().map(|words| words.iter().map(ToString::to_string).collect()).collect())
+    }
+}
+
 impl Part for Drbd {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
     fn check(&self) -> Result<(), String> {
         self.check_can_start()?;
         self.definition()?.room()?;
@@ -106,34 +141,6 @@ impl Part for Drbd {
             Err(why) => return Some(why),
         };
         Some(format!("{}, and is not initialized: once all nodes run, use `hastmonctl replica init`", content.text))
-    }
-
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        let (minor, entry) = self.primary()?.ok_or("the device is not primary")?;
-        if entry.state.disk != Disk::UpToDate {
-            return Err("this host has no good disk, so the device needs the other copy".to_owned());
-        }
-        kernel::set("disk-options", minor, &[NO_FENCING])?;
-        tool("drbdsetup", &["resource-options", &self.notes.0, NO_SUSPENSION])?;
-        kernel::disconnect(&self.notes.0)?;
-        if kernel::entry(minor)?.is_some_and(|entry| entry.state.is_frozen) {
-            kernel::set("resume-io", minor, &[])?;
-        }
-        Ok(vec![format!("/dev/drbd{minor} runs without the other copy. Keep drbd-utils and /etc/drbd.d")])
-    }
-
-    fn boot_commands(&self) -> Result<Vec<Vec<String>>, String> {
-        let (name, minor) = (self.notes.0.as_str(), self.definition()?.minor.to_string());
-        let commands: [&[&str]; 7] = [
-            &["modprobe", "drbd"],
-            &["drbdadm", "new-resource", name],
-            &["drbdadm", "new-minor", name],
-            &["drbdadm", "attach", name],
-            &["drbdsetup", "disk-options", minor.as_str(), NO_FENCING],
-            &["drbdsetup", "resource-options", name, NO_SUSPENSION],
-            &["drbdsetup", "primary", minor.as_str()],
-        ];
-        Ok(commands.iter().map(|words| words.iter().map(ToString::to_string).collect()).collect())
     }
 
     fn start(&self) -> Result<(), String> {

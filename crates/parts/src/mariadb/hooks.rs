@@ -17,6 +17,7 @@ use super::record::{Record, Stage, new_server_id};
 use super::settings::Line;
 use super::tables::{SEARCH_TIMEOUT, Tables};
 use super::{accounts, events, launch, logs, read_only, standby, unit};
+use crate::shared::adoption::Adoption;
 use crate::shared::watch::Watch;
 use crate::{Part, PartState};
 
@@ -131,7 +132,61 @@ fn move_kept_data(data: &Path) -> Option<String> {
         .then(|| format!("old data that hastmon has set aside is in {}: remove it unless you need it", place.display()))
 }
 
+impl Adoption for Mariadb {
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        let (instance, line) = (&self.0, &self.0.line);
+        let settings = line.load()?;
+        let (_lock, has_unit) = (instance.lock()?, unit::serves(line, &settings));
+        let mut keeps_logs = settings.get("log_bin").is_some();
+        if instance.server().main()?.is_some() && !instance.has(Mark::Ending) {
+            let mut session = instance.connect(TIMEOUT)?;
+            keeps_logs = logs::is_wanted(line, &mut session)?;
+            read_only::lift(&mut session, line.user())?;
+            session.run("SET GLOBAL rpl_semi_sync_master_enabled = 0")?;
+            accounts::remove_all(&mut session)?;
+            if has_unit {
+                let stage = Stage::GivenBack(Observation::read(&mut session, true)?.applied);
+                instance.save(&Record { stage, promoted: None, ..instance.record()? })?;
+            }
+        }
+        let mut notes = Vec::new();
+        if has_unit {
+            // The mark only spares a repeated call the login.
+            let _ = instance.write(Mark::Ending, "");
+            instance.server().signal(Signal::TERM);
+            poll::try_until(poll::NEVER, POLL_INTERVAL, || instance.server().is_gone())?;
+            // Crash recovery would need the binary log.
+            if line.act(|data| Ok(has_closed_log(data)))? {
+                if keeps_logs {
+                    line.act(logs::set_aside)?;
+                }
+                line.act(|data| remove_files(data, "hastmon-"))?;
+            }
+            line.act(|data| remove_files(data, launch::INIT_FILE))?;
+            instance.remove_marks()?;
+            notes.extend(move_kept_data(&line.data));
+            unit::give_back()?;
+            notes.push("MariaDB was restarted, and now runs under mariadb.service".to_owned());
+        } else {
+            notes.push(
+                "MariaDB keeps running, but nothing starts it at boot: shut it down, and start it as a service"
+                    .to_owned(),
+            );
+        }
+        if !settings.listens_everywhere() {
+            notes.push(
+                "without hastmon, MariaDB listens only on its bind-address: change that for other clients".to_owned(),
+            );
+        }
+        Ok(notes)
+    }
+}
+
 impl Part for Mariadb {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
     fn check(&self) -> Result<(), String> {
         launch::check(&self.0.line).map(drop)
     }
@@ -231,53 +286,5 @@ impl Part for Mariadb {
         let mut watch = Watch::default();
         watch.triggers.extend(self.0.server().exit_trigger().filter(|_| runs));
         watch
-    }
-
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        let (instance, line) = (&self.0, &self.0.line);
-        let settings = line.load()?;
-        let (_lock, has_unit) = (instance.lock()?, unit::serves(line, &settings));
-        let mut keeps_logs = settings.get("log_bin").is_some();
-        if instance.server().main()?.is_some() && !instance.has(Mark::Ending) {
-            let mut session = instance.connect(TIMEOUT)?;
-            keeps_logs = logs::is_wanted(line, &mut session)?;
-            read_only::lift(&mut session, line.user())?;
-            session.run("SET GLOBAL rpl_semi_sync_master_enabled = 0")?;
-            accounts::remove_all(&mut session)?;
-            if has_unit {
-                let stage = Stage::GivenBack(Observation::read(&mut session, true)?.applied);
-                instance.save(&Record { stage, promoted: None, ..instance.record()? })?;
-            }
-        }
-        let mut notes = Vec::new();
-        if has_unit {
-            // The mark only spares a repeated call the login.
-            let _ = instance.write(Mark::Ending, "");
-            instance.server().signal(Signal::TERM);
-            poll::try_until(poll::NEVER, POLL_INTERVAL, || instance.server().is_gone())?;
-            // Crash recovery would need the binary log.
-            if line.act(|data| Ok(has_closed_log(data)))? {
-                if keeps_logs {
-                    line.act(logs::set_aside)?;
-                }
-                line.act(|data| remove_files(data, "hastmon-"))?;
-            }
-            line.act(|data| remove_files(data, launch::INIT_FILE))?;
-            instance.remove_marks()?;
-            notes.extend(move_kept_data(&line.data));
-            unit::give_back()?;
-            notes.push("MariaDB was restarted, and now runs under mariadb.service".to_owned());
-        } else {
-            notes.push(
-                "MariaDB keeps running, but nothing starts it at boot: shut it down, and start it as a service"
-                    .to_owned(),
-            );
-        }
-        if !settings.listens_everywhere() {
-            notes.push(
-                "without hastmon, MariaDB listens only on its bind-address: change that for other clients".to_owned(),
-            );
-        }
-        Ok(notes)
     }
 }

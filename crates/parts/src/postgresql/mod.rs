@@ -33,6 +33,7 @@ use self::instance::Instance;
 pub(crate) use self::plugin::PostgresqlPlugin;
 use self::side::Entry;
 use self::writer::Writer;
+use crate::shared::adoption::Adoption;
 use crate::shared::audit::Auditor;
 use crate::shared::disk::DiskWatch;
 use crate::shared::listening::{Expected, NonlocalBind};
@@ -153,15 +154,7 @@ impl Postgresql {
     }
 }
 
-impl Part for Postgresql {
-    fn check(&self) -> Result<(), String> {
-        self.act(check::all)
-    }
-
-    fn listening_unit(&self) -> Option<String> {
-        Some(format!("postgresql@{}.service", self.instance().ok()?.debian_name()?))
-    }
-
+impl Adoption for Postgresql {
     /// hastmon does not start a detached server, so the resource would go down with all its other parts.
     fn check_adoptable(&self) -> Result<(), String> {
         if self.is_detached() {
@@ -172,6 +165,20 @@ impl Part for Postgresql {
             ));
         }
         self.check()
+    }
+
+    fn listening_unit(&self) -> Option<String> {
+        Some(format!("postgresql@{}.service", self.instance().ok()?.debian_name()?))
+    }
+}
+
+impl Part for Postgresql {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        self.act(check::all)
     }
 
     /// The replica reports all other faults.

@@ -13,6 +13,7 @@ use super::instance::{
 };
 use super::settings::RedisLine;
 use crate::process::Launcher;
+use crate::shared::adoption::Adoption;
 use crate::shared::marks;
 use crate::shared::watch::Watch;
 use crate::{Part, PartState};
@@ -138,7 +139,31 @@ fn wait_for_replicas(client: &mut Client, until: Duration, pause: Duration) -> R
     poll::try_until(until, POLL_INTERVAL, have_all).map(drop)
 }
 
+impl Adoption for Redis {
+    /// A unit that runs the server is left to the operator, because its stop may lose the data.
+    fn adopt(&self) -> Result<(), String> {
+        self.0
+            .line
+            .stopped_units()?
+            .iter()
+            .try_for_each(|unit| crate::unit::keep_off_within(unit, &self.0.resource, None))
+    }
+
+    /// The server keeps running, because a restart may lose its data.
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        let Some(unit) = self.0.line.stopped_units()?.into_iter().next() else {
+            return Ok(vec!["the server keeps running, but no unit starts it at the next boot".to_owned()]);
+        };
+        crate::unit::allow(&unit)?;
+        Ok(vec![format!("the server keeps running outside {unit}, which starts it from the next boot on")])
+    }
+}
+
 impl Part for Redis {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
     fn check(&self) -> Result<(), String> {
         let line = &self.0.line;
         line.load()?;
@@ -154,24 +179,6 @@ impl Part for Redis {
     fn warning(&self) -> Option<String> {
         let config = &self.0.line.config;
         Some(format!("{} in {config}", self.0.line.load().ok()?.0.why_unreachable()?))
-    }
-
-    /// The server keeps running, because a restart may lose its data.
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        let Some(unit) = self.0.line.stopped_units()?.into_iter().next() else {
-            return Ok(vec!["the server keeps running, but no unit starts it at the next boot".to_owned()]);
-        };
-        crate::unit::allow(&unit)?;
-        Ok(vec![format!("the server keeps running outside {unit}, which starts it from the next boot on")])
-    }
-
-    /// A unit that runs the server is left to the operator, because its stop may lose the data.
-    fn adopt(&self) -> Result<(), String> {
-        self.0
-            .line
-            .stopped_units()?
-            .iter()
-            .try_for_each(|unit| crate::unit::keep_off_within(unit, &self.0.resource, None))
     }
 
     fn start(&self) -> Result<(), String> {

@@ -1,5 +1,6 @@
 //! The code that several parts use, or that works on all parts of a resource. Nothing here is a part.
 
+pub mod adoption;
 pub(crate) mod audit;
 pub mod backoff;
 pub mod channel;

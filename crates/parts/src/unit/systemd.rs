@@ -31,6 +31,7 @@ use super::family::{PROPERTIES, UnitFamily, UnitProperties};
 use super::migrate;
 use crate::container::CHECK_INTERVAL;
 use crate::container::of_unit::{self, Containers, Ending, images, survey};
+use crate::shared::adoption::Adoption;
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
@@ -94,7 +95,43 @@ impl Systemd {
     }
 }
 
+impl Adoption for Systemd {
+    fn adopt(&self) -> Result<(), String> {
+        self.disable()?;
+        // For a running unit, `start` only installs the guard and the permission.
+        if self.runs_unmanaged() { self.start() } else { Ok(()) }
+    }
+
+    fn check_adoptable(&self) -> Result<(), String> {
+        if boot::can_disable(&self.check_usable()?.unit) { Ok(()) } else { self.check() }
+    }
+
+    /// Starts the unit without its guard, which the upkeep may remove at any moment.
+    fn undo_adoption(&self) -> Result<(), String> {
+        Adoption::give_back(self)?;
+        let output = self.systemctl(&["start"], &[full_name(&self.name)?.as_str()], None)?;
+        if output.status.success() { Ok(()) } else { Err(format!("systemctl start failed: {}", output.first_line())) }
+    }
+
+    fn runs_unmanaged(&self) -> bool {
+        let (Ok(family), Ok(guard)) = (self.query(), self.guard()) else { return false };
+        family.state() == PartState::Running && !guard.path(family.unit.id()).exists()
+    }
+
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        self.release()?;
+        if let Some(note) = boot::how_to_enable_generated(&self.query()?.unit) {
+            return Ok(vec![note]);
+        }
+        self.enable().map(|()| Vec::new())
+    }
+}
+
 impl Part for Systemd {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
     fn check(&self) -> Result<(), String> {
         self.check_boot_chain(&self.check_unit()?)
     }
@@ -187,36 +224,6 @@ impl Part for Systemd {
             self.systemctl(&["reset-failed"], &failed, None)?;
         }
         Ok(())
-    }
-
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        self.release()?;
-        if let Some(note) = boot::how_to_enable_generated(&self.query()?.unit) {
-            return Ok(vec![note]);
-        }
-        self.enable().map(|()| Vec::new())
-    }
-
-    fn adopt(&self) -> Result<(), String> {
-        self.disable()?;
-        // For a running unit, `start` only installs the guard and the permission.
-        if self.runs_unmanaged() { self.start() } else { Ok(()) }
-    }
-
-    /// Starts the unit without its guard, which the upkeep may remove at any moment.
-    fn undo_adoption(&self) -> Result<(), String> {
-        Part::give_back(self)?;
-        let output = self.systemctl(&["start"], &[full_name(&self.name)?.as_str()], None)?;
-        if output.status.success() { Ok(()) } else { Err(format!("systemctl start failed: {}", output.first_line())) }
-    }
-
-    fn check_adoptable(&self) -> Result<(), String> {
-        if boot::can_disable(&self.check_usable()?.unit) { Ok(()) } else { self.check() }
-    }
-
-    fn runs_unmanaged(&self) -> bool {
-        let (Ok(family), Ok(guard)) = (self.query(), self.guard()) else { return false };
-        family.state() == PartState::Running && !guard.path(family.unit.id()).exists()
     }
 
     fn begin_start(&self) -> Result<(), String> {

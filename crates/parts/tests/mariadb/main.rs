@@ -282,7 +282,7 @@ mod slow {
         assert_eq!(cluster.nodes[A].report.audit.differences(&cluster.nodes[B].report.audit), BTreeSet::new());
 
         cluster.nodes.iter_mut().for_each(Node::end_helper);
-        cluster.nodes[B].part.give_back().unwrap();
+        hastmon_parts::adoption::give_back(&*cluster.nodes[B].part).unwrap();
         assert_eq!(
             cluster.nodes[B].sql(&format!("{ORDER} SELECT User FROM mysql.user WHERE User LIKE 'hastmon%'")),
             ""

@@ -18,6 +18,7 @@ use hastmon_host::config_file::{ConfigSource, LoadError, secret_file, text_file}
 use hastmon_host::helper::parts::named;
 use hastmon_host::os::{clock, sysexits};
 use hastmon_host::plugin_of;
+use hastmon_parts::adoption;
 use hastmon_sys::files::{Replace, replace_file};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -169,7 +170,7 @@ impl Target {
                 }
                 // This removes the daemon's guard, and enables the unit.
                 for named in named(std::slice::from_ref(part), node, std::slice::from_ref(&resource.name))? {
-                    named.part.give_back()?;
+                    adoption::give_back(&*named.part)?;
                 }
                 if !enable.contains(unit) {
                     systemctl(&["disable", "--", unit])?;

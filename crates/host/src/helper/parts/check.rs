@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use hastmon_core::config::Part;
 use hastmon_core::config::part_output::fault_line;
+use hastmon_parts::adoption::{self, Adoption};
 use hastmon_parts::detached::DetachMark;
 
 use super::{IMAGE, faults, faults_by, named};
@@ -33,7 +34,8 @@ pub(super) fn run(parts: &[Part], args: &[String], mark: &DetachMark) -> ExitCod
 fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<ExitCode, String> {
     let named = named(parts, "", resource).map_err(|why| format!("{}: {why}", resource.concat()))?;
     if mode == Some(UNDO) {
-        let failed: Vec<_> = named.iter().filter_map(|named| named.tell(named.part.undo_adoption()).err()).collect();
+        let failed: Vec<_> =
+            named.iter().filter_map(|named| named.tell(named.part.adoption()?.undo_adoption()).err()).collect();
         return if failed.is_empty() { Ok(ExitCode::SUCCESS) } else { Err(failed.join("\n")) };
     }
     // A node must still take over with such a line if it is in effect already.
@@ -43,7 +45,7 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
     }
     let mut found = match mode {
         Some(NEW) => faults(parts, &named),
-        Some(_) => faults_by(parts, &named, |part| part.check_adoptable()),
+        Some(_) => faults_by(parts, &named, adoption::check),
         None => faults_by(parts, &named, |part| part.check_can_start()),
     };
     // A node must take over even if an optional part cannot run there.
@@ -58,11 +60,12 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
         images.for_each(|(service, version)| println!("{IMAGE}{service}={version}"));
     }
     if matches!(mode, Some(ADOPTABLE | ADOPT)) {
-        let running = named.iter().enumerate().filter(|(_, named)| named.part.runs_unmanaged());
+        let running =
+            named.iter().enumerate().filter(|(_, named)| named.part.adoption().is_some_and(Adoption::runs_unmanaged));
         running.for_each(|(at, _)| println!("{RUNNING}{at}"));
     }
     if mode == Some(ADOPT) {
-        named.iter().try_for_each(|named| named.tell(named.part.adopt()))?;
+        named.iter().try_for_each(|named| named.tell(adoption::adopt(&*named.part)))?;
     }
     Ok(ExitCode::SUCCESS)
 }

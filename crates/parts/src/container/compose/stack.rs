@@ -20,6 +20,7 @@ use super::origin;
 use super::phases::Phases;
 use super::record::{Fact, Record};
 use crate::container::{CHECK_INTERVAL, Container, Image, State, groups};
+use crate::shared::adoption::Adoption;
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, Watch};
 use crate::{Part, PartState};
@@ -64,7 +65,47 @@ fn ids<'a>(containers: impl IntoIterator<Item = &'a Container>) -> Vec<String> {
     containers.into_iter().map(|container| container.id.clone()).collect()
 }
 
+impl Adoption for Stack {
+    fn adopt(&self) -> Result<(), String> {
+        self.take_control()
+    }
+
+    fn runs_unmanaged(&self) -> bool {
+        !self.record.has(Fact::Controlled)
+            && self.engine.containers(after(STATUS_TIMEOUT)).is_ok_and(|all| all.iter().any(Container::is_alive))
+    }
+
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        self.release()?;
+        let (containers, mut notes) = (self.engine.containers(after(QUERY_TIMEOUT))?, Vec::new());
+        for Service { name, restart, may_finish, .. } in self.model(&containers)?.services.clone() {
+            let own = ids(containers.iter().filter(|container| container.service == name && !container.is_one_off));
+            if restart != "no" && !own.is_empty() {
+                match self.set_policy(&restart, &own, after(QUERY_TIMEOUT)) {
+                    // Podman before 5.1 cannot change the policy of a container.
+                    Err(why) if self.engine.is_podman() => {
+                        notes
+                            .push(format!("service {name} lacks its restart policy ({why}): run podman-compose up -d"));
+                    }
+                    result => result?,
+                }
+            } else if !may_finish {
+                notes.push(format!("service {name} has no restart policy, so nothing starts it at the next boot"));
+            }
+        }
+        if self.engine.is_podman() {
+            notes
+                .push("at boot, Podman starts only `restart: always`, and only with podman-restart.service".to_owned());
+        }
+        Ok(notes)
+    }
+}
+
 impl Part for Stack {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
     fn check(&self) -> Result<(), String> {
         self.check_all()
     }
@@ -91,42 +132,8 @@ impl Part for Stack {
         self.record.write(Fact::Controlled, &true)
     }
 
-    fn runs_unmanaged(&self) -> bool {
-        !self.record.has(Fact::Controlled)
-            && self.engine.containers(after(STATUS_TIMEOUT)).is_ok_and(|all| all.iter().any(Container::is_alive))
-    }
-
-    fn adopt(&self) -> Result<(), String> {
-        self.take_control()
-    }
-
     fn release(&self) -> Result<(), String> {
         self.record.remove(Fact::Controlled)
-    }
-
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        self.release()?;
-        let (containers, mut notes) = (self.engine.containers(after(QUERY_TIMEOUT))?, Vec::new());
-        for Service { name, restart, may_finish, .. } in self.model(&containers)?.services.clone() {
-            let own = ids(containers.iter().filter(|container| container.service == name && !container.is_one_off));
-            if restart != "no" && !own.is_empty() {
-                match self.set_policy(&restart, &own, after(QUERY_TIMEOUT)) {
-                    // Podman before 5.1 cannot change the policy of a container.
-                    Err(why) if self.engine.is_podman() => {
-                        notes
-                            .push(format!("service {name} lacks its restart policy ({why}): run podman-compose up -d"));
-                    }
-                    result => result?,
-                }
-            } else if !may_finish {
-                notes.push(format!("service {name} has no restart policy, so nothing starts it at the next boot"));
-            }
-        }
-        if self.engine.is_podman() {
-            notes
-                .push("at boot, Podman starts only `restart: always`, and only with podman-restart.service".to_owned());
-        }
-        Ok(notes)
     }
 
     fn start(&self) -> Result<(), String> {

@@ -18,6 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Engine, Machine, Settings};
 use crate::address::guest;
+use crate::shared::adoption::Adoption;
 use crate::shared::footprint::Footprint;
 use crate::shared::names::{resource_directory, run_directory};
 use crate::shared::watch::{SETTLING_CHECK_INTERVAL, Watch};
@@ -238,17 +239,39 @@ fn allows_ids(file: &str, first: u64, count: u64) -> bool {
     fs::read_to_string(file).unwrap_or_default().lines().any(covers)
 }
 
+impl Adoption for MachineUnit {
+    fn adopt(&self) -> Result<(), String> {
+        self.unit.adopt()
+    }
+
+    fn check_adoptable(&self) -> Result<(), String> {
+        self.unit.check_adoptable().and_then(|()| self.check_host())
+    }
+
+    fn undo_adoption(&self) -> Result<(), String> {
+        self.set_lxc_hook(&self.machine.settings(), false).and_then(|()| self.unit.undo_adoption())
+    }
+
+    fn runs_unmanaged(&self) -> bool {
+        self.unit.runs_unmanaged()
+    }
+
+    fn give_back(&self) -> Result<Vec<String>, String> {
+        self.set_lxc_hook(&self.machine.settings(), false).and_then(|()| self.unit.give_back())
+    }
+}
+
 impl Part for MachineUnit {
+    fn adoption(&self) -> Option<&dyn Adoption> {
+        Some(self)
+    }
+
     fn check(&self) -> Result<(), String> {
         self.unit.check().and_then(|()| self.check_host())
     }
 
     fn check_can_start(&self) -> Result<(), String> {
         self.unit.check_can_start().and_then(|()| self.check_host())
-    }
-
-    fn check_adoptable(&self) -> Result<(), String> {
-        self.unit.check_adoptable().and_then(|()| self.check_host())
     }
 
     fn warning(&self) -> Option<String> {
@@ -283,22 +306,6 @@ impl Part for MachineUnit {
 
     fn clean_up_test_run(&self) -> Result<(), String> {
         self.unit.clean_up_test_run()
-    }
-
-    fn give_back(&self) -> Result<Vec<String>, String> {
-        self.set_lxc_hook(&self.machine.settings(), false).and_then(|()| self.unit.give_back())
-    }
-
-    fn adopt(&self) -> Result<(), String> {
-        self.unit.adopt()
-    }
-
-    fn undo_adoption(&self) -> Result<(), String> {
-        self.set_lxc_hook(&self.machine.settings(), false).and_then(|()| self.unit.undo_adoption())
-    }
-
-    fn runs_unmanaged(&self) -> bool {
-        self.unit.runs_unmanaged()
     }
 
     fn begin_start(&self) -> Result<(), String> {
