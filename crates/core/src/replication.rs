@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use hastmon_replica::{
-    Check, CopyId, CopyState, Discard, DiskFault, Evidence, Finding, Goal, Initialization, Kept, Member, Position,
+    Check, CopyId, CopyState, Discard, DiskFault, Evidence, FailedCheck, Goal, Initialization, Kept, Member, Position,
     Report, Warning, WarningKind,
 };
 
@@ -198,7 +198,7 @@ pub struct CopyDetail {
     /// See [`Report::size`].
     pub size: Option<u64>,
     /// The checks that the server has failed, or that cannot be made.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<FailedCheck>,
     /// Some checks have no result yet.
     pub is_pending: bool,
     /// See [`Report::is_held`].
@@ -232,7 +232,7 @@ impl ReplicationDetail {
 }
 
 /// One finding about the server on `node`. Its text comes from that server, so it is not public.
-pub(crate) fn describe_finding(node: &str, is_primary: bool, finding: &Finding) -> Message {
+pub(crate) fn describe_finding(node: &str, is_primary: bool, finding: &FailedCheck) -> Message {
     let head = match finding.check {
         Check::Start => public!("the server on {node} would not start again: "),
         Check::Archive => public!("the WAL archive of {node} does not advance: "),

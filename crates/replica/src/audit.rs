@@ -59,7 +59,7 @@ impl Check {
 
 /// A check that has failed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Finding {
+pub struct FailedCheck {
     /// The check.
     pub check: Check,
     /// The address, database or library, if the check has one.
@@ -68,7 +68,7 @@ pub struct Finding {
     pub text: String,
 }
 
-impl Finding {
+impl FailedCheck {
     /// A finding with these values.
     pub fn new(check: Check, subject: impl Into<String>, text: impl Into<String>) -> Self {
         Self { check, subject: subject.into(), text: text.into() }
@@ -97,7 +97,7 @@ pub struct Audit {
     pub replay: Option<String>,
     /// The checks that have failed twice in a row, the most serious first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub findings: Vec<Finding>,
+    pub findings: Vec<FailedCheck>,
     /// Some checks have no result yet for the server's present role and settings.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub is_pending: bool,

@@ -33,14 +33,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use serde::{Deserialize, Serialize};
-
 pub use ancestry::{Ancestry, Branch, MAX_BRANCHES, Origin, Relation};
-pub use audit::{Audit, Check, Finding};
+pub use audit::{Audit, Check, FailedCheck};
 pub use disk::{DiskFault, human_bytes};
 pub use files::{Discard, FilesEvidence, FilesReport};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
+use serde::{Deserialize, Serialize};
 pub use warning::{Warning, WarningKind, summary};
 pub use writes::ClientWrites;
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::brief;
 use crate::cause::CauseName;
 use crate::reason::message::{Message, public};
-use crate::replication::{Check, CopyState, Finding, describe_finding};
+use crate::replication::{Check, CopyState, FailedCheck, describe_finding};
 use crate::resource::Supervisor;
 use crate::types::Role;
 use crate::wire::detail::{StatusDetail, StatusProblem};
@@ -37,7 +37,7 @@ pub(super) fn left_behind(supervisor: &Supervisor) -> Vec<StatusProblem> {
 }
 
 /// The first finding that clients notice, and the number of the others.
-pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[Finding]) -> Option<Message> {
+pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[FailedCheck]) -> Option<Message> {
     let mut all = findings.iter().filter(|finding| finding.check.affects_clients());
     let first = describe_finding(node, is_primary, all.next()?);
     Some(match all.count() {
@@ -47,7 +47,7 @@ pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[Finding]) -> 
 }
 
 /// The brief form of [`of_clients`].
-pub(super) fn brief_of_clients(node: &str, findings: &[Finding]) -> Option<Message> {
+pub(super) fn brief_of_clients(node: &str, findings: &[FailedCheck]) -> Option<Message> {
     findings.iter().find(|it| it.check.affects_clients()).map(|it| brief::finding(node, it.check))
 }
 

@@ -16,7 +16,7 @@ use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::reason::message::public;
 use crate::replication::{
-    Check, CopyDetail, CopyState, Finding, ReplicaStatus, ReplicationDetail, Report, describe_finding,
+    Check, CopyDetail, CopyState, FailedCheck, ReplicaStatus, ReplicationDetail, Report, describe_finding,
 };
 use crate::resource::Supervisor;
 use crate::time::{Duration, Instant};
@@ -213,8 +213,8 @@ fn log_length(supervisor: &Supervisor, length: u64) -> String {
 }
 
 /// A server that cannot be examined has not passed its checks.
-fn findings(report: &Report) -> Vec<Finding> {
-    let unknown = report.audit.error.iter().map(|why| Finding::new(Check::Unknown, "", why));
+fn findings(report: &Report) -> Vec<FailedCheck> {
+    let unknown = report.audit.error.iter().map(|why| FailedCheck::new(Check::Unknown, "", why));
     report.audit.findings.iter().cloned().chain(unknown).collect()
 }
 

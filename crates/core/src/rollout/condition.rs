@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::fault::Fault;
-use crate::replication::{CopyState, Finding};
+use crate::replication::{CopyState, FailedCheck};
 use crate::time::Duration;
 use crate::types::{Role, State};
 use crate::wire::detail::StatusDetail;
@@ -53,7 +53,7 @@ pub struct Condition {
     pub(crate) in_sync: BTreeSet<String>,
     /// The checks that this node's server has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<FailedCheck>,
     /// Some of its checks have no result yet.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) is_pending: bool,

@@ -8,7 +8,7 @@ use hastmon_replica::Audit;
 
 use super::condition::{Condition, View};
 use super::terms::{PATIENCE, Standings, WORK_TIME, view_of};
-use crate::replication::{Check, CopyState, Finding, describe_finding};
+use crate::replication::{Check, CopyState, FailedCheck, describe_finding};
 use crate::time::Duration;
 use crate::wire::detail::StatusDetail;
 
@@ -30,7 +30,7 @@ pub enum Verdict {
 
 /// The findings about the servers of one resource before a command, each list with whether it is the primary's.
 #[derive(Clone, Debug, Default)]
-pub struct Before(Vec<(bool, Vec<Finding>)>);
+pub struct Before(Vec<(bool, Vec<FailedCheck>)>);
 
 impl Before {
     /// The findings in a status.
@@ -44,7 +44,7 @@ impl Before {
     }
 
     /// A fault that only a standby had does not excuse failing clients, who did not notice it.
-    fn has(&self, is_primary: bool, new: &Finding) -> bool {
+    fn has(&self, is_primary: bool, new: &FailedCheck) -> bool {
         let is_excused = |was_primary: bool| was_primary || !is_primary || !new.check.affects_clients();
         self.0.iter().filter(|(was_primary, _)| is_excused(*was_primary)).any(|(_, old)| {
             // A failed login and a full list both hide further findings.
@@ -54,7 +54,7 @@ impl Before {
     }
 
     /// The verdict on the server of one node.
-    pub(super) fn judge(&self, node: &str, is_primary: bool, findings: &[Finding], is_pending: bool) -> Verdict {
+    pub(super) fn judge(&self, node: &str, is_primary: bool, findings: &[FailedCheck], is_pending: bool) -> Verdict {
         match findings.iter().find(|finding| !self.has(is_primary, finding)) {
             Some(new) => Verdict::Failed(describe_finding(node, is_primary, new).to_string()),
             None if is_pending => Verdict::Pending(CHECK_TIME, format!("the server on {node} is being tested")),
@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn finding_fails_a_command_unless_the_same_role_had_it_before() {
-        let finding = |check, subject| Finding::new(check, subject, "text");
+        let finding = |check, subject| FailedCheck::new(check, subject, "text");
         let (shop, start) = (finding(Check::Database, "shop"), finding(Check::Start, ""));
-        let passes = |was_primary, old: &Finding, is_primary, new: &Finding| {
+        let passes = |was_primary, old: &FailedCheck, is_primary, new: &FailedCheck| {
             let before = Before([(was_primary, [old.clone()].into())].into());
             before.judge("b", is_primary, core::slice::from_ref(new), false) == Verdict::Passed
         };

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use hastmon_replica::{Audit, Check, Finding};
+use hastmon_replica::{Audit, Check, FailedCheck};
 
 use super::nv::{Fields, List, nth};
 use crate::config::MAX_NODES;
@@ -48,7 +48,7 @@ pub(super) fn audit(list: &List) -> Audit {
     }
 }
 
-pub(super) fn with_findings(list: List, field: &str, findings: &[Finding]) -> List {
+pub(super) fn with_findings(list: List, field: &str, findings: &[FailedCheck]) -> List {
     findings.iter().enumerate().fold(list, |list, (at, finding)| {
         list.with_str(&format!("check{at}_{field}"), finding.check.as_str())
             .with_str(&format!("subject{at}_{field}"), &sanitize(&finding.subject))
@@ -56,10 +56,10 @@ pub(super) fn with_findings(list: List, field: &str, findings: &[Finding]) -> Li
     })
 }
 
-pub(super) fn findings(fields: Fields<'_>, field: &str) -> Vec<Finding> {
+pub(super) fn findings(fields: Fields<'_>, field: &str) -> Vec<FailedCheck> {
     let one = |at| {
         let text = |name: &str| fields.str(&format!("{name}{at}_{field}")).map(sanitize);
-        Some(Finding::new(Check::from_name(&text("check")?), text("subject").unwrap_or_default(), text("finding")?))
+        Some(FailedCheck::new(Check::from_name(&text("check")?), text("subject").unwrap_or_default(), text("finding")?))
     };
     // A status reply adds one for a server that cannot be examined.
     (0..=Audit::MAX_FINDINGS).map_while(one).collect()

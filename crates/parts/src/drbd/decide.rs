@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use hastmon_replica::{
-    Act, Ancestry, Approval, Check, CopyId, CopyState, Coverage, DiskFault, Evidence, Finding, Goal, Initialization,
-    LeaderReport, Member, Origin, Position, Rebuild, Refusal, Relation, Report, WarningKind, authorize, human_bytes,
+    Act, Ancestry, Approval, Check, CopyId, CopyState, Coverage, DiskFault, Evidence, FailedCheck, Goal,
+    Initialization, LeaderReport, Member, Origin, Position, Rebuild, Refusal, Relation, Report, WarningKind, authorize,
+    human_bytes,
 };
 
 use super::device::{Content, Metadata};
@@ -277,7 +278,7 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
     // DRBD freezes by itself only without a peer or a disk. An operator's order is reported, and is not undone.
     if state.is_frozen && state.is_in_sync() && facts.unchanged >= HUNG_AFTER {
         let text = "DRBD's I/O is suspended: run drbdadm resume-io there";
-        report.audit.findings.push(Finding::new(Check::Write, "suspended", text));
+        report.audit.findings.push(FailedCheck::new(Check::Write, "suspended", text));
     }
     report
 }
@@ -302,7 +303,7 @@ fn describe_hung_disk(state: State, report: &mut Report) {
     } else {
         "repair the storage"
     };
-    report.audit.findings.push(Finding::new(Check::Write, "", format!("its disk does not answer: {advice}")));
+    report.audit.findings.push(FailedCheck::new(Check::Write, "", format!("its disk does not answer: {advice}")));
 }
 
 fn decide_as_primary(goal: &Goal, (facts, state): (&Facts<'_>, State), evidence: &Evidence, decision: &mut Decision) {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hastmon_replica::{Check, CopyState, Finding, Report, Warning, WarningKind};
+use hastmon_replica::{Check, CopyState, FailedCheck, Report, Warning, WarningKind};
 use hastmon_sys::program::now;
 use hastmon_sys::sync::lock;
 
@@ -93,7 +93,11 @@ pub(super) fn sample(
     let mut session = match logins.own(instance) {
         Err(error) if error.is_answer() => {
             lock(shared).is_locked_out = DENIED.contains(&error.code);
-            return Ok(Sample { findings: vec![Finding::new(Check::Login, "", error)], memory, ..Sample::default() });
+            return Ok(Sample {
+                findings: vec![FailedCheck::new(Check::Login, "", error)],
+                memory,
+                ..Sample::default()
+            });
         }
         session => session?,
     };
@@ -109,7 +113,7 @@ pub(super) fn sample(
     if is_primary {
         extras.risks.insert("upgrade", outdated);
     } else {
-        sample.findings.extend(outdated.map(|text| Finding::new(Check::Database, "mysql", text)));
+        sample.findings.extend(outdated.map(|text| FailedCheck::new(Check::Database, "mysql", text)));
     }
     let port = values.text("port").parse().unwrap_or_default();
     sample
@@ -266,8 +270,8 @@ fn test_writes(
             }
             // The test commits report a lock.
             NO_SUCH_TABLE | LOCK_TIMEOUT => {}
-            _ if is_unreached => sample.findings.push(Finding::new(Check::Address, address, error)),
-            _ => sample.findings.push(Finding::new(Check::Write, "", error)),
+            _ if is_unreached => sample.findings.push(FailedCheck::new(Check::Address, address, error)),
+            _ => sample.findings.push(FailedCheck::new(Check::Write, "", error)),
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_replica::{Check, Finding};
+use hastmon_replica::{Check, FailedCheck};
 use hastmon_sys::program::now;
 
 use super::access::HBA_MARK;
@@ -71,7 +71,7 @@ pub(super) fn sample(
     };
     match connection.finish(QUERY_TIMEOUT) {
         Err(why) if clients::is_fault(&connection) => {
-            return Ok(Sample { findings: vec![Finding::new(Check::Login, "", why)], memory, ..Sample::default() });
+            return Ok(Sample { findings: vec![FailedCheck::new(Check::Login, "", why)], memory, ..Sample::default() });
         }
         result => result?,
     };
@@ -85,7 +85,7 @@ pub(super) fn sample(
         // Any other query could wait for that lock, and no new session could replace this one.
         Home::keep(postmaster.pid, connection);
         let text = "nobody can log in, because a shared catalog such as pg_authid is locked: end the session that holds the lock";
-        let findings = Vec::from_iter(is_overdue.then(|| Finding::new(Check::Login, "", text)));
+        let findings = Vec::from_iter(is_overdue.then(|| FailedCheck::new(Check::Login, "", text)));
         return Ok(with_settings(Sample { findings, is_pending: !is_overdue, ..Sample::default() }, memory));
     }
     // The test of the next start watches the same files.

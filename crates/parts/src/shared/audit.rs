@@ -11,7 +11,7 @@ use std::net::ToSocketAddrs as _;
 use std::path::Path;
 use std::time::Duration;
 
-use hastmon_replica::{Audit, CopyState, Evidence, Finding, Report};
+use hastmon_replica::{Audit, CopyState, Evidence, FailedCheck, Report};
 use hastmon_sys::program::now;
 use sha2::{Digest as _, Sha256};
 
@@ -54,7 +54,7 @@ pub(crate) struct Sample {
     pub(crate) settings: BTreeMap<String, Option<String>>,
     pub(crate) space: Option<String>,
     pub(crate) replay: Option<String>,
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<FailedCheck>,
     /// Some checks have no result yet.
     pub(crate) is_pending: bool,
     pub(crate) memory: Memory,
@@ -135,7 +135,7 @@ pub(crate) struct Auditor {
     /// Whether the server is writable, while it can be tried.
     role: Option<bool>,
     /// The findings of the last round, including those that await their confirmation.
-    suspected: Vec<Finding>,
+    suspected: Vec<FailedCheck>,
     pending_delay: Duration,
     audit: Audit,
 }
@@ -211,7 +211,7 @@ impl Auditor {
 
     /// Returns the findings that the last round had too, and whether any check awaits its result. Hastens the next round
     /// if so.
-    fn confirm(&mut self, mut found: Vec<Finding>, is_pending: bool) -> (Vec<Finding>, bool) {
+    fn confirm(&mut self, mut found: Vec<FailedCheck>, is_pending: bool) -> (Vec<FailedCheck>, bool) {
         found.sort();
         found.dedup_by(|one, other| one.is_same(other));
         found.truncate(Audit::MAX_FINDINGS);

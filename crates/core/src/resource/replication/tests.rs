@@ -175,8 +175,8 @@ impl Cluster {
     }
 }
 
-fn lacks_locale() -> Vec<hastmon_replica::Finding> {
-    [hastmon_replica::Finding::new(hastmon_replica::Check::Database, "shop", "no such locale")].into()
+fn lacks_locale() -> Vec<hastmon_replica::FailedCheck> {
+    [hastmon_replica::FailedCheck::new(hastmon_replica::Check::Database, "shop", "no such locale")].into()
 }
 
 #[test]

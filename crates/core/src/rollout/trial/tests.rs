@@ -2,7 +2,7 @@
 //! them at every step. A step is one request, or one write or reload in a daemon.
 
 use super::*;
-use crate::replication::{Check, CopyState, Finding};
+use crate::replication::{Check, CopyState, FailedCheck};
 use crate::rollout::fault;
 use crate::rollout::guard::{Act, Guard, Record};
 use crate::rollout::verdict::CHECK_TIME;
@@ -415,7 +415,7 @@ fn only_a_new_fault_counts_and_a_restarted_service_gets_time() {
 #[test]
 fn change_during_a_failover_must_not_make_a_standby_fail_its_checks() {
     let standby = Condition { copy: Some((CopyState::Standby, String::new())), ..Condition::default() };
-    let refuses = Condition { findings: [Finding::new(Check::Login, "app", "no")].into(), ..standby.clone() };
+    let refuses = Condition { findings: [FailedCheck::new(Check::Login, "app", "no")].into(), ..standby.clone() };
     let untested = Condition { is_pending: true, ..standby.clone() };
     let cases = [
         (&standby, &standby, None),

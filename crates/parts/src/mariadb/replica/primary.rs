@@ -6,7 +6,8 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use hastmon_replica::{
-    Check, CopyId, CopyState, DiskFault, Evidence, Finding, Goal, LeaderReport, Member, Report, Warning, WarningKind,
+    Check, CopyId, CopyState, DiskFault, Evidence, FailedCheck, Goal, LeaderReport, Member, Report, Warning,
+    WarningKind,
 };
 use hastmon_sys::program::now;
 
@@ -112,13 +113,13 @@ impl Primary {
         is_due
     }
 
-    pub(super) fn finding(&self) -> Option<Finding> {
+    pub(super) fn finding(&self) -> Option<FailedCheck> {
         let text = if self.stalled_for >= STALL_LIMIT {
             "commits wait, because no replica acknowledges them".to_owned()
         } else {
             self.prover.proofs.fault(now())?
         };
-        Some(Finding::new(Check::Write, "commit", text))
+        Some(FailedCheck::new(Check::Write, "commit", text))
     }
 
     /// Why the daemon must move or restart the resource. A restart that would fail is left until the disk has room.

@@ -1,6 +1,6 @@
 //! Tests whether the WAL archive advances.
 
-use hastmon_replica::{Check, Finding};
+use hastmon_replica::{Check, FailedCheck};
 
 use crate::postgresql::connection::Connection;
 use crate::postgresql::instance::Instance;
@@ -26,7 +26,7 @@ const WAITING: &str = "SELECT count(*), replace(min(name), '.ready', ''),
 pub(super) fn test(
     instance: &Instance,
     connection: &mut Connection,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<FailedCheck>,
 ) -> Result<bool, String> {
     let row = connection.routine(WAITING)?.pop().and_then(|row| <[String; 6]>::try_from(row).ok());
     let Some([count, first, stalled, has_failed, is_proven, is_busy]) = row else { return Ok(false) };
@@ -36,6 +36,6 @@ pub(super) fn test(
     }
     let log = instance.log_file();
     let text = format!("{first} is not archived (files waiting: {count}): see archive_command, and {}", log.display());
-    findings.push(Finding::new(Check::Archive, "", text));
+    findings.push(FailedCheck::new(Check::Archive, "", text));
     Ok(false)
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hastmon_replica::{Check, Finding};
+use hastmon_replica::{Check, FailedCheck};
 use hastmon_sys::program::now;
 
 use super::sorting;
@@ -90,7 +90,7 @@ fn list_databases(
     instance: &Instance,
     (connection, locks): (&mut Connection, &[DatabaseLock]),
     memory: &mut Memory,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<FailedCheck>,
 ) -> Result<BTreeMap<String, Database>, String> {
     let rows = connection.routine(DATABASES)?;
     if !locks.is_empty() {
@@ -103,7 +103,7 @@ fn list_databases(
     let overdue = memory.unusable.overdue(unusable, now(), busy_timeout(instance));
     if overdue.iter().any(|name| name == USUAL_DATABASE) {
         let text = "the database postgres is missing or closed, and standbys need it: create it, or allow connections";
-        findings.push(Finding::new(Check::Unknown, USUAL_DATABASE, text));
+        findings.push(FailedCheck::new(Check::Unknown, USUAL_DATABASE, text));
     }
     let mut databases = BTreeMap::new();
     for [name, stamp, is_read_only, oid, has_limit] in rows.into_iter().flat_map(<[String; 5]>::try_from) {
@@ -146,7 +146,7 @@ pub(super) fn test(
     cluster: &Cluster,
     (connection, locks): (&mut Connection, &[DatabaseLock]),
     memory: &mut Memory,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<FailedCheck>,
 ) -> Result<bool, String> {
     let [is_standby, library_directory, library_path, commits, lacks_ids, state, is_full] =
         connection.routine_row(STATE)?;
@@ -156,7 +156,7 @@ pub(super) fn test(
     let libraries = Libraries { directory: &library_directory, path: &library_path, data: &instance.data };
     if !libraries.has(WAL_RECEIVER) {
         let text = format!("a standby needs the library {WAL_RECEIVER}: add $libdir to dynamic_library_path");
-        findings.push(Finding::new(Check::Start, WAL_RECEIVER, text));
+        findings.push(FailedCheck::new(Check::Start, WAL_RECEIVER, text));
     }
     memory.is_full = is_full == "t" || databases.get(connection.database()).is_some_and(|own| own.has_limit);
     let rota = &mut memory.rota;
@@ -196,11 +196,11 @@ pub(super) fn test(
     let (commits, limit) = (commits.split_terminator(',').map(str::to_owned).collect(), busy_timeout(instance));
     if !memory.commits.overdue(commits, now(), limit).is_empty() {
         let text = format!("commits have waited for a standby for over {} s", limit.as_secs());
-        findings.push(Finding::new(Check::Write, "commits", text));
+        findings.push(FailedCheck::new(Check::Write, "commits", text));
     }
     if is_primary && lacks_ids == "t" {
         let text = "it has run out of transaction IDs: run VACUUM in every database";
-        findings.push(Finding::new(Check::Write, "transaction IDs", text));
+        findings.push(FailedCheck::new(Check::Write, "transaction IDs", text));
     }
     findings.extend(rota.finish());
     if is_primary {
@@ -212,7 +212,7 @@ pub(super) fn test(
 /// Reports a WAL that does not grow although a process waits to write to it. An idle server needs no test commit for
 /// this, because its background writer takes the same locks every 15 s. If only some of those locks are held for good,
 /// the WAL grows while other commits hang. The background writer then waits in every round, because it needs them all.
-fn stuck_wal(connection: &mut Connection, waits: &mut Waits, limit: Duration) -> Result<Option<Finding>, String> {
+fn stuck_wal(connection: &mut Connection, waits: &mut Waits, limit: Duration) -> Result<Option<FailedCheck>, String> {
     const WRITER_WAITS: &str = "EXISTS (SELECT FROM pg_stat_get_activity(NULL)
         WHERE backend_type = 'background writer' AND lower(wait_event) = 'walinsert')";
     let [flushed, is_awaited, writer_waits] =
@@ -226,7 +226,7 @@ fn stuck_wal(connection: &mut Connection, waits: &mut Waits, limit: Duration) ->
     }
     Ok((!waits.overdue(present, now(), limit).is_empty()).then(|| {
         let advice = "check its disk, and look for a stopped process of the server";
-        Finding::new(
+        FailedCheck::new(
             Check::Write,
             "WAL",
             format!("commits have waited for the WAL for over {} s: {advice}", limit.as_secs()),
@@ -255,7 +255,7 @@ fn try_database(
     });
     *has_failed |= result.is_err();
     let failed = |check, subject, why: QueryError| {
-        vec![Finding::new(check, subject, format!("database {name}: {}", String::from(why)))]
+        vec![FailedCheck::new(check, subject, format!("database {name}: {}", String::from(why)))]
     };
     let findings = match result {
         Ok(rows) => {
@@ -308,11 +308,11 @@ impl Libraries<'_> {
         places.any(|place| ["", ".so", ".dylib"].iter().any(|suffix| place.join(format!("{name}{suffix}")).is_file()))
     }
 
-    fn missing(&self, library: &str, database: &str) -> Option<Finding> {
+    fn missing(&self, library: &str, database: &str) -> Option<FailedCheck> {
         let name = library.strip_prefix("$libdir/").unwrap_or(library);
         (!self.has(library)).then(|| {
             let text = format!("database {database} needs the library {name}: install its extension on this node");
-            Finding::new(Check::Library, name, text)
+            FailedCheck::new(Check::Library, name, text)
         })
     }
 }

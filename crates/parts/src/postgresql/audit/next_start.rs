@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use hastmon_replica::Finding;
+use hastmon_replica::FailedCheck;
 use hastmon_sys::poll;
 use hastmon_sys::program::now;
 use rustix::process::{Pid, Signal};
@@ -46,7 +46,7 @@ pub(super) fn test(
     instance: &Instance,
     connection: &mut Connection,
     last: &mut NextStart,
-) -> Result<Option<Finding>, String> {
+) -> Result<Option<FailedCheck>, String> {
     if !last.is_due() {
         return Ok(None);
     }

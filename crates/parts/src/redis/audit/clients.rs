@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 
-use hastmon_replica::{Check, Finding};
+use hastmon_replica::{Check, FailedCheck};
 use hastmon_sys::program::now;
 
 use crate::redis::client::{Client, Error, Info};
@@ -20,7 +20,7 @@ pub(super) fn test(
     (instance, setup): (&Instance, &ReplicaSetup),
     (mut client, info): (Client, &Info),
     rota: &mut Rota,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<FailedCheck>,
 ) -> Result<bool, String> {
     let port = u16::try_from(info.number("tcp_port")).unwrap_or_default();
     let unheard: Vec<IpAddr> = not_listening(&setup.addresses, port).collect();
@@ -50,7 +50,7 @@ pub(super) fn test(
         Ok(()) => {}
         // The replica helper reports both states.
         Err(why) if why.is_busy() || why.is_loading() => return Err(why.into()),
-        Err(why) => findings.push(Finding::new(Check::Write, "", format!("a write fails: {why}"))),
+        Err(why) => findings.push(FailedCheck::new(Check::Write, "", format!("a write fails: {why}"))),
     }
     Ok(is_pending)
 }
@@ -75,12 +75,12 @@ fn log_in(instance: &Instance, stream: UnixStream) -> Result<(), String> {
 }
 
 /// Whether this replica would refuse writes after the loss of the primary.
-fn lack_of_replicas(client: &mut Client, setup: &ReplicaSetup) -> Result<Option<Finding>, Error> {
+fn lack_of_replicas(client: &mut Client, setup: &ReplicaSetup) -> Result<Option<FailedCheck>, Error> {
     let mut number = |name| Ok::<_, Error>(client.setting(name)?.and_then(|text| text.parse::<usize>().ok()));
     let (needed, left) = (number("min-replicas-to-write")?.unwrap_or(0), setup.peers.len().saturating_sub(1));
     let is_lacking = needed > left && number("min-replicas-max-lag")? != Some(0);
     Ok(is_lacking.then(|| {
         let text = format!("min-replicas-to-write is {needed}, but a failover leaves {left}: lower it");
-        Finding::new(Check::Write, "replicas", text)
+        FailedCheck::new(Check::Write, "replicas", text)
     }))
 }

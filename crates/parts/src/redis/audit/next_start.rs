@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use hastmon_replica::{Check, Finding};
+use hastmon_replica::{Check, FailedCheck};
 use hastmon_sys::account::Account;
 use hastmon_sys::files;
 use hastmon_sys::poll;
@@ -25,7 +25,7 @@ use crate::shared::replica::ReplicaSetup;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(super) fn test(instance: &Instance, setup: &ReplicaSetup, last: &mut NextStart) -> Option<Finding> {
+pub(super) fn test(instance: &Instance, setup: &ReplicaSetup, last: &mut NextStart) -> Option<FailedCheck> {
     // On other systems, acting as the server's user would affect all threads.
     if !cfg!(target_os = "linux") || !last.is_due() {
         return None;
@@ -41,10 +41,10 @@ pub(super) fn test(instance: &Instance, setup: &ReplicaSetup, last: &mut NextSta
 }
 
 /// Whether the next server would load append-only files, although the running one writes none.
-pub(super) fn outdated_log(instance: &Instance) -> Option<Finding> {
+pub(super) fn outdated_log(instance: &Instance) -> Option<FailedCheck> {
     let text =
         "it would load old data or none, because only its file has appendonly yes: run CONFIG SET appendonly yes";
-    instance.configured_storage().ok()?.has_log.then(|| Finding::new(Check::Start, "appendonly", text))
+    instance.configured_storage().ok()?.has_log.then(|| FailedCheck::new(Check::Start, "appendonly", text))
 }
 
 /// Returns the error of a server that exits, or that other hosts cannot use.

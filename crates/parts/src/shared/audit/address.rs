@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use hastmon_replica::{Check, Finding};
+use hastmon_replica::{Check, FailedCheck};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with, sockopt};
@@ -73,7 +73,7 @@ pub(crate) fn try_address(
         Err(error) => Some(Err(format!("{error}; check the firewall"))),
     };
     let Some(result) = result else { return Tried::TooEarly };
-    let finding = |why| Finding::new(Check::Address, address, format!("at {address}, port {port}: {why}"));
+    let finding = |why| FailedCheck::new(Check::Address, address, format!("at {address}, port {port}: {why}"));
     Tried::Done(result.err().map(finding).into_iter().collect())
 }
 
@@ -88,10 +88,10 @@ pub fn not_listening(addresses: &[IpAddr], port: u16) -> impl Iterator<Item = Ip
 }
 
 /// The finding for an address on which the server does not listen, usually because it was added after the server's start.
-pub(crate) fn unheard_address(address: IpAddr, resource: &str) -> Finding {
+pub(crate) fn unheard_address(address: IpAddr, resource: &str) -> FailedCheck {
     let text =
         format!("nothing listens on {address} until the server restarts: run hastmonctl apply --restart {resource}");
-    Finding::new(Check::Address, address.to_string(), text)
+    FailedCheck::new(Check::Address, address.to_string(), text)
 }
 
 #[cfg(all(test, target_os = "linux"))]

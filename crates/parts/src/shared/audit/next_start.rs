@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hastmon_replica::{Check, Finding};
+use hastmon_replica::{Check, FailedCheck};
 use hastmon_sys::program::now;
 
 /// The time limit of the test. A server without data needs a few hundredths of a second.
@@ -60,11 +60,13 @@ impl NextStart {
         &mut self,
         inputs: Inputs,
         test: impl FnOnce() -> Result<Option<String>, String>,
-    ) -> Option<Finding> {
+    ) -> Option<FailedCheck> {
         (self.stamps, self.inputs) = (inputs.stamps(), inputs);
         let finding = match test() {
-            Ok(error) => error.map(|why| Finding::new(Check::Start, "", why)),
-            Err(why) => Some(Finding::new(Check::Unknown, "start", format!("a test of its next start fails: {why}"))),
+            Ok(error) => error.map(|why| FailedCheck::new(Check::Start, "", why)),
+            Err(why) => {
+                Some(FailedCheck::new(Check::Unknown, "start", format!("a test of its next start fails: {why}")))
+            }
         };
         self.due = if finding.is_some() { Duration::ZERO } else { now() + INTERVAL };
         finding

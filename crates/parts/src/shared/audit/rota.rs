@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hastmon_replica::{Audit, Check, Finding};
+use hastmon_replica::{Audit, Check, FailedCheck};
 use hastmon_sys::program::now;
 
 /// The time limit of one attempt. A client would give up after a similar time.
@@ -24,7 +24,7 @@ const REST_ROUNDS: u64 = 12;
 
 /// The result of one attempt.
 pub(crate) enum Tried {
-    Done(Vec<Finding>),
+    Done(Vec<FailedCheck>),
     /// The attempt says nothing, for example because the address is not there yet.
     TooEarly,
 }
@@ -33,7 +33,7 @@ pub(crate) enum Tried {
 struct Record {
     stamp: String,
     round: u64,
-    findings: Vec<Finding>,
+    findings: Vec<FailedCheck>,
 }
 
 /// The last result for each subject.
@@ -94,7 +94,7 @@ impl Rota {
     }
 
     /// Ends a round, and returns the findings about all subjects.
-    pub(crate) fn finish(&mut self) -> Vec<Finding> {
+    pub(crate) fn finish(&mut self) -> Vec<FailedCheck> {
         self.round += 1;
         self.records.values().flat_map(|record| record.findings.clone()).collect()
     }
@@ -116,7 +116,7 @@ mod tests {
             rota.note_state(if is_busy.get() { rota.round.to_string() } else { String::new() });
             rota.run(Check::Database, subjects, |name| {
                 tried.insert(name.to_owned());
-                Tried::Done(Vec::from_iter((name == broken).then(|| Finding::new(Check::Database, name, ""))))
+                Tried::Done(Vec::from_iter((name == broken).then(|| FailedCheck::new(Check::Database, name, ""))))
             });
             (tried, rota.finish().len())
         };
