@@ -1,10 +1,14 @@
 //! The stable names of causes. A message may be reworded, but its name leads to the same heading of
 //! docs/troubleshooting.md in every release.
 
+use serde::{Deserialize, Serialize};
 use strum::{Display, EnumString, IntoStaticStr, VariantArray};
 
 /// The name of a cause, as `cluster`, alerts and the status page show it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Display, EnumString, IntoStaticStr, VariantArray)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Display, EnumString, IntoStaticStr, VariantArray, Serialize, Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 #[expect(missing_docs, reason = "docs/troubleshooting.md describes each")]
 pub enum CauseName {
@@ -45,6 +49,7 @@ pub enum CauseName {
     AlertNotDelivered,
     /// The problem comes from another release, which has no name for it or one that this release does not know.
     #[default]
+    #[serde(other)]
     Unnamed,
 }
 

@@ -275,8 +275,6 @@ pub(crate) struct Fence {
     jobs: BTreeMap<String, FenceJob>,
     /// Why this host itself appears to be cut off, as found by the check before the latest fence attempt.
     pub(crate) cut_off: Option<String>,
-    /// For each node whose fence agent failed its latest test: the reason.
-    pub(crate) agent_faults: BTreeMap<String, String>,
 }
 
 impl Fence {

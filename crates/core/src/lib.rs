@@ -13,6 +13,7 @@ pub mod complaints;
 mod eligibility;
 pub mod event;
 pub mod fence;
+pub mod finding;
 pub mod health;
 pub mod hooks;
 pub mod hosts;

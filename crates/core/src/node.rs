@@ -26,8 +26,8 @@ use crate::wire::nv::List;
 use crate::wire::reply::ReloadReply;
 
 mod admission;
+mod checks;
 mod commands;
-mod fence_agents;
 mod former_hosts;
 mod legacy;
 mod peer_messages;
@@ -36,11 +36,6 @@ mod resources;
 mod shutdown;
 mod step;
 
-pub use crate::io::action::{Action, LinkError, LinkParams, StatusProbe};
-pub use crate::io::caller::{Client, NEEDS_SECRET, Operator, RemoteOperator};
-pub use crate::io::ids::{ConnId, LinkId, WorkerId};
-pub use crate::io::input::{Input, StatusResult};
-use crate::transport::inbound::InboundLinks;
 use commands::operation::{PendingOperation, QueuedOperation};
 use commands::pause::PendingPause;
 pub use commands::role_and_status::MAX_REQUESTED_RESOURCES;
@@ -49,6 +44,12 @@ use reload::Reloads;
 use resources::Resources;
 use shutdown::STOPPING;
 use step::DaemonStep;
+
+pub use crate::io::action::{Action, LinkError, LinkParams, StatusProbe};
+pub use crate::io::caller::{Client, NEEDS_SECRET, Operator, RemoteOperator};
+pub use crate::io::ids::{ConnId, LinkId, WorkerId};
+pub use crate::io::input::{Input, StatusResult};
+use crate::transport::inbound::InboundLinks;
 
 /// The main daemon.
 #[derive(Debug)]
@@ -202,10 +203,7 @@ impl Daemon {
             }
             Input::StateDirWritable(writable) => self.on_state_dir_writable(step, writable),
             Input::StateDirSlow(is_slow) => self.for_each_resource(step, |resource, _| resource.set_slow_disk(is_slow)),
-            Input::NextStartChecked(why) => self.for_each_resource(step, |of, _| of.set_next_start(why.as_deref())),
-            Input::HostsCompared { resource, differences } => {
-                self.with_named(step, &resource, |of, _| of.set_left_behind(differences))
-            }
+            Input::Checked(source, findings) => self.on_checked(step, &source, &findings),
             Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(step, armed),
             Input::ImagesChecked { resource, images } => {
                 self.with_named(step, &resource, |of, cx| of.set_images(cx, &images))
@@ -231,7 +229,6 @@ impl Daemon {
             Input::WorkerReport(id, report) => self.with_worker(step, id, |of, cx| of.on_worker_report(cx, report)),
             Input::Legacy(id, got) => self.with_worker(step, id, |of, cx| of.update_role(cx, |it| it.on_legacy(got))),
             Input::WorkerDrained(id) => self.with_worker(step, id, |of, cx| of.on_worker_drained(cx, id)),
-            Input::FenceAgentChecked { node, fault } => self.on_fence_agent_checked(step, node, fault),
             Input::FencePrechecked { resource, node, cut_off } => {
                 self.on_fence_precheck(step, &resource, node, cut_off)
             }

@@ -136,8 +136,8 @@ pub struct Readiness {
     pub parts: Option<Message>,
     /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
     pub trouble: Option<Message>,
-    /// Why the node's daemon would not start with its present files and host name.
-    pub next_start: Option<Message>,
+    /// The findings about the node as a whole.
+    pub findings: Vec<crate::finding::Finding>,
     /// The node reaches another one on the network of the resource's address. Reported only where nodes have several
     /// networks.
     pub reaches_network: bool,

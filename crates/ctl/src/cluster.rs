@@ -6,6 +6,7 @@ use std::time::Duration;
 use hastmon_core::report::replication::{human_bytes, transactions};
 use hastmon_host::cluster::call::{self, CallError, checked, json_of, with_json};
 use hastmon_host::cluster::history::{Excerpt, HistoryQuery, MergedHistory};
+use hastmon_host::cluster::print::hang;
 use hastmon_host::cluster::view::{ClusterView, Health, NodeView, ReplicaView, ResourceView, Severity};
 use hastmon_host::history::show::format_lines;
 use hastmon_host::os::log::clean;
@@ -13,7 +14,7 @@ use hastmon_host::os::log::clean;
 use crate::client::{self, ControlError, done};
 use crate::forward::detail_of;
 use crate::unlogged;
-use crate::view::{Screen, in_zone, local_zone, roughly};
+use crate::view::{Screen, finding_lines, roughly, width};
 
 /// The daemon waits for the other nodes for less than this.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +44,7 @@ pub(crate) fn cluster(control: &Path, json: bool) -> Result<u8, ControlError> {
     let mut text: String = lines(&view).into_iter().map(paint).collect();
     for resource in view.resources.iter().filter(|resource| !resource.replicas.is_empty()) {
         if let Some(line) = unlogged::describe(&resource.name, detail_of(control, &resource.name).as_ref()) {
-            text += &format!("\nnote: {line}\n");
+            text += &format!("\n{}\n", hang("note: ", "  ", &line, width()).join("\n"));
         }
     }
     done(&text)
@@ -83,7 +84,8 @@ pub(crate) fn lines(view: &ClusterView) -> Vec<Line> {
         Severity::Warning => "WARNING",
         Severity::Critical => "CRITICAL",
     };
-    let mut lines = vec![(view.level, clean(&format!("{verdict}: {}", view.summary)))];
+    let headline = hang("", "  ", &clean(&format!("{verdict}: {}", view.summary)), width());
+    let mut lines: Vec<Line> = headline.into_iter().map(|line| (view.level, line)).collect();
     let nodes = view.nodes.iter().map(|node| node_row(view, node));
     lines.extend(table(["NODE", "STATE", "DRAINED", "VERSION", "CONFIGURATION"], nodes));
     let titles = ["RESOURCE", "RUNS ON", "SINCE", "HEALTH", "TAKEOVER", "REPLICA LAG"];
@@ -110,15 +112,9 @@ fn cause_lines(view: &ClusterView) -> Vec<Line> {
     let causes = &view.causes;
     let mut lines = Vec::new();
     for cause in causes.iter().take(MAX_PROBLEMS) {
-        let level = cause.problem.level;
-        let next = cause.next_step().map_or(String::new(), |next| format!(". Next: {next}"));
-        lines.push((level, clean(&format!("! {}{next}", cause.title()))));
-        let shown = cause.consequences.iter().take(MAX_PROBLEMS);
-        lines.extend(shown.map(|text| (level, format!("    {}", clean(text)))));
-        for (index, way) in cause.choice.iter().enumerate() {
-            let head = if index == 0 { "  Next: " } else { "        " };
-            lines.push((level, clean(&format!("{head}{}", in_zone(&way.to_string(), &local_zone())))));
-        }
+        let mut cause = cause.clone();
+        cause.consequences.truncate(MAX_PROBLEMS);
+        lines.extend(finding_lines(&cause, width()).into_iter().map(|line| (cause.problem.level, line)));
     }
     let cut = causes.iter().take(MAX_PROBLEMS).map(|cause| cause.consequences.len().saturating_sub(MAX_PROBLEMS));
     let more = causes.len().saturating_sub(MAX_PROBLEMS) + cut.sum::<usize>();

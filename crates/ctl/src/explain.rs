@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
+use hastmon_core::report::explain::PROBLEMS;
 use hastmon_core::wire::reply::{Entry, Reply, ResourceStatus, StatusReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use hastmon_host::cluster::view::{Cause, ClusterView};
@@ -26,30 +27,49 @@ pub(crate) fn explain(control: &Path, resource: &str, verbose: bool, json: bool)
         let sentences = forward::explain(control, &name, !verbose && !json)?;
         all.push((name, sentences));
     }
-    // An early release, or one in legacy mode, has no view of the cluster.
-    if let Ok(view) = cluster::fetch(control) {
+    // A node in legacy mode has no view of the cluster.
+    let view = cluster::fetch(control).ok();
+    if json {
         for (name, sentences) in &mut all {
-            sentences.splice(..0, opening(&view, name));
+            sentences.splice(..0, opening(&causes_of(view.as_ref(), name)));
         }
+        return done(&format!("{:#}\n", as_json(&all)));
     }
-    done(&if json { format!("{:#}\n", as_json(&all)) } else { as_text(&all) })
+    let zone = view::local_zone();
+    let mut blocks = Vec::new();
+    for (name, mut sentences) in all.iter().cloned() {
+        let causes = causes_of(view.as_ref(), &name);
+        let findings: String =
+            causes.iter().flat_map(|it| view::finding_lines(it, view::width())).map(|it| it + "\n").collect();
+        if !causes.is_empty() && !verbose {
+            sentences.retain(|(heading, _)| heading != PROBLEMS);
+        }
+        let title = if all.len() > 1 { format!("=== {} ===\n", clean(&name)) } else { String::new() };
+        let gap = if causes.is_empty() { "" } else { "\n" };
+        blocks.push(format!("{title}{findings}{gap}{}", view::sentences(&sentences, &zone)));
+    }
+    done(&if all.is_empty() { "This node has no resources.\n".to_owned() } else { blocks.join("\n") })
 }
 
-/// The worst causes that concern a resource, and then what to do about them.
-fn opening(view: &ClusterView, resource: &str) -> Vec<(String, String)> {
-    let names = |cause: &Cause| cause.problem.resources.iter().any(|name| name == resource);
-    let mut causes: Vec<&Cause> =
-        view.causes.iter().filter(|cause| cause.problem.resources.is_empty() || names(cause)).collect();
-    let worst = causes.iter().map(|cause| cause.problem.level).max();
-    causes.retain(|cause| Some(cause.problem.level) == worst || !cause.choice.is_empty());
+/// The causes that concern a resource. None of them refers to this command.
+fn causes_of(view: Option<&ClusterView>, resource: &str) -> Vec<Cause> {
+    let Some(view) = view else { return Vec::new() };
+    let is_explain = |command: &mut String| {
+        view.resources.iter().any(|it| *command == format!("hastmonctl explain {}", shell_quote(&it.name)))
+    };
+    let mut causes = view.causes.clone();
+    causes.retain(|it| it.problem.resources.is_empty() || it.problem.resources.iter().any(|name| name == resource));
+    for cause in &mut causes {
+        cause.problem.command.take_if(is_explain);
+    }
+    causes
+}
+
+/// The causes and their next steps as sentences.
+fn opening(causes: &[Cause]) -> Vec<(String, String)> {
     let mut steps: Vec<String> = causes.iter().flat_map(|cause| &cause.choice).map(ToString::to_string).collect();
     if steps.is_empty() {
-        let is_explain = |step: &str| {
-            view.resources.iter().any(|it| step == format!("hastmonctl explain {}", shell_quote(&it.name)))
-        };
-        steps.extend(
-            causes.iter().filter_map(|cause| cause.next_step()).filter(|step| !is_explain(step)).map(String::from),
-        );
+        steps.extend(causes.iter().filter_map(|cause| cause.problem.command.clone().or_else(|| cause.advice.clone())));
         steps.dedup();
     }
     let titles = causes.iter().map(|cause| ("Cause".to_owned(), cause.title()));
@@ -66,19 +86,8 @@ fn all_names(control: &Path) -> Result<Vec<String>, ControlError> {
 /// The names of the resources: those with a severe problem, those with another problem, and then the rest.
 pub(crate) fn worst_first(entries: &[Entry<ResourceStatus>]) -> Vec<String> {
     let mut sorted: Vec<_> = entries.iter().filter(|entry| entry.outcome.is_ok()).collect();
-    sorted.sort_by_key(|entry| Reverse(view::problems_of(entry).iter().map(|problem| problem.is_severe).max()));
+    sorted.sort_by_key(|entry| Reverse(view::problems_of(entry).iter().map(|problem| problem.severity).max()));
     sorted.into_iter().map(|entry| entry.resource.clone()).collect()
-}
-
-fn as_text(all: &[Explanation]) -> String {
-    let zone = view::local_zone();
-    let block =
-        |(name, sentences): &Explanation| format!("=== {} ===\n{}", clean(name), view::sentences(sentences, &zone));
-    match all {
-        [] => "This node has no resources.\n".to_owned(),
-        [(_, sentences)] => view::sentences(sentences, &zone),
-        _ => all.iter().map(block).collect::<Vec<_>>().join("\n"),
-    }
 }
 
 fn as_json(all: &[Explanation]) -> Value {

@@ -32,7 +32,6 @@ mod setup;
 mod shorten;
 mod takeover;
 mod test_exec;
-mod text;
 mod too_old;
 mod unlogged;
 mod upgrade;

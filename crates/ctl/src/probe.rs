@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use hastmon_core::cause::CauseName;
+use hastmon_core::finding::Finding;
 use hastmon_core::restriction::LONG_DRAIN;
 use hastmon_core::types::Role;
-use hastmon_core::wire::detail::StatusProblem;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use hastmon_host::cluster::status::runs;
 use hastmon_host::cluster::view::{ClusterView, Severity};
@@ -87,32 +87,32 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
 }
 
 /// Reports a drain that may have been forgotten. It outlasts reboots, so its age follows from the time of day.
-fn long_drain(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
+fn long_drain(entry: &Entry<ResourceStatus>) -> Option<Finding> {
     let mut drains = entry.outcome.as_ref().ok()?.detail.as_ref()?.restrictions.drains();
     let age = |since_unix_s| Duration::from_secs(clock::unix_time_s().saturating_sub(since_unix_s));
     let (node, _) = drains.find(|(_, drain)| drain.maintenance.is_none() && age(drain.since_unix_s) > LONG_DRAIN)?;
     let text = format!("{node} has been drained for over a day (hastmonctl undrain {node})");
-    Some(StatusProblem::new(CauseName::Drained, false, text))
+    Some(Finding::new(CauseName::Drained, false, text))
 }
 
 /// Reports a resource in role init that runs nowhere, which the daemon does not list as a problem. With legacy nodes it
 /// is only a warning, because an init node receives nothing from the primary.
-fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
+fn init_without_primary(entry: &Entry<ResourceStatus>) -> Option<Finding> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role == Role::Init && !runs(status))?;
-    let has_cause = status.detail.iter().flat_map(|detail| &detail.problems).any(|problem| problem.is_severe);
+    let has_cause = status.detail.iter().flat_map(|detail| &detail.findings).any(Finding::is_severe);
     if has_cause || status.detail.as_ref().is_some_and(|detail| detail.restrictions.stop().is_some()) {
         return None;
     }
     let has_lease = status.detail.as_ref().is_some_and(|detail| detail.voters > 0);
     let text = "role init here, and no primary is known (see hastmonctl explain)";
-    Some(StatusProblem::new(CauseName::NotRunning, has_lease, text))
+    Some(Finding::new(CauseName::NotRunning, has_lease, text))
 }
 
 /// A resource that is not known to run is never OK, even if the reply has no problem.
-fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<StatusProblem> {
+fn down_without_reason(entry: &Entry<ResourceStatus>) -> Option<Finding> {
     let status = entry.outcome.as_ref().ok().filter(|status| status.role != Role::Init && !runs(status))?;
-    status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.problems.is_empty())?;
-    Some(StatusProblem::new(CauseName::NotRunning, true, "not known to run, and the daemon's reply gives no reason"))
+    status.detail.as_ref().filter(|detail| detail.voters > 0 && detail.findings.is_empty())?;
+    Some(Finding::new(CauseName::NotRunning, true, "not known to run, and the daemon's reply gives no reason"))
 }
 
 #[cfg(test)]

@@ -5,22 +5,25 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 
+use hastmon_core::finding::Finding;
 use hastmon_core::health::{ProbeKind, ProbeReport, ProbeState};
 use hastmon_core::readiness::{Cause, Verdict};
 pub(crate) use hastmon_core::time::roughly;
-use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
+use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
-use hastmon_host::cluster::causes::{self, Absence, Finding};
+use hastmon_host::cluster::causes::{self, Absence};
+use hastmon_host::cluster::print::hang;
 use hastmon_host::cluster::status::runs;
-use hastmon_host::cluster::view::{Problem, Severity};
+use hastmon_host::cluster::view::{self, Severity};
+use hastmon_host::config_file::shell_quote;
 use hastmon_host::os::log::clean;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use crate::text::wrap;
-
 /// The width at which sentences are wrapped, in columns.
 const WIDTH: usize = 80;
+/// The width of a finding on a wide terminal, and without one.
+const MAX_WIDTH: usize = 120;
 
 const RED: &str = "\u{1b}[31m";
 const YELLOW: &str = "\u{1b}[33m";
@@ -51,6 +54,25 @@ impl Screen {
     }
 }
 
+/// The width to which findings are wrapped.
+pub(crate) fn width() -> usize {
+    match rustix::termios::tcgetwinsize(io::stdout()) {
+        Ok(size) if size.ws_col > 0 => usize::from(size.ws_col).min(MAX_WIDTH),
+        _ => MAX_WIDTH,
+    }
+}
+
+/// The lines of a finding, with times in the local zone. They are sanitized, because they may quote script output or
+/// another node.
+pub(crate) fn finding_lines(cause: &view::Cause, width: usize) -> Vec<String> {
+    cause.lines(width, &|text| clean(&in_zone(text, &local_zone())))
+}
+
+/// A finding in the status of a resource on `node`.
+pub(crate) fn shown(finding: &Finding, resource: &str, node: &str) -> view::Cause {
+    view::Cause::of(finding, Some(resource), Some((node, format!("hastmonctl explain {}", shell_quote(resource)))))
+}
+
 /// Formats `status` for a terminal: a summary line, then each resource's block with its problems.
 pub(crate) fn for_terminal(blocks: &[(&Entry<ResourceStatus>, String)], screen: Screen) -> String {
     let mut text = summary(blocks.iter().map(|(entry, _)| *entry), screen) + "\n\n";
@@ -59,9 +81,14 @@ pub(crate) fn for_terminal(blocks: &[(&Entry<ResourceStatus>, String)], screen: 
         let head = lines.next().unwrap_or_default();
         text += &screen.paint(BOLD, head.trim_end());
         text.push('\n');
-        for problem in problems_of(entry) {
-            text += &screen.paint_problem(problem.is_severe, &format!("  ! {}", problem.text));
-            text.push('\n');
+        let node =
+            entry.outcome.as_ref().ok().and_then(|status| status.detail.as_ref()).map_or("", |detail| &detail.node);
+        for finding in problems_of(entry) {
+            let mut cause = shown(finding, &entry.resource, node);
+            cause.problem.resources.clear();
+            for line in finding_lines(&cause, width().saturating_sub("  ".len())) {
+                text += &(screen.paint_problem(finding.is_severe(), &format!("  {line}")) + "\n");
+            }
         }
         for line in lines {
             text += &match failing_probe(entry, line) {
@@ -96,7 +123,7 @@ pub(crate) struct StatusSummary {
 /// each with its resource name.
 pub(crate) fn summarize<'a>(
     entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone,
-    extra: &[(&str, StatusProblem)],
+    extra: &[(&str, Finding)],
 ) -> StatusSummary {
     let known = entries.clone().filter_map(|entry| entry.outcome.as_ref().ok());
     let running = known.clone().filter(|status| runs(status) && !is_crash_looping(status)).count();
@@ -114,7 +141,7 @@ pub(crate) fn summarize<'a>(
     // Among problems of equal severity, those of a resource that is down come first.
     let mut entries: Vec<_> = entries.collect();
     entries.sort_by_key(|entry| entry.outcome.as_ref().is_ok_and(runs));
-    let mut problems: Vec<(&str, &StatusProblem)> = extra.iter().map(|(name, problem)| (*name, problem)).collect();
+    let mut problems: Vec<(&str, &Finding)> = extra.iter().map(|(name, problem)| (*name, problem)).collect();
     for entry in &entries {
         problems.extend(problems_of(entry).iter().map(|problem| (entry.resource.as_str(), problem)));
     }
@@ -149,12 +176,8 @@ fn absence<'a>(details: &[&'a StatusDetail]) -> Absence<'a> {
 }
 
 /// Names the cause of the worst problem with the resources that share it, and counts the other causes.
-fn verdict(problems: &[(&str, &StatusProblem)], absence: &Absence<'_>) -> Option<(bool, String)> {
-    let findings = problems.iter().map(|(name, found)| {
-        let level = if found.is_severe { Severity::Critical } else { Severity::Warning };
-        let problem = Problem { level, resources: vec![(*name).into()], text: found.text.to_string(), command: None };
-        Finding { name: found.name, problem, kind: found.kind, brief: None }
-    });
+fn verdict(problems: &[(&str, &Finding)], absence: &Absence<'_>) -> Option<(bool, String)> {
+    let findings = problems.iter().map(|(name, found)| view::Cause::of(found, Some(name), None));
     let causes = causes::group(&causes::sorted(findings), absence);
     let (worst, others) = causes.split_first()?;
     Some((worst.problem.level == Severity::Critical, format!("{}{}", worst.problem, causes::and_more(others.len()))))
@@ -168,9 +191,9 @@ fn summary<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone,
     }
 }
 
-pub(crate) fn problems_of(entry: &Entry<ResourceStatus>) -> &[StatusProblem] {
+pub(crate) fn problems_of(entry: &Entry<ResourceStatus>) -> &[Finding] {
     let detail = entry.outcome.as_ref().ok().and_then(|status| status.detail.as_ref());
-    detail.map_or(&[], |detail| detail.problems.as_slice())
+    detail.map_or(&[], |detail| detail.findings.as_slice())
 }
 
 /// Whether the resource is in a crash loop.
@@ -222,17 +245,7 @@ pub(crate) fn sentences(sentences: &[(String, String)], zone: &TimeZone) -> Stri
 
 /// Formats a sentence as a list item. It is sanitized, because it may quote script output or another node.
 fn item(sentence: &str) -> String {
-    let (sentence, width) = (clean(sentence), WIDTH - "  - ".len());
-    let mut lines = wrap(&sentence, width);
-    // A command at the end stays on one line, so that it can be copied.
-    if let Some((text, command)) = sentence.rsplit_once(": hastmonctl ").filter(|(_, rest)| !rest.contains(". ")) {
-        let command = format!("hastmonctl {command}");
-        if lines.last().is_some_and(|last| !last.ends_with(&command)) {
-            lines = wrap(&format!("{text}:"), width);
-            lines.push(command);
-        }
-    }
-    format!("  - {}\n", lines.join("\n    "))
+    hang("  - ", "    ", &clean(sentence), WIDTH.min(width())).join("\n") + "\n"
 }
 
 #[cfg(test)]
@@ -252,9 +265,8 @@ pub(crate) mod tests {
         runs_on: Option<&str>,
         problems: &[(bool, &str)],
     ) -> Entry<ResourceStatus> {
-        let problems = problems
-            .iter()
-            .map(|(is_severe, text)| StatusProblem::new(Default::default(), *is_severe, (*text).to_string()));
+        let problems =
+            problems.iter().map(|(is_severe, text)| Finding::new(Default::default(), *is_severe, (*text).to_string()));
         let detail = StatusDetail {
             runs_on: runs_on.map(ToString::to_string),
             problems: problems.collect(),

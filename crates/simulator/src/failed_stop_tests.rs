@@ -51,7 +51,7 @@ fn moves() -> [Fault; 8] {
 }
 
 fn problems(world: &mut World, host: HostId) -> String {
-    format!("{:?}", world.status(host).unwrap().problems)
+    format!("{:?}", world.status(host).unwrap().findings)
 }
 
 #[test]

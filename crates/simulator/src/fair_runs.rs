@@ -164,8 +164,8 @@ fn wait_until_healthy(world: &mut World, admin: &Admin) -> Result<(), String> {
 /// A move right after a crash of the service counts as a failed start. The administrator then runs the advised command.
 fn confirm_repair(world: &mut World, host: HostId) {
     const WARNING: &str = "cannot take over: its last start has failed: status: the resource exited unexpectedly";
-    let mut problems = world.status(host).into_iter().flat_map(|detail| detail.problems);
-    if problems.any(|problem| problem.text.to_string().starts_with(WARNING)) {
+    let mut problems = world.status(host).into_iter().flat_map(|detail| detail.findings);
+    if problems.any(|problem| problem.text().contains(WARNING)) {
         world.apply(Fault::SetRole(host, Role::Secondary));
     }
 }
@@ -175,9 +175,9 @@ fn first_problem(world: &mut World, admin: &Admin, host: HostId) -> Option<Strin
     let Some(detail) = world.status(host) else { return Some("no reply".to_string()) };
     // Two nodes without fencing cannot fail over, and `status` always reports that.
     let is_unfenced_pair = admin.voters.len() == 2 && admin.cluster.fence.is_none();
-    let mut problems = detail.problems.into_iter().map(|problem| problem.text.to_string());
+    let mut problems = detail.findings.into_iter().map(|problem| problem.text().to_string());
     // A resource that exited often but is running now needs no action.
-    let is_expected = |text: &str| text.contains(" exiting: ") || (is_unfenced_pair && text.contains("take over"));
+    let is_expected = |text: &str| text.contains(" exiting on ") || (is_unfenced_pair && text.contains("take over"));
     let problem = problems.find(|text| !is_expected(text));
     problem.or_else(|| (!is_unfenced_pair && detail.may_fail.unwrap_or(0) == 0).then(|| "no node may fail".to_string()))
 }

@@ -210,7 +210,7 @@ fn node_restarted_with_the_current_voter_set_votes_at_once() {
 }
 
 fn problems(world: &mut World, host: HostId) -> String {
-    world.status(host).unwrap().problems.iter().map(|problem| format!("{}\n", problem.text)).collect()
+    world.status(host).unwrap().findings.iter().map(|problem| format!("{}\n", problem.text())).collect()
 }
 
 #[test]

@@ -81,10 +81,10 @@ fn chosen_pair_has_no_problem_until_it_loses_its_standby() {
         let world = &mut running(&cluster(PrimaryContinues, service), 0);
         for host in [A, B] {
             let detail = world.status(host).unwrap();
-            assert!(detail.problems.is_empty() && detail.standbys[0].causes.is_empty(), "{detail:?}");
+            assert!(detail.findings.is_empty() && detail.standbys[0].causes.is_empty(), "{detail:?}");
         }
         expect(world, &[PowerLoss(B)], &[A]);
-        assert!(!world.status(A).unwrap().problems.is_empty());
+        assert!(!world.status(A).unwrap().findings.is_empty());
     }
 }
 
@@ -327,8 +327,8 @@ fn no_takeover_is_advised_on_a_host_without_a_copy() {
     let world = &mut cluster.build(0, TraceLevel::Normal);
     world.run_for(LONG);
     expect(world, &[PowerLoss(A)], &[]);
-    let problems = world.status(B).unwrap().problems;
-    let says = |words: &str| problems.iter().any(|it| it.text.to_string().contains(words));
+    let problems = world.status(B).unwrap().findings;
+    let says = |words: &str| problems.iter().any(|it| it.text().to_string().contains(words));
     assert!(says("b has no usable data") && !says("hastmonctl takeover"), "{problems:?}");
 }
 

@@ -37,7 +37,13 @@ fn holder(world: &World) -> &str {
 }
 
 fn problems(world: &mut World, host: HostId) -> Vec<(bool, String)> {
-    world.status(host).unwrap().problems.iter().map(|problem| (problem.is_severe, problem.text.to_string())).collect()
+    world
+        .status(host)
+        .unwrap()
+        .findings
+        .iter()
+        .map(|problem| (problem.is_severe(), problem.text().to_string()))
+        .collect()
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::action::LinkError;
 use super::caller::{Client, RemoteOperator};
 use super::ids::{ConnId, LinkId, WorkerId};
 use crate::config::{Config, SecretMatch};
+use crate::finding::{Finding, Source};
 use crate::health::ProbeOutcome;
 use crate::hooks::Exit;
 use crate::io::path_health;
@@ -94,15 +95,8 @@ pub enum Input {
     StateDirWritable(Result<(), String>),
     /// Whether writes to the state directory are slow. Repeated while they are, for the sake of added resources.
     StateDirSlow(bool),
-    /// Why the daemon would not start with its present files and host name. Repeated like `StateDirSlow`.
-    NextStartChecked(Option<String>),
-    /// The primary has compared the hosts of a resource.
-    HostsCompared {
-        /// The name of the resource.
-        resource: String,
-        /// The subject and the message of each difference that affects the service.
-        differences: Vec<(String, String)>,
-    },
+    /// The findings of a periodic check, which replace its earlier ones. Repeated like `StateDirSlow`.
+    Checked(Source, Vec<Finding>),
     /// The timeout after which the hardware watchdog resets this host unless it is fed, or why it is not armed; `None`
     /// if none is configured.
     HardwareWatchdog(Option<Result<Duration, String>>),
@@ -172,13 +166,6 @@ pub enum Input {
     /// All pending messages of this worker have been read, as requested by
     /// [`Action::DrainWorker`](crate::node::Action::DrainWorker).
     WorkerDrained(WorkerId),
-    /// The result of the periodic test of a fence agent.
-    FenceAgentChecked {
-        /// The node that the agent would turn off.
-        node: String,
-        /// Why the agent does not work, if it does not.
-        fault: Option<String>,
-    },
     /// The result of checking this host's own network before running the fence script.
     FencePrechecked {
         /// The name of the resource.

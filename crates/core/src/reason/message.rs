@@ -18,7 +18,7 @@ macro_rules! public {
 pub(crate) use public;
 
 /// A text in both forms. It is displayed, compared and dereferenced in its full form.
-#[derive(Clone, Default, Eq)]
+#[derive(Clone, Default, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Message {
     full: Box<str>,
     public: Box<str>,

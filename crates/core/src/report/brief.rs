@@ -1,5 +1,4 @@
-//! The brief forms of problems, for the first line of `cluster`. Each names what is wrong and where. Errors, output
-//! and remedies belong to the full text, which is listed below that line.
+//! The summaries of findings. Each names what is wrong and where. Errors, output and remedies belong to the detail.
 
 use alloc::format;
 use alloc::string::ToString as _;
@@ -9,6 +8,7 @@ use hastmon_replica::WarningKind;
 use crate::cause::CauseName;
 use crate::config::part_output::quoted_part;
 use crate::config::{Part, Program};
+use crate::finding::Finding;
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
 use crate::hooks::failures::public_name;
 use crate::readiness::{NoFailover, Readiness};
@@ -52,26 +52,36 @@ pub(super) fn probe(node: &str, report: &ProbeReport) -> Message {
     public!("{} {} fails on {node}", report.kind, report.name)
 }
 
-/// Why the standby `node` would not take over, or only as a last resort.
-pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) -> Message {
-    let unexplained = public!("{node} is not ready to take over");
-    let Some(why) = &readiness.takeover else { return unexplained };
-    match why.kind {
-        NoFailover::NotReady => return public!("the script on {node} says that it is not ready"),
-        NoFailover::BrokenScript => return public!("the script on {node} does not work"),
-        NoFailover::StartsFailed | NoFailover::FailedBefore => {
-            return part(program, &why.detail) + public!(" did not start on {node}");
-        }
-        NoFailover::WorkerSilent => return public!("the worker on {node} does not respond"),
-        NoFailover::Data => return public!("the copy on {node} may not be promoted"),
-        NoFailover::AwaitsMoment => return public!("the files on {node} are too old for a failover"),
-        NoFailover::Restricted => return public!("{node} is drained"),
-        NoFailover::OtherImage => return public!("{node} lacks the primary's container images"),
-        NoFailover::OtherSorting => return public!("the server on {node} sorts text differently"),
-        NoFailover::Other => {}
+/// The finding for a standby that would not take over, or only as a last resort. The caller adds the detail.
+pub(super) fn obstacle(program: &Program, node: &str, readiness: &Readiness, is_critical: bool) -> Finding {
+    let finding = |summary| Finding::new(name_of_obstacle(program, readiness), is_critical, summary);
+    if let Some(summary) = no_takeover(program, node, readiness) {
+        return finding(summary);
     }
+    let why = readiness.takeover.as_ref().map(|why| why.message()).filter(|why| why.len() <= MAX_QUOTE_LEN);
+    Finding { gist: why.unwrap_or_default(), ..finding(public!("{node} is not ready to take over")) }
+}
+
+fn no_takeover(program: &Program, node: &str, readiness: &Readiness) -> Option<Message> {
+    Some(match readiness.takeover.as_ref()?.kind {
+        NoFailover::NotReady => public!("the script on {node} says that it is not ready"),
+        NoFailover::BrokenScript => public!("the script on {node} does not work"),
+        NoFailover::StartsFailed | NoFailover::FailedBefore => {
+            part(program, &readiness.takeover.as_ref()?.detail) + public!(" did not start on {node}")
+        }
+        NoFailover::WorkerSilent => public!("the worker on {node} does not respond"),
+        NoFailover::Data => public!("the copy on {node} may not be promoted"),
+        NoFailover::AwaitsMoment => public!("the files on {node} are too old for a failover"),
+        NoFailover::Restricted => public!("{node} is drained"),
+        NoFailover::OtherImage => public!("{node} lacks the primary's container images"),
+        NoFailover::OtherSorting => public!("the server on {node} sorts text differently"),
+        NoFailover::Other => return other_obstacle(program, node, readiness),
+    })
+}
+
+fn other_obstacle(program: &Program, node: &str, readiness: &Readiness) -> Option<Message> {
     let is_unmet = |report: &&ProbeReport| report.kind != ProbeKind::Check && report.state == ProbeState::Failing;
-    if let Some(unmet) = readiness.probes.iter().find(is_unmet) {
+    Some(if let Some(unmet) = readiness.probes.iter().find(is_unmet) {
         probe(node, unmet)
     } else if let Some(route) = readiness.routes.iter().find(|route| route.is_denied()) {
         public!("{node} may not move {}", route.name)
@@ -81,15 +91,13 @@ pub(super) fn no_takeover(program: &Program, node: &str, readiness: &Readiness) 
         public!("the service kept exiting on {node}")
     } else if readiness.needs_primary {
         public!("{node} would lack the votes for a failover")
-    } else if why.message().len() <= MAX_QUOTE_LEN {
-        unexplained + ": " + why.message()
     } else {
-        unexplained
-    }
+        return None;
+    })
 }
 
 /// The name for the reason why a standby would not take over.
-pub(super) fn name_of_obstacle(program: &Program, readiness: &Readiness) -> CauseName {
+fn name_of_obstacle(program: &Program, readiness: &Readiness) -> CauseName {
     let faulty_part = readiness.parts.as_ref().and_then(|fault| quoted_part(program, fault));
     match readiness.takeover.as_ref().map(|why| why.kind).unwrap_or_default() {
         NoFailover::Data | NoFailover::AwaitsMoment => CauseName::StandbyNotInSync,

@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 
 use crate::config::part_output::texts;
 use crate::event::RoleReason;
+use crate::finding::Relation;
 use crate::hosts::Dismissal;
 use crate::pause::TimeOfDay;
 use crate::report::redundancy::{self, NodeProblem, ProblemKind};
@@ -22,6 +23,9 @@ use crate::resource::inbound::PeerStatus;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
 use crate::wire::detail::{LostPath, Protection, StatusDetail};
+
+/// The heading of the sentences that repeat the findings.
+pub const PROBLEMS: &str = "Problems";
 
 /// The sentences of an explanation, by section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,7 +85,7 @@ impl Explanation {
             ("Paused", self.paused),
             ("Why", self.why),
             ("What would change that", remedy),
-            ("Problems", self.problems),
+            (PROBLEMS, self.problems),
             ("Health", self.probes),
             ("Data", self.data),
             ("Standbys", self.standbys),
@@ -150,16 +154,9 @@ pub(crate) fn explain(
     let worker_problem = supervisor.describe_worker(now).filter(|_| !supervisor.is_left_running());
     why.extend(worker_problem.map(|what| format!("On {}: {what}.", explainer.me())));
     let though = if explainer.detail.runs_on.is_some() { "Though it runs, not" } else { "Not" };
-    let routes = crate::report::routes::problems(&explainer.detail).map(|problem| problem.text);
-    why.extend(
-        explainer
-            .detail
-            .part_problems
-            .iter()
-            .cloned()
-            .chain(routes)
-            .map(|around| format!("{though} all is well: {around}.")),
-    );
+    let of_parts = explainer.detail.findings.iter().filter(|it| it.relation == Relation::OfPart).cloned();
+    let around = of_parts.chain(crate::report::routes::problems(&explainer.detail));
+    why.extend(around.map(|finding| format!("{though} all is well: {}.", finding.text())));
     why.extend(crate::report::status::move_advice(supervisor).map(|move_it| capitalize(&move_it) + "."));
     why.extend(explainer.describe_silent_nodes());
     let (change, script) = (explainer.change(), explainer.script_failures());

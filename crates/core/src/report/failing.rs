@@ -7,6 +7,7 @@ use super::brief;
 use crate::cause::CauseName;
 use crate::config::Part;
 use crate::config::part_output::quoted_part;
+use crate::finding::Finding;
 use crate::health::{ProbeKind, ProbeState};
 use crate::hooks::Hook;
 use crate::hooks::failures::Failure;
@@ -15,7 +16,7 @@ use crate::reason::message::{Message, public};
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::Role;
-use crate::wire::detail::{StatusDetail, StatusProblem};
+use crate::wire::detail::StatusDetail;
 
 /// If the resource is not running anywhere, returns the nodes on which `start` failed, each with its error.
 pub(super) fn starts(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<(String, Message)> {
@@ -65,22 +66,23 @@ pub(super) fn exit<'a>(supervisor: &'a Supervisor, detail: &StatusDetail) -> Opt
 }
 
 /// Reports an exit, or a crash loop. That is severe only while it lasts.
-pub(super) fn exits(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
+pub(super) fn exits(supervisor: &Supervisor, detail: &StatusDetail) -> Option<Finding> {
     let (machine, me) = (supervisor.role_machine()?, &detail.node);
     let last = machine.failure_record().last_exit.as_ref();
     let part = || brief::part(supervisor.program(), &last.map(ToString::to_string).unwrap_or_default());
     let error = exit(supervisor, detail).map(|exit| exit.message(supervisor.program()));
     let Some(times) = machine.crash_loop_exits() else {
-        let problem = StatusProblem::new(CauseName::ServiceFails, true, public!("on {me}: ") + error?);
-        return Some(problem.briefly(part() + public!(" has failed on {me}")));
+        return Some(
+            Finding::new(CauseName::ServiceFails, true, part() + public!(" has failed on {me}")).because(error?),
+        );
     };
     let is_severe = detail.recent_exits.is_some();
     let what = if is_severe { "keeps exiting" } else { "runs again, but kept exiting" };
-    let mut text = public!("{what}: {times} times in the last 10 minutes");
+    let mut text = public!("{times} times in the last 10 minutes");
     if let Some(error) = error {
         text = text + "; " + error;
     }
-    Some(StatusProblem::new(CauseName::ServiceFails, is_severe, text).briefly(part() + public!(" {what} on {me}")))
+    Some(Finding::new(CauseName::ServiceFails, is_severe, part() + public!(" {what} on {me}")).because(text))
 }
 
 /// Names the check that keeps this primary from running the resource. A restart clears the results of the checks.

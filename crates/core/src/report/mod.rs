@@ -4,11 +4,11 @@
 
 mod best_copy;
 mod brief;
+mod checks;
 mod dispute;
 pub(crate) mod explain;
 mod failing;
 pub(crate) mod files;
-mod findings;
 pub mod forecast;
 pub mod headline;
 mod images;

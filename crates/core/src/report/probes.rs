@@ -6,12 +6,13 @@ use alloc::vec::Vec;
 
 use crate::cause::CauseName;
 use crate::config::CheckFailure;
+use crate::finding::Finding;
 use crate::health::{ProbeKind, ProbeReport, ProbeState};
-use crate::reason::message::public;
+use crate::reason::message::Message;
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{Role, State};
-use crate::wire::detail::{StatusDetail, StatusProblem};
+use crate::wire::detail::StatusDetail;
 
 /// The probes of this node and of the nodes that it reaches, checks first, with the nodes in the configured order.
 pub(super) fn collect(supervisor: &Supervisor) -> Vec<(String, ProbeReport)> {
@@ -28,18 +29,20 @@ pub(super) fn collect(supervisor: &Supervisor) -> Vec<(String, ProbeReport)> {
 }
 
 /// The failing probes of the primary. A standby's unmet requirement is already reported as why it cannot take over.
-pub(super) fn problems(detail: &StatusDetail) -> Vec<StatusProblem> {
+pub(super) fn problems(detail: &StatusDetail) -> Vec<Finding> {
     let problem = |(node, report): &(String, ProbeReport)| {
         let primary = detail.nodes.iter().find(|known| known.node == *node && known.role == Some(Role::Primary))?;
-        let (is_check, failure) = (report.kind == ProbeKind::Check, public!("on {node}: ") + report.failure());
-        let brief = super::brief::probe(node, report);
+        let is_check = report.kind == ProbeKind::Check;
+        let finding = |is_critical, more: Option<Message>| {
+            let detail = Message::join(report.error.clone().into_iter().chain(more)).unwrap_or_default();
+            Some(Finding::new(CauseName::CheckFails, is_critical, super::brief::probe(node, report)).because(detail))
+        };
         match report.state {
-            ProbeState::Failing => Some(StatusProblem::new(CauseName::CheckFails, is_check, failure).briefly(brief)),
+            ProbeState::Failing => finding(is_check, None),
             // The resource keeps its state while its unit is restarted.
-            ProbeState::Pending if is_check && report.last_attempt_failed && primary.state == Some(State::Run) => Some(
-                StatusProblem::new(CauseName::CheckFails, false, failure + "; the service may still be starting")
-                    .briefly(brief),
-            ),
+            ProbeState::Pending if is_check && report.last_attempt_failed && primary.state == Some(State::Run) => {
+                finding(false, Some("the service may still be starting".into()))
+            }
             ProbeState::Pending | ProbeState::Passing => None,
         }
     };

@@ -12,6 +12,7 @@ use super::{brief, dispute, files};
 use crate::cause::CauseName;
 use crate::config::ReplicationMode;
 use crate::config::shell::shell_quote;
+use crate::finding::{Finding, Relation};
 use crate::lease::in_sync::InSyncSet;
 use crate::pause::TimeOfDay;
 use crate::reason::message::public;
@@ -20,7 +21,7 @@ use crate::replication::{
 };
 use crate::resource::Supervisor;
 use crate::time::{Duration, Instant};
-use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
+use crate::wire::detail::StatusDetail;
 
 /// The fate of the writes that a takeover gives up. The resource's name follows.
 const FATE: &str = "will be LOST to the service. If they are more than a failover may lose, their copy is kept until \
@@ -289,24 +290,23 @@ fn is_strict(supervisor: &Supervisor) -> bool {
 }
 
 /// The one problem of a new resource whose nodes are all up, and whose devices wait for `replica init`.
-pub(super) fn awaited_initialization(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
+pub(super) fn awaited_initialization(supervisor: &Supervisor, detail: &StatusDetail) -> Option<Finding> {
     supervisor.copy_report().filter(|own| own.refused == Some(hastmon_replica::Refusal::Uninitialized))?;
     let is_new = valid_set(supervisor).is_none()
         && detail.reachable == Some(detail.voters)
         && detail.differences.is_empty()
         && detail.replication.iter().flat_map(|data| &data.copies).all(|copy| copy.needs_operator);
-    let text =
-        public!("not running until its disks are initialized: hastmonctl replica init {}", supervisor.settings().name);
-    let problem = StatusProblem::new(CauseName::NoData, true, text).briefly("its disks are not initialized");
-    is_new.then_some(StatusProblem { kind: TroubleKind::Uninitialized, ..problem })
+    let finding = Finding::new(CauseName::NoData, true, "its disks are not initialized")
+        .run(&detail.node, format!("hastmonctl replica init {}", supervisor.settings().name));
+    is_new.then_some(Finding { relation: Relation::Uninitialized, ..finding })
 }
 
-pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Finding> {
     let Some(ReplicationDetail { copies, files, .. }) = &detail.replication else { return Vec::new() };
     let unwritable = copies.iter().filter(|copy| detail.runs_on.as_ref() == Some(&copy.node)).filter_map(|copy| {
         let fault = copy.disk.filter(|fault| fault.is_failure())?;
         let text = public!("the primary {} cannot write: {fault}", copy.node);
-        Some(StatusProblem::new(CauseName::DiskProblem, true, text).briefly(brief::disk(&copy.node, fault)))
+        Some(Finding::new(CauseName::DiskProblem, true, brief::disk(&copy.node, fault)).because(text))
     });
     let failed =
         copies.iter().chain(files).filter(|copy| copy.needs_operator || copy.state == Some(CopyState::Failed)).map(
@@ -318,15 +318,14 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
                     (false, _) => (CauseName::CopyFailed, "has failed"),
                 };
                 let brief = public!("the {} on {} {what}", copy.noun(), copy.node);
-                StatusProblem::detailed(name, detail.runs_on.is_none(), brief, why.to_string())
+                Finding::new(name, detail.runs_on.is_none(), brief).explained(why.to_string())
             },
         );
     let degraded = copies.iter().chain(files).flat_map(|copy| {
         copy.alarms().map(|(kind, text)| {
-            let text = public!("the {} on {} has a problem: ", copy.noun(), copy.node) + text.clone();
             let disk = copy.disk.filter(|_| kind == WarningKind::Unknown).map(|fault| brief::disk(&copy.node, fault));
             let name = if disk.is_some() { CauseName::DiskProblem } else { CauseName::CopyWarning };
-            StatusProblem::new(name, false, text).briefly(disk.unwrap_or_else(|| brief::warning(&copy.node, kind)))
+            Finding::new(name, false, disk.unwrap_or_else(|| brief::warning(&copy.node, kind))).explained(text.clone())
         })
     });
     let is_idle = |copy: &&CopyDetail| {
@@ -335,16 +334,17 @@ pub(super) fn problems(supervisor: &Supervisor, detail: &StatusDetail) -> Vec<St
             && matches!(copy.state, Some(CopyState::Empty | CopyState::Down | CopyState::Standby | CopyState::Diverged))
     };
     let idle = copies.iter().filter(is_idle).map(|copy| {
-        StatusProblem::new(CauseName::StandbyNotInSync, false, public!("the replica on {} is not streaming", copy.node))
+        Finding::new(CauseName::StandbyNotInSync, false, public!("the replica on {} is not streaming", copy.node))
     });
     unwritable.chain(failed).chain(degraded).chain(idle).chain(lack_of_copies(supervisor, detail, copies)).collect()
 }
 
 /// Reports too few in-sync copies for a failover, for writes or for a start.
-fn lack_of_copies(supervisor: &Supervisor, detail: &StatusDetail, copies: &[CopyDetail]) -> Option<StatusProblem> {
+fn lack_of_copies(supervisor: &Supervisor, detail: &StatusDetail, copies: &[CopyDetail]) -> Option<Finding> {
     let has_replica = copies.iter().any(|copy| copy.is_in_sync && copy.state == Some(CopyState::Streaming));
     let is_usable = |copy: &CopyDetail| copy.is_in_sync && copy.state.is_some_and(CopyState::is_promotable);
-    let no_standby = |is_severe, text| StatusProblem::new(CauseName::StandbyNotInSync, is_severe, text).effect(true);
+    let no_standby =
+        |is_severe, text| Finding::new(CauseName::StandbyNotInSync, is_severe, text).related(Relation::Effect, true);
     let problem = match (&detail.runs_on, in_sync_nodes(copies).as_slice()) {
         (Some(_), _) if is_strict(supervisor) && !has_replica => {
             no_standby(true, public!("writes wait: no replica is known to be streaming (replication strict)"))
@@ -355,18 +355,18 @@ fn lack_of_copies(supervisor: &Supervisor, detail: &StatusDetail, copies: &[Copy
         (Some(_), _) => no_standby(false, public!("no replica is known to be streaming")),
         (None, _) if copies.iter().all(|copy| copy.state == Some(CopyState::Empty) && !copy.needs_operator) => {
             let text = "no node has any data: create or restore the database on one node";
-            StatusProblem::new(CauseName::NoData, true, text)
+            Finding::new(CauseName::NoData, true, text)
         }
         (None, nodes) if nodes.is_empty() || copies.iter().any(is_usable) => return None,
         (None, nodes) => {
             let text = public!("waiting for an in-sync copy of the data: {}", nodes.join(" or "));
-            StatusProblem::new(CauseName::NoInSyncCopy, true, text)
+            Finding::new(CauseName::NoInSyncCopy, true, text)
         }
     };
     // The copies that would end the problem: those of the standbys, or else those that could be promoted.
     let is_awaited = |copy: &&CopyDetail| detail.runs_on.as_ref().map_or(copy.is_in_sync, |node| *node != copy.node);
     let mut awaited = copies.iter().filter(is_awaited).peekable();
-    Some(problem.of_absence(awaited.peek().is_some() && awaited.all(|copy| copy.state.is_none())))
+    Some(problem.related(Relation::Absence, awaited.peek().is_some() && awaited.all(|copy| copy.state.is_none())))
 }
 
 /// The sentences of `explain` for the failed checks of all servers.

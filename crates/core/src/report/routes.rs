@@ -5,10 +5,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::cause::CauseName;
+use crate::finding::Finding;
 use crate::reason::message::public;
 use crate::resource::Supervisor;
 use crate::route::RouteReport;
-use crate::wire::detail::{StatusDetail, StatusProblem};
+use crate::wire::detail::StatusDetail;
 
 /// The best knowledge of one route.
 #[derive(Clone, Copy, Debug)]
@@ -69,18 +70,18 @@ impl RouteState<'_> {
 }
 
 /// The problems of the primary's routes. Those of a standby are part of its verdict.
-pub(super) fn problems(detail: &StatusDetail) -> impl Iterator<Item = StatusProblem> {
+pub(super) fn problems(detail: &StatusDetail) -> impl Iterator<Item = Finding> {
     detail.routes.iter().filter(|(_, report)| report.is_primary).filter_map(|(node, report)| {
         let name = &report.name;
         let (is_severe, text, brief) = if let Some(why) = report.why_not_arrived(node) {
             let what = if report.holder.is_some() { "does not point" } else { "is not known to point" };
             (true, why, public!("{name} {what} at {node}"))
         } else if let Some(why) = report.why_unusable() {
-            (false, public!("{node} cannot verify ") + why, public!("{node} cannot verify {name}"))
+            (false, why, public!("{node} cannot verify {name}"))
         } else {
             let warning = report.warning.as_ref()?;
-            (false, public!("{name}: {warning}"), public!("some clients may not follow {name}"))
+            (false, public!("{warning}"), public!("some clients may not follow {name}"))
         };
-        Some(StatusProblem::new(CauseName::RouteFails, is_severe, text).briefly(brief))
+        Some(Finding::new(CauseName::RouteFails, is_severe, brief).because(text))
     })
 }

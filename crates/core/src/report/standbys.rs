@@ -6,9 +6,10 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{brief, findings};
+use super::{brief, checks};
 use crate::cause::CauseName;
 use crate::config::{Part, Program};
+use crate::finding::{Finding, Relation};
 use crate::readiness::{Cause, Readiness, Verdict};
 use crate::reason::message::{Message, public};
 use crate::reason::sanitize::sanitize;
@@ -17,7 +18,7 @@ use crate::resource::Supervisor;
 use crate::resource::failover::outlook;
 use crate::time::Instant;
 use crate::types::Role;
-use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
+use crate::wire::detail::StatusDetail;
 
 /// More differing settings are only counted, because an alert shows one line.
 const MAX_NAMES: usize = 5;
@@ -100,7 +101,7 @@ fn causes(now: Instant, supervisor: &Supervisor, node: &Node<'_>, nodes: &[Node<
         causes.extend(faults(copy, primary.is_some() && copy.files.is_none()));
         let files = node.files.filter(|_| primary.is_some());
         causes.extend(files.and_then(super::files::why_detached).map(|text| (Cause::Replication, text)));
-        causes.extend(findings::of_clients(node.name, false, &copy.audit.findings).map(|text| (Cause::Clients, text)));
+        causes.extend(checks::of_clients(node.name, false, &copy.audit.findings).map(|text| (Cause::Clients, text)));
         let difference = primary.and_then(|primary| difference(supervisor.program(), copy, primary));
         causes.extend(difference.map(|text| (Cause::Settings, text)));
         causes.extend(primary.and_then(|primary| other_sorting(copy, primary)).map(|text| (Cause::Sorting, text)));
@@ -218,17 +219,9 @@ fn slow_disk(node: &Node<'_>) -> Option<Message> {
     })
 }
 
-/// The nodes whose daemon would not start again.
-pub(super) fn next_starts(now: Instant, supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> {
-    heard_nodes(now, supervisor).into_iter().filter_map(|node| {
-        let why = node.readiness.next_start? + "; run hastmonctl check there";
-        Some(StatusProblem::detailed(
-            CauseName::NextStartFails,
-            false,
-            public!("hastmon on {} would not start again", node.name),
-            why,
-        ))
-    })
+/// The findings about the nodes as a whole.
+pub(super) fn of_nodes(now: Instant, supervisor: &Supervisor) -> impl Iterator<Item = Finding> {
+    heard_nodes(now, supervisor).into_iter().flat_map(|node| node.readiness.findings)
 }
 
 /// The brief form of a cause, to follow "b is not ready: ".
@@ -266,7 +259,7 @@ fn describe_briefly(cause: Cause, name: &str, nodes: &[Node<'_>]) -> Message {
         Cause::Settings => "its server's settings differ from the primary's".into(),
         Cause::Sorting => "its server may sort differently from the primary's".into(),
         Cause::Clients => copy
-            .and_then(|copy| findings::brief_of_clients(name, &copy.audit.findings))
+            .and_then(|copy| checks::brief_of_clients(name, &copy.audit.findings))
             .unwrap_or_else(|| "its server would fail clients".into()),
         Cause::Route => "the provider of a route does not answer it".into(),
         Cause::SlowVoter => "a slow disk would delay its election".into(),
@@ -289,7 +282,7 @@ const fn name_of(cause: Cause) -> CauseName {
 }
 
 /// The causes that no other problem reports, and the faults that would make the primary a bad standby later.
-pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Finding> {
     let (nodes, mut problems) = (heard_nodes(now, supervisor), Vec::new());
     let mut files = detail.replication.iter().flat_map(|data| data.file_copies());
     let has_lost_source = files.any(|copy| copy.needs_operator && copy.state == Some(CopyState::Writable));
@@ -304,28 +297,27 @@ pub(super) fn problems(now: Instant, supervisor: &Supervisor, detail: &StatusDet
             Cause::Replication => !has_failed && !has_lost_source,
             _ => true,
         });
-        problems.extend(new.enumerate().map(|(index, cause)| {
-            let text = Verdict { node: node.clone(), causes: [cause.clone()].into() }.describe();
-            let kind = match cause.0 {
-                Cause::Unreachable => TroubleKind::Absence,
-                Cause::Port => TroubleKind::ClosedPort,
-                Cause::Replication if index > 0 => TroubleKind::Effect,
-                _ => TroubleKind::Other,
+        for (index, (cause, text)) in new.enumerate() {
+            let relation = match cause {
+                Cause::Unreachable => Relation::Absence,
+                Cause::Port => Relation::ClosedPort,
+                Cause::Replication if index > 0 => Relation::Effect,
+                _ => Relation::Other,
             };
-            let brief = public!("{node} is not ready: ") + describe_briefly(cause.0, node, &nodes);
-            StatusProblem { kind, ..StatusProblem::new(name_of(cause.0), false, text).briefly(brief) }
-        }));
+            let finding = Finding::new(name_of(*cause), false, public!("{node} is not ready")).because(text.clone());
+            problems.push(Finding { relation, gist: describe_briefly(*cause, node, &nodes), ..finding });
+        }
     }
     for primary in nodes.iter().filter(|node| node.role == Role::Primary) {
         let name = primary.name;
         if let Some(space) = primary.copy.and_then(|copy| copy.audit.space.as_ref()) {
             let brief = public!("{name} is short of disk space or memory");
-            problems
-                .push(StatusProblem::new(CauseName::DiskProblem, false, public!("on {name}: {space}")).briefly(brief));
+            problems.push(Finding::new(CauseName::DiskProblem, false, brief).because(Message::public(space)));
         }
-        if let Some(text) = slow_disk(primary) {
-            let brief = public!("the disk of the state directory on {name} is slow");
-            problems.push(StatusProblem::new(CauseName::DiskProblem, false, text).briefly(brief));
+        if primary.readiness.has_slow_disk {
+            let summary = public!("the disk of the state directory on {name} is slow");
+            let finding = Finding::new(CauseName::DiskProblem, false, summary).because("that delays an election");
+            problems.push(finding.advise("repair or replace it", None));
         }
     }
     problems

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use crate::cause::CauseName;
 use crate::config::{DIGEST, PARTS};
 use crate::eligibility::is_eligible_peer;
+use crate::finding::{Finding, Relation};
 use crate::hooks::Hook;
 use crate::io::path_health;
 use crate::lease::two_node::is_pair;
@@ -17,18 +18,15 @@ use crate::lease::{FOREVER, Voters};
 use crate::readiness::NoFailover;
 use crate::reason::message::{Message, public};
 use crate::report::location::{Location, locate};
-use crate::report::parts::{PartProblem, part_problems};
 use crate::report::redundancy::{self, NodeProblem, ProblemKind, lacks_quorum, redundancy, votes_needed};
 use crate::report::restriction;
-use crate::report::{brief, failing, findings, probes, replication, routes, standbys, standstill};
+use crate::report::{brief, checks, failing, parts, probes, replication, routes, standbys, standstill};
 use crate::resource::Supervisor;
 use crate::resource::failover::outlook::{self, FailoverOutlook};
 use crate::restriction::Maintenance;
 use crate::time::{Duration, Instant};
 use crate::types::{Role, State};
-use crate::wire::detail::{
-    ConfigDifference, LostPath, NodeDetail, Protection, StatusDetail, StatusProblem, TroubleKind,
-};
+use crate::wire::detail::{ConfigDifference, LostPath, NodeDetail, Protection, StatusDetail};
 
 /// The suffix of the protection line of a forced primary.
 const FORCED_SUFFIX: &str =
@@ -64,11 +62,11 @@ impl ConfigDifference {
     }
 
     /// Describes the difference briefly, for the list of problems. The caller appends the names of the peers.
-    fn describe_briefly(&self) -> Message {
+    fn describe_briefly(&self, me: &str) -> Message {
         let Self { setting, here, there, .. } = self;
         match self.opaque_setting() {
             Some(what) => public!("{what} differs"),
-            None => public!("{setting} is ") + here.clone() + " here, " + there.clone(),
+            None => public!("{setting} is ") + here.clone() + public!(" on {me}, ") + there.clone(),
         }
     }
 }
@@ -98,8 +96,6 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.nodes = nodes(now, supervisor);
     detail.script_failures =
         supervisor.failures(now).map(|failure| failure.with_last_line(supervisor.program())).collect();
-    let of_parts = part_problems(now, supervisor);
-    detail.part_problems = of_parts.iter().map(PartProblem::text).collect();
     detail.probes = probes::collect(supervisor);
     detail.routes = routes::collect(supervisor);
     detail.replication = replication::collect(now, supervisor);
@@ -113,27 +109,30 @@ pub(crate) fn detail(now: Instant, supervisor: &Supervisor, queue_reason: Option
     detail.is_location_uncertain = location.is_uncertain() && !witness_sees_primary(supervisor);
     detail.needs_takeover = standstill::needs_takeover(now, supervisor, &detail, &location);
     detail.is_retrying = failing::is_retrying(now, supervisor, &detail);
-    detail.problems = collect_problems(now, supervisor, &detail, &location, &of_parts);
+    detail.findings = collect_problems(now, supervisor, &detail, &location);
     detail
 }
 
 /// Adds the addresses at which peers are unreachable. A lost path reduces only the redundancy.
 pub(crate) fn add_lost_paths(detail: &mut StatusDetail, lost: Vec<LostPath>) {
-    let message = lost.iter().map(|path| public!("{} not reached at {}", path.node, path.address));
-    detail.problems.extend(message.map(|text| StatusProblem::new(CauseName::NetworkFault, false, text)));
+    for LostPath { node, address, why, .. } in &lost {
+        let summary = public!("{node} not reached at {address} from {}", detail.node);
+        detail.findings.push(Finding::new(CauseName::NetworkFault, false, summary).because(Message::public(why)));
+    }
     detail.lost_paths = lost;
 }
 
 /// Adds the state of the hardware watchdog.
 pub(crate) fn add_hardware_watchdog(detail: &mut StatusDetail, armed: Option<&Result<Duration, String>>) {
     detail.hardware_watchdog = armed.cloned();
-    if let Some(Err(_)) = armed {
-        detail.problems.push(StatusProblem::new(CauseName::FencingFails, false, "the hardware watchdog is not armed"));
+    if let Some(Err(why)) = armed {
+        let summary = public!("the hardware watchdog is not armed on {}", detail.node);
+        detail.findings.push(Finding::new(CauseName::FencingFails, false, summary).because(why.clone()));
     }
 }
 
 /// Standbys that pass the eligibility test although their `status` cannot tell whether the resource runs.
-fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Finding> {
     let is_unknown = detail.takeover_time.is_some() && supervisor.state() == Some(State::Unknown);
     let here = supervisor.failures(now).find(|failure| is_unknown && failure.is_status_unknown());
     let here = here.map(|failure| (detail.node.as_str(), failure.message(supervisor.program())));
@@ -141,13 +140,8 @@ fn unknown_standbys(now: Instant, supervisor: &Supervisor, detail: &StatusDetail
     let others = others.filter(|(_, reply)| reply.state == State::Unknown && is_eligible_peer(reply));
     let others = others.filter_map(|(node, reply)| Some((node, reply.readiness.script.clone()?)));
     let describe = |(node, why): (&str, Message)| {
-        let brief = public!("state unknown on standby {node}");
-        StatusProblem::new(
-            CauseName::ServiceFails,
-            false,
-            brief.clone() + ", so a switchover to it is refused (" + why + ")",
-        )
-        .briefly(brief)
+        Finding::new(CauseName::ServiceFails, false, public!("state unknown on standby {node}"))
+            .because(public!("a switchover to it is refused (") + why + ")")
     };
     here.into_iter().chain(others).map(describe).collect()
 }
@@ -268,70 +262,50 @@ fn group_by_text(reports: impl Iterator<Item = (String, Message)>) -> Vec<(Vec<S
     groups
 }
 
-/// Describes a problem that `nodes` share, for example "b does not vote: disk full (also c)".
-fn describe_shared(nodes: &[String], text: Message) -> Message {
-    match nodes {
-        [] => text,
-        [only] => public!("{only} ") + text,
-        [first, rest @ ..] => public!("{first} ") + text + public!(" (also {})", rest.join(", ")),
-    }
-}
-
-fn paused_by(detail: &StatusDetail) -> Option<StatusProblem> {
+fn paused_by(detail: &StatusDetail) -> Option<Finding> {
     let (node, paused) = detail.pause.as_ref()?;
     let left = paused.left.map(|left| format!("for another {} s", left.as_secs()));
     let until = left.unwrap_or_else(|| "until it is resumed".to_string());
-    Some(StatusProblem::new(CauseName::Paused, false, public!("paused by {} on {node} {until}", paused.by)))
+    Some(Finding::new(CauseName::Paused, false, public!("paused by {} on {node} {until}", paused.by)))
 }
 
 /// Makes the pause the cause of an outage that has no other cause, because only the pause prevents the recovery.
-fn blame_pause(pause: StatusProblem, others: &[StatusProblem]) -> StatusProblem {
-    let mut severe = others.iter().filter(|problem| problem.is_severe).peekable();
-    let is_cause = severe.peek().is_some() && severe.all(|problem| problem.kind == TroubleKind::Effect);
-    if is_cause { StatusProblem::new(CauseName::Paused, true, pause.text + ", so nobody starts it") } else { pause }
+fn blame_pause(pause: Finding, others: &[Finding]) -> Finding {
+    let mut severe = others.iter().filter(|problem| problem.is_severe()).peekable();
+    let is_cause = severe.peek().is_some() && severe.all(|problem| problem.relation == Relation::Effect);
+    if is_cause { Finding::new(CauseName::Paused, true, pause.summary + ", so nobody starts it") } else { pause }
 }
 
 /// Reports a task of `hastmonctl postgresql` with its progress.
-fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<StatusProblem> {
+fn maintenance(supervisor: &Supervisor, detail: &StatusDetail) -> Option<Finding> {
     let text = Message::public(supervisor.describe_maintenance()?);
     let (task, of) = detail.restrictions.maintenance()?;
     let mut copies = detail.replication.iter().flat_map(|data| &data.copies);
     let copy = copies.find(|copy| copy.node == of.node && copy.is_held);
-    let text = match copy.and_then(|copy| copy.summary().cloned()) {
-        Some(progress) => text + " (" + progress + ")",
-        None => text,
-    };
     let is_detached = task == Maintenance::Detach && !supervisor.is_detach_overtaken();
-    let brief = if is_detached {
+    let summary = if is_detached {
         public!("it runs on {} without hastmon", of.node)
     } else {
         public!("the {task} on {} has not ended", of.node)
     };
-    Some(StatusProblem::new(CauseName::TaskUnfinished, !is_detached && detail.runs_on.is_none(), text).briefly(brief))
+    let finding =
+        Finding::new(CauseName::TaskUnfinished, !is_detached && detail.runs_on.is_none(), summary).explained(text);
+    if supervisor.is_detach_overtaken() {
+        return Some(finding);
+    }
+    let origin = public!("{} by {}", if is_detached { "detached" } else { "begun" }, of.by);
+    Some(match copy.and_then(|copy| copy.summary().cloned()) {
+        Some(progress) => finding.because(origin + " (" + progress + ")"),
+        None => finding.because(origin),
+    })
 }
 
 /// Reports a standby that this primary has failed to fence.
-fn fence_failure(supervisor: &Supervisor) -> Option<StatusProblem> {
+fn fence_failure(supervisor: &Supervisor) -> Option<Finding> {
     let node = supervisor.inbound().fence.failing_node().filter(|_| supervisor.role() == Role::Primary)?;
-    let name = &supervisor.settings().name;
-    let text = public!("fencing of {node} failed; retrying (hastmonctl history --resource {name})");
-    Some(StatusProblem::new(CauseName::FencingFails, false, text).briefly(public!("fencing of {node} failed")))
-}
-
-/// Reports the fence agents that failed their latest test.
-fn agent_faults(supervisor: &Supervisor) -> impl Iterator<Item = StatusProblem> {
-    let faults = supervisor.inbound().fence.agent_faults.iter();
-    faults
-        .filter(|(node, _)| supervisor.settings().fence_agent(node).is_some())
-        .map(|(node, why)| {
-            StatusProblem::detailed(
-                CauseName::FencingFails,
-                false,
-                public!("the fence agent for {node} does not work"),
-                why.clone(),
-            )
-        })
-        .map(|problem| StatusProblem { kind: TroubleKind::FenceAgent, ..problem })
+    let history = format!("hastmonctl history --resource {}", supervisor.settings().name);
+    let finding = Finding::new(CauseName::FencingFails, false, public!("fencing of {node} failed"));
+    Some(finding.because("retrying").run(supervisor.inbound().me(), history))
 }
 
 /// Reports that the configuration no longer allows this primary to run the resource.
@@ -346,36 +320,33 @@ pub(crate) fn move_advice(supervisor: &Supervisor) -> Option<String> {
 }
 
 /// Reports the consequence of a failed `stop` on this node.
-fn stop_failure(supervisor: &Supervisor) -> Option<StatusProblem> {
+fn stop_failure(supervisor: &Supervisor) -> Option<Finding> {
     let me = supervisor.inbound().me();
-    let (text, brief) = if supervisor.may_still_run() {
-        ("stop has failed, it may still run here", brief::state(me, State::Failed))
-    } else if supervisor.is_stuck_on_old_program() {
-        let text = "stop has failed, so the previous script or parts stay in use: fix `stop`, then run hastmonctl reload again";
-        (text, public!("stop has failed on {me}, so the reload has not finished"))
-    } else {
-        return None;
-    };
-    Some(StatusProblem {
-        kind: TroubleKind::StopFailed,
-        ..StatusProblem::new(CauseName::StopFailed, true, text).briefly(brief)
+    let failed = |summary| Finding::new(CauseName::StopFailed, true, summary).related(Relation::Local, true);
+    if supervisor.may_still_run() {
+        return Some(failed(brief::state(me, State::Failed)));
+    }
+    supervisor.is_stuck_on_old_program().then(|| {
+        failed(public!("stop has failed on {me}, so the reload has not finished"))
+            .because("the previous script or parts stay in use")
+            .advise(public!("fix `stop`, then run on {me}:"), Some("hastmonctl reload".into()))
     })
 }
 
 /// Reports failed optional parts, and why a failing resource is not moved.
-fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
+fn failures_without_move(supervisor: &Supervisor) -> Vec<Finding> {
     let (name, me) = (&supervisor.settings().name, supervisor.inbound().me());
     let optional = |node: &str, text: Message| {
         let brief = brief::part(supervisor.program(), &text) + public!(" has a problem on {node}");
-        StatusProblem::new(CauseName::ServiceFails, false, text).briefly(brief)
+        Finding::new(CauseName::ServiceFails, false, brief).because(text)
     };
     let mut problems = Vec::new();
     if let Some(machine) = supervisor.role_machine() {
         problems.extend(machine.optional_problem().map(|text| optional(me, text)));
         problems.extend(machine.also_failed_on().map(|node| {
-            let brief = public!("stays on {me}, because it failed on {node} too");
-            let remedy = public!(". If {node} is repaired: hastmonctl switchover {name} {node}");
-            StatusProblem::new(CauseName::ServiceFails, false, brief.clone() + remedy).briefly(brief).effect(true)
+            Finding::new(CauseName::ServiceFails, false, public!("stays on {me}, because it failed on {node} too"))
+                .advise(public!("If {node} is repaired:"), Some(format!("hastmonctl switchover {name} {node}")))
+                .related(Relation::Effect, true)
         }));
     }
     let replies = supervisor.quorum().into_iter().flat_map(|quorum| quorum.replies());
@@ -384,7 +355,7 @@ fn failures_without_move(supervisor: &Supervisor) -> Vec<StatusProblem> {
 }
 
 /// Reports that this primary acknowledges no writes, because it cannot do without a lost replica.
-fn hanging_commits(now: Instant, supervisor: &Supervisor) -> Option<StatusProblem> {
+fn hanging_commits(now: Instant, supervisor: &Supervisor) -> Option<Finding> {
     if !supervisor.do_commits_hang(now) {
         return None;
     }
@@ -400,59 +371,54 @@ fn hanging_commits(now: Instant, supervisor: &Supervisor) -> Option<StatusProble
         }
         _ => (CauseName::StandbyNotInSync, "a lost replica has not been removed from the in-sync copies".into()),
     };
-    Some(StatusProblem::detailed(name, true, public!("commits hang on {me}"), why))
+    Some(Finding::new(name, true, public!("commits hang on {me}")).because(why))
 }
 
 /// The problems of this node's worker, vote and configuration.
-fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<StatusProblem> {
+fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) -> Vec<Finding> {
     let (me, mut problems) = (&detail.node, Vec::new());
-    let mut add = |name: CauseName, is_severe: bool, text: Message, brief: Message| {
-        problems.push(StatusProblem::new(name, is_severe, text).briefly(brief));
-    };
     if let Some(silent_for) = supervisor.stuck_for(now) {
-        let text = public!("worker silent for {} s", silent_for.as_secs());
-        add(CauseName::WorkerHangs, true, text, public!("the worker on {me} does not respond"));
+        let finding = Finding::new(CauseName::WorkerHangs, true, public!("the worker on {me} does not respond"));
+        problems.push(finding.because(public!("silent for {} s", silent_for.as_secs())));
     }
     if supervisor.inbound().votes_from_memory(now) {
-        let brief = public!("{me} cannot write its state directory");
-        let text = brief.clone() + ", so it cannot start the resource until that is repaired";
-        add(CauseName::DiskProblem, detail.runs_on.is_none(), text, brief);
-    } else if detail.why_no_votes.is_some() {
-        add(CauseName::NoVote, false, "this node does not vote".into(), public!("{me} gives no vote"));
+        let summary = public!("{me} cannot write its state directory");
+        let finding = Finding::new(CauseName::DiskProblem, detail.runs_on.is_none(), summary);
+        problems.push(finding.because("it cannot start the resource until that is repaired"));
+    } else if let Some(why) = &detail.why_no_votes {
+        problems
+            .push(Finding::new(CauseName::NoVote, false, public!("{me} gives no vote")).because(Message::public(why)));
     }
-    if let Some(advice) = move_advice(supervisor) {
-        let brief = public!("the configuration no longer allows {me} to run it");
-        add(CauseName::ConfigurationDiffers, false, Message::public(advice), brief);
+    if supervisor.must_move_away() {
+        let summary = public!("the configuration no longer allows {me} to run it");
+        let finding = Finding::new(CauseName::ConfigurationDiffers, false, summary);
+        let command = format!("hastmonctl switchover {}", supervisor.settings().name);
+        problems.push(finding.because(public!("{me} keeps it until it is moved")).run(me, command));
     }
-    let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly()));
+    let differences = detail.differences.iter().map(|other| (other.node.clone(), other.describe_briefly(me)));
     for (nodes, text) in group_by_text(differences) {
         let nodes = nodes.join(", ");
-        let brief = public!("the configurations of {me} and {nodes} differ");
-        add(CauseName::ConfigurationDiffers, false, text + public!(" on {nodes}"), brief);
+        let summary = public!("the configurations of {me} and {nodes} differ");
+        problems
+            .push(Finding::new(CauseName::ConfigurationDiffers, false, summary).because(text + public!(" on {nodes}")));
     }
     problems
 }
 
 /// Returns all problems, each once: a pause first, then the severe ones, then the rest.
-fn collect_problems(
-    now: Instant,
-    supervisor: &Supervisor,
-    detail: &StatusDetail,
-    location: &Location,
-    of_parts: &[PartProblem<'_>],
-) -> Vec<StatusProblem> {
+fn collect_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, location: &Location) -> Vec<Finding> {
     let (role, me) = (supervisor.role(), &detail.node);
     let paused = paused_by(detail);
     let mut problems = unfinished_work(supervisor, me);
     let maintenance = maintenance(supervisor, detail);
     let stopped =
-        detail.restrictions.stop().map(|stop| StatusProblem::new(CauseName::Stopped, false, public!("stopped {stop}")));
+        detail.restrictions.stop().map(|stop| Finding::new(CauseName::Stopped, false, public!("stopped {stop}")));
     if role == Role::Init || stopped.is_some() {
         return paused
             .into_iter()
             .chain(problems)
             .chain(maintenance.or(stopped))
-            .chain(standbys::next_starts(now, supervisor))
+            .chain(standbys::of_nodes(now, supervisor))
             .collect();
     }
     if let Some(problem) = replication::awaited_initialization(supervisor, detail) {
@@ -462,69 +428,68 @@ fn collect_problems(
     problems.extend(
         detail
             .is_forced
-            .then(|| StatusProblem::detailed(CauseName::Forced, true, "forced by an operator".into(), FORCED_PROBLEM)),
+            .then(|| Finding::new(CauseName::Forced, true, "forced by an operator").because(FORCED_PROBLEM)),
     );
     let failed_starts = failed_starts(now, supervisor, detail);
     // A service that starts nowhere is one problem, although its error differs between the hosts.
     for (index, failed) in failed_starts.iter().enumerate() {
         let brief = failing::start_brief(now, supervisor, failed, &failing::starts(now, supervisor, detail));
         let name = failing::name_of_start(supervisor, failed);
-        problems.push(StatusProblem::new(name, true, failed.clone()).briefly(brief).effect(index > 0));
+        problems.push(Finding::new(name, true, brief).because(failed.clone()).related(Relation::Effect, index > 0));
     }
     problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
-    problems.extend(findings::problems(detail));
+    problems.extend(checks::of_servers(detail));
     problems.extend(standbys::problems(now, supervisor, detail));
     problems.extend(replication::problems(supervisor, detail));
-    if !problems.iter().any(|problem| problem.is_severe) {
+    if !problems.iter().any(|problem| problem.is_severe()) {
         problems.extend(hanging_commits(now, supervisor));
     }
-    let has_cause = problems.iter().any(|problem| problem.is_severe);
+    let has_cause = problems.iter().any(|problem| problem.is_severe());
     let exits =
         failing::exits(supervisor, detail).filter(|_| failed_starts.is_empty() || detail.recent_exits.is_some());
-    problems.extend(exits.map(|exits| exits.effect(has_cause)));
+    problems.extend(exits.map(|exits| exits.related(Relation::Effect, has_cause)));
     let is_silent = matches!(location, Location::MayRun(_) | Location::Unseen(_) | Location::Unknown)
         || lacks_quorum(supervisor, detail);
     let is_effect = !matches!(location, Location::LeftPaused(_)) && supervisor.settings().auto_takeover;
-    let outages = location_problems(now, supervisor, detail, location);
-    problems.extend(outages.into_iter().map(|outage| outage.effect(is_effect).of_absence(is_silent)));
-    problems.extend(agent_faults(supervisor).chain(failures_without_move(supervisor)));
-    problems.extend(of_parts.iter().map(PartProblem::for_status).chain(fence_failure(supervisor)));
+    let of_parts = [parts::own(now, supervisor), parts::of_peers(supervisor)].concat();
+    let outages = location_problems(now, supervisor, detail, location, !of_parts.is_empty());
+    problems.extend(
+        outages
+            .into_iter()
+            .map(|outage| outage.related(Relation::Effect, is_effect).related(Relation::Absence, is_silent)),
+    );
+    problems.extend(failures_without_move(supervisor));
+    problems.extend(of_parts.into_iter().chain(fence_failure(supervisor)));
     if let Some(why) = &supervisor.inbound().fence.cut_off {
-        let text = public!("this host is cut off: {why}");
-        problems.push(
-            StatusProblem::new(CauseName::NetworkFault, true, text)
-                .briefly(public!("{me} is cut off from the network")),
-        );
+        let summary = public!("{me} is cut off from the network");
+        problems.push(Finding::new(CauseName::NetworkFault, true, summary).because(public!("{why}")));
     }
     problems.extend(redundancy_problems(now, supervisor, detail, !failed_starts.is_empty()));
     problems.extend(own_problems(now, supervisor, detail));
     // Complaints only result from an outage, so they add nothing to a severe problem.
     let complaints = supervisor.complaints(now);
-    if complaints > 0 && detail.runs_on.is_none() && !problems.iter().any(|problem| problem.is_severe) {
+    if complaints > 0 && detail.runs_on.is_none() && !problems.iter().any(|problem| problem.is_severe()) {
         let text = public!("{complaints} complaint{}", if complaints == 1 { "" } else { "s" });
-        problems.push(StatusProblem::new(CauseName::NotRunning, false, text));
+        problems.push(Finding::new(CauseName::NotRunning, false, text));
     }
-    problems.extend(standbys::next_starts(now, supervisor).chain(findings::left_behind(supervisor)));
-    problems.sort_by_key(|problem| !problem.is_severe);
+    problems.extend(standbys::of_nodes(now, supervisor).chain(checks::local(supervisor)));
+    problems.sort_by_key(|problem| !problem.is_severe());
     let mut seen = BTreeSet::new();
-    problems.retain(|problem| seen.insert(problem.text.to_string()));
+    problems.retain(|problem| seen.insert(problem.text().to_string()));
     paused.map(|pause| blame_pause(pause, &problems)).into_iter().chain(problems).collect()
 }
 
 /// A failed stop, and clients that were not released. Both matter in every role.
-fn unfinished_work(supervisor: &Supervisor, me: &str) -> Vec<StatusProblem> {
+fn unfinished_work(supervisor: &Supervisor, me: &str) -> Vec<Finding> {
     let mut problems = Vec::from_iter(stop_failure(supervisor));
     if supervisor.keeps_lease() {
-        let text = "this node keeps the lease until a stop succeeds: remove the cause, or power this host off";
-        problems.push(
-            StatusProblem::new(CauseName::StopFailed, true, text)
-                .briefly(public!("{me} keeps the lease until a stop succeeds")),
-        );
+        let finding = Finding::new(CauseName::StopFailed, true, public!("{me} keeps the lease until a stop succeeds"));
+        problems.push(finding.advise(public!("remove the cause, or power {me} off"), None));
     }
-    let proxies = supervisor.clients.unreleased_proxies();
-    problems.extend(proxies.map(|text| {
-        StatusProblem::new(CauseName::ClientsHeld, false, text).briefly("a proxy may still hold its clients")
-    }));
+    for (proxy, why) in supervisor.clients.unreleased_proxies() {
+        let finding = Finding::new(CauseName::ClientsHeld, false, public!("{proxy} may still hold its clients"));
+        problems.push(finding.because(public!("retrying: ") + why.clone()));
+    }
     problems
 }
 
@@ -539,7 +504,8 @@ fn location_problems(
     supervisor: &Supervisor,
     detail: &StatusDetail,
     location: &Location,
-) -> Vec<StatusProblem> {
+    has_part_problem: bool,
+) -> Vec<Finding> {
     let mut problems = Vec::new();
     if is_unknown_without_quorum(supervisor, detail, location) {
         // `describe_votes` states both the cause and the effect.
@@ -553,7 +519,7 @@ fn location_problems(
             Some(check) => (CauseName::CheckFails, check),
             None => (CauseName::NotRunning, brief::state(&detail.node, state)),
         };
-        problems.push(StatusProblem::new(name, true, public!("primary, state {state}")).briefly(brief));
+        problems.push(Finding::new(name, true, brief));
     }
     let name = match location {
         Location::NotRunning(_, State::Failed) => CauseName::StopFailed,
@@ -561,16 +527,13 @@ fn location_problems(
         Location::MayRun(_) | Location::Unseen(_) | Location::Unknown => CauseName::NodeUnreachable,
         Location::Running(_) | Location::NotRunning(..) | Location::Nowhere => CauseName::NotRunning,
     };
-    let mut add = |is_severe: bool, text: Message| problems.push(StatusProblem::new(name, is_severe, text));
+    let mut add = |is_severe: bool, text: Message| problems.push(Finding::new(name, is_severe, text));
     match location {
         _ if witness_sees_primary(supervisor) => {}
         Location::Running(_) => {}
         // The primary's own report of the failed stop says more.
-        Location::NotRunning(_, State::Failed) if !detail.part_problems.is_empty() => {}
-        Location::NotRunning(node, state) => {
-            let text = public!("primary {node}, state {state}");
-            problems.push(StatusProblem::new(name, true, text).briefly(brief::state(node, *state)));
-        }
+        Location::NotRunning(_, State::Failed) if has_part_problem => {}
+        Location::NotRunning(node, state) => add(true, brief::state(node, *state)),
         Location::LeftPaused(node) => add(false, public!("may still run on {node}, where hastmon is off")),
         Location::MayRun(node) if supervisor.inbound().pinned_only_copy(now) == Some(node) => {
             add(true, public!("may still be serving on {node}, which is unreachable and has the only in-sync copy"))
@@ -593,38 +556,32 @@ fn redundancy_problems(
     supervisor: &Supervisor,
     detail: &StatusDetail,
     has_failed_starts: bool,
-) -> Vec<StatusProblem> {
+) -> Vec<Finding> {
     let mut problems = Vec::new();
     let standby = outlook::failover_outlook(now, supervisor);
     let obstacle = standby.as_ref().and_then(FailoverOutlook::obstacle).map(|why| why.kind);
     let has_given_up_here = detail.is_retrying && matches!(standby, Some(FailoverOutlook::HoldsOff(..)));
     let own_outlook = |is_severe| {
         let (text, readiness) = (detail.takeover_outlook.clone()?, outlook::readiness(now, supervisor));
-        let problem = StatusProblem::new(brief::name_of_obstacle(supervisor.program(), &readiness), is_severe, text);
-        let brief = brief::no_takeover(supervisor.program(), &detail.node, &readiness);
-        Some(problem.briefly(brief).effect(obstacle.is_some_and(NoFailover::is_about_data) || has_given_up_here))
+        let is_effect = obstacle.is_some_and(NoFailover::is_about_data) || has_given_up_here;
+        let finding = brief::obstacle(supervisor.program(), &detail.node, &readiness, is_severe);
+        Some(finding.because(public!("{} ", detail.node) + text).related(Relation::Effect, is_effect))
     };
     if detail.runs_on.is_none() && obstacle.is_some_and(|kind| causes_outage(supervisor, detail, kind)) {
         problems.extend(own_outlook(true));
     }
     if let Some(reachable) = detail.reachable.filter(|reachable| *reachable < detail.voters) {
         let is_severe = reachable < votes_needed(supervisor) && !supervisor.is_pinned_as_only_copy();
-        let brief = public!("{} reaches only {reachable} of {} votes", detail.node, detail.voters);
-        let text = describe_votes(now, supervisor, detail, reachable);
-        problems.push(StatusProblem::new(CauseName::NodeUnreachable, is_severe, text).briefly(brief).of_absence(true));
+        let (summary, effect) = describe_votes(now, supervisor, detail, reachable);
+        let finding = Finding::new(CauseName::NodeUnreachable, is_severe, summary);
+        problems.push(finding.because(effect).related(Relation::Absence, true));
     }
-    for (name, is_severe, advice, brief) in [
-        (CauseName::TakeoverNeeded, true, supervisor.takeover_advice(now), "needs an operator for a takeover"),
-        (
-            CauseName::NodeUnreachable,
-            false,
-            supervisor.reboot_advice(now),
-            "would wait for the other host after a reboot",
-        ),
-    ] {
-        let problem = advice.map(|text| StatusProblem::new(name, is_severe, Message::public(text)).of_absence(true));
-        problems.extend(problem.map(|problem| problem.briefly(public!("{} {brief}", detail.node))));
+    if let Some(advice) = supervisor.takeover_advice(now) {
+        let finding =
+            Finding::new(CauseName::TakeoverNeeded, true, public!("{} needs an operator for a takeover", detail.node));
+        problems.push(finding.explained(Message::public(advice)).related(Relation::Absence, true));
     }
+    problems.extend(supervisor.reboot_warning(now));
     let is_new = |kind: Option<NoFailover>| match kind {
         Some(NoFailover::StartsFailed) => !has_failed_starts,
         // A drain is planned, so it is a problem only if the resource is down.
@@ -649,11 +606,17 @@ fn redundancy_problems(
         let others = node_problems
             .iter()
             .filter(|of| of.node != detail.node && (of.what != ProblemKind::NoFailover || is_new(kind_on(&of.node))));
-        let mut found: Vec<_> = others.map(|of| (of.node.clone(), peer_problem(supervisor, detail, of))).collect();
-        found.sort_by_key(|(_, problem)| problem.kind == TroubleKind::Effect);
-        for (nodes, text) in group_by_text(found.iter().map(|(node, problem)| (node.clone(), problem.text.clone()))) {
-            let first = found.iter().find(|(_, problem)| problem.text == text);
-            problems.extend(first.map(|(_, it)| StatusProblem { text: describe_shared(&nodes, text), ..it.clone() }));
+        let mut found: Vec<_> = others.map(|of| (of, peer_problem(supervisor, detail, of))).collect();
+        found.sort_by_key(|(_, problem)| problem.relation == Relation::Effect);
+        for (nodes, text) in group_by_text(found.iter().map(|(of, _)| (of.node.clone(), of.describe()))) {
+            let Some((_, first)) = found.iter().find(|(of, _)| of.describe() == text) else { continue };
+            problems.push(match nodes.get(1..) {
+                Some(others @ [_, ..]) => Finding {
+                    summary: first.summary.clone() + public!(" (also {})", others.join(", ")),
+                    ..first.clone()
+                },
+                _ => first.clone(),
+            });
         }
     }
     problems.extend(unknown_standbys(now, supervisor, detail));
@@ -674,8 +637,7 @@ fn causes_outage(supervisor: &Supervisor, detail: &StatusDetail, obstacle: NoFai
     }
 }
 
-/// The problem of a peer. Its text lacks the peer's name, so that peers can share it.
-fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem) -> StatusProblem {
+fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem) -> Finding {
     let reply = supervisor.quorum().and_then(|quorum| quorum.reply_of(&of.node));
     let Some(readiness) = reply.map(|reply| &reply.readiness).filter(|_| of.what == ProblemKind::NoFailover) else {
         let name = match of.what {
@@ -685,7 +647,7 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
             ProblemKind::NoVote => CauseName::NoVote,
             ProblemKind::NoFailover | ProblemKind::RoleInit => CauseName::StandbyNotReady,
         };
-        return StatusProblem::new(name, false, of.describe()).briefly(public!("{} {}", of.node, of.predicate()));
+        return Finding::new(name, false, public!("{} {}", of.node, of.predicate())).because(of.why.clone());
     };
     let text = match &readiness.takeover {
         Some(why) if readiness.is_last_resort => public!("would take over only as a last resort: ") + why.message(),
@@ -696,13 +658,13 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
         || readiness.has(NoFailover::OtherImage)
         || readiness.has(NoFailover::OtherSorting)
         || (readiness.has_given_up && detail.is_retrying);
-    let brief = brief::no_takeover(supervisor.program(), &of.node, readiness);
-    let name = brief::name_of_obstacle(supervisor.program(), readiness);
-    StatusProblem::new(name, false, text).briefly(brief).effect(is_effect)
+    brief::obstacle(supervisor.program(), &of.node, readiness, false)
+        .because(public!("{} ", of.node) + text)
+        .related(Relation::Effect, is_effect)
 }
 
-/// Describes the reachable votes, for example "2 of 3 votes, without a: no other node may fail now".
-fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, reachable: u32) -> Message {
+/// Describes the reachable votes, as in "b reaches only 2 of 3 votes, without a", and what follows from that.
+fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, reachable: u32) -> (Message, Message) {
     let redundancy = redundancy(now, supervisor).unwrap_or_default();
     let away = redundancy
         .problems
@@ -715,19 +677,20 @@ fn describe_votes(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, 
     let is_isolated = redundancy.is_isolated(detail.voters);
     let advice = if is_isolated { "; check this host's network first" } else { "" };
     let follows = match redundancy.may_fail {
-        _ if is_unknown => ": no quorum; the resource may be running elsewhere",
+        _ if is_unknown => "no quorum; the resource may be running elsewhere",
         _ if reachable < votes_needed(supervisor) && supervisor.is_pinned_as_only_copy() => {
-            ": no quorum, but the only in-sync copy needs none"
+            "no quorum, but the only in-sync copy needs none"
         }
-        _ if is_isolated || reachable < votes_needed(supervisor) => ": no quorum",
+        _ if is_isolated || reachable < votes_needed(supervisor) => "no quorum",
         0 if detail.runs_on.is_some() && detail.pause.is_none() && !supervisor.inbound().votes_for_only_copy(now) => {
-            ": no other node may fail now"
+            "no other node may fail now"
         }
         _ => "",
     };
+    let votes = public!("{} reaches only {reachable} of {} votes", detail.node, detail.voters);
     match redundancy::offline_peer(supervisor) {
-        Some(off) => public!("without {off}, which is off{follows}"),
-        None => public!("{reachable} of {} votes{without}{follows}{advice}", detail.voters),
+        Some(off) => (votes + public!(", without {off}, which is off"), follows.into()),
+        None => (votes + Message::public(without), public!("{follows}{advice}")),
     }
 }
 

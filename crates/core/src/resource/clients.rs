@@ -74,9 +74,8 @@ impl Clients {
     }
 
     /// The proxies that may still hold clients, for `status`.
-    pub(crate) fn unreleased_proxies(&self) -> impl Iterator<Item = Message> {
-        let unreleased = self.unreleased.iter().cloned();
-        unreleased.map(|(proxy, why)| public!("{proxy} may still hold its clients; retrying: ") + why)
+    pub(crate) fn unreleased_proxies(&self) -> &[(String, String)] {
+        &self.unreleased
     }
 
     /// Requests a client hold if the stop needs one. Returns true if the stop must wait.

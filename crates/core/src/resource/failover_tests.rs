@@ -1,6 +1,9 @@
 //! Tests of automatic takeover and failback. Heartbeat 1 s, complaint_count 3, lease 3 s, stop 1 s; nodes a (this one),
 //! b and c.
 
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
 use super::*;
 use crate::hooks::Hook;
 use crate::lease::Release;
@@ -15,8 +18,6 @@ use crate::time::Duration;
 use crate::types::State;
 use crate::wire::peer::PeerMessage;
 use crate::wire::request::Request;
-use alloc::string::ToString;
-use alloc::vec::Vec;
 
 /// Connects a primary `b` that renews its lease with this node.
 fn holder(bench: &mut DaemonBench) -> ConnId {
@@ -366,7 +367,7 @@ fn problem_of_a_running_part_is_noticed_and_cleared_in_steady_mode() {
     );
     let mut net = Net::of([text.as_str(); 3]);
     net.wait(s(30));
-    let has_problem = |net: &Net| alloc::format!("{:?}", net.detail(A, RESOURCE).problems).contains("is unhealthy");
+    let has_problem = |net: &Net| alloc::format!("{:?}", net.detail(A, RESOURCE).findings).contains("is unhealthy");
     net.nodes[A].host.output = ["unit web: container db is unhealthy".into()].into();
     net.wait(s(30));
     assert!(has_problem(&net), "{:?}", net.detail(A, RESOURCE));

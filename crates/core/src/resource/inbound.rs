@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use crate::config::{Address, Resource};
 use crate::event::Event;
 use crate::fence::Fence;
+use crate::finding::{Finding, Source};
 use crate::io::action::Action;
 use crate::io::ids::{ConnId, WorkerId};
 use crate::lease::in_sync::Veto;
@@ -146,10 +147,8 @@ pub(crate) struct Inbound {
     state_dir_error: Option<String>,
     pub(super) has_slow_disk: bool,
     pub(crate) images: Vec<String>,
-    /// Why this node's daemon would not start again.
-    pub(crate) next_start: Option<crate::reason::message::Message>,
-    /// The subject and the message of everything that a move from this node would leave behind.
-    pub(crate) left_behind: Vec<(String, String)>,
+    /// The latest findings of the periodic checks.
+    pub(crate) findings: BTreeMap<Source, Vec<Finding>>,
     /// The most recent lease whose release was received directly from its holder.
     released_lease: Option<ReleasedLease>,
     /// The node and epoch to which this node's vote was bound before the daemon started.
@@ -207,6 +206,10 @@ impl Inbound {
     }
 
     /// Whether this node takes over a second to write a vote. It still votes, but delays a failover.
+    pub(crate) fn findings_of(&self, source: &Source) -> &[Finding] {
+        self.findings.get(source).map_or(&[], Vec::as_slice)
+    }
+
     pub(crate) const fn has_slow_disk(&self) -> bool {
         self.has_slow_disk
     }

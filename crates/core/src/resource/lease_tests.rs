@@ -1,5 +1,8 @@
 //! Tests of the supervisor of one resource in lease mode.
 
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
 use super::*;
 use crate::hooks::Hook;
 use crate::lease::{Release, VoteKind, VoteRequest};
@@ -10,8 +13,6 @@ use crate::testing::{DaemonBench, RESOURCE, ms, s};
 use crate::time::Duration;
 use crate::types::State;
 use crate::wire::peer::PeerMessage;
-use alloc::string::ToString;
-use alloc::vec::Vec;
 
 fn released_by(node: &str, successor: Option<&str>) -> Release {
     let successor = successor.map(ToString::to_string);
@@ -381,7 +382,7 @@ fn primary_configured_as_witness_asks_to_be_moved_also_after_a_restart() {
     restarted.restart(config(), RecoveredState::default());
     restarted.load_vote("a", 1, s(4), false);
     for mut bench in [reloaded, restarted] {
-        let troubles = bench.detail().problems;
+        let troubles = bench.detail().findings;
         assert!(troubles.iter().any(|trouble| trouble.text.contains("keeps it until it is moved")), "{troubles:?}");
         bench.control(&crate::wire::request::Request::Switchover { resource: RESOURCE.to_string(), to: None });
         bench.worker_ends();

@@ -9,6 +9,7 @@ use super::steady::RESTART_GRACE;
 use super::{Context, Supervisor};
 use crate::config::Address;
 use crate::event::RoleReason;
+use crate::finding::{Finding, Source};
 use crate::io::ids::{ConnId, WorkerId};
 use crate::lease::record::{RecordLoadError, VoteRecord};
 use crate::lease::voter::Voter;
@@ -57,13 +58,8 @@ impl Supervisor {
         self.inbound.has_slow_disk = is_slow;
     }
 
-    /// Records why the daemon would not start again, if so.
-    pub(crate) fn set_next_start(&mut self, fault: Option<&str>) {
-        self.inbound.next_start = fault.map(|why| crate::reason::sanitize::sanitize(why).into());
-    }
-
-    pub(crate) fn set_left_behind(&mut self, differences: Vec<(String, String)>) {
-        self.inbound.left_behind = differences;
+    pub(crate) fn set_findings(&mut self, source: &Source, findings: &[Finding]) {
+        self.inbound.findings.insert(source.clone(), findings.to_vec());
     }
 
     /// Whether this node can vote, which requires that it can keep the promise.

@@ -11,12 +11,13 @@ use core::time::Duration;
 use hastmon_replica::Act;
 
 use super::audit::{verdicts, with_verdicts};
+use super::findings;
 use super::nv::{Fields, List};
 use super::probes::{probe, with_probe};
 use super::replication;
 use super::routes::{route, with_route};
-use super::sentences::{NOT_LISTENING, STOP_FAILED};
-use crate::cause::CauseName;
+use super::sentences::NOT_LISTENING;
+use crate::finding::Finding;
 use crate::health::ProbeReport;
 use crate::pause::PauseDetails;
 use crate::readiness::Verdict;
@@ -52,80 +53,6 @@ impl Protection {
     }
 
     const ALL: [Self; 3] = [Self::None, Self::Lease, Self::LeaseAndFencing];
-}
-
-/// A problem shown in `status`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StatusProblem {
-    /// The heading under which the manual has the remedy.
-    pub name: CauseName,
-    /// Whether the resource is not running, may be running where it should not, or is unusable for some clients. Other
-    /// problems reduce only the redundancy.
-    pub is_severe: bool,
-    /// Its relation to the other problems.
-    pub kind: TroubleKind,
-    /// The problem, with its error and remedy.
-    pub text: Message,
-    /// The form for a headline. `None` if the text is short enough.
-    pub brief: Option<Message>,
-}
-
-/// The troubles that hastmonctl treats specially.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TroubleKind {
-    /// A `stop` failed on this node.
-    StopFailed,
-    /// A fence agent has failed its test on this node.
-    FenceAgent,
-    /// A new resource waits for `replica init`.
-    Uninitialized,
-    /// A consequence of a node that is not heard.
-    Absence,
-    /// One server cannot connect to another.
-    ClosedPort,
-    /// A state whose cause is usually another problem of the resource.
-    Effect,
-    /// Any other trouble.
-    Other,
-}
-
-/// The fields that mark a trouble's kind.
-const KIND_FIELDS: [(TroubleKind, &str); 5] = [
-    (TroubleKind::FenceAgent, "of_fence_agent"),
-    (TroubleKind::Uninitialized, "awaits_init"),
-    (TroubleKind::Absence, "of_absence"),
-    (TroubleKind::Effect, "is_effect"),
-    (TroubleKind::ClosedPort, "of_closed_port"),
-];
-
-impl StatusProblem {
-    /// A trouble that is only displayed.
-    pub fn new(name: CauseName, is_severe: bool, text: impl Into<Message>) -> Self {
-        Self { name, is_severe, kind: TroubleKind::Other, text: text.into(), brief: None }
-    }
-
-    /// A problem whose text is its brief form, followed by `more`.
-    pub(crate) fn detailed(name: CauseName, is_severe: bool, brief: Message, more: impl Into<Message>) -> Self {
-        Self::new(name, is_severe, brief.clone() + ": " + more).briefly(brief)
-    }
-
-    /// Sets the form for a headline.
-    #[must_use]
-    pub(crate) fn briefly(self, brief: impl Into<Message>) -> Self {
-        Self { brief: Some(brief.into()), ..self }
-    }
-
-    /// Marks the problem as an [effect](TroubleKind::Effect), if `it_is`.
-    #[must_use]
-    pub(crate) fn effect(self, it_is: bool) -> Self {
-        Self { kind: if it_is { TroubleKind::Effect } else { self.kind }, ..self }
-    }
-
-    /// Marks the problem as a consequence of a node that is not heard, if `it_is`.
-    #[must_use]
-    pub(crate) fn of_absence(self, it_is: bool) -> Self {
-        Self { kind: if it_is { TroubleKind::Absence } else { self.kind }, ..self }
-    }
 }
 
 /// A setting that has a different value in a peer's configuration.
@@ -218,9 +145,6 @@ pub struct StatusDetail {
     pub command_waits_for: Option<String>,
     /// The failed hooks that are still relevant, each with its last line of output.
     pub script_failures: Vec<Message>,
-    /// Problems of the running resource, here or on the named node: for example, clients may not reach it, or it cannot
-    /// write.
-    pub part_problems: Vec<Message>,
     /// The worst wake-up delay in the last minute.
     pub lateness: Option<Duration>,
     /// If the resource is paused: the node on which the pause was requested, by whom, since when and for how long.
@@ -262,8 +186,8 @@ pub struct StatusDetail {
     pub unseen_primaries: Vec<String>,
     /// The loss of data on this node that waits for `replica confirm`.
     pub pending_loss: Option<Act>,
-    /// All problems: a pause first, then the severe ones, then the rest.
-    pub problems: Vec<StatusProblem>,
+    /// All findings: a pause first, then the severe ones, then the rest.
+    pub findings: Vec<Finding>,
     /// The nodes of the resource, in the order of the configuration.
     pub nodes: Vec<NodeDetail>,
     /// The settings that differ in a peer's configuration.
@@ -421,9 +345,6 @@ impl StatusDetail {
         for (j, failure) in self.script_failures.iter().enumerate() {
             list = list.with_message(&format!("script{i}.{j}"), failure);
         }
-        for (j, problem) in self.part_problems.iter().enumerate() {
-            list = list.with_message(&format!("around{i}.{j}"), problem);
-        }
         for (j, (node, what)) in self.node_problems.iter().enumerate() {
             // A node's first entry says why it is not reached.
             let is_first = self.node_problems.iter().position(|(other, _)| other == node) == Some(j);
@@ -435,23 +356,7 @@ impl StatusDetail {
             };
             list = list.with_str(&format!("lacking{i}.{j}"), node).with_str(&format!("lacks{i}.{j}"), &what);
         }
-        for (j, problem) in self.problems.iter().enumerate() {
-            let text = match problem.kind {
-                TroubleKind::StopFailed => STOP_FAILED.add_to(&problem.text),
-                _ => problem.text.to_string(),
-            };
-            if let Some((_, field)) = KIND_FIELDS.iter().find(|(kind, _)| *kind == problem.kind) {
-                list = list.with_u8(&format!("{field}{i}.{j}"), 1);
-            }
-            if problem.name != CauseName::Unnamed {
-                list = list.with_str(&format!("trouble_name{i}.{j}"), problem.name.into());
-            }
-            list = list
-                .with_str(&format!("trouble{i}.{j}"), &text)
-                .with_public_form(&format!("trouble{i}.{j}"), &problem.text)
-                .with_some(problem.brief.as_ref(), |list, brief| list.with_message(&format!("brief{i}.{j}"), brief))
-                .with_u8(&format!("is_grave{i}.{j}"), u8::from(problem.is_severe));
-        }
+        list = findings::append_to_status(list, i, &self.findings);
         for (j, node) in self.nodes.iter().enumerate() {
             let name = |field: &str| format!("{field}{i}.{j}");
             list = list
@@ -550,8 +455,7 @@ impl StatusDetail {
             node_problems,
             not_listening,
             script_failures: (0..MAX_ITEMS).map_while(|j| fields.message(&format!("script{i}.{j}"))).collect(),
-            part_problems: (0..MAX_ITEMS).map_while(|j| fields.message(&format!("around{i}.{j}"))).collect(),
-            problems: (0..MAX_ITEMS).map_while(|j| decode_trouble(fields, i, j)).collect(),
+            findings: findings::of_status(fields, i, fields.str(&name("node"))?),
             probes: (0..MAX_ITEMS).map_while(|j| item("probe_on", j).zip(probe(fields, &format!("{i}.{j}")))).collect(),
             routes: (0..MAX_ITEMS).map_while(|j| item("route_on", j).zip(route(fields, &format!("{i}.{j}")))).collect(),
             nodes: (0..MAX_ITEMS).map_while(|j| NodeDetail::decode(fields, i, j)).collect(),
@@ -583,31 +487,18 @@ fn decode_lacking(fields: Fields<'_>, i: usize) -> (Vec<(String, Message)>, Vec<
     (problems, not_listening)
 }
 
-/// Trouble number `j` of resource number `i`.
-fn decode_trouble(fields: Fields<'_>, i: usize, j: usize) -> Option<StatusProblem> {
-    let is_severe = fields.u8(&format!("is_grave{i}.{j}"))? != 0;
-    let (is_marked, text) = STOP_FAILED.read(fields.str(&format!("trouble{i}.{j}"))?);
-    let kind = match KIND_FIELDS.iter().find(|(_, field)| fields.u8(&format!("{field}{i}.{j}")).is_some()) {
-        _ if is_marked => TroubleKind::StopFailed,
-        Some((kind, _)) => *kind,
-        None => TroubleKind::Other,
-    };
-    let text = fields.message_of(&format!("trouble{i}.{j}"), text);
-    let name = fields.str(&format!("trouble_name{i}.{j}")).and_then(|name| name.parse().ok()).unwrap_or_default();
-    Some(StatusProblem { name, is_severe, kind, text, brief: fields.message(&format!("brief{i}.{j}")) })
-}
-
 fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::collection::vec as many;
     use proptest::option;
     use proptest::prelude::*;
     use proptest::sample::select;
+
+    use super::*;
 
     fn text() -> impl Strategy<Value = String> {
         "[ -~]{0,20}"
@@ -673,9 +564,11 @@ mod tests {
         })
     }
 
-    fn problem() -> impl Strategy<Value = StatusProblem> {
-        let fields = (select(<CauseName as strum::VariantArray>::VARIANTS), any::<bool>(), text());
-        fields.prop_map(|(name, flag, text)| StatusProblem::new(name, flag, text).briefly("short"))
+    fn problem() -> impl Strategy<Value = Finding> {
+        (any::<bool>(), text(), text()).prop_map(|(is_critical, summary, detail)| {
+            let finding = Finding::new(crate::cause::CauseName::NoVote, is_critical, Message::public(summary));
+            finding.because(detail.clone()).run("a", detail)
+        })
     }
 
     fn lost_path() -> impl Strategy<Value = LostPath> {
@@ -747,8 +640,7 @@ mod tests {
                 renames_first: texts.2[0].clone().or_else(|| texts.2[1].clone()),
                 takeover_outlook: texts.2[3].clone().map(Message::public),
                 script_failures: texts.2.iter().flatten().map(Message::public).collect(),
-                part_problems: texts.2.iter().flatten().rev().map(Message::public).collect(),
-                problems: lists.0,
+                findings: lists.0,
                 differences: lists.1,
                 takeover_time: lists.2,
                 lateness: lists.3,

@@ -10,6 +10,7 @@
 //! | The flag `sync_clears` of a copy's status | `wire/replication.rs` |
 //! | Replication without a tunnel: `Report::lacks_tunnels`, `Evidence::direct_peers` | `parts/shared/tunnel.rs` |
 //! | The first warning in place of a copy's missing detail | `wire/warnings.rs` |
+//! | The first finding of a status as `trouble` | `wire/findings.rs` |
 //! | Reasons as fixed sentences | `wire/sentences.rs` |
 //! | Compared settings without the defaults for a stop, and the suffix `.2` of four names | `config/shared.rs` |
 //! | No pins for the only in-sync copy beside a node with the earlier default | `has_earlier_default` in `config/shared.rs` |

@@ -14,6 +14,7 @@
 mod audit;
 pub mod bundle;
 pub mod detail;
+mod findings;
 pub mod frame;
 pub mod last_release;
 mod message;

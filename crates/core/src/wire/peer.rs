@@ -440,7 +440,7 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
     let last_start = Some(&reasons.last_start).filter(|start| start.is_known());
     let list = list.with_some(last_start, |list, start| list.with_str("last_start", &start.to_lines()));
     let list = list.with_some(reasons.recorded_restrictions, |list, digest| list.with_u64("recorded", digest));
-    let list = list
+    let list = super::findings::append(list, "findings", &reasons.findings)
         .with_some(vote, |list, text| list.with_str("no_vote", &text))
         .with_some(takeover, |list, text| list.with_str("no_takeover", &text))
         .with_some(reasons.takeover.as_ref(), |list, why| list.with_public_form("no_takeover", &why.detail));
@@ -449,7 +449,6 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         ("parts", &reasons.parts),
         ("trouble", &reasons.trouble),
         ("optional", &reasons.optional),
-        ("next_start", &reasons.next_start),
     ]
     .into_iter()
     .fold(list, |list, (name, text)| list.with_some(text.as_ref(), |list, text| list.with_message(name, text)))
@@ -482,7 +481,7 @@ fn decode_readiness(list: &List) -> Readiness {
         was_found_running: list.flag("found_running"),
         has_given_up: list.flag("gave_up"),
         is_last_resort: list.flag("last_resort"),
-        next_start: message("next_start"),
+        findings: super::findings::decode(list.fields(), "findings"),
         replica: replication::status(list),
     }
 }

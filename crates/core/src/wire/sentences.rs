@@ -50,8 +50,6 @@ pub(super) const NO_TAKEOVER: &[Sentence<NoFailover>] = &[
     Sentence { kind: NoFailover::FailedBefore, head: "its last start has failed", open: ": ", close: "" },
 ];
 
-/// In a status reply: a trouble about a `stop` that failed on this node.
-pub(super) const STOP_FAILED: Marker = Marker { words: "stop has failed", is_prefix: true };
 /// In a status reply: a missing node whose host is up while its daemon is not.
 pub(super) const NOT_LISTENING: Marker = Marker { words: "hastmon does not run there", is_prefix: false };
 /// In the reply to `reload`: the configuration file has errors.
@@ -114,7 +112,7 @@ impl Marker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::detail::{StatusDetail, StatusProblem, TroubleKind};
+    use crate::wire::detail::StatusDetail;
     use crate::wire::nv::List;
     use crate::wire::reply::ReloadReply;
 
@@ -147,7 +145,6 @@ mod tests {
     fn fixed_words_are_those_of_the_release() {
         assert_eq!(BUSY, "Busy: try again.");
         for (marker, released) in [
-            (STOP_FAILED, "stop has failed, it may still run here"),
             (NOT_LISTENING, "is not in reach: hastmon does not run there (connection refused): start it"),
             (FAULTY_FILE, "hastmon.conf:3: error: unknown parameter"),
             (SECRETS_DIFFER, "the keys differ, or somebody has changed the message: give both nodes the same `secret`"),
@@ -161,17 +158,11 @@ mod tests {
     #[test]
     fn a_reworded_message_keeps_its_meaning_for_released_and_current_readers() {
         let detail = StatusDetail {
-            problems: [StatusProblem {
-                kind: TroubleKind::StopFailed,
-                ..StatusProblem::new(crate::cause::CauseName::Unnamed, true, "reworded")
-            }]
-            .into(),
             node_problems: [("b".into(), "reworded".into()), ("c".into(), "reworded".into())].into(),
             not_listening: ["b".into()].into(),
             ..StatusDetail::default()
         };
         let list = detail.append_to(List::new(), 0);
-        assert!(list.str("trouble0.0").unwrap().starts_with("stop has failed"));
         assert!(list.str("lacks0.0").unwrap().contains("hastmon does not run there"));
         assert_eq!(list.str("lacks0.1"), Some("reworded"));
         assert_eq!(StatusDetail::decode(list.fields(), 0), Some(detail));

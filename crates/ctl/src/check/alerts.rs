@@ -4,9 +4,9 @@ use hastmon_core::config::Config;
 use hastmon_core::types::Role;
 use hastmon_host::alert::delivery::missing_program;
 
-use super::Findings;
+use super::Remarks;
 
-pub(super) fn check(config: &Config, found: &mut Findings) {
+pub(super) fn check(config: &Config, found: &mut Remarks) {
     let targets = config.own_alerts();
     if targets.is_empty() && !config.alerts.is_empty() {
         found

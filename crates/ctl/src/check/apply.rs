@@ -10,7 +10,7 @@ use hastmon_host::cluster::apply_key::ApplyKey;
 use hastmon_host::cluster::call;
 use hastmon_host::config_file::check_apply_key;
 
-use super::{Findings, ResourceNodes};
+use super::{Remarks, ResourceNodes};
 use crate::client;
 
 /// The daemon answers from memory.
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The mode bits for access by others.
 const OTHERS: u32 = 0o007;
 
-pub(super) fn check_key(path: &Path, config: &Config, nodes: &ResourceNodes, found: &mut Findings) {
+pub(super) fn check_key(path: &Path, config: &Config, nodes: &ResourceNodes, found: &mut Remarks) {
     let all = || nodes.values().flat_map(|(nodes, _)| nodes);
     let runs_nothing = |name: &&str| all().all(|node| node.name != *name || node.role_on_start == Role::Witness);
     let is_witness = !nodes.is_empty() && runs_nothing(&config.own_name());
@@ -32,7 +32,7 @@ pub(super) fn check_key(path: &Path, config: &Config, nodes: &ResourceNodes, fou
     }
 }
 
-pub(super) fn check_outdated(control: &Path, found: &mut Findings) {
+pub(super) fn check_outdated(control: &Path, found: &mut Remarks) {
     if let Ok(reply) = client::call(control, None, &call::op(call::LINEAGE), TIMEOUT)
         && let Some(advice) = reply.str(call::OUTDATED)
     {

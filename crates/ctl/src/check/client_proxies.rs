@@ -11,10 +11,10 @@ use hastmon_host::net::resolver::Resolver;
 use hastmon_host::script::file::why_it_cannot_start;
 use tokio::task::LocalSet;
 
-use super::Findings;
+use super::Remarks;
 
 /// Checks the scripts and password files. With `run`, it also logs in to each PgBouncer.
-pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
+pub(super) fn check(config: &Config, run: bool, found: &mut Remarks) {
     let resources = config.resources.iter().filter(|resource| resource.role_on_start != Role::Witness);
     for proxy in resources.flat_map(|resource| &resource.proxies) {
         let outcome = match &proxy.control {

@@ -8,10 +8,10 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::net::SocketAddrUnix;
 
-use super::Findings;
+use super::Remarks;
 
 /// For a socket on which no daemon answers. The daemon creates `statedir` first, so the socket may be in it.
-pub(super) fn look(control: &str, statedir: &str, found: &mut Findings) {
+pub(super) fn look(control: &str, statedir: &str, found: &mut Remarks) {
     let (Ok(path), Ok(statedir)) = (absolute(control), absolute(statedir)) else { return };
     let about = format!("control {}", path.display());
     let directory = path.parent().unwrap_or(Path::new("/"));

@@ -6,12 +6,12 @@ use hastmon_core::config::{Config, DrbdLine, Resource};
 use hastmon_core::replication::{CopyDetail, CopyState};
 use hastmon_host::route::local::is_public;
 
-use super::Findings;
+use super::Remarks;
 use super::network::ResolvedNames;
 use crate::client::about;
 use crate::forward::detail_of;
 
-pub(super) fn check(resource: &Resource, control: &Path, names: &mut ResolvedNames, found: &mut Findings) {
+pub(super) fn check(resource: &Resource, control: &Path, names: &mut ResolvedNames, found: &mut Remarks) {
     match exposure(resource, names, found) {
         Some(why) if is_new(resource, control) => found.error(why),
         Some(why) => found.warning(why),
@@ -21,7 +21,7 @@ pub(super) fn check(resource: &Resource, control: &Path, names: &mut ResolvedNam
 
 /// Why this resource may not be created.
 pub(crate) fn refusal(resource: &Resource) -> Option<String> {
-    exposure(resource, &mut ResolvedNames::default(), &mut Findings::default())
+    exposure(resource, &mut ResolvedNames::default(), &mut Remarks::default())
 }
 
 /// The refusals of the resources that have no copy yet.
@@ -42,7 +42,7 @@ pub(crate) fn awaits_init(copy: &CopyDetail) -> bool {
 }
 
 /// A resource that is defined in DRBD's own files has its addresses there.
-fn exposure(resource: &Resource, names: &mut ResolvedNames, found: &mut Findings) -> Option<String> {
+fn exposure(resource: &Resource, names: &mut ResolvedNames, found: &mut Remarks) -> Option<String> {
     let part = resource.exec.replicated_part()?;
     let options = part.drbd_options()?;
     if options.is_protected || !matches!(part.drbd(), Some(DrbdLine::Device { .. })) {

@@ -6,7 +6,7 @@ use hastmon_core::config::{Config, FenceAgent, Resource};
 use hastmon_host::helper::fence_agent;
 use hastmon_host::script::fence;
 
-use super::Findings;
+use super::Remarks;
 
 /// The agents that ask a cloud provider, which takes many seconds and cannot be cancelled.
 const CLOUD_AGENTS: &str = "aliyun aws azure_arm compute gce hetzner_cloud ibm_powervs ibm_vpc openstack ovh";
@@ -14,7 +14,7 @@ const CLOUD_AGENTS: &str = "aliyun aws azure_arm compute gce hetzner_cloud ibm_p
 const CLOUD_DELAY: Duration = Duration::from_secs(30);
 
 /// Checks that each agent is installed and has its password. With `run`, it also logs in to its device.
-pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
+pub(super) fn check(config: &Config, run: bool, found: &mut Remarks) {
     if let Some(agent) = config.resources.iter().find_map(slow_agent_of_pair) {
         found.warning(format!(
             "fence_agent {}: a cloud provider takes so long to turn a host off that both hosts could switch each other \

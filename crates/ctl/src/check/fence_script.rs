@@ -6,7 +6,7 @@ use std::path::Path;
 
 use hastmon_core::config::{Config, Resource};
 
-use super::Findings;
+use super::Remarks;
 
 /// Programs and shell commands that have no effect on another host.
 const HARMLESS: [&str; 10] = [":", "true", "false", "echo", "printf", "logger", "sleep", "test", "exit", "set"];
@@ -15,7 +15,7 @@ const DUMMY_AGENT: &str = "dummy";
 /// A longer file is no placeholder, and is not read.
 const MAX_PLACEHOLDER_BYTES: u64 = 4096;
 
-pub(super) fn check(config: &Config, found: &mut Findings) {
+pub(super) fn check(config: &Config, found: &mut Remarks) {
     for line in placeholders(config) {
         found.warning(format!(
             "{line} cannot switch a host off. If it reports success, a partition can run the service on two hosts. \

@@ -10,7 +10,7 @@ use hastmon_host::os::filesystem;
 use hastmon_host::script::file::ScriptFile;
 use hastmon_host::store;
 
-use super::{Findings, OTHERS_MAY_WRITE, services};
+use super::{OTHERS_MAY_WRITE, Remarks, services};
 
 /// The mode bits for execute permission.
 const MAY_RUN: u32 = 0o111;
@@ -18,7 +18,7 @@ const MAY_RUN: u32 = 0o111;
 const GROUP_MAY_WRITE: u32 = 0o020;
 
 /// Checks the permissions and the file system of the state directory.
-pub(super) fn check_statedir(path: &Path, found: &mut Findings) {
+pub(super) fn check_statedir(path: &Path, found: &mut Remarks) {
     let shown = path.display();
     match fs::metadata(path) {
         Ok(file) if !file.is_dir() => return found.error(format!("statedir {shown} is not a directory")),
@@ -71,7 +71,7 @@ pub(super) fn check_statedir(path: &Path, found: &mut Findings) {
 }
 
 /// Checks one script of a resource. `keyword`: the parameter that names it. `line`: the location prefix for messages.
-pub(super) fn check_script(resource: &Resource, (keyword, path): (&str, &str), line: &str, found: &mut Findings) {
+pub(super) fn check_script(resource: &Resource, (keyword, path): (&str, &str), line: &str, found: &mut Remarks) {
     let subject = format!("{line}{}: {keyword} {path}", resource.name);
     let mode = |file: &Metadata| file.permissions().mode();
     match fs::metadata(path) {
@@ -112,7 +112,7 @@ mod tests {
     fn world_writable_state_directory_is_reported_with_the_fix() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
-        let mut found = Findings::default();
+        let mut found = Remarks::default();
         check_statedir(dir.path(), &mut found);
         let remedy = format!(": chmod 700 {}", dir.path().display());
         assert!(found.errors.iter().any(|error| error.text.ends_with(&remedy)), "{:?}", found.errors);

@@ -7,14 +7,10 @@ use std::time::Duration;
 use hastmon_host::os::watchdog;
 use hastmon_host::os::watchdog::FEEDER_TITLE;
 
-use super::Findings;
+use super::Remarks;
 
 /// Checks the device. `reported`: the status from a running daemon. Returns the reset timeout if the watchdog is armed.
-pub(super) fn check(
-    device: &str,
-    reported: Option<Result<Duration, String>>,
-    found: &mut Findings,
-) -> Option<Duration> {
+pub(super) fn check(device: &str, reported: Option<Result<Duration, String>>, found: &mut Remarks) -> Option<Duration> {
     if watchdog::has_nowayout(Path::new(device)) {
         found.warning(format!(
             "hardware_watchdog: {device} cannot be stopped once it is armed (nowayout): the process `{FEEDER_TITLE}` stays when hastmon stops, \
@@ -39,7 +35,7 @@ mod tests {
     #[test]
     fn missing_or_unarmed_watchdog_is_an_error() {
         let run_check = |device, reported| {
-            let mut found = Findings::default();
+            let mut found = Remarks::default();
             (check(device, reported, &mut found), found.errors.len())
         };
         let after = Duration::from_secs(2);

@@ -26,12 +26,16 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hastmon_core::cause::CauseName;
 use hastmon_core::config::reachability::NodeAddresses;
 use hastmon_core::config::{Config, NodeName, Resource, SourceLocations};
 use hastmon_core::hooks::Exit;
 use hastmon_core::report::forecast::{Forecast, NodeSettings, forecast};
 use hastmon_core::types::Role;
-use hastmon_core::wire::detail::TroubleKind;
+use hastmon_host::cluster::causes::{self, Absence};
+use hastmon_host::cluster::print::hang;
+use hastmon_host::cluster::view::Cause;
+use hastmon_host::config_file::shell_quote;
 use hastmon_host::config_file::{ConfigSource, LoadError};
 use hastmon_host::script::file::why_it_cannot_start;
 use serde_json::{Value, json};
@@ -40,6 +44,7 @@ use self::network::ResolvedNames;
 use self::probes::{Attempt, ListedProbe};
 use crate::client;
 use crate::left_behind::{Search, compare_hosts};
+use crate::view;
 
 /// The schema version of `check --json`.
 const SCHEMA: u32 = 1;
@@ -66,7 +71,7 @@ struct Error {
 
 /// The errors and warnings found, without duplicates.
 #[derive(Debug, Default)]
-struct Findings {
+struct Remarks {
     errors: Vec<Error>,
     warnings: Vec<String>,
     /// The changes that hastmon will make on this host.
@@ -75,7 +80,7 @@ struct Findings {
     seen: HashSet<String>,
 }
 
-impl Findings {
+impl Remarks {
     fn error(&mut self, text: String) {
         self.error_of(ErrorKind::Other, text);
     }
@@ -107,7 +112,9 @@ pub(crate) struct CheckReport {
     daemon_answers: bool,
     /// The daemon runs with a configuration that differs from the file.
     pub(crate) is_edited: bool,
-    found: Findings,
+    found: Remarks,
+    /// The findings of the running daemon.
+    causes: Vec<Cause>,
     resources: Vec<(String, Forecast)>,
     /// For each resource that the daemon knows: which nodes have the same node list.
     progress: BTreeMap<String, String>,
@@ -147,7 +154,7 @@ pub(crate) fn check(
     let mut checked = CheckReport {
         file: source.path().to_path_buf(),
         node: config.node.clone(),
-        found: Findings { warnings, ..Findings::default() },
+        found: Remarks { warnings, ..Remarks::default() },
         max_hooks: config.max_hooks,
         ..CheckReport::default()
     };
@@ -330,6 +337,7 @@ impl CheckReport {
             self.reload_stops = reload::report(&self.file.display().to_string(), plan, &mut self.found);
         }
         let consequences: BTreeMap<_, _> = self.resources.iter().map(|(name, found)| (name, found)).collect();
+        let mut findings = Vec::new();
         for entry in entries {
             let Some(detail) = entry.outcome.ok().and_then(|status| status.detail) else { continue };
             if detail.runs_on.as_ref() == Some(&detail.node) {
@@ -337,44 +345,25 @@ impl CheckReport {
             } else if detail.runs_on.is_some() {
                 self.running_elsewhere.insert(entry.resource.clone());
             }
-            if let Some((node, paused)) = &detail.pause {
-                let (by, name) = (&paused.by, &entry.resource);
-                self.found.warning(format!(
-                    "{name}: paused by {by} on {node}: there is no failover until you run hastmonctl resume {name}"
-                ));
-            }
+            // This command compares the hosts itself.
+            let found = detail.findings.iter().filter(|finding| finding.cause != CauseName::LeftBehind);
+            findings.extend(found.map(|finding| match finding.cause {
+                CauseName::Paused => {
+                    let resume = format!("hastmonctl resume {}", shell_quote(&entry.resource));
+                    Cause::of(finding, Some(&entry.resource), Some((&detail.node, resume)))
+                }
+                _ => view::shown(finding, &entry.resource, &detail.node),
+            }));
             if let Some((&name, &found)) = consequences.get_key_value(&entry.resource) {
                 self.progress.insert(name.clone(), nodes::progress(&found.nodes, &detail));
                 if let Some(why) = nodes::why_not_reload(&found.nodes, &detail) {
                     self.found.error(format!("{name}: {why}"));
                 }
                 self.may_fail_now.extend(detail.may_fail.map(|may_fail| (name.clone(), may_fail)));
-                nodes::redundancy_warning(name, found.may_fail, &detail)
-                    .into_iter()
-                    .for_each(|warning| self.found.warning(warning));
             }
-            for problem in detail.problems.iter().filter(|problem| problem.kind == TroubleKind::StopFailed) {
-                self.found.warning(format!("{0}: {1} (hastmonctl explain {0})", entry.resource, problem.text));
-            }
-            detail.part_problems.iter().for_each(|around| self.found.warning(format!("{}: {around}", entry.resource)));
             self.hardware_watchdog = detail.hardware_watchdog.or(self.hardware_watchdog.take());
-            for lost in &detail.lost_paths {
-                self.found.warning(format!("{} is unreachable at {}: {}", lost.node, lost.address, lost.why));
-            }
-            // A removed node does not need the file, and is reported with the node list instead.
-            let is_removed = |node: &String| !detail.nodes.iter().any(|known| known.node == *node);
-            for other in detail.differences.iter().filter(|other| !is_removed(&other.node)) {
-                let what = match other.opaque_setting() {
-                    Some(what) => format!("{what} differs there"),
-                    None => format!("{} is {} there and {} here", other.setting, other.there, other.here),
-                };
-                self.found.warning(format!(
-                    "{}: {} has a different configuration: {what}. If the local one is correct, copy it to {1} and \
-                     run there: hastmonctl reload",
-                    entry.resource, other.node
-                ));
-            }
         }
+        self.causes = causes::group(&causes::sorted(findings), &Absence::default());
     }
 
     /// Adds the findings that depend on the other hosts. `setup` and `upgrade` leave them out.
@@ -402,7 +391,7 @@ impl CheckReport {
     /// The errors, and the notes and warnings with their labels.
     pub(crate) fn errors_and_remarks(self) -> (Vec<String>, Vec<String>) {
         let errors = self.found.error_texts();
-        let Findings { warnings, notes, .. } = self.found;
+        let Remarks { warnings, notes, .. } = self.found;
         let notes = notes.iter().map(|line| format!("note: {line}"));
         (errors, notes.chain(warnings.iter().map(|line| format!("warning: {line}"))).collect())
     }
@@ -449,13 +438,21 @@ impl CheckReport {
             if !list.is_empty() {
                 text.push('\n');
             }
-            list.iter().for_each(|line| _ = writeln!(text, "{what}: {line}"));
+            // Editors and scripts expect one line for each.
+            let width = view::Screen::of_stdout().map_or(usize::MAX, |_| view::width());
+            text.extend(
+                list.iter().flat_map(|line| hang(&format!("{what}: "), "    ", line, width)).map(|line| line + "\n"),
+            );
         }
+        if !self.causes.is_empty() {
+            text.push('\n');
+        }
+        text.extend(self.causes.iter().flat_map(|it| view::finding_lines(it, view::width())).map(|line| line + "\n"));
         let count = |number: usize, what: &str| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
         text + &format!(
             "\n{}, {}\n",
             count(self.found.errors.len(), "error"),
-            count(self.found.warnings.len(), "warning")
+            count(self.found.warnings.len() + self.causes.len(), "warning")
         )
     }
 
@@ -465,6 +462,8 @@ impl CheckReport {
             json_of(name, found, self.may_fail_now.get(name), self.probes_of(name).map(ListedProbe::json).collect())
         });
         let resources: Vec<Value> = resources.collect();
+        let of_daemon =
+            self.causes.iter().flat_map(|it| [it.problem.to_string()].into_iter().chain(it.consequences.clone()));
         let value = json!({
             "schema": SCHEMA,
             "file": self.file.display().to_string(),
@@ -475,7 +474,7 @@ impl CheckReport {
             "max_hooks": self.max_hooks,
             "reset_after_seconds": self.reset_after.map(|after| after.as_secs_f64()),
             "errors": self.found.error_texts(),
-            "warnings": self.found.warnings,
+            "warnings": Vec::from_iter(self.found.warnings.iter().cloned().chain(of_daemon)),
             "notes": self.found.notes,
             "resources": resources,
         });

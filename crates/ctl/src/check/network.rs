@@ -10,7 +10,7 @@ use hastmon_core::config::{Address, Config, Host, Resource};
 use hastmon_host::net::{is_of_family, source_to, why_nobody_reaches};
 use tokio::net::TcpSocket;
 
-use super::Findings;
+use super::Remarks;
 
 /// A cache of resolved host names.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct ResolvedNames(BTreeMap<String, Vec<IpAddr>>);
 
 impl ResolvedNames {
     /// Resolves an address. A failed lookup is only a warning, because DNS may be down temporarily.
-    pub(super) fn ips(&mut self, address: &Address, found: &mut Findings) -> Vec<IpAddr> {
+    pub(super) fn ips(&mut self, address: &Address, found: &mut Remarks) -> Vec<IpAddr> {
         let name = match &address.host {
             Host::Ip(ip) => return vec![ip.to_canonical()],
             Host::Name(name) => name,
@@ -45,7 +45,7 @@ impl ResolvedNames {
         node: &str,
         config: &Config,
         resource: &Resource,
-        found: &mut Findings,
+        found: &mut Remarks,
     ) -> NodeAddresses {
         let mut allowed = BTreeSet::new();
         for address in resource.remotes.iter().chain(&resource.friends).chain(&config.friends) {
@@ -61,7 +61,7 @@ impl ResolvedNames {
 }
 
 /// Checks that peers can reach this node's listen address. `daemon_runs`: a daemon is already running.
-pub(super) fn check_listen(config: &Config, names: &mut ResolvedNames, daemon_runs: bool, found: &mut Findings) {
+pub(super) fn check_listen(config: &Config, names: &mut ResolvedNames, daemon_runs: bool, found: &mut Remarks) {
     let all_remotes = || config.resources.iter().flat_map(|resource| &resource.remotes);
     let are_elsewhere = all_remotes().any(|remote| names.ips(remote, found).iter().any(|ip| !ip.is_loopback()));
     let listen = &config.listen;
@@ -117,7 +117,7 @@ pub(super) fn check_listen(config: &Config, names: &mut ResolvedNames, daemon_ru
 }
 
 /// These are warnings, because the daemon starts without metrics if it cannot listen for them.
-fn check_metrics(config: &Config, daemon_runs: bool, found: &mut Findings) {
+fn check_metrics(config: &Config, daemon_runs: bool, found: &mut Remarks) {
     let Some(metrics @ Address { host: Host::Ip(ip), port, .. }) = &config.metrics else { return };
     let overlaps = |listen: &IpAddr| listen == ip || ip.is_unspecified() || listen.is_unspecified();
     if *port == config.listen.port && matches!(&config.listen.host, Host::Ip(listen) if overlaps(listen)) {
@@ -148,7 +148,7 @@ pub(super) fn check_outbound(
     nodes: &[NodeAddresses],
     own: &str,
     names: &mut ResolvedNames,
-    found: &mut Findings,
+    found: &mut Remarks,
 ) {
     for sentence in reachability::refusal_warnings(nodes) {
         found.warning(format!("{}: {sentence}", resource.name));

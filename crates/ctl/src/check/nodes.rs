@@ -24,8 +24,8 @@ pub(super) fn progress(listed: &[String], detail: &StatusDetail) -> String {
         return format!("none yet: hastmon still runs here with {names}. Next: {next}");
     }
     // A node that contacts no peer because of a severe problem, such as a replaced host, must not recommend its file.
-    if let Some(problem) = detail.problems.iter().find(|problem| problem.is_severe && detail.reachable.is_none()) {
-        return format!("unknown: {}", problem.text);
+    if let Some(problem) = detail.findings.iter().find(|problem| problem.is_severe() && detail.reachable.is_none()) {
+        return format!("unknown: {}", problem.text());
     }
     let others = detail.differences.iter().filter(|other| other.setting == NODES).map(|other| other.node.as_str());
     // A removed node does not need the file.
@@ -106,40 +106,11 @@ pub(super) fn may_fail_suffix(may_fail: usize, now: Option<u32>) -> String {
     }
 }
 
-/// A warning that fewer nodes may fail now than configured, with the causes. `None` while paused, which has its own
-/// warning.
-pub(super) fn redundancy_warning(resource: &str, may_fail: usize, detail: &StatusDetail) -> Option<String> {
-    let now = detail.may_fail?;
-    let is_complete = usize::try_from(now).is_ok_and(|now| now >= may_fail) && detail.node_problems.is_empty();
-    if is_complete || detail.pause.is_some() {
-        return None;
-    }
-    let lacking: Vec<String> = detail.node_problems.iter().map(|(node, lacks)| format!("{node} {lacks}")).collect();
-    let may_run = |node: &NodeDetail| {
-        matches!((node.role, node.state), (Some(Role::Primary), Some(State::Unknown)) | (_, Some(State::Failed)))
-    };
-    let what = match (&detail.runs_on, now) {
-        (None, _) if detail.is_location_uncertain || detail.nodes.iter().any(may_run) => {
-            format!("this node does not know whether the resource runs (hastmonctl explain {resource})")
-        }
-        // A witness derives its state from the other nodes' replies.
-        (None, _)
-            if detail.nodes.iter().any(|node| node.role == Some(Role::Witness) && node.state == Some(State::Run)) =>
-        {
-            "the resource runs, but its primary does not connect to this node".to_string()
-        }
-        (None, _) => format!("no node runs it now (hastmonctl explain {resource})"),
-        (Some(_), 0) => "no node may fail now".to_string(),
-        (Some(_), now) => format!("{now} may fail now"),
-    };
-    let why = if lacking.is_empty() { String::new() } else { format!(": {}", lacking.join("; ")) };
-    Some(format!("{resource}: {what}{why}"))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hastmon_core::wire::detail::ConfigDifference;
+
+    use super::*;
 
     fn detail(connected: &[&str], silent: &[&str], others: &[&str]) -> StatusDetail {
         let node = |role| move |name: &&str| NodeDetail { node: (*name).into(), role, ..NodeDetail::default() };

@@ -13,13 +13,13 @@ use hastmon_parts::lockout;
 use hastmon_parts::sequence::Named;
 use hastmon_sys::confinement::{self, Module};
 
-use super::{ErrorKind, Findings, files, prefix};
+use super::{ErrorKind, Remarks, files, prefix};
 
 /// A database needs at least this long to stop.
 const SHORT_STOP: Duration = Duration::from_secs(5);
 
 /// Checks the parts of a resource on `node`, the local node. A witness is skipped, because it does not need them.
-pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations, found: &mut Findings) {
+pub(super) fn check(resource: &Resource, node: &str, locations: &SourceLocations, found: &mut Remarks) {
     if let Some(why) = hastmon_parts::detached::DetachMark::new(&resource.name, node).obstacle() {
         return found.error(format!("{}: {why}", resource.name));
     }
@@ -103,7 +103,7 @@ fn confinement_risk(programs: &[&str]) -> Option<String> {
 }
 
 /// Reports the lines that would lock the operator out or let others in, and returns them.
-fn check_lockouts(resource: &str, parts: &[Part], locations: &SourceLocations, found: &mut Findings) -> Vec<String> {
+fn check_lockouts(resource: &str, parts: &[Part], locations: &SourceLocations, found: &mut Remarks) -> Vec<String> {
     let mut lines = Vec::new();
     for (part, why) in parts.iter().filter_map(|part| Some((part, lockout::fault(part)?))) {
         found.error_of(
@@ -116,7 +116,7 @@ fn check_lockouts(resource: &str, parts: &[Part], locations: &SourceLocations, f
 }
 
 /// Reports the parts' own warnings, and time limits that are shorter than the parts advise.
-fn check_advice(resource: &Resource, named: &[Named], locations: &SourceLocations, found: &mut Findings) {
+fn check_advice(resource: &Resource, named: &[Named], locations: &SourceLocations, found: &mut Remarks) {
     let (name, mut stops) = (&resource.name, Duration::ZERO);
     for named in named {
         let about = format!("{}{name}: {}", prefix(locations.part(name, &named.name)), named.name);
@@ -160,7 +160,7 @@ fn location_prefix(locations: &SourceLocations, resource: &str, part: &Part) -> 
 
 /// Checks the programs of `process` parts. Skips those that an earlier script or agent may provide, or that are on an
 /// unmounted file system of the resource.
-fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocations, found: &mut Findings) {
+fn check_programs(resource: &Resource, parts: &[Part], locations: &SourceLocations, found: &mut Remarks) {
     for part in parts {
         match part.plain() {
             Part::Exec(_) | Part::ReplicatedExec(_) | Part::Ocf { .. } => return,

@@ -9,7 +9,7 @@ use hastmon_host::helper::probes;
 use hastmon_probes::{Outcome, run_once};
 use serde_json::{Value, json};
 
-use super::{Findings, prefix};
+use super::{Remarks, prefix};
 
 /// One probe in the report.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) fn check(
     node: &str,
     attempt: Attempt,
     locations: &SourceLocations,
-    found: &mut Findings,
+    found: &mut Remarks,
 ) -> Vec<ListedProbe> {
     if resource.role_on_start == Role::Witness {
         return Vec::new();
@@ -126,12 +126,12 @@ mod tests {
     use super::*;
 
     /// Checks a resource whose lines begin at line 5 of the file /f. Returns the listing and the findings.
-    fn checked(lines: &str, attempt: Attempt) -> (String, Findings) {
+    fn checked(lines: &str, attempt: Attempt) -> (String, Remarks) {
         let text = format!("node a 192.0.2.1\nnode b 192.0.2.2\nwitness w 192.0.2.3\nresource web {{\n{lines}\n}}\n");
         let node = NodeName::new("a").unwrap();
         let resource = load(&text, &node).config.unwrap().resources.remove(0);
         let locations = SourceLocations::of(&ConfigFiles::new("/f", Zeroizing::new(text)), &node);
-        let mut found = Findings::default();
+        let mut found = Remarks::default();
         (check(&resource, "a", attempt, &locations, &mut found).iter().map(ListedProbe::text).collect(), found)
     }
 

@@ -10,7 +10,7 @@ use hastmon_core::rollout::{Effect, Preview};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use hastmon_host::cluster::call::{RELOAD_PLAN, json_of, op, with_json};
 
-use super::Findings;
+use super::Remarks;
 use crate::client::{REPLY_TIMEOUT, call};
 
 /// The daemon's plan for a reload with `config`, or its refusal. `entries`: its status of all resources.
@@ -52,7 +52,7 @@ fn by_name(config: &Config) -> HashMap<&String, &Resource> {
 }
 
 /// Reports the plan for the edited configuration `file`. Returns the resources that would be interrupted here.
-pub(super) fn report(file: &str, plan: Result<Preview, String>, found: &mut Findings) -> Vec<String> {
+pub(super) fn report(file: &str, plan: Result<Preview, String>, found: &mut Remarks) -> Vec<String> {
     let plan = plan.map_err(|why| found.error(why)).unwrap_or_default();
     let mut interrupted = Vec::new();
     for (name, effect) in plan.effects {
@@ -74,7 +74,7 @@ pub(super) fn report(file: &str, plan: Result<Preview, String>, found: &mut Find
 }
 
 /// Warns of the nodes that `config` adds.
-pub(super) fn check_new_nodes(config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Findings) {
+pub(super) fn check_new_nodes(config: &Config, entries: &[Entry<ResourceStatus>], found: &mut Remarks) {
     let wanted = by_name(config);
     for Entry { resource: name, outcome } in entries {
         if let (Ok(ResourceStatus { detail: Some(detail), .. }), Some(resource)) = (outcome, wanted.get(name)) {

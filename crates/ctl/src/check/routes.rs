@@ -12,13 +12,13 @@ use hastmon_host::plugin_of;
 use hastmon_host::route::{self, local};
 use hastmon_host::script::printable;
 
-use super::{ErrorKind, Findings};
+use super::{ErrorKind, Remarks};
 
 /// A longer TTL gets a warning. This is Cloudflare's automatic one.
 const LONG_TTL_S: u32 = 300;
 
 /// Checks the clients and the token files. With `run`, it also reads each route, and compares it with this host.
-pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
+pub(super) fn check(config: &Config, run: bool, found: &mut Remarks) {
     check_shared_servers(config, found);
     for resource in config.resources.iter().filter(|resource| resource.role_on_start != Role::Witness) {
         for route in &resource.routes {
@@ -41,7 +41,7 @@ pub(super) fn check(config: &Config, run: bool, found: &mut Findings) {
 }
 
 /// A provider translates only one address for a server, so two such routes would displace each other.
-fn check_shared_servers(config: &Config, found: &mut Findings) {
+fn check_shared_servers(config: &Config, found: &mut Remarks) {
     let mut firsts = BTreeMap::new();
     for resource in config.resources.iter().filter(|resource| resource.role_on_start != Role::Witness) {
         for route in resource.routes.iter().filter(|route| route.is_translated()) {
@@ -55,7 +55,7 @@ fn check_shared_servers(config: &Config, found: &mut Findings) {
     }
 }
 
-fn examine(resource: &Resource, route: &Route, node: &str, found: &mut Findings) {
+fn examine(resource: &Resource, route: &Route, node: &str, found: &mut Remarks) {
     let own_id = route.own_id(node, &resource.own_addresses);
     let (name, node) = (resource.name.clone(), node.to_owned());
     let call = Call { id: 0, resource: name, node, route: route.clone(), own_id, epoch: None, replaces: None };

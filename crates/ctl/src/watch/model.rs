@@ -398,10 +398,12 @@ pub(super) fn nodes(status: &ResourceStatus) -> &[NodeDetail] {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
+    use hastmon_core::finding::Finding;
     use hastmon_core::types::State;
-    use hastmon_core::wire::detail::{Protection, StatusProblem};
+    use hastmon_core::wire::detail::Protection;
     use hastmon_core::wire::reply::{RemoteStatus, WorkerStatus};
+
+    use super::*;
 
     /// The time `ms` milliseconds after the start of the test.
     pub(in crate::watch) fn at(ms: u64) -> Now {
@@ -470,8 +472,8 @@ pub(super) mod tests {
         (detail.runs_on, detail.lease_left, detail.votes, detail.reachable) = (None, None, None, Some(1));
         detail.nodes = vec![node("a", Role::Secondary, State::Stopped, 0, None)];
         detail.nodes.extend(["b", "w"].map(|name| NodeDetail { node: name.to_string(), ..NodeDetail::default() }));
-        let trouble = |text: &str| StatusProblem::new(Default::default(), true, text.to_string());
-        detail.problems = vec![trouble("no primary"), trouble("1 of 3 votes")];
+        let trouble = |text: &str| Finding::new(Default::default(), true, text.to_string());
+        detail.findings = vec![trouble("no primary"), trouble("1 of 3 votes")];
         entry
     }
 

@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use hastmon_core::finding::Finding;
 use hastmon_core::health::{ProbeKind, ProbeState};
 use hastmon_core::types::Role;
-use hastmon_core::wire::detail::{NodeDetail, StatusDetail, StatusProblem};
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
+use hastmon_host::cluster::print::hang;
 use hastmon_host::cluster::view::Severity;
 use hastmon_host::os::log::{clean, format_line};
 use jiff::Timestamp;
@@ -17,7 +19,6 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Style};
 
 use super::model::{Mode, Now, WatchModel, nodes};
-use crate::text::wrap;
 use crate::view::{StatusSummary, probe_line, roughly, summarize};
 
 /// The minimum and maximum width of the resource name column.
@@ -175,7 +176,7 @@ fn prompt(model: &WatchModel, width: usize) -> Vec<String> {
         (Mode::Help | Mode::Cluster, None) => return vec!["Press any key to continue.".to_string()],
         (Mode::Table, None) => return vec![KEYS.to_string()],
     };
-    wrap(&text, width).into_iter().take(PROMPT_LINES).collect()
+    hang("", "", &text, width).into_iter().take(PROMPT_LINES).collect()
 }
 
 /// Draws the top line: the `status` summary or a notice that the daemon is silent, with the node name and the time on
@@ -267,8 +268,8 @@ fn table(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
     page.cells("", &row(title, titles, BOLD));
     for (at, entry) in model.entries().iter().enumerate().skip(first).take(space) {
         let is_selected = at == model.selected();
-        let problems = detail(entry).map_or(&[][..], |detail| detail.problems.as_slice());
-        let is_grave = problems.iter().any(|problem| problem.is_severe);
+        let problems = detail(entry).map_or(&[][..], |detail| detail.findings.as_slice());
+        let is_grave = problems.iter().any(Finding::is_severe);
         let style = if problems.is_empty() { PLAIN } else { theme.problem_style(is_grave) };
         let is_wrong = !problems.is_empty() || entry.outcome.is_err();
         let mark = [if is_selected { '>' } else { ' ' }, if is_wrong { '!' } else { ' ' }].iter().collect::<String>();
@@ -331,9 +332,9 @@ fn resource(page: &mut Page<'_>, entry: &Entry<ResourceStatus>, theme: &Theme) -
     let detail = status.detail.as_ref();
     // A pause is the first problem in the list, and was already shown above in more detail.
     let already_shown = usize::from(paused(status).is_some() && detail.is_some_and(|detail| detail.pause.is_some()));
-    let problems = detail.map_or(&[][..], |detail| detail.problems.as_slice());
-    for StatusProblem { is_severe, text, .. } in problems.iter().skip(already_shown) {
-        page.line(&format!("! {}", clean(text)), theme.problem_style(*is_severe));
+    let problems = detail.map_or(&[][..], |detail| detail.findings.as_slice());
+    for finding in problems.iter().skip(already_shown) {
+        page.line(&format!("! {}", clean(&finding.text())), theme.problem_style(finding.is_severe()));
     }
     if let Some(why) = detail.and_then(|detail| detail.waiting_for.as_ref()) {
         page.line(&format!("waits: {}", clean(why)), PLAIN);
@@ -441,13 +442,14 @@ fn events(page: &mut Page<'_>, model: &WatchModel, theme: &Theme) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::model::tests::{answered, at, entry, event, press, stopped};
-    use super::super::model::{Key, WatchInput};
-    use super::*;
     use hastmon_core::pause::PauseDetails;
     use hastmon_core::types::State;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
+
+    use super::super::model::tests::{answered, at, entry, event, press, stopped};
+    use super::super::model::{Key, WatchInput};
+    use super::*;
 
     fn buffer(model: &WatchModel, now: Now, (width, height): (u16, u16), has_colours: bool) -> Buffer {
         let theme = Theme { has_colours, zone: TimeZone::UTC };
@@ -515,7 +517,7 @@ j/k select  s switch over  p pause  u resume  c cluster  ? help  q quit";
         let by_root = PauseDetails { by: "root".to_string(), since_unix_s: 0, left: None };
         let detail = status.detail.as_mut().unwrap();
         detail.pause = Some(("a".to_string(), by_root));
-        detail.problems.insert(0, StatusProblem::new(Default::default(), false, "paused by root on a".to_string()));
+        detail.findings.insert(0, Finding::new(Default::default(), false, "paused by root on a".to_string()));
         detail.waiting_for = Some("for votes".into());
         let found = screen(&answered(vec![paused]), at(0), (120, 40));
         for part in [
@@ -679,7 +681,7 @@ j/k select  s switch";
             .for_each(|remote| (remote.addr, remote.state) = (EVIL.to_string(), Some(EVIL.to_string())));
         let detail = status.detail.as_mut().unwrap();
         detail.nodes.iter_mut().for_each(|node| (node.node, node.role) = (EVIL.to_string(), Some(Role::Secondary)));
-        detail.problems.iter_mut().for_each(|problem| problem.text = EVIL.into());
+        detail.findings.iter_mut().for_each(|problem| problem.summary = EVIL.into());
         (detail.node, detail.runs_on, detail.waiting_for) =
             (EVIL.to_string(), Some(EVIL.to_string()), Some(EVIL.into()));
         detail.bound = Some((EVIL.to_string(), Duration::from_secs(1)));

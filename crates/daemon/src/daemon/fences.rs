@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::node::{Daemon, Input};
@@ -16,11 +15,6 @@ use hastmon_parts::address::Address;
 use tokio::sync::{mpsc, oneshot};
 
 use super::LoopEvent;
-
-/// The time between two tests of a fence agent. Some management controllers become unstable when they are polled often.
-const MONITOR_INTERVAL: Duration = Duration::from_secs(3600);
-/// The time until a failed test is repeated. More frequent logins with a wrong password could lock the account.
-const MONITOR_RETRY: Duration = Duration::from_secs(600);
 
 pub(super) struct FenceRunner {
     to_loop: mpsc::Sender<LoopEvent>,
@@ -39,27 +33,7 @@ impl FenceRunner {
 
     /// Tests the fence agents of a new configuration, now and periodically.
     pub(super) fn monitor_agents<'a>(&mut self, config: &'a Config, resources: impl Iterator<Item = &'a Resource>) {
-        self.monitors.clear();
-        for (agent, limit) in fence::agents_in_use(config, resources) {
-            let (agent, starter, to_loop) = (agent.clone(), Rc::clone(&self.starter), self.to_loop.clone());
-            let (mut wanted, handle) = oneshot::channel();
-            self.monitors.push(handle);
-            spawn_local(async move {
-                loop {
-                    let fault =
-                        fence::monitor_result(starter.start(fence::monitor_command(&agent)).await, limit).await.err();
-                    let pause = if fault.is_some() { MONITOR_RETRY } else { MONITOR_INTERVAL };
-                    if !wanted.is_closed() {
-                        let _ = to_loop
-                            .send(LoopEvent::Input(Input::FenceAgentChecked { node: agent.node.clone(), fault }))
-                            .await;
-                    }
-                    if tokio::time::timeout(pause, wanted.closed()).await.is_ok() {
-                        return;
-                    }
-                }
-            });
-        }
+        self.monitors = super::checks::fence_agents::watch(&self.to_loop, &self.starter, config, resources);
     }
 
     /// Runs a resource's fence script for `node`.

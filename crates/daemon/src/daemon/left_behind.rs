@@ -4,7 +4,6 @@
 //! The node that gets the call sends its inventory to each other data node, which compares it with its own. No reply
 //! has an inventory, because a witness has the secret and could ask under any name.
 
-mod schedule;
 pub(super) mod watch;
 
 use std::io;

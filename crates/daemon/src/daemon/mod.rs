@@ -4,6 +4,7 @@
 mod alerts;
 mod apply;
 mod calls;
+mod checks;
 mod clients;
 mod control_group;
 mod control_socket;
@@ -17,7 +18,6 @@ mod keepalive;
 mod left_behind;
 mod legacy;
 mod metrics;
-mod next_start;
 mod notify;
 mod outbound;
 mod part_checks;

@@ -85,27 +85,25 @@ impl Message {
 
     fn add_causes(&mut self, causes: &[&Cause]) {
         for (index, cause) in causes.iter().enumerate() {
-            let Cause { problem, choice, consequences, .. } = cause;
             if self.details.len() > MAX_CAUSE_BYTES {
                 return self.add(&format!("{} more: hastmonctl cluster", causes.len() - index));
             }
-            self.add(&format!("Cause: {}", cause.title()));
             // The commands come first, so that the limit of the length does not drop them.
-            let mut lines: Vec<&String> = remedies(cause).collect();
-            if problem.level == Severity::Critical {
-                lines.extend(consequences.iter().filter(|text| remedies(cause).all(|remedy| remedy != *text)));
+            let mut consequences: Vec<String> = remedies(cause).cloned().collect();
+            if cause.problem.level == Severity::Critical {
+                let others = cause.consequences.iter().filter(|text| remedies(cause).all(|remedy| remedy != *text));
+                consequences.extend(others.cloned());
             }
-            for consequence in lines {
-                if self.details.len() + consequence.len() < MAX_CAUSE_BYTES {
-                    self.add(&format!("    {consequence}"));
-                }
-            }
-            match choice.split_first() {
-                Some((first, others)) => {
-                    self.add(&format!("Next: {first}"));
-                    others.iter().for_each(|way| self.add(&way.to_string()));
-                }
-                None => self.add(&format!("Next: {}", cause.next_step().unwrap_or("hastmonctl cluster"))),
+            let mut length = self.details.len() + cause.problem.text.len();
+            consequences.retain(|text| {
+                length += text.len();
+                length < MAX_CAUSE_BYTES
+            });
+            // Mail programs and chats wrap the lines themselves.
+            let lines = Cause { consequences, ..(*cause).clone() }.lines(usize::MAX, &str::to_owned);
+            lines.iter().for_each(|line| self.add(line));
+            if cause.steps().is_empty() {
+                self.add("    Next: hastmonctl cluster");
             }
         }
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use hastmon_core::alert::{Note, Peer};
 use hastmon_core::cause::CauseName;
+use hastmon_core::finding::Finding;
 
 use super::headline;
-use super::view::{Cause, ClusterView, Problem, Severity};
+use super::view::{Cause, ClusterView, Severity};
 
 /// One node's note for each receiver that it sends to, by the receiver's ID.
 pub type Notes = BTreeMap<u32, Note>;
@@ -48,13 +49,12 @@ impl ClusterNotes {
         if failures.is_empty() {
             return view;
         }
-        let text = "an alert was not delivered, and is being retried".to_owned();
-        let (brief, command) = (Some(text.clone()), Some("hastmonctl alert --test".to_owned()));
-        let problem = Problem { level: Severity::Warning, resources: Vec::new(), text, command };
+        let finding =
+            Finding::new(CauseName::AlertNotDelivered, false, "an alert was not delivered, and is being retried");
+        let cause = Cause::of(&finding, None, Some((&view.node, "hastmonctl alert --test".to_owned())));
         let consequences = failures.into_iter().filter(|_| !is_public).map(|(_, text)| text).collect();
-        view.problems.push(problem.clone());
-        let name = CauseName::AlertNotDelivered.to_string();
-        view.causes.push(Cause { name, problem, consequences, brief, ..Cause::default() });
+        view.problems.push(cause.problem.clone());
+        view.causes.push(Cause { consequences, ..cause });
         view.level = view.level.max(Severity::Warning);
         ClusterView { summary: headline::summary(&view), ..view }
     }

@@ -5,23 +5,13 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use hastmon_core::cause::CauseName;
+use hastmon_core::finding::{Finding, Relation};
 use hastmon_core::time::roughly;
-use hastmon_core::wire::detail::{StatusDetail, TroubleKind};
+use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::last_release::LAST_RELEASE;
 
-use super::view::{Cause, Problem, Severity, some_of};
+use super::view::{Cause, Severity, some_of};
 use crate::net::UNREACHABLE_ADVICE;
-
-/// A problem, with what is known about its place among the others.
-#[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "a comment would only repeat the name")]
-pub struct Finding {
-    pub name: CauseName,
-    pub problem: Problem,
-    pub kind: TroubleKind,
-    /// The text for a headline. `None` if the problem only says that the resource does not run.
-    pub brief: Option<String>,
-}
 
 /// The nodes that are not heard.
 #[derive(Debug, Default)]
@@ -67,7 +57,7 @@ impl<'a> Absence<'a> {
     }
 
     /// The cause for all that follows from the absence. `worst` is the first of those problems.
-    fn cause(&self, worst: &Problem) -> Cause {
+    fn cause(&self, worst: &Cause) -> Cause {
         let nodes = some_of(&self.nodes);
         let time = self.silent_for.map_or(String::new(), |time| format!(" for {}", roughly(time)));
         let upgrade = format!("upgrade it there to {LAST_RELEASE} first, or finish the manual upgrade");
@@ -92,17 +82,18 @@ impl<'a> Absence<'a> {
         };
         let text = if self.ends_quorum { text + ", so there is no quorum" } else { text };
         // While the services run, only the host needs attention. An old node needs its upgrade, and no takeover.
-        let needs_command = worst.level == Severity::Critical && self.too_old.is_empty();
-        let command = if needs_command { worst.command.clone() } else { None };
-        let advice = command.is_none().then(|| advice.to_owned());
-        let problem = Problem { level: worst.level, resources: Vec::new(), text: text.clone(), command };
-        Cause { name: name.to_string(), problem, advice, brief: Some(text), is_absence: true, ..Cause::default() }
+        let is_critical = worst.problem.level == Severity::Critical;
+        let next = worst.host.as_deref().zip(worst.problem.command.clone());
+        let next = if is_critical && self.too_old.is_empty() { next } else { None };
+        let advice = next.is_none().then(|| advice.to_owned());
+        let finding = Finding::new(name, is_critical, text);
+        Cause { advice, is_absence: true, ..Cause::of(&finding, None, next) }
     }
 }
 
 /// Lists a text that several resources share once, and puts the most severe problems first.
-pub fn sorted(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
-    let mut distinct: Vec<Finding> = Vec::new();
+pub fn sorted(findings: impl IntoIterator<Item = Cause>) -> Vec<Cause> {
+    let mut distinct: Vec<Cause> = Vec::new();
     for finding in findings {
         match distinct.iter_mut().map(|known| &mut known.problem).find(|known| known.text == finding.problem.text) {
             Some(known) if known.resources.ends_with(&finding.problem.resources) => {}
@@ -119,11 +110,11 @@ pub fn sorted(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
 
 /// The index of the finding that explains the effect at `index`: the nearest earlier one, or else the next one. It
 /// must concern all of the effect's resources, and be as severe.
-fn explanation_of(findings: &[Finding], index: usize) -> Option<usize> {
-    let effect = &findings.get(index).filter(|finding| finding.kind == TroubleKind::Effect)?.problem;
+fn explanation_of(findings: &[Cause], index: usize) -> Option<usize> {
+    let effect = &findings.get(index).filter(|finding| finding.relation == Relation::Effect)?.problem;
     let explains = |other: &usize| {
-        findings.get(*other).is_some_and(|Finding { problem, kind, .. }| {
-            *kind != TroubleKind::Effect
+        findings.get(*other).is_some_and(|Cause { problem, relation, .. }| {
+            *relation != Relation::Effect
                 && problem.level >= effect.level
                 && effect.resources.iter().all(|name| problem.resources.contains(name))
         })
@@ -132,9 +123,9 @@ fn explanation_of(findings: &[Finding], index: usize) -> Option<usize> {
 }
 
 /// Groups `findings`, which are [`sorted`]. An effect whose cause is not known is listed as a cause.
-pub fn group(findings: &[Finding], absence: &Absence<'_>) -> Vec<Cause> {
+pub fn group(findings: &[Cause], absence: &Absence<'_>) -> Vec<Cause> {
     let has_cause = !absence.nodes.is_empty() || absence.cut_link.is_some() || !absence.too_old.is_empty();
-    let is_of_absence = |finding: &Finding| finding.kind == TroubleKind::Absence && has_cause;
+    let is_of_absence = |finding: &Cause| finding.relation == Relation::Absence && has_cause;
     let first_of_absence = findings.iter().position(is_of_absence);
     let mut causes: Vec<Option<Cause>> = Vec::new();
     let mut consequences = Vec::new();
@@ -144,13 +135,8 @@ pub fn group(findings: &[Finding], absence: &Absence<'_>) -> Vec<Cause> {
         let parent = if joins_absence { first_of_absence } else { parent };
         consequences.extend(parent.map(|parent| (parent, finding.problem.to_string())));
         causes.push(match parent {
-            None => Some(Cause {
-                name: finding.name.to_string(),
-                problem: finding.problem.clone(),
-                brief: finding.brief.clone(),
-                ..Cause::default()
-            }),
-            Some(parent) => (parent == index).then(|| absence.cause(&finding.problem)),
+            None => Some(finding.clone()),
+            Some(parent) => (parent == index).then(|| absence.cause(finding)),
         });
     }
     for (parent, text) in consequences {
@@ -169,7 +155,7 @@ fn drop_repeated_advice(causes: &mut [Cause]) {
     let mut is_given = false;
     for cause in causes {
         is_given |= cause.is_absence && cause.advice.is_some();
-        for text in [&mut cause.problem.text].into_iter().chain(&mut cause.consequences) {
+        for text in [&mut cause.detail].into_iter().chain(&mut cause.consequences) {
             if is_given {
                 *text = text.replace(&advice, "");
             }
@@ -189,18 +175,18 @@ pub fn and_more(count: usize) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use Relation::{Effect, Other};
+    use Severity::{Critical, Warning};
     use hastmon_core::wire::detail::NodeDetail;
 
     use super::*;
-    use Severity::{Critical, Warning};
-    use TroubleKind::{Effect, Other};
 
-    pub(in crate::cluster) fn finding(level: Severity, kind: TroubleKind, resource: &str, text: &str) -> Finding {
-        let problem = Problem { level, resources: vec![resource.into()], text: text.into(), command: None };
-        Finding { name: CauseName::Unnamed, problem, kind, brief: Some(text.into()) }
+    pub(in crate::cluster) fn finding(level: Severity, relation: Relation, resource: &str, text: &str) -> Cause {
+        let finding = Finding { relation, ..Finding::new(CauseName::Unnamed, level == Critical, text.to_owned()) };
+        Cause::of(&finding, Some(resource), None)
     }
 
-    fn shown<const N: usize>(findings: [Finding; N], absent: &[&str]) -> Vec<String> {
+    fn shown<const N: usize>(findings: [Cause; N], absent: &[&str]) -> Vec<String> {
         let causes = group(&sorted(findings), &Absence { nodes: absent.to_vec(), ..Absence::default() });
         causes.iter().map(|cause| format!("{} {:?}", cause.problem, cause.consequences)).collect()
     }
@@ -219,7 +205,7 @@ pub(super) mod tests {
 
     #[test]
     fn outage_is_not_blamed_on_a_mere_warning() {
-        let (down, votes) = (finding(Critical, Effect, "db", "down"), TroubleKind::Absence);
+        let (down, votes) = (finding(Critical, Effect, "db", "down"), Relation::Absence);
         let findings = [down.clone(), finding(Warning, votes, "db", "2 votes")];
         assert_eq!(shown(findings, &["w"]), ["db: down []", r#"w is unreachable ["db: 2 votes"]"#]);
         let findings = [down, finding(Critical, votes, "db", "1 vote")];
@@ -244,13 +230,15 @@ pub(super) mod tests {
 
     #[test]
     fn advice_for_a_silent_host_is_given_once() {
-        let silent = |name| finding(Warning, TroubleKind::Absence, name, &format!("no {name}: {UNREACHABLE_ADVICE}"));
+        let silent = |name| finding(Warning, Relation::Absence, name, &format!("no {name}: {UNREACHABLE_ADVICE}"));
         assert_eq!(shown([silent("x"), silent("y")], &["a"]), [r#"a is unreachable ["x: no x", "y: no y"]"#]);
-        assert_eq!(shown([silent("x"), silent("y")], &[]).concat().matches(UNREACHABLE_ADVICE).count(), 1);
+        let causes = [silent("x"), silent("y")].map(|cause| Cause { detail: cause.summary.clone(), ..cause });
+        let causes = group(&causes, &Absence::default());
+        assert_eq!(causes.iter().filter(|cause| cause.detail.contains(UNREACHABLE_ADVICE)).count(), 1);
     }
 
     #[test]
     fn missing_vote_is_its_own_cause_if_all_nodes_are_heard() {
-        assert_eq!(shown([finding(Warning, TroubleKind::Absence, "db", "2 votes")], &[]), ["db: 2 votes []"]);
+        assert_eq!(shown([finding(Warning, Relation::Absence, "db", "2 votes")], &[]), ["db: 2 votes []"]);
     }
 }

@@ -140,11 +140,11 @@ impl<'a> Choices<'a> {
             }
         }
         // Both lists are in the order of the nodes.
+        let mut repairable: Vec<&mut Cause> = causes.iter_mut().filter(|cause| cause.name == copy_failed).collect();
         for (resource, node) in &self.failed_copies {
-            let is_own = |cause: &&mut Cause| {
-                cause.name == copy_failed && cause.problem.resources == [*resource] && cause.choice.is_empty()
-            };
-            if let Some(cause) = causes.iter_mut().find(is_own) {
+            let Some(at) = repairable.iter().position(|cause| cause.problem.resources == [*resource]) else { continue };
+            let cause = repairable.remove(at);
+            if cause.choice.is_empty() {
                 cause.choice = ways_to_repair(resource, node);
             }
         }

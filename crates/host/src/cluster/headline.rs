@@ -1,9 +1,8 @@
 //! Says in one line whether the services run, and then the cause of the worst problem. Nothing is cut here:
 //! each problem comes with a brief form, and is listed in full below this line.
 
-use hastmon_core::types::Role;
-
 use hastmon_core::restriction::Maintenance;
+use hastmon_core::types::Role;
 
 use super::causes::and_more;
 use super::view::{Cause, ClusterView, Health, Problem, ResourceView, Severity, some_of};
@@ -98,7 +97,7 @@ pub(super) fn summary(view: &ClusterView) -> String {
 mod tests {
     use std::time::Duration;
 
-    use hastmon_core::wire::detail::TroubleKind;
+    use hastmon_core::wire::detail::Relation;
 
     use super::super::causes::tests::finding;
     use super::super::causes::{Absence, Finding, group};
@@ -121,16 +120,16 @@ mod tests {
 
     #[test]
     fn dead_host_is_one_problem_behind_the_state_of_the_services() {
-        let dead = || finding(Severity::Warning, TroubleKind::Absence, "db", "2 of 3 votes");
-        let (db, full) = ([("db", Health::Healthy)], || finding(Severity::Warning, TroubleKind::Other, "db", "full"));
+        let dead = || finding(Severity::Warning, Relation::Absence, "db", "2 of 3 votes");
+        let (db, full) = ([("db", Health::Healthy)], || finding(Severity::Warning, Relation::Other, "db", "full"));
         assert_eq!(headline(&db, &[dead(), dead()]), "db runs on b, without a standby: a is unreachable for 8 s");
         assert!(headline(&db, &[dead(), full()]).ends_with("for 8 s (and 1 more problem)"));
         assert_eq!(headline(&db, &[full()]), "db runs on b, without a standby: full");
         let both = [("db", Health::Healthy), ("web", Health::Down)];
-        let down = || Finding { brief: None, ..finding(Severity::Critical, TroubleKind::Effect, "web", "not running") };
+        let down = || Finding { brief: None, ..finding(Severity::Critical, Relation::Effect, "web", "not running") };
         assert_eq!(headline(&both, &[down(), dead()]), "web is down (db runs): a is unreachable for 8 s");
         assert_eq!(headline(&both, &[down(), full()]), "web is down (db runs): db: full");
-        let own = finding(Severity::Warning, TroubleKind::Other, "web", "hangs");
+        let own = finding(Severity::Warning, Relation::Other, "web", "hangs");
         assert_eq!(headline(&both, &[full(), own]), "web is down (db runs): hangs (and 1 more problem)");
     }
 
@@ -151,8 +150,8 @@ mod tests {
     #[test]
     fn cause_is_never_cut_and_does_not_hide_a_lost_host() {
         let text = "grün ".repeat(30);
-        let long = finding(Severity::Critical, TroubleKind::Other, "db", &text);
-        let dead = finding(Severity::Warning, TroubleKind::Absence, "db", "2 of 3 votes");
+        let long = finding(Severity::Critical, Relation::Other, "db", &text);
+        let dead = finding(Severity::Warning, Relation::Absence, "db", "2 of 3 votes");
         let expected = format!("db is down: {text}; a is unreachable for 8 s");
         assert_eq!(headline(&[("db", Health::Down)], &[long, dead]), expected);
     }

@@ -5,23 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hastmon_core::cause::CauseName;
+use hastmon_core::finding::{Finding, Relation};
 use hastmon_core::health::ProbeState;
 use hastmon_core::replication::CopyState;
 use hastmon_core::restriction::{Maintenance, Restrictions};
 use hastmon_core::rollout::Lineages;
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::{NodeDetail, StatusDetail, StatusProblem, TroubleKind};
+use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
 use hastmon_core::wire::last_release::is_too_old;
 
 use super::call::CallError;
-use super::causes::{self, Absence, Finding};
+use super::causes::{self, Absence};
 use super::choice::Choices;
 use super::cut_link;
 use super::headline;
 use super::report::{NodeFacts, NodeReport, ResourceFacts};
 use super::view::{
-    ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ReplicaView, ResourceView, SCHEMA,
-    Severity, StandbyView,
+    Cause, ClusterView, Health, LinkView, NodeView, Order, Placement, ProbeView, Problem, ReplicaView, ResourceView,
+    SCHEMA, Severity, StandbyView,
 };
 use crate::config_file::shell_quote;
 
@@ -63,7 +64,8 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
         let error = error.map(|it| missing_report(node, &it.error, &own.facts.name, &absence));
         error.into_iter().chain(node_problems(node, &own.facts.name, &lineages, &all))
     });
-    let of_resources = all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &absence));
+    let of_resources =
+        all.iter().zip(&resources).flat_map(|(reports, view)| reports.problems(view, &absence, &own.facts.name));
     let findings = match &own.facts.dismissal {
         Some(why) => vec![dismissal(why, &own.facts)],
         None => causes::sorted(of_nodes.chain(of_resources)),
@@ -74,7 +76,8 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
     }
     // The choice says the same as a standby's own advice for a takeover.
     let mut shown = findings.clone();
-    shown.retain(|finding| finding.name != CauseName::TakeoverNeeded || !choices.covers(&finding.problem.resources));
+    let takeover_needed = CauseName::TakeoverNeeded.to_string();
+    shown.retain(|finding| finding.name != takeover_needed || !choices.covers(&finding.problem.resources));
     let mut causes = causes::group(&shown, &absence);
     choices.attach(&mut causes, &absence);
     let problems: Vec<Problem> = findings.into_iter().map(|finding| finding.problem).collect();
@@ -85,10 +88,10 @@ pub(super) fn merge(unix_ms: u64, own: &NodeReport, others: &[NodeReport], unask
 }
 
 /// The only problem of a replaced or removed host. Any other would be judged by its outdated configuration.
-fn dismissal(why: &str, own: &NodeFacts) -> Finding {
-    let command = own.resources.keys().next().map(|name| format!("hastmonctl explain {}", shell_quote(name)));
-    let problem = Problem { level: Severity::Critical, resources: Vec::new(), text: why.to_string(), command };
-    Finding { name: CauseName::HostRemoved, problem, kind: TroubleKind::Other, brief: Some(why.to_string()) }
+fn dismissal(why: &str, own: &NodeFacts) -> Cause {
+    let next =
+        own.resources.keys().next().map(|name| (&*own.name, format!("hastmonctl explain {}", shell_quote(name))));
+    Cause::of(&Finding::new(CauseName::HostRemoved, true, why.to_owned()), None, next)
 }
 
 fn absence<'a>(names: &[&'a String], reports: &[&NodeReport], all: &[Reports<'_>]) -> Absence<'a> {
@@ -168,7 +171,7 @@ fn drain_of(node: &str, all: &[Reports<'_>]) -> Option<Order> {
 fn works(detail: &StatusDetail) -> bool {
     let mut probes = detail.probes.iter().filter(|(node, _)| *node == detail.node);
     let mut copies = detail.replication.iter().flat_map(|data| &data.copies).filter(|copy| copy.node == detail.node);
-    detail.part_problems.is_empty()
+    detail.findings.iter().all(|finding| finding.relation != Relation::OfPart)
         && detail.recent_exits.is_none()
         && detail.routes.iter().all(|(node, route)| *node != detail.node || route.has_arrived())
         && probes.all(|(_, probe)| probe.state != ProbeState::Failing)
@@ -205,14 +208,9 @@ fn links_of(name: &str, all: &[Reports<'_>]) -> Vec<LinkView> {
         .collect()
 }
 
-fn node_warning(name: CauseName, brief: String, text: String, command: Option<String>) -> Finding {
-    let problem = Problem { level: Severity::Warning, resources: Vec::new(), text, command };
-    Finding { name, problem, kind: TroubleKind::Other, brief: Some(brief) }
-}
-
-fn missing_report(node: &NodeView, error: &CallError, me: &str, absence: &Absence<'_>) -> Finding {
+fn missing_report(node: &NodeView, error: &CallError, me: &str, absence: &Absence<'_>) -> Cause {
     let name = &node.name;
-    let (cause, brief) = match error {
+    let (cause, summary) = match error {
         CallError::Unreachable(_) => (CauseName::NetworkFault, format!("{me} cannot connect to {name}")),
         CallError::Lost(_) => (CauseName::NetworkFault, format!("{name} does not answer {me}")),
         CallError::Refused(_) | CallError::TooOld(_) => {
@@ -220,37 +218,38 @@ fn missing_report(node: &NodeView, error: &CallError, me: &str, absence: &Absenc
         }
     };
     let is_cut_off = absence.cut_link.is_some_and(|ends| ends.contains(&name.as_str()));
-    let kind = if node.up && !is_cut_off { TroubleKind::Other } else { TroubleKind::Absence };
-    Finding { kind, ..node_warning(cause, brief, error.to_string(), None) }
+    let relation = if node.up && !is_cut_off { Relation::Other } else { Relation::Absence };
+    let mut shown =
+        Cause::of(&Finding { relation, ..Finding::new(cause, false, summary).because(error.to_string()) }, None, None);
+    // The error names the node itself.
+    shown.problem.text = error.to_string();
+    shown
 }
 
-fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Finding> {
+fn node_problems(node: &NodeView, me: &str, lineages: &Lineages<'_>, all: &[Reports<'_>]) -> Vec<Cause> {
     let (name, mut problems) = (&node.name, Vec::new());
+    let mut add = |cause, summary: String, detail: String, command: Option<String>| {
+        let finding = Finding::new(cause, false, summary).because(detail);
+        problems.push(Cause::of(&finding, None, command.map(|command| (me, command))));
+    };
     let is_current_here = lineages.outdated(me).is_none();
     let apply = is_current_here.then(|| "hastmonctl apply".to_string());
     if let Some(text) = lineages.outdated(name) {
-        let brief = format!("the configuration of {name} is outdated");
-        problems.push(node_warning(CauseName::ConfigurationDiffers, brief, text, apply));
+        add(CauseName::ConfigurationDiffers, format!("the configuration of {name} is outdated"), text, apply);
     } else if node.same_configuration == Some(false) && is_current_here {
-        let brief = format!("the configurations of {name} and {me} differ");
-        let text = format!("{brief}: apply the current one from the node that has it");
-        problems.push(node_warning(CauseName::ConfigurationDiffers, brief, text, apply));
+        let detail = "apply the current one from the node that has it".to_owned();
+        add(CauseName::ConfigurationDiffers, format!("the configurations of {name} and {me} differ"), detail, apply);
     }
     if let Some(Order { by, node: from, .. }) = drain_of(name, all) {
         let command = |verb: &str| Some(format!("hastmonctl {verb} {}", shell_quote(name)));
-        problems.push(if node.drained.is_some() {
-            let text = format!("{name} is drained by {by} on {from}");
-            node_warning(CauseName::Drained, text.clone(), text, command("undrain"))
+        if node.drained.is_some() {
+            add(CauseName::Drained, format!("{name} is drained by {by} on {from}"), String::new(), command("undrain"));
         } else {
-            let text = format!("{name} still runs resources: the drain by {by} on {from} has not finished");
-            node_warning(CauseName::Drained, format!("the drain of {name} has not finished"), text, command("drain"))
-        });
+            let detail = format!("{name} still runs resources, although {by} on {from} has drained it");
+            add(CauseName::Drained, format!("the drain of {name} has not finished"), detail, command("drain"));
+        }
     }
     problems
-}
-
-fn brief_of(problem: &StatusProblem) -> String {
-    problem.brief.as_ref().unwrap_or(&problem.text).to_string()
 }
 
 impl<'a> Reports<'a> {
@@ -416,31 +415,27 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// The problems in the best report. Other reports mostly repeat them, so they count only if that one has none, and
-    /// for what only one node can know: a failed `stop` or fence agent.
-    fn problems(&self, view: &ResourceView, absence: &Absence<'_>) -> Vec<Finding> {
-        let name = self.name;
-        let uninitialized = self.details().flat_map(|it| &it.problems).find(|it| it.kind == TroubleKind::Uninitialized);
-        let verb = if uninitialized.is_some() { "replica init" } else { self.next_verb(view) };
-        let problem = |level, text: String| Problem {
-            level,
-            resources: vec![name.to_string()],
-            text,
-            command: Some(format!("hastmonctl {verb} {}", shell_quote(name))),
+    /// The findings in the best report. Other reports mostly repeat them, so they count only if that one has none, and
+    /// for what only one node can know.
+    fn problems(&self, view: &ResourceView, absence: &Absence<'_>, me: &str) -> Vec<Cause> {
+        let shown = |finding: &Finding, node: &str| {
+            // The end of a pause repairs no other fault of a service that runs.
+            let is_paused_and_well = view.paused.is_some() && view.health == Health::Healthy;
+            let is_other = !matches!(finding.cause, CauseName::Paused | CauseName::Unnamed);
+            let verb = if is_paused_and_well && is_other { "explain" } else { self.next_verb(view) };
+            let next = match finding.cause {
+                CauseName::LeftBehind => "hastmonctl check".to_owned(),
+                _ => format!("hastmonctl {verb} {}", shell_quote(self.name)),
+            };
+            Cause::of(finding, Some(self.name), Some((node, next)))
         };
-        let cause = |name, text: String| Finding {
-            name,
-            problem: problem(Severity::Critical, text.clone()),
-            kind: TroubleKind::Other,
-            brief: Some(text),
+        let outage = |text: &'static str| {
+            let finding = Finding { relation: Relation::Effect, ..Finding::new(CauseName::NotRunning, true, text) };
+            Cause { brief: None, ..shown(&finding, me) }
         };
-        let outage = |text: &str| Finding {
-            kind: TroubleKind::Effect,
-            brief: None,
-            ..cause(CauseName::NotRunning, text.to_string())
-        };
-        if let Some(only) = uninitialized {
-            return vec![Finding { brief: Some(brief_of(only)), ..cause(only.name, only.text.to_string()) }];
+        if let Some(only) = self.details().flat_map(|it| &it.findings).find(|it| it.relation == Relation::Uninitialized)
+        {
+            return vec![shown(only, me)];
         }
         let lacks_a_node = absence.concerns(self.node_names());
         let has_copy = |node: &&str| self.on(node).is_some_and(|on| on.role != Some(Role::Witness));
@@ -448,37 +443,28 @@ impl<'a> Reports<'a> {
         let running: Vec<&str> = self.running().collect();
         let mut problems = Vec::from_iter(match view.health {
             _ if running.len() > 1 => {
-                Some(cause(CauseName::RunsTwice, format!("reported as running on {}", running.join(" and "))))
+                let summary = format!("reported as running on {}", running.join(" and "));
+                Some(shown(&Finding::new(CauseName::RunsTwice, true, summary), me))
             }
             Health::Down if running.is_empty() => Some(outage("not running")),
             _ => None,
         });
         // The findings of a comparison can last for weeks, and must not hide a problem that only a standby reports.
-        let is_compared = |found: &StatusProblem| found.name == CauseName::LeftBehind;
-        let source = self.best().into_iter().chain(self.details()).find(|it| !it.problems.iter().all(is_compared));
+        let is_compared = |found: &Finding| found.cause == CauseName::LeftBehind;
+        let source = self.best().into_iter().chain(self.details()).find(|it| !it.findings.iter().all(is_compared));
         for detail in self.details() {
             let is_source = source.is_some_and(|source| source.node == detail.node);
-            let is_local = |kind| matches!(kind, TroubleKind::StopFailed | TroubleKind::FenceAgent);
-            for found in detail.problems.iter().filter(|found| is_source || is_local(found.kind) || is_compared(found))
-            {
-                let is_critical =
-                    found.is_severe && (view.health != Health::Healthy || found.kind == TroubleKind::StopFailed);
-                let level = if is_critical { Severity::Critical } else { Severity::Warning };
-                let kind = match found.kind {
-                    TroubleKind::Absence if !lacks_a_node => TroubleKind::Other,
-                    TroubleKind::ClosedPort if are_copies_cut => TroubleKind::Absence,
-                    kind => kind,
+            for found in detail.findings.iter().filter(|found| is_source || found.relation == Relation::Local) {
+                let mut cause = shown(found, &detail.node);
+                if view.health == Health::Healthy && found.relation != Relation::Local {
+                    cause.problem.level = Severity::Warning;
+                }
+                cause.relation = match found.relation {
+                    Relation::Absence if !lacks_a_node => Relation::Other,
+                    Relation::ClosedPort if are_copies_cut => Relation::Absence,
+                    relation => relation,
                 };
-                let mut problem = problem(level, format!("{} (reported by {})", found.text, detail.node));
-                // The end of a pause repairs no other fault of a service that runs.
-                let is_paused_and_well = view.paused.is_some() && view.health == Health::Healthy;
-                if is_paused_and_well && !matches!(found.name, CauseName::Paused | CauseName::Unnamed) {
-                    problem.command = Some(format!("hastmonctl explain {}", shell_quote(name)));
-                }
-                if is_compared(found) {
-                    problem.command = Some("hastmonctl check".to_owned());
-                }
-                problems.push(Finding { name: found.name, problem, kind, brief: Some(brief_of(found)) });
+                problems.push(cause);
             }
         }
         if problems.is_empty() && view.health != Health::Healthy {

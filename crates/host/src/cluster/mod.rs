@@ -12,6 +12,7 @@ mod headline;
 pub mod history;
 mod merge;
 pub mod peer;
+pub mod print;
 pub mod report;
 pub mod status;
 pub mod survey;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use hastmon_core::finding::Finding;
 use hastmon_core::health::ProbeReport;
 use hastmon_core::reason::message::{HIDDEN, Message};
 use hastmon_core::replication::{CopyState, ReplicationDetail};
 use hastmon_core::report::routes::{self, RouteState};
 use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::{StatusDetail, StatusProblem};
+use hastmon_core::wire::detail::StatusDetail;
 use hastmon_core::wire::reply::{Entry, ResourceStatus};
 use serde_json::{Value, json};
 
@@ -30,14 +31,12 @@ pub fn hide(entries: &mut [Entry<ResourceStatus>]) {
     for status in entries.iter_mut().flat_map(|entry| &mut entry.outcome) {
         (status.exec, status.lines) = (HIDDEN.into(), Vec::new());
         let Some(detail) = &mut status.detail else { continue };
-        let problems = detail.problems.iter_mut().flat_map(|it| it.brief.iter_mut().chain([&mut it.text]));
-        problems
-            .chain(detail.node_problems.iter_mut().map(|(_, text)| text))
+        detail.findings.iter_mut().for_each(Finding::hide);
+        (detail.node_problems.iter_mut().map(|(_, text)| text))
             .chain(detail.probes.iter_mut().flat_map(|(_, report)| &mut report.error))
             .chain(detail.standbys.iter_mut().flat_map(|verdict| &mut verdict.causes).map(|(_, text)| text))
             .chain(detail.routes.iter_mut().flat_map(|(_, report)| &mut report.fault).map(|(_, text)| text))
             .chain(&mut detail.script_failures)
-            .chain(&mut detail.part_problems)
             .chain(&mut detail.takeover_outlook)
             .chain(&mut detail.waiting_for)
             .for_each(Message::hide);
@@ -99,7 +98,7 @@ pub fn json_of(entry: &Entry<ResourceStatus>) -> Value {
 
 fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
     let seconds = |span: &Option<Duration>| span.as_ref().map(Duration::as_secs_f64);
-    let problems = |problem: &StatusProblem| json!({ "grave": problem.is_severe, "text": problem.text.as_str() });
+    let problems = |finding: &Finding| json!({ "grave": finding.is_severe(), "text": finding.text().as_str() });
     let differences = detail
         .differences
         .iter()
@@ -160,7 +159,7 @@ fn detail_fields(detail: &StatusDetail) -> Vec<(String, Value)> {
         ("waits_for", json!(detail.waiting_for.as_deref())),
         ("script", detail.script_failures.iter().map(Message::as_str).collect()),
         ("lateness_seconds", json!(seconds(&detail.lateness))),
-        ("troubles", detail.problems.iter().map(problems).collect()),
+        ("troubles", detail.findings.iter().map(problems).collect()),
         ("nodes", nodes.collect()),
         ("differences", differences.collect()),
         ("lost_ways", lost_paths.collect()),

@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+pub use hastmon_core::finding::Severity;
+use hastmon_core::finding::{Finding, Relation, Remedy};
 use hastmon_core::readiness::Verdict;
 use hastmon_core::restriction::{Maintenance, Restriction};
 use serde::{Deserialize, Serialize};
@@ -32,17 +34,7 @@ pub struct ClusterView {
     pub resources: Vec<ResourceView>,
 }
 
-/// How urgently an administrator is needed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    #[default]
-    Ok,
-    Warning,
-    Critical,
-}
-
-/// Something that is wrong.
+/// A finding in one line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Problem {
@@ -54,7 +46,7 @@ pub struct Problem {
     pub command: Option<String>,
 }
 
-/// A problem, with those that follow from it.
+/// A finding as it is shown, with those that follow from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cause {
@@ -62,9 +54,18 @@ pub struct Cause {
     pub name: String,
     #[serde(flatten)]
     pub problem: Problem,
+    /// What is wrong and where, in a few words.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub summary: String,
+    /// The error, or the evidence.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub detail: String,
+    /// The node on which to run the command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// The next step, if that is no command.
     pub advice: Option<String>,
-    /// The ways out, if an operator must choose. They take the place of the command and the advice.
+    /// The ways out that need a reason or a choice. They take the place of the command and the advice.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub choice: Vec<Way>,
     pub consequences: Vec<String>,
@@ -74,17 +75,38 @@ pub struct Cause {
     /// The cause is a node that is not heard, or a cut link.
     #[serde(skip)]
     pub is_absence: bool,
+    #[serde(skip)]
+    pub relation: Relation,
 }
 
 impl Cause {
-    /// The problem, followed by the name under which the manual has it.
-    pub fn title(&self) -> String {
-        if self.name.is_empty() { self.problem.to_string() } else { format!("{} [{}]", self.problem, self.name) }
+    /// Shows a finding about `resource`, or else about a node. `usual` is the host and the command for one without a remedy.
+    pub fn of(finding: &Finding, resource: Option<&str>, usual: Option<(&str, String)>) -> Self {
+        let (mut next, mut choice) = (usual, Vec::new());
+        for remedy in &finding.remedies {
+            match remedy {
+                Remedy::Run { node, command } => next = Some((node, command.clone())),
+                Remedy::Advice(text, command) => choice.push(Way { text: text.to_string(), command: command.clone() }),
+            }
+        }
+        let (host, command) = next.unzip();
+        let resources = Vec::from_iter(resource.map(str::to_owned));
+        Self {
+            name: finding.cause.to_string(),
+            problem: Problem { level: finding.severity, resources, text: finding.text().to_string(), command },
+            summary: finding.summary.to_string(),
+            detail: finding.detail.to_string(),
+            host: host.map(str::to_owned),
+            choice,
+            brief: Some(finding.headline().to_string()),
+            relation: finding.relation,
+            ..Self::default()
+        }
     }
 
-    /// The command or the advice, unless there is a choice.
-    pub fn next_step(&self) -> Option<&str> {
-        self.problem.command.as_deref().or(self.advice.as_deref()).filter(|_| self.choice.is_empty())
+    /// The problem, followed by the name under which the manual has it.
+    pub fn title(&self) -> String {
+        format!("{} [{}]", self.problem, self.name)
     }
 }
 

@@ -235,8 +235,8 @@ const fn starts(operation: &Operation) -> bool {
 
 /// The problems that keep a resource from running, as `status` shows them.
 fn why_down(detail: &StatusDetail) -> Option<String> {
-    let severe = detail.problems.iter().filter(|problem| problem.is_severe).map(|problem| &problem.text);
-    let reasons: Vec<&str> = severe.chain(&detail.waiting_for).map(|text| text.as_str()).collect();
+    let severe = detail.findings.iter().filter(|it| it.is_severe()).map(crate::finding::Finding::text);
+    let reasons: Vec<String> = severe.chain(detail.waiting_for.clone()).map(|text| text.to_string()).collect();
     (detail.runs_on.is_none() && !reasons.is_empty()).then(|| reasons.join("; "))
 }
 

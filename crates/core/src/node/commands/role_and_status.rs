@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use crate::cause::CauseName;
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
+use crate::finding::{Finding, Relation};
 use crate::io::caller::Credentials;
 use crate::io::session::RemoteReport;
 use crate::node::{Client, ConnId, Daemon, DaemonStep, STOPPING};
@@ -14,7 +15,7 @@ use crate::reason::message::Message;
 use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{ErrorCode, Role};
-use crate::wire::detail::{LostPath, StatusProblem};
+use crate::wire::detail::LostPath;
 use crate::wire::nv::List;
 use crate::wire::reply::{
     Entry, RemoteStatus, Reply, ResourceStatus, RoleReply, StatusReply, SwitchoverReply, WorkerStatus,
@@ -213,8 +214,8 @@ impl Daemon {
         if let Some(dismissal) = self.dismissal(&settings.name) {
             lines.push(("dismissed".to_string(), dismissal.to_string()));
             detail
-                .problems
-                .insert(0, StatusProblem::new(CauseName::HostRemoved, true, Message::public(dismissal.to_string())));
+                .findings
+                .insert(0, Finding::new(CauseName::HostRemoved, true, Message::public(dismissal.to_string())));
             // The cluster no longer reports to this host.
             detail.is_location_uncertain = true;
             if let Some(data) = &mut detail.replication {

@@ -8,7 +8,7 @@ use crate::config::DEFAULT_START_TIMEOUT;
 use crate::hooks::Hook;
 use crate::hooks::failures::subject_of;
 use crate::node::Daemon;
-use crate::report::parts::part_problems;
+use crate::report::parts;
 use crate::report::status::detail;
 use crate::resource::Supervisor;
 use crate::role::RoleMachine;
@@ -60,8 +60,10 @@ fn faults(now: Instant, of: &Supervisor, detail: &StatusDetail) -> Vec<Fault> {
     }
     faults
         .extend(of.health().failed_probes().map(|probe| Fault::new(FaultKind::Probe, probe.subject(), probe.report())));
-    for problem in part_problems(now, of) {
-        faults.push(Fault { kind: FaultKind::Part, subject: problem.subject(), text: problem.text().to_string() });
+    let own = parts::own(now, of).into_iter().map(|it| (it.detail, it.subject));
+    for (text, subject) in own.chain(parts::of_peers(of).into_iter().map(|it| (it.text(), it.subject))) {
+        let subject = (!subject.is_empty()).then_some(subject);
+        faults.push(Fault { kind: FaultKind::Part, subject, text: text.to_string() });
     }
     for (_, route) in detail.routes.iter().filter(|(node, route)| node == me && route.is_primary) {
         faults.extend(route.why_not_arrived(me).map(|why| Fault::new(FaultKind::Part, route.name.clone(), &why)));

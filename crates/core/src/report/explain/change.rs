@@ -97,7 +97,7 @@ impl Explainer<'_> {
             change.push(format!("{off} {how}: {me} runs the resource without the vote of {off} until {off} is back."));
         } else if self.supervisor.needs_no_peer() {
             change.push(format!("{me} keeps running the resource without the other host."));
-            change.extend(self.supervisor.reboot_advice(self.now).map(|advice| advice + "."));
+            change.extend(self.supervisor.reboot_warning(self.now).map(|warning| format!("{}.", warning.text())));
         } else if let Some(away) = self.assumed_voter().filter(|_| self.state() == Some(State::Run)) {
             change.push(format!(
                 "{away} is silent. Its vote is kept for {me} until {me} is fenced, so {me} keeps running the resource, even if the fence script cannot turn {away} off."

@@ -164,7 +164,7 @@ fn secondary_shows_that_it_cannot_take_over() {
 
 #[test]
 fn unreachable_node_is_named_with_the_remaining_redundancy() {
-    let message = |bench: &DaemonBench| bench.detail().problems.pop().unwrap();
+    let message = |bench: &DaemonBench| bench.detail().findings.pop().unwrap();
     let bench = bench_in(Role::Primary, "c");
     let found = message(&bench);
     assert_eq!((found.is_severe, &*found.text), (false, "2 of 3 votes, without c: no other node may fail now"));
@@ -241,7 +241,7 @@ fn pause_is_the_first_line_and_the_first_problem() {
     assert_eq!(line(&bench, "lease"), "held here, 2 of 3 votes are kept");
     let detail = bench.detail();
     let problems: Vec<(bool, &str)> =
-        detail.problems.iter().map(|trouble| (trouble.is_severe, &*trouble.text)).collect();
+        detail.findings.iter().map(|trouble| (trouble.is_severe, &*trouble.text)).collect();
     assert_eq!(problems[0], (true, "paused by root on a for another 90 s, so nobody starts it"));
     assert!(problems[1].0, "{problems:?}");
     assert_eq!(
@@ -270,14 +270,14 @@ fn failed_starts_on_each_node_are_listed_first() {
     let takeover = Some(crate::reason::Reason::new(NoFailover::StartsFailed, "start: process /bin/webd: no such file"));
     bench.on("b", |b| b.reply.readiness.takeover.clone_from(&takeover));
     let resource = &bench.daemon.resources()[0];
-    let troubles = detail(bench.now, resource, None).problems;
+    let troubles = detail(bench.now, resource, None).findings;
     let first: Vec<&str> = troubles.iter().take(2).map(|trouble| &*trouble.text).collect();
     let expected = [
         "on a: start: process /bin/webd: /bin/webd has ended; its last words: no such option",
         "on b: start: process /bin/webd: no such file",
     ];
     assert_eq!(first, expected);
-    assert_eq!([troubles[0].kind, troubles[1].kind], [TroubleKind::Other, TroubleKind::Effect], "one problem");
+    assert_eq!([troubles[0].kind, troubles[1].kind], [Relation::Other, Relation::Effect], "one problem");
     let explained = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None, false);
     let expected = expected.map(|text| format!("It cannot be started {text}."));
     assert!(explained.why.starts_with(&expected), "{:?}", explained.why);
@@ -291,7 +291,7 @@ fn part_problem_of_a_running_resource_is_severe_on_all_nodes() {
         let detail = bench.detail();
         (
             detail.part_problems,
-            detail.problems.into_iter().find(|trouble| trouble.is_severe).map(|trouble| trouble.text),
+            detail.findings.into_iter().find(|trouble| trouble.is_severe).map(|trouble| trouble.text),
         )
     };
     let mut bench = DaemonBench::made_of("address 192.0.2.7/24").in_role(Role::Primary);
@@ -316,7 +316,7 @@ fn standby_that_cannot_take_over_is_a_problem_with_all_nodes_up() {
     let mut bench = bench_in(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
     bench.peer("c", Role::Witness, 100, State::Run);
-    let troubles = |bench: &DaemonBench| bench.detail().problems;
+    let troubles = |bench: &DaemonBench| bench.detail().findings;
     assert_eq!(troubles(&bench), []);
     bench.give(crate::node::Input::StateDirWritable(Err("no room".to_string())));
     let troubles: Vec<String> = troubles(&bench).into_iter().map(|trouble| trouble.text.to_string()).collect();
@@ -334,7 +334,7 @@ fn paused_secondary_shows_that_it_does_not_take_over() {
 #[test]
 fn lost_quorum_is_one_problem() {
     for role in [Role::Primary, Role::Secondary] {
-        let problems = bench_in(role, "b c").detail().problems;
+        let problems = bench_in(role, "b c").detail().findings;
         let [only] = &problems[..] else { panic!("{problems:?}") };
         assert!(only.is_severe && only.text.contains("no quorum"), "{only:?}");
     }
@@ -369,7 +369,7 @@ fn failed_part_is_named_while_it_is_started_again_and_when_that_fails() {
     bench.wait(Duration::from_secs(2));
     let headline = |bench: &DaemonBench| {
         let detail = bench.detail();
-        detail.is_retrying.then(|| detail.problems[0].brief.clone().unwrap().to_string())
+        detail.is_retrying.then(|| detail.findings[0].brief.clone().unwrap().to_string())
     };
     assert_eq!(headline(&bench), None);
 
@@ -397,6 +397,6 @@ fn failed_start_of_a_stack_has_the_name_of_the_section_on_stacks() {
         bench.answers(Hook::Start, Exit::Code(1), &[&format!("{part}: No such image")]);
         bench.set_role(Role::Primary);
         bench.wait(Duration::from_secs(10));
-        assert_eq!(bench.detail().problems[0].name, name, "{:?}", bench.detail().problems);
+        assert_eq!(bench.detail().findings[0].name, name, "{:?}", bench.detail().findings);
     }
 }

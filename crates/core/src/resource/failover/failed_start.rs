@@ -172,7 +172,7 @@ mod tests {
         [A, B, C].map(|at| {
             let detail = net.detail(at, RESOURCE);
             let verdict = detail.standbys.iter().find(|verdict| verdict.node == "b").unwrap();
-            (verdict.causes.is_empty(), detail.problems.is_empty())
+            (verdict.causes.is_empty(), detail.findings.is_empty())
         })
     }
 

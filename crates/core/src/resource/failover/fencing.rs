@@ -211,14 +211,6 @@ impl Supervisor {
         self.on_freed(cx, FreedBy::Fencing(node), false);
     }
 
-    /// Records the latest test of a node's fence agent. Returns whether the test before it had failed.
-    pub(crate) fn set_agent_fault(&mut self, node: &str, fault: Option<String>) -> bool {
-        let faults = &mut self.inbound.fence.agent_faults;
-        let had_failed = faults.remove(node).is_some();
-        faults.extend(fault.map(|why| (node.to_string(), why)));
-        had_failed
-    }
-
     /// Handles the check before fencing. The script runs now, unless `cut_off` says why this host itself is cut off.
     pub(crate) fn on_fence_precheck(&mut self, cx: &mut Context<'_>, node: String, cut_off: Option<String>) {
         let fence = &mut self.inbound.fence;

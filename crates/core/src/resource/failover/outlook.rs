@@ -143,7 +143,7 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
             ),
         optional: supervisor.role_machine().and_then(RoleMachine::optional_problem),
         has_slow_disk: supervisor.inbound().has_slow_disk(),
-        next_start: supervisor.inbound().next_start.clone(),
+        findings: supervisor.inbound().findings_of(&crate::finding::Source::NextStart).to_vec(),
         images: supervisor.inbound().images.clone(),
         last_start: supervisor.carryover.last_images.start.clone(),
         is_unstopped: supervisor.owes_stop(),

@@ -4,13 +4,16 @@
 use alloc::format;
 use alloc::string::String;
 
+use crate::cause::CauseName;
 use crate::config::{PairMode, Resource};
 use crate::event::{GiveUpReason, RoleReason};
+use crate::finding::{Finding, Relation};
 use crate::lease::pair_peer::MayBeAlone;
 use crate::lease::timing::silence_limit;
 use crate::lease::two_node::{PEER_RETRY_TIME, is_pair};
 use crate::lease::{VoteKind, VoteRequest, Voters};
 use crate::reason::NoContact;
+use crate::reason::message::public;
 use crate::resource::{Context, Supervisor};
 use crate::role::{Quorum, RoleMachine};
 use crate::time::Instant;
@@ -28,11 +31,6 @@ pub(in crate::resource) struct PeerWatch {
     /// its input, and lets the requirements be tested.
     suspicion: Option<(Instant, Instant)>,
     pub(in crate::resource) next_check: Option<Instant>,
-}
-
-/// The command in the alerts of two hosts. Scripts may look for either form.
-fn takeover_command(name: &str) -> String {
-    format!("hastmonctl takeover {name} (or hastmonctl role --force primary {name})")
 }
 
 impl Supervisor {
@@ -306,19 +304,17 @@ impl Supervisor {
             format!("Make sure that {peer} is off")
         };
         Some(format!(
-            "{peer} is silent and may be serving.{loss}{files} {ensure}, then run on {me}: {}",
-            takeover_command(name)
+            "{peer} is silent and may be serving.{loss}{files} {ensure}, then run on {me}: hastmonctl takeover {name}"
         ))
     }
 
     /// The command with which a primary that has lost its peer also outlasts its own reboot.
-    pub(crate) fn reboot_advice(&self, now: Instant) -> Option<String> {
+    pub(crate) fn reboot_warning(&self, now: Instant) -> Option<Finding> {
         let peer = self.silent_peer(now).filter(|_| self.inbound.has_casting_vote())?;
         let (me, name) = (self.inbound.me(), &self.settings.name);
-        Some(format!(
-            "{me} serves alone, but would wait for {peer} after a reboot. If {peer} is off, run on {me}: {}",
-            takeover_command(name)
-        ))
+        let summary = public!("{me} serves alone, but would wait for {peer} after a reboot");
+        let finding = Finding::new(CauseName::NodeUnreachable, false, summary).related(Relation::Absence, true);
+        Some(finding.advise(public!("If {peer} is off, run on {me}:"), Some(format!("hastmonctl takeover {name}"))))
     }
 }
 

@@ -51,7 +51,7 @@ fn takeovers(net: &Net) -> usize {
 }
 
 fn problems(net: &Net, at: usize) -> String {
-    format!("{:?}", net.detail(at, RESOURCE).problems)
+    format!("{:?}", net.detail(at, RESOURCE).findings)
 }
 
 #[test]
@@ -339,8 +339,8 @@ fn failback_takes_the_resource_back_once_the_requirement_is_met_again() {
 fn check_that_keeps_the_resource_down_is_named_as_the_cause() {
     let mut net = starting(CHECK);
     fail(&mut net, &[A, B], URL);
-    let is_named = |net: &Net| net.detail(A, RESOURCE).problems.iter().any(|it| it.name == CauseName::CheckFails);
+    let is_named = |net: &Net| net.detail(A, RESOURCE).findings.iter().any(|it| it.name == CauseName::CheckFails);
     net.until(s(18), |net| net.calls(A, Hook::Start) == 1);
     net.wait(s(3));
-    assert!(is_named(&net), "{:?}", net.detail(A, RESOURCE).problems);
+    assert!(is_named(&net), "{:?}", net.detail(A, RESOURCE).findings);
 }

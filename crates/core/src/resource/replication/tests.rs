@@ -186,7 +186,7 @@ fn failed_checks_of_the_primary_and_a_failing_next_start_are_reported_everywhere
     cluster.net.give(C, crate::node::Input::NextStartChecked(Some("line 3".into())));
     cluster.run(30_000);
     for detail in [A, B, C].map(|at| cluster.net.detail(at, RESOURCE)) {
-        let problems: Vec<_> = detail.problems.iter().map(|it| (it.is_severe, it.text.as_str())).collect();
+        let problems: Vec<_> = detail.findings.iter().map(|it| (it.is_severe, it.text.as_str())).collect();
         let next_start = "hastmon on c would not start again: line 3; run hastmonctl check there";
         assert_eq!(problems, [(true, "clients of the server on a fail: no such locale"), (false, next_start)]);
         assert_eq!(detail.runs_on.as_deref(), Some("a"));
@@ -224,7 +224,7 @@ fn ports_that_are_closed_on_both_nodes_are_no_fault() {
     cluster.stores[A].audit.unreached = [("b".into(), "b:1".into())].into();
     cluster.stores[B].audit.unreached = [("a".into(), "a:1".into())].into();
     cluster.run(10_000);
-    assert_eq!(cluster.net.detail(C, RESOURCE).problems, []);
+    assert_eq!(cluster.net.detail(C, RESOURCE).findings, []);
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn all_nodes_give_the_same_verdict_until_its_cause_ends() {
         inject(&mut cluster.stores);
         cluster.run(10_000);
         for detail in details(&cluster) {
-            let headline = &detail.problems[0].text;
+            let headline = &detail.findings[0].text;
             assert!(headline.public_form().contains(cause), "{headline}");
             assert!(detail.standbys[0].describe().starts_with(headline.as_str()));
             assert_eq!(detail.standbys, cluster.net.detail(A, RESOURCE).standbys);
@@ -257,7 +257,7 @@ fn all_nodes_give_the_same_verdict_until_its_cause_ends() {
         cluster.stores.iter_mut().for_each(|store| (store.audit, store.is_cut_off) = Default::default());
         cluster.run(15_000);
         for detail in details(&cluster) {
-            assert_eq!((detail.standbys[0].describe(), detail.problems), ("b is ready".into(), Vec::new()));
+            assert_eq!((detail.standbys[0].describe(), detail.findings), ("b is ready".into(), Vec::new()));
         }
     }
     // A warning does not keep the standby from taking over.
@@ -276,7 +276,7 @@ fn first_start_uses_the_node_with_data_and_records_the_set() {
     let mut cluster = Cluster::starting("witness", DATABASE, B);
     assert!(cluster.run(15_000), "{:?}", cluster.net.events(B));
     assert_eq!((cluster.primary(), cluster.members()), (Some(B), ["a", "b"].into()));
-    assert_eq!([A, B, C].map(|at| cluster.net.detail(at, RESOURCE).problems), [[], [], []]);
+    assert_eq!([A, B, C].map(|at| cluster.net.detail(at, RESOURCE).findings), [[], [], []]);
     let mut records = cluster.net.nodes[C].log.iter().rev();
     let record =
         records.find_map(|action| if let Action::RecordVote { record, .. } = action { Some(record) } else { None });

@@ -5,8 +5,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
+use hastmon_core::cause::CauseName;
+use hastmon_core::finding::{Finding, Source};
 use hastmon_core::node::{Daemon, Input};
+use hastmon_core::reason::message::Message;
 use hastmon_core::report::serving::is_primary;
 use hastmon_core::types::Role;
 use hastmon_host::net::resolver::Resolver;
@@ -17,10 +21,22 @@ use hastmon_host::script::printable;
 use hastmon_left_behind::{Entry, Order, Scope, Signs, is_compared};
 use tokio::sync::mpsc;
 
-use super::schedule::Schedule;
 use super::{Search, new_order};
 use crate::daemon::LoopEvent;
+use crate::daemon::checks::schedule::{Pace, Schedule};
 
+const PACE: Pace = Pace {
+    // The service opens its files and sockets meanwhile.
+    settle: Duration::from_secs(15),
+    first_pause: Duration::from_secs(30),
+    needs_confirmation: true,
+    interval: Duration::from_secs(3600),
+    // A repair on a standby leaves no sign.
+    open_interval: Duration::from_secs(600),
+    average_pause: Duration::from_secs(300),
+};
+/// Leaves room on a screen for other problems. `check` lists more.
+const MAX_FINDINGS: usize = 5;
 /// With more resources, their accounts and jobs are not compared, nor the owners in the usual places.
 const MAX_WHOLE_COMPARISONS: usize = 20;
 
@@ -57,12 +73,12 @@ impl Comparisons {
         let (mut old, mut running) = (std::mem::take(&mut *schedules), Vec::new());
         for of in daemon.resources().iter().filter(|of| of.role() == Role::Primary && is_compared(of.settings())) {
             let (name, runs) = (&of.settings().name, is_primary(now, of));
-            if let Some(schedule) = old.remove(name).or_else(|| runs.then(|| Schedule::new(now))) {
+            if let Some(schedule) = old.remove(name).or_else(|| runs.then(|| Schedule::new(now, PACE))) {
                 running.extend(runs.then(|| (schedule.due(), of.settings())));
                 schedules.insert(name.clone(), schedule);
             }
         }
-        let ended = old.into_keys().map(|resource| Input::HostsCompared { resource, differences: Vec::new() });
+        let ended = old.into_keys().map(|resource| Input::Checked(Source::Hosts(resource), Vec::new()));
         let mut inputs: Vec<Input> = ended.collect();
         if schedules.is_empty() && inputs.is_empty() {
             return;
@@ -107,16 +123,17 @@ impl Comparisons {
         });
         let mut schedules = self.schedules.borrow_mut();
         let schedule = schedules.get_mut(name)?;
-        let before: Vec<String> = schedule.reported().iter().map(|entry| entry.subject.clone()).collect();
-        schedule.on_compared(clock::now(), found, is_complete);
-        let mut differences = Vec::new();
-        for Entry { subject, text, .. } in schedule.reported() {
-            if !before.contains(subject) {
-                log::warn!(target: name, "{}", printable::line(text));
-            }
-            differences.push((printable::line(subject), printable::line(text)));
+        let found = found.iter().filter(|entry| entry.is_used).map(finding).collect();
+        for new in schedule.on_checked(clock::now(), Duration::ZERO, found, is_complete) {
+            log::warn!(target: name, "{}", new.detail);
         }
-        Some(Input::HostsCompared { resource: name.clone(), differences })
+        let mut findings = schedule.reported().to_vec();
+        if let more @ 1.. = findings.len().saturating_sub(MAX_FINDINGS) {
+            findings.truncate(MAX_FINDINGS);
+            let summary = Message::public(format!("{more} more would stay behind in a move"));
+            findings.push(Finding::new(CauseName::LeftBehind, false, summary));
+        }
+        Some(Input::Checked(Source::Hosts(name.clone()), findings))
     }
 
     /// The entries of one comparison, and whether it has reached all standbys.
@@ -135,4 +152,12 @@ impl Comparisons {
         let stores = survey.data.into_iter().map(|(subject, text)| Entry::of_store(subject, text));
         Ok((stores.chain(comparison.entries).collect(), comparison.gaps.is_empty()))
     }
+}
+
+fn finding(entry: &Entry) -> Finding {
+    let subject = printable::line(&entry.subject);
+    // The text may name accounts, and the files of users.
+    let detail = Message::new(printable::line(&entry.text), subject.as_str());
+    let finding = Finding::new(CauseName::LeftBehind, false, "a move may fail or lose data").because(detail);
+    Finding { gist: Message::public(&subject), subject, ..finding }
 }

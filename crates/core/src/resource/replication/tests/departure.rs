@@ -214,6 +214,6 @@ fn writes_that_never_arrive_are_reported_until_their_node_returns() {
         [B, C].into_iter().for_each(|at| cluster.assert_shows(at, &loss));
         cluster.power_on(A);
         cluster.run(15_000);
-        assert_eq!(cluster.net.detail(C, RESOURCE).problems, []);
+        assert_eq!(cluster.net.detail(C, RESOURCE).findings, []);
     }
 }

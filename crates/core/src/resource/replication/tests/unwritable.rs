@@ -47,7 +47,7 @@ impl Cluster {
     }
 
     fn critical(&self, at: usize) -> Vec<(CauseName, String)> {
-        let severe = self.net.detail(at, RESOURCE).problems.into_iter().filter(|problem| problem.is_severe);
+        let severe = self.net.detail(at, RESOURCE).findings.into_iter().filter(|problem| problem.is_severe);
         severe.map(|problem| (problem.name, problem.text.to_string())).collect()
     }
 

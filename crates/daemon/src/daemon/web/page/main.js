@@ -89,16 +89,16 @@ function headline() {
   return `All is well: ${names.length > 3 ? `${names.length} resources` : someOf(names)} ${names.length > 1 ? "are" : "is"} running`;
 }
 
-function problem({ name, level, resources, text, command: line, advice, choice = [], consequences }, at, all) {
-  const isNew = all.findIndex((other) => other.command === line) === at;
+function problem({ name, level, resources, summary, detail, host, command: line, advice, choice = [], consequences }) {
   const names = resources.length > 0 && html("strong", "", `${someOf(resources)}: `);
   const more = consequences.length - MAX_CONSEQUENCES;
-  const shown = [...consequences.slice(0, MAX_CONSEQUENCES), ...(more > 0 ? [`and ${more} more`] : [])];
+  const shown = [detail, ...consequences.slice(0, MAX_CONSEQUENCES), more > 0 && `and ${more} more`].filter(Boolean);
   const below = shown.map((consequence) => html("div", "muted consequence", consequence));
-  const heading = name && html("span", { class: "muted", title: "The heading in troubleshooting.md" }, ` [${name}]`);
-  const ways = choice.map((way) => html("div", "consequence way", `${way.text} `, way.command && command(way.command)));
-  if (ways.length) return html("li", "", fact(level, names, text, heading), ways, below);
-  return html("li", "", fact(level, names, text, heading, advice && `. Next: ${advice}`), line && isNew && command(line), below);
+  const heading = html("span", { class: "muted", title: "The heading in troubleshooting.md" }, ` [${name}]`);
+  const steps = choice.length ? choice : [advice && { text: advice }, line && { text: `on ${host}:`, command: line }].filter(Boolean);
+  const label = (at) => (at > 0 ? "" : choice.length || advice ? "Next: " : "Next, ");
+  const ways = steps.map((way, at) => html("div", "consequence way", `${label(at)}${way.text} `, way.command && command(way.command)));
+  return html("li", "", fact(level, names, summary, heading), below, ways);
 }
 
 function render() {

@@ -1,0 +1,68 @@
+//! The findings of the servers' checks, and of those that the daemon repeats by itself.
+
+use alloc::vec::Vec;
+
+use super::brief;
+use crate::cause::CauseName;
+use crate::finding::{Finding, Relation, Source};
+use crate::reason::message::{Message, public};
+use crate::reason::sanitize::sanitize;
+use crate::replication::{Check, CopyState, FailedCheck, describe_finding};
+use crate::resource::Supervisor;
+use crate::types::Role;
+use crate::wire::detail::StatusDetail;
+
+/// The findings of the periodic checks that no peer learns of.
+pub(super) fn local(supervisor: &Supervisor) -> Vec<Finding> {
+    let mut all = Vec::new();
+    for (source, findings) in &supervisor.inbound().findings {
+        let is_current = match source {
+            Source::NextStart => false,
+            Source::FenceAgent(node) => supervisor.settings().fence_agent(node).is_some(),
+            Source::Hosts(_) => supervisor.role() == Role::Primary,
+        };
+        if is_current {
+            all.extend(findings.iter().map(|finding| Finding { relation: Relation::Local, ..finding.clone() }));
+        }
+    }
+    all
+}
+
+/// The first finding that clients notice, and the number of the others.
+pub(super) fn of_clients(node: &str, is_primary: bool, findings: &[FailedCheck]) -> Option<Message> {
+    let mut all = findings.iter().filter(|finding| finding.check.affects_clients());
+    let first = describe_finding(node, is_primary, all.next()?);
+    Some(match all.count() {
+        0 => first,
+        more => first + public!(" (and {more} more)"),
+    })
+}
+
+/// The brief form of [`of_clients`].
+pub(super) fn brief_of_clients(node: &str, findings: &[FailedCheck]) -> Option<Message> {
+    findings.iter().find(|it| it.check.affects_clients()).map(|it| brief::finding(node, it.check))
+}
+
+/// The findings of all copies, except those that the verdict on a standby has.
+pub(super) fn of_servers(detail: &StatusDetail) -> Vec<Finding> {
+    let mut problems = Vec::new();
+    for copy in detail.replication.iter().flat_map(|data| &data.copies) {
+        let is_primary = copy.state == Some(CopyState::Writable);
+        let has_verdict = detail.standbys.iter().any(|verdict| verdict.node == copy.node);
+        if !has_verdict {
+            // A missing library breaks only the queries that use its extension.
+            let is_severe =
+                is_primary && copy.findings.iter().any(|it| it.check.affects_clients() && it.check != Check::Library);
+            let summary = brief_of_clients(&copy.node, &copy.findings);
+            for (summary, text) in summary.into_iter().zip(of_clients(&copy.node, is_primary, &copy.findings)) {
+                problems.push(Finding::new(CauseName::ServerCheckFails, is_severe, summary).because(text));
+            }
+        }
+        for check in [Check::Start, Check::Archive, Check::Unknown] {
+            let first = copy.findings.iter().find(|it| it.check == check && !(has_verdict && check == Check::Unknown));
+            let finding = Finding::new(CauseName::ServerCheckFails, false, brief::finding(&copy.node, check));
+            problems.extend(first.map(|it| finding.explained(sanitize(&it.text))));
+        }
+    }
+    problems
+}
