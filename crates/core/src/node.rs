@@ -203,7 +203,7 @@ impl Daemon {
             }
             Input::StateDirWritable(writable) => self.on_state_dir_writable(step, writable),
             Input::StateDirSlow(is_slow) => self.for_each_resource(step, |resource, _| resource.set_slow_disk(is_slow)),
-            Input::Checked(source, findings) => self.on_checked(step, &source, &findings),
+            Input::Checked(source, findings) => self.on_findings(step, &source, &findings),
             Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(step, armed),
             Input::ImagesChecked { resource, images } => {
                 self.with_named(step, &resource, |of, cx| of.set_images(cx, &images))

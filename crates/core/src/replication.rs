@@ -197,6 +197,8 @@ pub struct CopyDetail {
     pub disk: Option<DiskFault>,
     /// See [`Report::size`].
     pub size: Option<u64>,
+    /// See [`Report::progress`].
+    pub progress: Option<hastmon_replica::Progress>,
     /// The checks that the server has failed, or that cannot be made.
     pub findings: Vec<FailedCheck>,
     /// Some checks have no result yet.

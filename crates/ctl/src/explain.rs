@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
-use hastmon_core::report::explain::PROBLEMS;
+use hastmon_core::report::PROBLEMS;
 use hastmon_core::wire::reply::{Entry, Reply, ResourceStatus, StatusReply};
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use hastmon_host::cluster::view::{Cause, ClusterView};

@@ -18,6 +18,7 @@ use hastmon_host::config_file::ConfigSource;
 use hastmon_host::os::sysexits;
 use hastmon_host::script::printable;
 use hastmon_parts::detached::DetachMark;
+use hastmon_parts::postgresql::{self as server, Postgresql, Prepared};
 
 use self::database::Database;
 use self::journal::Record;
@@ -25,6 +26,8 @@ use self::standbys::Standbys;
 use crate::cli::{CtlArgs, PostgresqlArgs, PostgresqlTask};
 use crate::client::ControlError::{self, Refused};
 use crate::client::{confirm, control_in_use, done, print};
+use crate::waiting::progress::{Amount, Work};
+use crate::waiting::{Look, Wait};
 
 pub(super) fn postgresql(args: &CtlArgs, wanted: &PostgresqlArgs) -> Result<u8, ControlError> {
     let task = match (wanted.task, &wanted.words[..]) {
@@ -143,6 +146,16 @@ fn resume(db: &Database, record: &Record, wanted: &PostgresqlArgs) -> Result<Out
     Ok(outcome)
 }
 
+/// Prepares a task, and shows the progress of a restore.
+fn prepare(name: &str, server: &Postgresql, task: &server::Task) -> Result<Prepared, String> {
+    if !matches!(task, server::Task::Restore(_)) {
+        return server.prepare(task);
+    }
+    let (step, meter) = (format!("{name}: restoring the backup"), server.restore_meter()?);
+    let _wait = Wait::asking(move || Look::Work(Work { step: step.clone(), amount: Amount::Done(meter()) }));
+    server.prepare(task)
+}
+
 /// Waits for the database after an undo, and describes its state.
 fn await_undone(db: &Database, task: Maintenance) -> Result<String, ControlError> {
     await_service(db, None)?;
@@ -240,7 +253,7 @@ fn begin(args: &CtlArgs, db: &Database, task: Maintenance, wanted: &PostgresqlAr
     let (words, files) = (wanted.words.clone(), files.text().to_owned());
     let mut record = Record { task, stage: Stage::Stopping, words, files, is_other_database: false };
     let (server, work) = db.task_of(&record, wanted)?;
-    let prepared = server.prepare(&work).map_err(unchanged)?;
+    let prepared = prepare(name, &server, &work).map_err(unchanged)?;
     record.is_other_database = prepared.is_other_database;
     let others = match task {
         Maintenance::Detach if DetachMark::new(name, &detail.node).is_set() => " The other parts keep running.",

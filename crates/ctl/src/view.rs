@@ -269,7 +269,7 @@ pub(crate) mod tests {
             problems.iter().map(|(is_severe, text)| Finding::new(Default::default(), *is_severe, (*text).to_string()));
         let detail = StatusDetail {
             runs_on: runs_on.map(ToString::to_string),
-            problems: problems.collect(),
+            findings: problems.collect(),
             ..StatusDetail::default()
         };
         let status = ResourceStatus {

@@ -25,6 +25,7 @@ mod files;
 mod gate;
 pub mod mutations;
 mod position;
+mod progress;
 mod warning;
 mod writes;
 
@@ -39,6 +40,7 @@ pub use disk::{DiskFault, human_bytes};
 pub use files::{Discard, FilesEvidence, FilesReport};
 pub use gate::{Act, Approval, Coverage, Evidence, Facts, Ground, Initialization, Refusal, authorize};
 pub use position::Position;
+pub use progress::{Progress, Unit};
 use serde::{Deserialize, Serialize};
 pub use warning::{Warning, WarningKind, summary};
 pub use writes::ClientWrites;
@@ -290,6 +292,9 @@ pub struct Report {
     /// database that hastmon has not run yet: the bytes in its directory.
     #[serde(default, skip_serializing_if = "is_default")]
     pub size: Option<u64>,
+    /// While the copy is filled from another: how far that has come.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub progress: Option<Progress>,
     /// For a store in memory, which is a new copy after each restart: the writable copies on this node whose files this
     /// one continues, oldest first. It is not sent to other nodes.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -316,5 +316,5 @@ fn survives_restarts(seed: u64) -> bool {
 #[test]
 fn restarting_all_daemons_causes_no_interruption() {
     let broken: Vec<u64> = (0..300).filter(|seed| !survives_restarts(*seed)).collect();
-    assert_eq!(broken, []);
+    assert!(broken.is_empty(), "{broken:?}");
 }

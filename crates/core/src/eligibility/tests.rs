@@ -124,7 +124,7 @@ fn a_failback_waits_for_the_first_check_of_the_parts() {
 
 #[test]
 fn a_failing_primary_hands_over_to_a_standby_whose_state_is_unknown_and_both_warn() {
-    let warns = |bench: &DaemonBench| bench.detail().findings.iter().any(|of| of.text.contains("state unknown on"));
+    let warns = |bench: &DaemonBench| bench.detail().findings.iter().any(|of| of.text().contains("state unknown on"));
     let mut standby = DaemonBench::with_lease("", "").in_role(Role::Secondary);
     let b = standby.peer("b", Role::Primary, 100, State::Run);
     standby.beat(b, 2, State::Run, Some(DaemonBench::vote_request_from("b", VoteKind::Vote, 1)));

@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::finding::{Finding, Source};
 
 impl Daemon {
-    pub(super) fn on_checked(&mut self, step: &mut DaemonStep<'_>, source: &Source, findings: &[Finding]) {
+    pub(super) fn on_findings(&mut self, step: &mut DaemonStep<'_>, source: &Source, findings: &[Finding]) {
         let (mut outdated, mut had_findings) = (Vec::<String>::new(), false);
         for of in self.resources() {
             let is_concerned = match source {

@@ -38,6 +38,7 @@ pub(super) fn beside(database: &CopyDetail, status: Option<&ReplicaStatus>, set:
         needs_operator: files.needs_operator,
         kept: report.kept.clone(),
         disk: report.disk,
+        progress: report.progress,
         ..unheard
     }
 }

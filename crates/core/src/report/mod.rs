@@ -7,6 +7,7 @@ mod brief;
 mod checks;
 mod dispute;
 pub(crate) mod explain;
+pub use explain::PROBLEMS;
 mod failing;
 pub(crate) mod files;
 pub mod forecast;

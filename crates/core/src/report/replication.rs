@@ -125,6 +125,7 @@ pub fn collect(now: Instant, supervisor: &Supervisor) -> Option<ReplicationDetai
             kept: report.map(|report| report.kept.clone()).unwrap_or_default(),
             disk: report.and_then(|report| report.disk),
             size: report.and_then(|report| report.size),
+            progress: report.and_then(|report| report.progress),
             findings: report.map(findings).unwrap_or_default(),
             is_held: report.is_some_and(|report| report.is_held),
             is_pending: report.is_some_and(|report| report.audit.is_pending),

@@ -13,7 +13,6 @@ use super::facts::Facts;
 use super::routes::Routes;
 use crate::io::clients::ClientOrder;
 use crate::io::ids::WorkerId;
-use crate::reason::message::{Message, public};
 use crate::time::{Duration, Instant};
 
 /// The time to log in to the proxies and record the client hold, before any client is held.

@@ -383,7 +383,7 @@ fn primary_configured_as_witness_asks_to_be_moved_also_after_a_restart() {
     restarted.load_vote("a", 1, s(4), false);
     for mut bench in [reloaded, restarted] {
         let troubles = bench.detail().findings;
-        assert!(troubles.iter().any(|trouble| trouble.text.contains("keeps it until it is moved")), "{troubles:?}");
+        assert!(troubles.iter().any(|trouble| trouble.text().contains("keeps it until it is moved")), "{troubles:?}");
         bench.control(&crate::wire::request::Request::Switchover { resource: RESOURCE.to_string(), to: None });
         bench.worker_ends();
         bench.peer("b", Role::Primary, 100, State::Run);

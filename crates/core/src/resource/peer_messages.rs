@@ -1,7 +1,6 @@
 //! Handles the peers' messages about one resource, and this node's vote (protocol 1).
 
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use super::failover::detect::FreedBy;
 use super::failover::outlook;

@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use hastmon_replica::Progress;
 use hastmon_replica::{Ancestry, Branch, ClientWrites, Coverage, DiskFault, FilesReport, Kept, MAX_BRANCHES, Origin};
 
 use super::audit::{audit, findings, with_audit, with_findings};
@@ -107,6 +108,7 @@ fn with_report(list: List, report: &Report) -> List {
         .with_some(report.disk, |list, fault| list.with_str("copy_disk", fault.as_str()))
         .with_some(report.backlog, |list, bytes| list.with_u64("copy_backlog", bytes))
         .with_some(report.size, |list, bytes| list.with_u64("copy_size", bytes))
+        .with_some(report.progress, |list, progress| list.with_u64s("copy_progress", &progress.to_numbers()))
         .with_some(report.client_writes, |list, writes| list.with_u64s("copy_writes", &writes.to_numbers()))
         .with_some(report.doubt.as_ref(), |list, why| list.with_str("copy_doubt", &sanitize(why)))
         .with_some(report.eviction_limits, |list, (expiring, any)| list.with_u64s("copy_evicts", &[expiring, any]))
@@ -146,6 +148,7 @@ fn report(list: &List) -> Option<Report> {
         disk: list.str("copy_disk").and_then(DiskFault::from_name),
         backlog: list.u64("copy_backlog"),
         size: list.u64("copy_size"),
+        progress: list.u64s("copy_progress").and_then(Progress::from_numbers),
         client_writes: list.u64s("copy_writes").and_then(ClientWrites::from_numbers),
         doubt: list.str("copy_doubt").map(sanitize),
         eviction_limits: pair(list, "copy_evicts"),
@@ -314,6 +317,7 @@ fn with_copies(list: List, prefix: &str, i: usize, copies: &[CopyDetail]) -> Lis
             .with_some(copy.state, |list, state| list.with_str(&name("state"), state.as_str()))
             .with_some(copy.disk, |list, fault| list.with_str(&name("disk"), fault.as_str()))
             .with_some(copy.size, |list, bytes| list.with_u64(&name("size"), bytes))
+            .with_some(copy.progress, |list, progress| list.with_u64s(&name("progress"), &progress.to_numbers()))
             .with_some(copy.lag, |list, lag| list.with_u64(&name("lag"), lag))
             .with_some(copy.lag_transactions, |list, count| list.with_u64(&name("lag_transactions"), count))
             .with_flag(&name("files"), copy.has_files)
@@ -338,6 +342,7 @@ pub(super) fn detail(fields: Fields<'_>, i: usize) -> Option<ReplicationDetail> 
             kept: kept(fields, &name("kept")),
             disk: fields.str(&name("disk")).and_then(DiskFault::from_name),
             size: fields.u64(&name("size")),
+            progress: fields.u64s(&name("progress")).and_then(Progress::from_numbers),
             findings: findings(fields, &name("audit")),
             is_pending: fields.flag(&name("pending")),
             is_held: fields.flag(&name("held")),

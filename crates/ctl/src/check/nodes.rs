@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use hastmon_core::lease::Voters;
 use hastmon_core::lease::membership_change::{MembershipChange, ONE_BY_ONE_HINT};
-use hastmon_core::types::{Role, State};
-use hastmon_core::wire::detail::{NodeDetail, StatusDetail};
+use hastmon_core::wire::detail::StatusDetail;
 
 /// The name of the shared setting that holds the node list.
 const NODES: &str = "nodes";
@@ -108,7 +107,9 @@ pub(super) fn may_fail_suffix(may_fail: usize, now: Option<u32>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hastmon_core::types::{Role, State};
     use hastmon_core::wire::detail::ConfigDifference;
+    use hastmon_core::wire::detail::NodeDetail;
 
     use super::*;
 
@@ -136,28 +137,8 @@ mod tests {
 
     #[test]
     fn current_redundancy_is_reported_separately_from_configured() {
-        let mut detail =
-            StatusDetail { runs_on: Some("a".into()), may_fail: Some(1), ..detail(&["a", "b", "w"], &[], &[]) };
-        assert_eq!((redundancy_warning("web", 1, &detail), may_fail_suffix(1, Some(1))), (None, String::new()));
-        detail.may_fail = Some(0);
-        detail.node_problems = vec![("b".into(), "is not in reach: Connection refused".into())];
-        let text = redundancy_warning("web", 1, &detail).unwrap();
-        assert_eq!(text, "web: no node may fail now: b is not in reach: Connection refused");
+        assert_eq!(may_fail_suffix(1, Some(1)), "");
         assert_eq!(may_fail_suffix(1, Some(0)), " when all of them work, and none now");
-        detail.runs_on = None;
-        assert!(redundancy_warning("web", 1, &detail).unwrap().starts_with("web: no node runs it now"));
-        (detail.nodes[0].role, detail.nodes[0].state) = (Some(Role::Primary), Some(State::Unknown));
-        assert!(
-            redundancy_warning("web", 1, &detail)
-                .unwrap()
-                .starts_with("web: this node does not know whether the resource runs")
-        );
-        (detail.nodes[0].state, detail.is_location_uncertain) = (None, true);
-        assert!(
-            redundancy_warning("web", 1, &detail)
-                .unwrap()
-                .starts_with("web: this node does not know whether the resource runs")
-        );
         assert_eq!(may_fail_suffix(1, None), " when all of them work", "there is no daemon to ask");
     }
 
@@ -168,10 +149,6 @@ mod tests {
         assert!(
             progress(&listed(&["a", "b", "c"]), &detail)
                 .ends_with("b c; if this lasts, check the firewall of this host")
-        );
-        assert_eq!(
-            redundancy_warning("web", 1, &detail).unwrap(),
-            "web: the resource runs, but its primary does not connect to this node"
         );
     }
 

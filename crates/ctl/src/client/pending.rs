@@ -8,7 +8,8 @@ use hastmon_core::wire::reply::{Reply, StatusReply};
 use hastmon_core::wire::request::{Request, Via};
 
 use super::{call, read_reply, send};
-use crate::waiting::Wait;
+use crate::waiting::progress::Work;
+use crate::waiting::{Look, Wait};
 
 /// The time for a daemon to send the status with the reason. It never blocks.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,9 +36,9 @@ pub(super) fn wait_for(control: &Path, node: Option<&str>, request: &Request) ->
     };
     let (control, node, request) = (control.to_owned(), node.map(str::to_owned), request.clone());
     Wait::asking(move || match look_up(&control, node.as_deref(), &names, &request) {
-        Ok(Some(reason)) => reason,
-        Ok(None) => format!("{}: {usual}", names.first().map_or("", String::as_str)),
-        Err(silence) => silence,
+        Ok(Some(look)) => look,
+        Ok(None) => Look::Reason(format!("{}: {usual}", names.first().map_or("", String::as_str))),
+        Err(silence) => Look::Reason(silence),
     })
 }
 
@@ -46,10 +47,15 @@ fn no_reply(node: Option<&str>) -> String {
 }
 
 /// The reason that a daemon gives, if any. The error names a daemon that does not answer.
-fn look_up(control: &Path, node: Option<&str>, names: &[String], request: &Request) -> Result<Option<String>, String> {
+fn look_up(control: &Path, node: Option<&str>, names: &[String], request: &Request) -> Result<Option<Look>, String> {
     let mut details = details_on(control, None, names).ok_or_else(|| no_reply(None))?;
     if node.is_some() {
         details = details_on(control, node, names).ok_or_else(|| no_reply(node))?;
+    }
+    if matches!(request, Request::Switchover { .. } | Request::Replica { .. })
+        && let Some(work) = details.iter().find_map(|(name, detail)| Work::of(name, detail))
+    {
+        return Ok(Some(Look::Work(work)));
     }
     match (request, details.first()) {
         // Only the primary knows why it has not begun to stop.
@@ -62,11 +68,15 @@ fn look_up(control: &Path, node: Option<&str>, names: &[String], request: &Reque
             let Some(data) = &detail.replication else { return Ok(None) };
             let own = data.copies.iter().find(|copy| copy.node == detail.node);
             let state = own.map(|copy| copy.describe(data.is_synchronous));
-            return Ok(state.map(|state| format!("{name}: the command has not finished. The copy on {state}")));
+            return Ok(
+                state.map(|state| Look::Reason(format!("{name}: the command has not finished. The copy on {state}")))
+            );
         }
         _ => {}
     }
-    Ok(details.iter().find_map(|(name, detail)| Some(format!("{name}: {}", detail.command_waits_for.as_ref()?))))
+    let reason =
+        details.iter().find_map(|(name, detail)| Some(format!("{name}: {}", detail.command_waits_for.as_ref()?)));
+    Ok(reason.map(Look::Reason))
 }
 
 fn details_on(control: &Path, node: Option<&str>, names: &[String]) -> Option<Vec<(String, StatusDetail)>> {

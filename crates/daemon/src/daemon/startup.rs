@@ -270,12 +270,7 @@ fn start_tasks(
     let (parts_changed, reloaded) = (Rc::new(Notify::new()), Rc::new(Notify::new()));
     spawn_local(part_checks::watch(to_loop.clone(), Rc::clone(starter), Rc::clone(&parts_changed)));
     spawn_local(part_checks::reserve_output_space(to_loop.clone(), Rc::clone(starter)));
-    spawn_local(super::checks::next_start::watch(
-        to_loop.clone(),
-        source.clone(),
-        config.node.clone(),
-        args.legacy_peers,
-    ));
+    spawn_local(super::checks::next_start::watch(to_loop.clone(), source.clone(), args.legacy_peers));
     let pidfile = args.pidfile.display().to_string();
     spawn_local(super::units::keep_up(to_loop.clone(), Rc::clone(starter), Rc::clone(&reloaded), pidfile));
     (parts_changed, reloaded)

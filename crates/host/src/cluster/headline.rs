@@ -97,14 +97,14 @@ pub(super) fn summary(view: &ClusterView) -> String {
 mod tests {
     use std::time::Duration;
 
-    use hastmon_core::wire::detail::Relation;
+    use hastmon_core::finding::Relation;
 
     use super::super::causes::tests::finding;
-    use super::super::causes::{Absence, Finding, group};
+    use super::super::causes::{Absence, group};
     use super::super::view::{Placement, ReplicaView};
     use super::*;
 
-    fn headline(resources: &[(&str, Health)], findings: &[Finding]) -> String {
+    fn headline(resources: &[(&str, Health)], findings: &[Cause]) -> String {
         let resource = |(name, health): &(&str, Health)| ResourceView {
             name: (*name).into(),
             health: *health,
@@ -126,7 +126,7 @@ mod tests {
         assert!(headline(&db, &[dead(), full()]).ends_with("for 8 s (and 1 more problem)"));
         assert_eq!(headline(&db, &[full()]), "db runs on b, without a standby: full");
         let both = [("db", Health::Healthy), ("web", Health::Down)];
-        let down = || Finding { brief: None, ..finding(Severity::Critical, Relation::Effect, "web", "not running") };
+        let down = || Cause { brief: None, ..finding(Severity::Critical, Relation::Effect, "web", "not running") };
         assert_eq!(headline(&both, &[down(), dead()]), "web is down (db runs): a is unreachable for 8 s");
         assert_eq!(headline(&both, &[down(), full()]), "web is down (db runs): db: full");
         let own = finding(Severity::Warning, Relation::Other, "web", "hangs");

@@ -304,7 +304,7 @@ impl<'a> Reports<'a> {
         let Some(best) = self.best() else { return Health::Unknown };
         let is_retrying = best.is_retrying && self.restrictions.stop().is_none();
         match self.running().count() {
-            1 if best.problems.iter().all(|problem| !problem.is_severe) => Health::Healthy,
+            1 if best.findings.iter().all(|problem| !problem.is_severe()) => Health::Healthy,
             1 if best.is_forced && works(best) => Health::Forced,
             // A service in a crash loop runs only for moments.
             1 if best.recent_exits.is_some() => Health::Down,

@@ -268,6 +268,8 @@ fn describe(facts: &Facts<'_>, state: State, record: &Record) -> Report {
         },
         Disk::Inconsistent | Disk::Outdated if state.is_connected() => {
             report.detail = Some(format!("resynchronizing: {progress}"));
+            report.progress =
+                facts.size.map(|size| hastmon_replica::Progress::bytes(size.saturating_sub(differing), size));
         }
         Disk::Inconsistent => with_problem(&mut report, CopyState::Empty, "its resynchronization is not complete"),
         Disk::Outdated | Disk::Consistent | Disk::UpToDate => report.state = CopyState::Standby,

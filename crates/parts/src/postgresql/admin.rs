@@ -9,9 +9,12 @@ mod restore;
 mod tests;
 mod upgrade;
 
+use hastmon_replica::Progress;
+
 use super::hold::Hold;
 use super::side::Entry;
 use super::{Postgresql, debian, files, processes};
+use crate::shared::kept::size_of;
 
 /// A task that ends the present history of the database.
 #[derive(Clone, Debug)]
@@ -55,6 +58,19 @@ impl Postgresql {
                 upgrade::prepare(instance, &upgrade::locate(instance, new)?, *link).map(only)
             }
             Task::Detach => detach::prepare(instance).map(only),
+        })
+    }
+
+    /// Returns a function that measures how far a restore has come. The backup is taken to be as large as the present data.
+    ///
+    /// # Errors
+    /// If the data directory cannot be examined.
+    pub fn restore_meter(&self) -> Result<impl Fn() -> Progress + use<>, String> {
+        let instance = self.instance()?;
+        let (path, present) = (instance.path(super::side::Entry::Restored), size_of(&instance.data));
+        Ok(move || {
+            let done = size_of(&path);
+            Progress::bytes(done, if done < present { present } else { 0 })
         })
     }
 

@@ -205,7 +205,10 @@ impl Driver {
             if *goal == Goal::Stop {
                 self.rebuilder.abort(&self.instance)?;
             }
-            return Ok(report(CopyState::Preparing, progress));
+            return Ok(Report {
+                progress: super::rebuild::amount(&progress),
+                ..report(CopyState::Preparing, progress)
+            });
         }
         // A failure must not keep the server from being observed or stopped.
         let migrated = if self.is_migrated { Ok(()) } else { migrate::run(&self.instance, &self.cluster.node) };

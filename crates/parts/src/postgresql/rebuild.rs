@@ -20,6 +20,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use hastmon_config::shell::single_quoted;
+use hastmon_replica::Progress;
 use hastmon_replica::{Act, Approval, CopyId, Evidence, Facts, Position, Upstream, authorize};
 use hastmon_sys::program::{last_lines, now};
 use rustix::fs::{FlockOperation, OFlags, flock};
@@ -51,6 +52,13 @@ const QUIET_TIME: Duration = Duration::from_secs(30);
 const MTU_HINT: &str = "no progress; unless a disk is busy, check the MTU: large packets may be getting lost";
 /// The delay after failed rebuilds. It doubles, because each attempt burdens the primary.
 const RETRY_DELAY: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
+
+/// Reads the amount from a line of `pg_basebackup` or `pg_rewind`, such as "1024/4096 kB (25%)".
+pub(super) fn amount(line: &str) -> Option<Progress> {
+    let (done, total) = line.split_once(" kB (")?.0.rsplit(' ').next()?.split_once('/')?;
+    let bytes = |kilobytes: &str| kilobytes.parse::<u64>().ok()?.checked_mul(1024);
+    Some(Progress::bytes(bytes(done)?, bytes(total)?))
+}
 
 /// The rebuilds of one copy.
 #[derive(Default)]

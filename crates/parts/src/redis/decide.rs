@@ -316,7 +316,9 @@ fn connecting(primary: &Upstream, facts: &Facts<'_>, answer: &Answer<'_>) -> Dec
         Some(bytes) => format!("copying all data from {node}: {} MB", bytes >> 20),
         None => format!("connecting to {node}; if this lasts, see the server's log"),
     };
-    facts.report(facts.last.state, detail)
+    let mut decision = facts.report(facts.last.state, detail);
+    decision.report.progress = answer.copied.map(|bytes| hastmon_replica::Progress::bytes(bytes, 0));
+    decision
 }
 
 fn discard(facts: &Facts<'_>, approval: Approval) -> Decision {

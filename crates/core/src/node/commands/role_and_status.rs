@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use crate::cause::CauseName;
 use crate::config::{Address, Resource};
 use crate::event::RoleReason;
-use crate::finding::{Finding, Relation};
+use crate::finding::Finding;
 use crate::io::caller::Credentials;
 use crate::io::session::RemoteReport;
 use crate::node::{Client, ConnId, Daemon, DaemonStep, STOPPING};

@@ -113,13 +113,13 @@ fn crash_loop_is_reported_with_the_last_output() {
     assert_eq!(bench.line("script").as_deref(), Some(&*format!("status: {output}")));
     let detail = bench.detail();
     let first = &detail.findings[0];
-    assert!(first.is_severe && first.text.starts_with("keeps exiting"), "{first:?}");
+    assert!(first.is_severe() && first.text().starts_with("the service keeps exiting on a"), "{first:?}");
     let headline = crate::report::headline::headline(bench.daemon.resources());
     assert_eq!(headline, "primary, does not run: r");
 
     bench.wait(s(25));
     let problems = bench.detail().findings;
-    assert!(!problems[0].is_severe && problems[0].text.starts_with("runs again"), "{problems:?}");
+    assert!(!problems[0].is_severe() && problems[0].text().starts_with("runs again"), "{problems:?}");
     assert_eq!(crate::report::headline::headline(bench.daemon.resources()), "runs: r");
 }
 
@@ -253,7 +253,7 @@ fn resource_left_running_during_a_pause_is_not_reported_as_down() {
         bench.on("b", |b| b.away = Some(loss.clone()));
         bench.wait(s(1));
         let troubles = bench.detail().findings;
-        troubles.into_iter().map(|trouble| (trouble.is_severe, trouble.text)).collect::<Vec<_>>()
+        troubles.into_iter().map(|trouble| (trouble.is_severe(), trouble.text())).collect::<Vec<_>>()
     };
     let off = message(&mut bench, crate::node::LinkError::NotListening("any wording".into()));
     assert!(off.contains(&(false, "may still run on b, where hastmon is off".into())), "{off:?}");
@@ -294,7 +294,7 @@ fn resume_warns_about_fencing_only_if_a_fence_script_is_set() {
 /// Returns whether the resource may be running unseen, and the problems that `status` reports.
 fn status_problems(bench: &DaemonBench) -> (bool, Vec<String>) {
     let detail = bench.detail();
-    (detail.is_location_uncertain, detail.findings.into_iter().map(|trouble| trouble.text.to_string()).collect())
+    (detail.is_location_uncertain, detail.findings.into_iter().map(|trouble| trouble.text().to_string()).collect())
 }
 
 #[test]

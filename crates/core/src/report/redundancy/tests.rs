@@ -55,7 +55,7 @@ fn votes_give_no_redundancy_if_no_node_would_take_over() {
     bench.on("b", |b| b.reply.readiness = readiness.clone());
     assert_eq!(report(&bench), (0, Vec::from([format!("b would not take over: {why}")])));
     let troubles = bench.detail().findings;
-    assert!(troubles.iter().any(|trouble| trouble.text == format!("b would not take over: {why}")), "{troubles:?}");
+    assert!(troubles.iter().any(|trouble| trouble.detail == format!("b would not take over: {why}")), "{troubles:?}");
     let bench = cluster(Some(Role::Init), &[]);
     let message = "b has the role init: hastmonctl role secondary r there";
     assert_eq!(report(&bench), (0, Vec::from([message.to_string()])));
@@ -69,7 +69,7 @@ fn standby_in_role_init_is_named_although_it_opens_no_session() {
     assert_eq!(report(&bench), (0, Vec::from([message.to_string()])));
     assert_eq!(bench.line("lacks").as_deref(), Some(message));
     let detail = bench.detail();
-    assert!(detail.findings.iter().any(|trouble| trouble.text == message), "{:?}", detail.findings);
+    assert!(detail.findings.iter().any(|trouble| trouble.text() == message), "{:?}", detail.findings);
     assert_eq!(detail.nodes[1].role, Some(Role::Init), "it is there, and `check` does not miss it");
     // The role `init` may be intentional if another node can take over.
     let mut bench = cluster(None, &[]);
@@ -83,7 +83,7 @@ fn standby_without_a_worker_is_a_problem_although_it_opens_no_session() {
     let mut bench = cluster(None, &[]);
     bench.on("b", |b| b.reply.readiness.takeover = Some("no worker".into()));
     let problems = bench.detail().findings;
-    assert!(problems.iter().any(|problem| problem.text == "b would not take over: no worker"), "{problems:?}");
+    assert!(problems.iter().any(|problem| problem.text() == "b would not take over: no worker"), "{problems:?}");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn vote_of_a_cleanly_stopped_peer_is_not_needed_with_two_nodes() {
     let resource = &bench.daemon.resources()[0];
     assert_eq!(super::votes_needed(resource), 1);
     let troubles = crate::report::status::detail(bench.now, resource, None).findings;
-    assert!(!troubles.is_empty() && troubles.iter().all(|trouble| !trouble.is_severe), "{troubles:?}");
+    assert!(!troubles.is_empty() && troubles.iter().all(|trouble| !trouble.is_severe()), "{troubles:?}");
     let message = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None, false);
     assert!(
         message.change.iter().any(|change| change.contains("runs the resource without the vote of b")),

@@ -167,16 +167,16 @@ fn unreachable_node_is_named_with_the_remaining_redundancy() {
     let message = |bench: &DaemonBench| bench.detail().findings.pop().unwrap();
     let bench = bench_in(Role::Primary, "c");
     let found = message(&bench);
-    assert_eq!((found.is_severe, &*found.text), (false, "2 of 3 votes, without c: no other node may fail now"));
+    assert_eq!((found.is_severe(), &*found.text()), (false, "2 of 3 votes, without c: no other node may fail now"));
     let mut bench = bench_in(Role::Secondary, "b c");
     assert_eq!(
-        message(&bench).text,
+        message(&bench).text(),
         "1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere; check this host's network first"
     );
     let conn = bench.hello("b", DaemonBench::hello_of("b", Role::Primary, 100));
     bench.give(crate::node::Input::PeerClosed { conn, why: Some("the keys differ".to_string()) });
     assert_eq!(
-        message(&bench).text,
+        message(&bench).text(),
         "1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere",
         "b calls, with another secret"
     );
@@ -240,9 +240,8 @@ fn pause_is_the_first_line_and_the_first_problem() {
     assert!(value.ends_with(", for another 90 s; kept by 2 of 3 votes"), "{value}");
     assert_eq!(line(&bench, "lease"), "held here, 2 of 3 votes are kept");
     let detail = bench.detail();
-    let problems: Vec<(bool, &str)> =
-        detail.findings.iter().map(|trouble| (trouble.is_severe, &*trouble.text)).collect();
-    assert_eq!(problems[0], (true, "paused by root on a for another 90 s, so nobody starts it"));
+    let problems: Vec<_> = detail.findings.iter().map(|trouble| (trouble.is_severe(), trouble.text())).collect();
+    assert_eq!(problems[0], (true, "paused by root on a for another 90 s, so nobody starts it".into()));
     assert!(problems[1].0, "{problems:?}");
     assert_eq!(
         (detail.is_lease_pinned, detail.lease_left, detail.pinned_votes),
@@ -271,13 +270,13 @@ fn failed_starts_on_each_node_are_listed_first() {
     bench.on("b", |b| b.reply.readiness.takeover.clone_from(&takeover));
     let resource = &bench.daemon.resources()[0];
     let troubles = detail(bench.now, resource, None).findings;
-    let first: Vec<&str> = troubles.iter().take(2).map(|trouble| &*trouble.text).collect();
+    let first: Vec<&str> = troubles.iter().take(2).map(|trouble| &*trouble.detail).collect();
     let expected = [
         "on a: start: process /bin/webd: /bin/webd has ended; its last words: no such option",
         "on b: start: process /bin/webd: no such file",
     ];
     assert_eq!(first, expected);
-    assert_eq!([troubles[0].kind, troubles[1].kind], [Relation::Other, Relation::Effect], "one problem");
+    assert_eq!([troubles[0].relation, troubles[1].relation], [Relation::Other, Relation::Effect], "one problem");
     let explained = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None, false);
     let expected = expected.map(|text| format!("It cannot be started {text}."));
     assert!(explained.why.starts_with(&expected), "{:?}", explained.why);
@@ -288,16 +287,13 @@ fn part_problem_of_a_running_resource_is_severe_on_all_nodes() {
     use crate::readiness::Readiness;
     let message = "address 192.0.2.7/24: 192.0.2.7 is on another host, too";
     let troubles = |bench: &DaemonBench| {
-        let detail = bench.detail();
-        (
-            detail.part_problems,
-            detail.findings.into_iter().find(|trouble| trouble.is_severe).map(|trouble| trouble.text),
-        )
+        let found = bench.detail().findings.into_iter().find(|it| it.relation == Relation::OfPart && it.is_severe());
+        found.map(|it| it.text().to_string())
     };
     let mut bench = DaemonBench::made_of("address 192.0.2.7/24").in_role(Role::Primary);
     bench.answers(Hook::Status, Exit::Code(0), &[message]);
     bench.wait(s(1));
-    assert_eq!(troubles(&bench), (Vec::from([message.into()]), Some(message.into())));
+    assert_eq!(troubles(&bench), Some(format!("address 192.0.2.7/24 has a problem on a: {message}")));
     let readiness = crate::resource::failover::outlook::readiness(bench.now, &bench.daemon.resources()[0]);
     assert_eq!(
         readiness,
@@ -307,8 +303,7 @@ fn part_problem_of_a_running_resource_is_severe_on_all_nodes() {
     let mut bench = bench_in(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
     bench.on("b", |b| b.reply.readiness = readiness.clone());
-    let elsewhere = format!("on b: {message}");
-    assert_eq!(troubles(&bench), (Vec::from([elsewhere.clone().into()]), Some(elsewhere.into())));
+    assert_eq!(troubles(&bench), Some(format!("address 192.0.2.7/24 has a problem on b: {message}")));
 }
 
 #[test]
@@ -319,8 +314,8 @@ fn standby_that_cannot_take_over_is_a_problem_with_all_nodes_up() {
     let troubles = |bench: &DaemonBench| bench.detail().findings;
     assert_eq!(troubles(&bench), []);
     bench.give(crate::node::Input::StateDirWritable(Err("no room".to_string())));
-    let troubles: Vec<String> = troubles(&bench).into_iter().map(|trouble| trouble.text.to_string()).collect();
-    assert!(troubles.iter().any(|text| text.starts_with("cannot take over: 1 of 3 votes")), "{troubles:?}");
+    let troubles: Vec<String> = troubles(&bench).into_iter().map(|trouble| trouble.text().to_string()).collect();
+    assert!(troubles.iter().any(|text| text.contains("a cannot take over: 1 of 3 votes")), "{troubles:?}");
 }
 
 #[test]
@@ -336,7 +331,7 @@ fn lost_quorum_is_one_problem() {
     for role in [Role::Primary, Role::Secondary] {
         let problems = bench_in(role, "b c").detail().findings;
         let [only] = &problems[..] else { panic!("{problems:?}") };
-        assert!(only.is_severe && only.text.contains("no quorum"), "{only:?}");
+        assert!(only.is_severe() && only.text().contains("no quorum"), "{only:?}");
     }
 }
 
@@ -347,18 +342,17 @@ fn start_failure_shared_by_several_nodes_is_listed_once() {
     bench.set_role(Role::Primary);
     let takeover = Some(crate::reason::Reason::new(NoFailover::StartsFailed, "start: exit code 1: no such device"));
     bench.on("b", |b| b.reply.readiness.takeover.clone_from(&takeover));
-    let problems = detail(bench.now, &bench.daemon.resources()[0], None).problems;
-    assert_eq!(problems[0].text, "on a, b: start: exit code 1: no such device");
-    assert!(problems.iter().all(|problem| !problem.text.starts_with("primary, state")), "{problems:?}");
+    let problems = detail(bench.now, &bench.daemon.resources()[0], None).findings;
+    assert_eq!(problems[0].detail, "on a, b: start: exit code 1: no such device");
+    assert!(problems.iter().all(|problem| problem.cause != CauseName::NotRunning), "{problems:?}");
 }
 
 #[test]
 fn nodes_with_the_same_problem_share_a_line() {
     let reports = [("b", "is late"), ("c", "is off"), ("d", "is late")];
     let groups = group_by_text(reports.into_iter().map(|(node, text)| (node.to_string(), text.into())));
-    let lines: Vec<String> =
-        groups.iter().map(|(nodes, text)| describe_shared(nodes, text.clone()).to_string()).collect();
-    assert_eq!(lines, ["b is late (also d)", "c is off"]);
+    let lines: Vec<String> = groups.iter().map(|(nodes, text)| format!("{} {text}", nodes.join(" "))).collect();
+    assert_eq!(lines, ["b d is late", "c is off"]);
 }
 
 #[test]
@@ -369,7 +363,7 @@ fn failed_part_is_named_while_it_is_started_again_and_when_that_fails() {
     bench.wait(Duration::from_secs(2));
     let headline = |bench: &DaemonBench| {
         let detail = bench.detail();
-        detail.is_retrying.then(|| detail.findings[0].brief.clone().unwrap().to_string())
+        detail.is_retrying.then(|| detail.findings[0].headline().to_string())
     };
     assert_eq!(headline(&bench), None);
 
@@ -397,6 +391,6 @@ fn failed_start_of_a_stack_has_the_name_of_the_section_on_stacks() {
         bench.answers(Hook::Start, Exit::Code(1), &[&format!("{part}: No such image")]);
         bench.set_role(Role::Primary);
         bench.wait(Duration::from_secs(10));
-        assert_eq!(bench.detail().findings[0].name, name, "{:?}", bench.detail().findings);
+        assert_eq!(bench.detail().findings[0].cause, name, "{:?}", bench.detail().findings);
     }
 }

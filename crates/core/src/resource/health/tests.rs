@@ -339,7 +339,7 @@ fn failback_takes_the_resource_back_once_the_requirement_is_met_again() {
 fn check_that_keeps_the_resource_down_is_named_as_the_cause() {
     let mut net = starting(CHECK);
     fail(&mut net, &[A, B], URL);
-    let is_named = |net: &Net| net.detail(A, RESOURCE).findings.iter().any(|it| it.name == CauseName::CheckFails);
+    let is_named = |net: &Net| net.detail(A, RESOURCE).findings.iter().any(|it| it.cause == CauseName::CheckFails);
     net.until(s(18), |net| net.calls(A, Hook::Start) == 1);
     net.wait(s(3));
     assert!(is_named(&net), "{:?}", net.detail(A, RESOURCE).findings);

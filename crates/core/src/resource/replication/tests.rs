@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use hastmon_replica::{Ancestry, Branch, LeaderReport, Origin, Rebuild};
 
 use crate::event::Event;
+use crate::finding::{Finding, Source};
 use crate::hooks::Hook;
 use crate::lease::record::VoteRecord;
 use crate::node::{Action, Input};
@@ -183,12 +184,13 @@ fn lacks_locale() -> Vec<hastmon_replica::FailedCheck> {
 fn failed_checks_of_the_primary_and_a_failing_next_start_are_reported_everywhere_and_move_nothing() {
     let mut cluster = Cluster::running("witness", DATABASE);
     cluster.stores[A].audit.findings = lacks_locale();
-    cluster.net.give(C, crate::node::Input::NextStartChecked(Some("line 3".into())));
+    let next_start = Finding::new(crate::cause::CauseName::NextStartFails, false, "hastmon on c would not start again");
+    cluster.net.give(C, crate::node::Input::Checked(Source::NextStart, [next_start.clone()].into()));
     cluster.run(30_000);
     for detail in [A, B, C].map(|at| cluster.net.detail(at, RESOURCE)) {
-        let problems: Vec<_> = detail.findings.iter().map(|it| (it.is_severe, it.text.as_str())).collect();
-        let next_start = "hastmon on c would not start again: line 3; run hastmonctl check there";
-        assert_eq!(problems, [(true, "clients of the server on a fail: no such locale"), (false, next_start)]);
+        let [of_server, of_node] = &detail.findings[..] else { panic!("{:?}", detail.findings) };
+        assert!(of_server.is_severe() && of_server.detail == "clients of the server on a fail: no such locale");
+        assert_eq!(*of_node, next_start);
         assert_eq!(detail.runs_on.as_deref(), Some("a"));
     }
 }
@@ -249,7 +251,7 @@ fn all_nodes_give_the_same_verdict_until_its_cause_ends() {
         inject(&mut cluster.stores);
         cluster.run(10_000);
         for detail in details(&cluster) {
-            let headline = &detail.findings[0].text;
+            let headline = &detail.findings[0].text();
             assert!(headline.public_form().contains(cause), "{headline}");
             assert!(detail.standbys[0].describe().starts_with(headline.as_str()));
             assert_eq!(detail.standbys, cluster.net.detail(A, RESOURCE).standbys);

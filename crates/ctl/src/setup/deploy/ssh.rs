@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
 use super::protocol::{Reply, Request, Step, VERSION};
-use crate::waiting::Wait;
+use crate::waiting::{self, Wait};
 
 /// An unreachable host fails after 10 s, and a connection that has died after 30 s.
 const SSH_OPTIONS: [&str; 5] = ["-T", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"];
@@ -89,6 +89,7 @@ impl<'a> Login<'a> {
     /// Sends a request to hastmonctl on the host.
     pub(super) fn ask<T: DeserializeOwned>(&self, step: Step) -> Result<T, String> {
         let _wait = step.unfinished().map(|what| Wait::new(format!("{} has not {what} yet", self.node)));
+        let relays = matches!(step, Step::Await(_));
         let request = serde_json::to_vec(&Request { node: self.node.clone(), step });
         let request = Zeroizing::new(request.map_err(|error| error.to_string())?);
         // printf is built into the shell, so the request does not become a command line.
@@ -96,9 +97,9 @@ impl<'a> Login<'a> {
         let output = match self.package {
             Some(Package { content, unpack, .. }) => {
                 let script = format!("{PROLOGUE}; {RECEIVE}; {unpack}; {}", call(&format!(".{INSTALLED}")));
-                self.run(&script, &[&request, b"\n", content])?
+                self.run_relaying(&script, &[&request, b"\n", content], relays)?
             }
-            None => self.run(&format!("{PROLOGUE}; {}", call(INSTALLED)), &[&request, b"\n"])?,
+            None => self.run_relaying(&format!("{PROLOGUE}; {}", call(INSTALLED)), &[&request, b"\n"], relays)?,
         };
         let reply: Reply = serde_json::from_slice(last_line(&output)).map_err(|_| match self.package {
             Some(_) => "hastmonctl of the package did not answer: check the connection, the free space in /var/lib, \
@@ -126,6 +127,11 @@ impl<'a> Login<'a> {
 
     /// Runs a script. Its standard error, and that of ssh, goes to the user.
     fn run(&self, script: &str, input: &[&[u8]]) -> Result<Output, String> {
+        self.run_relaying(script, input, false)
+    }
+
+    /// With `relays`, this process shows the waits of the script, because only it may have a terminal.
+    fn run_relaying(&self, script: &str, input: &[&[u8]], relays: bool) -> Result<Output, String> {
         let (sudo, password): (&[&str], &[u8]) = match &self.root {
             Root::Already => (&[], b""),
             Root::Sudo => (&["sudo", "-n"], b""),
@@ -140,13 +146,21 @@ impl<'a> Login<'a> {
         };
         let program = command.get_program().display().to_string();
         let failed = |error: io::Error| format!("cannot run {program}: {error}");
+        command.arg(words.join(" ")).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child =
-            command.arg(words.join(" ")).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(failed)?;
+            command.stderr(if relays { Stdio::piped() } else { Stdio::inherit() }).spawn().map_err(failed)?;
         if let Some(mut stdin) = child.stdin.take() {
             // A script reads all input before it prints much. If it has ended early, its reply or status shows that.
             let _ = [password].iter().chain(input).try_for_each(|bytes| stdin.write_all(bytes));
         }
-        child.wait_with_output().map_err(failed)
+        let errors = child.stderr.take();
+        std::thread::scope(|scope| {
+            if let Some(errors) = errors {
+                std::thread::Builder::new().spawn_scoped(scope, || waiting::show_relayed(errors))?;
+            }
+            child.wait_with_output()
+        })
+        .map_err(failed)
     }
 }
 

@@ -29,7 +29,8 @@ use super::ssh::INSTALLED;
 use super::steadiness::{Look, Steadiness};
 use crate::client::{self, ControlError, done};
 use crate::left_behind::{Search, compare_hosts};
-use crate::waiting::Wait;
+use crate::waiting::progress::Work;
+use crate::waiting::{self, Wait};
 use crate::{check, cluster, forward};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -68,7 +69,10 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
         Step::YieldFiles(names) => json!(names.iter().try_for_each(|name| yield_files(&node, name))?),
         Step::Run(arguments) => json!(run(&node, &arguments)?),
-        Step::Await(limit) => json!(await_failover(&source(&node, None)?, limit)?),
+        Step::Await(limit) => {
+            waiting::relay();
+            json!(await_failover(&source(&node, None)?, limit)?)
+        }
     })
 }
 
@@ -247,6 +251,11 @@ fn is_ready(view: &ClusterView) -> bool {
 }
 
 /// The copies of the data of all resources.
+fn work(control: &Path) -> Option<Work> {
+    let entries = client::status(control, &[ALL_RESOURCES.to_owned()]).ok()?;
+    entries.iter().find_map(|entry| Work::of(&entry.resource, entry.outcome.as_ref().ok()?.detail.as_ref()?))
+}
+
 fn copies(control: &Path) -> Vec<CopyDetail> {
     let entries = client::status(control, &[ALL_RESOURCES.to_owned()]).unwrap_or_default();
     let replicated = entries.into_iter().filter_map(|entry| entry.outcome.ok()?.detail?.replication);
@@ -293,10 +302,14 @@ fn await_readiness(control: &Path, limit: Duration, services: &mut Steadiness) -
         if is_over && !services.is_pending(waited) {
             return Ok((view.map_err(|error| error.to_string())?, ready_since.is_some() && services.is_steady(waited)));
         }
-        let cause = view.as_ref().ok().and_then(|view| view.causes.first());
-        let cause = cause.map_or(String::new(), |cause| format!(". {}", cause.problem));
-        let stays = if services.is_pending(waited) { ". Watching whether the service stays up" } else { "" };
-        wait.set(view.map_or_else(|error| error.to_string(), |view| view.summary) + &cause + stays);
+        match (work(control), view) {
+            (Some(work), _) => wait.show(waiting::Look::Work(work)),
+            (None, Ok(_)) if is_clean && services.is_pending(waited) => {
+                wait.set("watching whether the service stays up".into())
+            }
+            (None, Ok(view)) => wait.set(view.summary),
+            (None, Err(error)) => wait.set(error.to_string()),
+        }
         crate::sleep(POLL_INTERVAL);
     }
 }

@@ -30,16 +30,12 @@ const PACE: Pace = Pace {
 const MAX_ERROR_CHARS: usize = 300;
 
 /// Runs for the life of the process.
-pub(in crate::daemon) async fn watch(
-    to_loop: mpsc::Sender<LoopEvent>,
-    source: ConfigSource,
-    node: String,
-    legacy_peers: bool,
-) {
+pub(in crate::daemon) async fn watch(to_loop: mpsc::Sender<LoopEvent>, source: ConfigSource, legacy_peers: bool) {
+    let node = source.node();
     let finding = |why: String| {
         let summary = Message::public(format!("hastmon on {node} would not start again"));
         let why: String = printable::line(&why).chars().take(MAX_ERROR_CHARS).collect();
-        Finding::new(CauseName::NextStartFails, false, summary).because(why).run(&node, "hastmonctl check".into())
+        Finding::new(CauseName::NextStartFails, false, summary).because(why).run(node, "hastmonctl check".into())
     };
     let check = async || {
         let (source, began) = (source.clone(), clock::now());

@@ -4,6 +4,7 @@ use hastmon_replica::{
     Act, Ancestry, Branch, CopyId, CopyState, DiskFault, FilesReport, Goal, Origin, Position, Refusal, Report, Warning,
     WarningKind, human_bytes,
 };
+use hastmon_replica::{Progress, Unit};
 use hastmon_sys::program::now;
 
 use super::{Driver, Order, identity};
@@ -153,6 +154,10 @@ impl Driver {
         } else if !order.is_serving {
             report.refused = self.pull.as_ref().and_then(|pull| pull.refused).filter(|it| it.needs_operator());
             (report.state, report.detail) = self.standby_state(&store, order);
+            if let Some(follower) = self.follower().filter(|_| report.state == CopyState::Preparing) {
+                let (done, total) = (store.index.files(), follower.hello().files);
+                report.progress = (done < total).then_some(Progress { done, total, unit: Unit::Files });
+            }
         }
         self.add_warnings(&store, order, &mut report);
         report

@@ -92,7 +92,7 @@ impl Actions {
         self.describe(setup, goal, report)
     }
 
-    fn describe(&self, setup: &ReplicaSetup, goal: &Goal, report: Report) -> Report {
+    fn describe(&self, setup: &ReplicaSetup, goal: &Goal, mut report: Report) -> Report {
         let bytes = self.progress.bytes.load(Ordering::Relaxed);
         let (state, detail) = match (&self.running, &self.failure) {
             (Some((Step::Clone(_, node), began, _)), _) => {
@@ -102,6 +102,7 @@ impl Actions {
                     _ => bytes > 0,
                 };
                 self.progress.is_cancelled.store(!is_wanted, Ordering::Relaxed);
+                report.progress = Some(hastmon_replica::Progress::bytes(bytes, 0));
                 (CopyState::Preparing, describe_clone(node, bytes, now() - *began))
             }
             (_, Some(Failure { step: Step::Clone(_, node), why, .. })) => {

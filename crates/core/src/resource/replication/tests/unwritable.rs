@@ -47,8 +47,8 @@ impl Cluster {
     }
 
     fn critical(&self, at: usize) -> Vec<(CauseName, String)> {
-        let severe = self.net.detail(at, RESOURCE).findings.into_iter().filter(|problem| problem.is_severe);
-        severe.map(|problem| (problem.name, problem.text.to_string())).collect()
+        let severe = self.net.detail(at, RESOURCE).findings.into_iter().filter(|problem| problem.is_severe());
+        severe.map(|problem| (problem.cause, problem.text().to_string())).collect()
     }
 
     /// Lets time pass while the fence script of `at` succeeds.
