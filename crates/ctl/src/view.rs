@@ -268,6 +268,7 @@ pub(crate) mod tests {
         let problems =
             problems.iter().map(|(is_severe, text)| Finding::new(Default::default(), *is_severe, (*text).to_string()));
         let detail = StatusDetail {
+            node: "a".into(),
             runs_on: runs_on.map(ToString::to_string),
             findings: problems.collect(),
             ..StatusDetail::default()
@@ -357,8 +358,11 @@ pub(crate) mod tests {
         let storage = entry("storage", State::Stopped, None, &[(true, "no primary"), (false, "1 complaint")]);
         let blocks = [(&storage, "storage:\n  role: secondary\n\n".to_string())];
         let plain = for_terminal(&blocks, Screen { has_colours: false });
-        let expected = "0 of 1 resource runs; storage: no primary (and 1 more problem)\n\n\
-                        storage:\n  ! no primary\n  ! 1 complaint\n  role: secondary\n\n";
+        let expected = format!(
+            "0 of 1 resource runs; storage: no primary (and 1 more problem)\n\n\
+             storage:\n  ! no primary [unnamed]\n{next}\n  ! 1 complaint [unnamed]\n{next}\n  role: secondary\n\n",
+            next = "      Next, on a: hastmonctl explain storage"
+        );
         assert_eq!(plain, expected);
         let mut coloured = for_terminal(&blocks, Screen { has_colours: true });
         assert!(coloured.contains(RED) && coloured.contains(YELLOW));

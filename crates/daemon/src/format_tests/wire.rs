@@ -90,11 +90,22 @@ fn rewrite(name: &str, old: &List) -> Result<List, Box<dyn Error>> {
     })
 }
 
+/// The fields that carried a problem only for reports. While releases are mixed, a report has the first problem only.
+fn is_replaced_by_findings(field: &str) -> bool {
+    let name = field.trim_start_matches("is_public_");
+    let lists = ["around", "brief", "trouble", "is_effect", "is_grave", "awaits_init", "of_"];
+    name == "next_start:str" || name.contains('.') && lists.iter().any(|list| name.starts_with(list))
+}
+
 #[test]
 fn released_messages_are_read_and_written() {
     assert_rewritten("wire.txt", |name, old| {
         let new = rewrite(name, &to_list(old)).map_err(|error| error.to_string())?;
-        Ok(with_dropped(to_sample(&new), old, &["sync_forced_ms:u64"]))
+        let mut new = with_dropped(to_sample(&new), old, &["sync_forced_ms:u64"]);
+        for (field, value) in old.as_object().unwrap().iter().filter(|(field, _)| is_replaced_by_findings(field)) {
+            new[field] = value.clone();
+        }
+        Ok(new)
     });
 }
 
@@ -102,11 +113,34 @@ fn released_messages_are_read_and_written() {
 #[test]
 fn status_json_has_the_released_keys_and_values() {
     let replies: Vec<_> = samples("wire.txt").into_iter().filter(|(name, _)| name == "status_reply").collect();
-    assert_rewritten("status_json.txt", |number, _| {
+    assert_rewritten("status_json.txt", |number, old| {
         let (_, reply) = &replies[number.parse::<usize>().unwrap()];
         match StatusReply::decode(&to_list(reply)) {
-            Ok(Reply::Entries(entries)) => Ok(hastmon_host::cluster::status::json(&entries)),
+            Ok(Reply::Entries(entries)) => Ok(with_first_trouble_only(hastmon_host::cluster::status::json(&entries), old)),
             other => Err(format!("{other:?}")),
         }
     });
+}
+
+/// Of an earlier release, only the first problem is read. Checks it, and then takes the rest from `old`.
+fn with_first_trouble_only(mut new: Value, old: &Value) -> Value {
+    match (&mut new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            for (key, new) in new.iter_mut().filter(|(key, _)| old.contains_key(*key)) {
+                let old = &old[key];
+                if key == "troubles" && !old[0].is_null() {
+                    assert!(new[0]["text"].as_str().unwrap().ends_with(old[0]["text"].as_str().unwrap()), "{new}");
+                    assert_eq!(new[0]["grave"], old[0]["grave"]);
+                    *new = old.clone();
+                } else {
+                    *new = with_first_trouble_only(new.take(), old);
+                }
+            }
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.iter_mut().zip(old).for_each(|(new, old)| *new = with_first_trouble_only(new.take(), old));
+        }
+        _ => {}
+    }
+    new
 }

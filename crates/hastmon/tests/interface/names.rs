@@ -98,7 +98,7 @@ fn add_code(path: &Path, code: &mut String) {
 #[test]
 fn released_literals_are_still_in_the_code() {
     let (crates, mut code) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), String::new());
-    for name in ["config", "core", "ctl", "daemon", "host", "parts", "sys"] {
+    for name in ["config", "core", "ctl", "daemon", "directory", "host", "left-behind", "parts", "sys"] {
         add_code(&crates.join(name).join("src"), &mut code);
     }
     let missing: Vec<_> = golden::lines("literals.txt").into_iter().filter(|literal| !code.contains(literal)).collect();

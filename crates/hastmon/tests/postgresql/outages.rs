@@ -27,7 +27,9 @@ fn await_one_problem(db: &Cluster, node: &str, headline: &str, probe: &str) -> S
         }
         first.starts_with(headline)
             && !first.contains("...")
-            && matches!(problems[..], [only] if only.contains("]. Next: ") || cluster.contains("\n  Next: "))
+            && problems.len() == 1
+            && cluster.matches("\n    Next").count() == 1
+            && cluster.lines().all(|line| line.chars().count() <= 120 || line.contains(" /"))
             && line.starts_with(probe)
             && !line.contains("more problem")
     });
@@ -50,10 +52,11 @@ fn await_dead_host(db: &Cluster, node: &str, dead: &str, [lack, probe_lack]: [&s
         let text = db.ctl(node, &["explain", "db"]).stdout;
         let mut sections = text.split("\n\n");
         text.lines().count() <= 26
-            && sections.next().is_some_and(|cause| cause.starts_with(&format!("Cause:\n  - {dead} is unreachable")))
-            && sections.next().is_some_and(|next| next.starts_with("Next:\n  - check the power"))
+            && sections.next().is_some_and(|cause| {
+                cause.starts_with(&format!("! {dead} is unreachable")) && cause.contains("\n    Next: check the power")
+            })
             && sections.next().is_some_and(|why| why.starts_with(&format!("Why:\n  - db runs on {node}")))
-            && sections.next().is_some_and(|next| next.starts_with(&format!("Problems:\n  - {dead} is not in reach")))
+            && !text.contains("Problems:")
     });
 }
 
@@ -80,7 +83,7 @@ mod slow {
         let text = await_one_problem(&db, "a", headline, "CRITICAL: 0 of 1 resource is known to run; b is unreachable");
         assert!(text.contains("No in-sync copy is available"), "{text}");
         wait_for("the choice has the loss and the command", || {
-            let text = db.ctl("w", &["cluster"]).stdout;
+            let text = db.ctl("w", &["cluster"]).stdout.replace("\n      ", " ");
             text.contains("  Next: Bring b back")
                 && text.contains("Or switch b off, and take over. db then loses the writes since about ")
                 && text.contains("Run on a: hastmonctl takeover db\n")
@@ -183,9 +186,9 @@ mod slow {
         let headline = "WARNING: db runs on a, without failover: the copy on b has failed";
         let text =
             await_one_problem(&db, "a", headline, "WARNING: 1 of 1 resource runs; db: the copy on b has failed: ");
-        let (cause, next) = text.split_once("\n\n").unwrap();
-        assert!(cause.contains("postgresql.conf") && cause.ends_with("[copy-failed]"), "{text}");
-        assert!(next.starts_with("Next:\n  - Remove that cause on b"), "{text}");
+        let (cause, next) = text.split_once("\n    Next: ").unwrap();
+        assert!(cause.contains("postgresql.conf") && cause.contains("[copy-failed]\n"), "{text}");
+        assert!(next.starts_with("Remove that cause on b"), "{text}");
         assert!(text.contains("b is not ready: its copy has failed"), "{text}");
     }
 

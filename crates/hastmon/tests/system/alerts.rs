@@ -89,7 +89,7 @@ mod slow {
         wait_for("the failure is shown", || lab.ctl("w", &["cluster"]).stdout.contains("b could not send to the URL"));
         let mut shown = ["cluster", "dump", "check"].map(|command| format!("{:?}", lab.ctl("b", &[command]))).concat();
         webhook.set_down(false);
-        wait_for("the alert names the host", || all_have("Cause: hastmon does not run on a"));
+        wait_for("the alert names the host", || all_have("! hastmon does not run on a"));
         start(&lab, "a");
         wait_for("the all-clear arrives", || all_have("OK: all is well again") && all_have("a is back."));
 

@@ -215,8 +215,8 @@ fn pause_is_shown_first_in_status_explain_and_check() {
         // The pause is timed, so the lease also has an end.
         assert_eq!((&resource["runs_on"], &resource["lease_kept"]), (&"a".into(), &Value::Bool(false)));
         let text = lab.ctl(node, &["explain", "res"]).stdout;
-        assert!(text.starts_with("Cause:\n  - res: paused by "), "{text}");
-        assert!(text.contains("Next:\n  - hastmonctl resume res\n\nPaused:\n  - res is paused by "), "{text}");
+        assert!(text.starts_with("! res: paused by "), "{text}");
+        assert!(text.contains(": hastmonctl resume res\n\nPaused:\n  - res is paused by "), "{text}");
         let text = on_terminal(&lab, node, "env NO_COLOR=1 TERM=xterm");
         assert!(
             text.starts_with("1 of 1 resource runs; res: paused by ") && text.contains("\n  ! paused by "),

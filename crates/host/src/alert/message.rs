@@ -180,9 +180,9 @@ mod tests {
         let way = |text: &str, command: Option<&str>| Way { text: text.into(), command: command.map(Into::into) };
         let choice = vec![way("Bring a back.", None), way("Or run on b:", Some("hastmonctl takeover db"))];
         let mut cause = Cause { name: "node-unreachable".into(), choice, ..Cause::default() };
-        (cause.problem.text, cause.problem.command) = ("a is off".into(), Some("hastmonctl explain db".into()));
+        (cause.summary, cause.problem.command) = ("a is off".into(), Some("hastmonctl explain db".into()));
         let view = ClusterView { level: Severity::Critical, causes: vec![cause], ..ClusterView::default() };
-        let expected = "Cause: a is off [node-unreachable]\nNext: Bring a back.\nOr run on b: hastmonctl takeover db\n";
+        let expected = "! a is off [node-unreachable]\n    Next: Bring a back.\n    Or run on b: hastmonctl takeover db\n";
         assert_eq!(Message::of(&view, &Record::default(), &[]).details, expected);
     }
 

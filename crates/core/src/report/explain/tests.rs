@@ -113,13 +113,13 @@ fn crash_loop_is_reported_with_the_last_output() {
     assert_eq!(bench.line("script").as_deref(), Some(&*format!("status: {output}")));
     let detail = bench.detail();
     let first = &detail.findings[0];
-    assert!(first.is_severe() && first.text().starts_with("the service keeps exiting on a"), "{first:?}");
+    assert!(first.is_severe() && first.text().starts_with("process /bin/webd keeps exiting on a"), "{first:?}");
     let headline = crate::report::headline::headline(bench.daemon.resources());
     assert_eq!(headline, "primary, does not run: r");
 
     bench.wait(s(25));
     let problems = bench.detail().findings;
-    assert!(!problems[0].is_severe() && problems[0].text().starts_with("runs again"), "{problems:?}");
+    assert!(!problems[0].is_severe() && problems[0].summary.contains("runs again"), "{problems:?}");
     assert_eq!(crate::report::headline::headline(bench.daemon.resources()), "runs: r");
 }
 
@@ -328,7 +328,8 @@ fn isolated_node_does_not_claim_that_the_resource_is_down() {
 
 #[test]
 fn connected_primary_that_does_not_run_the_resource_is_named() {
-    for state in [State::Stopped, State::Starting] {
+    let cases = [(State::Stopped, "b has not started it yet"), (State::Starting, "the start on b has not finished")];
+    for (state, expected) in cases {
         let mut bench = bench_in(Role::Secondary, State::Stopped, 3);
         let b = bench.peer("b", Role::Primary, 100, state);
         pause(&mut bench, None);
@@ -339,7 +340,7 @@ fn connected_primary_that_does_not_run_the_resource_is_named() {
             Some(VoteRequest { pinned: true, ..DaemonBench::vote_request_from("b", VoteKind::Renew, 4) }),
         );
         let (is_unsure, troubles) = status_problems(&bench);
-        assert!(!is_unsure && troubles.contains(&format!("primary b, state {state}")), "{troubles:?}");
+        assert!(!is_unsure && troubles.iter().any(|it| it.starts_with(expected)), "{troubles:?}");
         let why = explained(&bench).why;
         assert_contains(&why, &format!("b is primary and connected to a, and its state there is {state}."));
         assert!(why.iter().all(|sentence| !sentence.contains("--force")), "{why:?}");
@@ -404,7 +405,8 @@ fn difference_in_digested_settings_is_described_with_advice() {
         },
     );
     let troubles = status_problems(&bench).1;
-    assert!(troubles.contains(&"the list of parts differs on b".to_string()), "{troubles:?}");
+    let expected = "the configurations of a and b differ: the list of parts differs on b";
+    assert!(troubles.iter().any(|it| it.starts_with(expected)), "{troubles:?}");
 }
 
 /// A primary whose resource has this part.

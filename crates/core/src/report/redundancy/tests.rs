@@ -83,7 +83,7 @@ fn standby_without_a_worker_is_a_problem_although_it_opens_no_session() {
     let mut bench = cluster(None, &[]);
     bench.on("b", |b| b.reply.readiness.takeover = Some("no worker".into()));
     let problems = bench.detail().findings;
-    assert!(problems.iter().any(|problem| problem.text() == "b would not take over: no worker"), "{problems:?}");
+    assert!(problems.iter().any(|problem| problem.detail == "b would not take over: no worker"), "{problems:?}");
 }
 
 #[test]

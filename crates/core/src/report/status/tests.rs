@@ -167,17 +167,17 @@ fn unreachable_node_is_named_with_the_remaining_redundancy() {
     let message = |bench: &DaemonBench| bench.detail().findings.pop().unwrap();
     let bench = bench_in(Role::Primary, "c");
     let found = message(&bench);
-    assert_eq!((found.is_severe(), &*found.text()), (false, "2 of 3 votes, without c: no other node may fail now"));
+    assert_eq!((found.is_severe(), &*found.text()), (false, "a reaches only 2 of 3 votes, without c: no other node may fail now"));
     let mut bench = bench_in(Role::Secondary, "b c");
     assert_eq!(
         message(&bench).text(),
-        "1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere; check this host's network first"
+        "a reaches only 1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere; check this host's network first"
     );
     let conn = bench.hello("b", DaemonBench::hello_of("b", Role::Primary, 100));
     bench.give(crate::node::Input::PeerClosed { conn, why: Some("the keys differ".to_string()) });
     assert_eq!(
         message(&bench).text(),
-        "1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere",
+        "a reaches only 1 of 3 votes, without b and c: no quorum; the resource may be running elsewhere",
         "b calls, with another secret"
     );
 }
@@ -303,7 +303,7 @@ fn part_problem_of_a_running_resource_is_severe_on_all_nodes() {
     let mut bench = bench_in(Role::Secondary, "");
     bench.peer("b", Role::Primary, 100, State::Run);
     bench.on("b", |b| b.reply.readiness = readiness.clone());
-    assert_eq!(troubles(&bench), Some(format!("address 192.0.2.7/24 has a problem on b: {message}")));
+    assert_eq!(troubles(&bench), Some(format!("the service has a problem on b: {message}")));
 }
 
 #[test]

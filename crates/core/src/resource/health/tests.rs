@@ -51,7 +51,7 @@ fn takeovers(net: &Net) -> usize {
 }
 
 fn problems(net: &Net, at: usize) -> String {
-    format!("{:?}", net.detail(at, RESOURCE).findings)
+    net.detail(at, RESOURCE).findings.iter().map(|it| it.text().to_string() + "\n").collect()
 }
 
 #[test]
@@ -123,10 +123,10 @@ fn check_waits_for_each_restart_of_a_unit_up_to_start_timeout() {
     for _ in 0..3 {
         fail(&mut net, &[A], URL);
         net.wait(s(18));
-        assert!(problems(&net, C).contains("fails: connection refused; the service may still be starting"));
+        assert!(problems(&net, C).contains("fails on a: connection refused; the service may still be starting"));
         net.nodes[A].host.failing.clear();
         net.wait(s(5));
-        assert_eq!(problems(&net, C), "[]");
+        assert_eq!(problems(&net, C), "");
     }
     net.assert_undisturbed();
     assert_eq!(count(&net, A, "probe_failed"), 0);
@@ -151,7 +151,7 @@ fn shared_cause_moves_once_and_then_restarts_in_place_with_growing_pauses() {
     // Each start waits 20 s for its check, and the pauses double from 5 s.
     assert_eq!(count(&net, B, "check_restart"), 7, "{:?}", net.events(B));
     assert_eq!(count(&net, B, "probe_passed"), 0, "a restart alone is no recovery");
-    assert!(problems(&net, C).contains("on b: check http://127.0.0.1/health fails: HTTP 503"));
+    assert!(problems(&net, C).contains("check http://127.0.0.1/health fails on b: HTTP 503"));
     net.clear_logs();
     net.nodes[B].host.failing.clear();
     net.wait(s(120));
@@ -199,7 +199,7 @@ fn policy_log_only_reports() {
     net.wait(s(60));
     net.assert_undisturbed();
     assert_eq!(count(&net, A, "probe_failed"), 1);
-    assert!(problems(&net, B).contains("on a: check"));
+    assert!(problems(&net, B).contains("check http://127.0.0.1/health fails on a"));
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn reload_repeats_a_check_without_waiting_for_its_interval() {
     let mut net = running(&slow);
     fail(&mut net, &[A], URL);
     net.wait(s(5));
-    assert_eq!(problems(&net, A), "[]");
+    assert_eq!(problems(&net, A), "");
     net.reload(A, &file(&format!("{slow}\nattempts 7")));
     net.wait(s(1));
     assert!(problems(&net, A).contains(URL), "{}", problems(&net, A));
@@ -266,7 +266,7 @@ fn resource_stays_if_no_node_meets_a_requirement_and_moves_when_one_does() {
     fail(&mut net, &[A, B], "ping 10.0.0.254");
     net.wait(s(60));
     net.assert_undisturbed();
-    assert!(problems(&net, A).contains("on a: require ping 10.0.0.254 fails"));
+    assert!(problems(&net, A).contains("require ping 10.0.0.254 fails on a"));
     net.nodes[B].host.failing.clear();
     net.until(s(4), |net| net.runs(B, RESOURCE));
 }

@@ -171,7 +171,9 @@ impl Cluster {
         let explained = explain((self.net.now, 1_000_000), self.net.resource(at, RESOURCE), None, false);
         let replies: Vec<_> =
             self.net.nodes[at].log.iter().filter(|action| matches!(action, Action::Reply { .. })).collect();
-        let shown = format!("{:?}\n{explained:?}\n{replies:?}", self.net.detail(at, RESOURCE));
+        let detail = self.net.detail(at, RESOURCE);
+        let findings: Vec<_> = detail.findings.iter().map(crate::finding::Finding::text).collect();
+        let shown = format!("{detail:?}\n{findings:?}\n{explained:?}\n{replies:?}");
         assert!(shown.contains(text), "{shown}");
     }
 }

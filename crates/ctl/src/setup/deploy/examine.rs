@@ -252,7 +252,7 @@ mod tests {
         let found = errors();
         assert!(found.starts_with(&format!("cannot reach TCP port {} of b", target.port())), "{found}");
         drop(peer);
-        std::fs::write(&file, format!("dir /\nbind 127.0.0.1 -::1\nport {}\n", target.port())).unwrap();
+        std::fs::write(&file, format!("dir /\nrequirepass x\nbind 127.0.0.1 -::1\nport {}\n", target.port())).unwrap();
         assert_eq!(errors(), "");
     }
 }
