@@ -17,6 +17,11 @@ says() { # PATTERN ARGUMENT...
 
 ok() { says '^OK' cluster; }
 warns() { says "^(WARNING|CRITICAL).*($1)" cluster; }
+# `cluster` prints one problem with one next step, and no line over 120 characters.
+is_said_once() {
+    ctl cluster | awk '{ print } /^! / { problems++ } /^    Next/ { steps++ } length > 120 { long++ }
+        END { exit problems != 1 || steps != 1 || long }'
+}
 has_address() { ip -o address | grep -q " $shop/"; }
 block_replication() {
     grep -oE ':[0-9]+' /var/lib/hastmon/replica-shop/tunnel-ports | tr -d : |
