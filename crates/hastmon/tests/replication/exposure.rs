@@ -20,6 +20,8 @@ fn listen_on_loopback(node: &Machine) {
         "sed -i 's/^bind_address.*/bind_address = 127.0.0.1/' {}
          sed -i 's/^bind .*/bind 127.0.0.1\\nuser default on nopass ~* \\&* +@all/' {}
          [ ! -e {DATA} ] || sed -i /^listen_addresses/d {DATA}/postgresql.conf
+         # So much memory delays the server between its pid file and its ports.
+         [ ! -e {DATA} ] || echo 'shared_buffers = 4GB' >>{DATA}/postgresql.conf
          iptables -w -I INPUT -i eth0 -m string --algo bm --string {ROW}",
         shop::OPTION_FILE,
         redis::CONFIG

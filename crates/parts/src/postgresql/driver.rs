@@ -200,7 +200,8 @@ impl Driver {
     }
 
     fn advance(&mut self, goal: &Goal, evidence: &Evidence) -> Result<Report, String> {
-        let is_launched = self.launcher.has_child(&self.instance) && self.running.is_none();
+        let has_child = self.launcher.has_child(&self.instance);
+        let is_launched = has_child && self.running.is_none();
         if let Some(progress) = self.rebuilder.progress(&self.instance)? {
             if *goal == Goal::Stop {
                 self.rebuilder.abort(&self.instance)?;
@@ -216,8 +217,8 @@ impl Driver {
         let postmaster = Postmaster::find(&self.instance);
         self.disk.set_running(DISKS, &self.instance.data, postmaster.as_ref().is_some_and(|found| !found.is_foreign));
         self.socket = postmaster.as_ref().and_then(|found| found.socket.clone());
-        // The server opens its Unix socket after its ports.
-        self.is_starting = is_launched && self.permit.is_some() && self.socket.is_none();
+        // The server opens its Unix socket after its ports, and both may be long after it has written its pid.
+        self.is_starting = has_child && self.permit.is_some() && self.socket.is_none();
         let may_change = !matches!(goal, Goal::Observe | Goal::Stop);
         let (marks, directory) = Directory::read(&self.instance, &self.cluster.node, may_change, postmaster.is_none());
         let mut seen = Observed::new(classify(&self.instance, postmaster.as_ref(), is_launched));
