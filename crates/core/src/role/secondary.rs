@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::{Program, Resource};
+use crate::config::Resource;
 use crate::event::Event;
 use crate::hooks::{FinishedHook, Hook};
 use crate::io::session::RemoteReport;
@@ -115,8 +115,7 @@ impl Secondary {
             base.set_state(found);
             base.set_state(State::Stopping);
         }
-        let can_hurry = base.resource.kill_timeout.is_some() || matches!(base.resource.exec, Program::Parts(_));
-        if base.must_stop && can_hurry {
+        if base.must_stop {
             // Nobody renews the lease under which the resource runs, so it may expire at any moment.
             base.worker.send(WorkerCommand::SetUrgent);
             return base.stop_now("it runs under a lease that nobody renews");

@@ -5,6 +5,7 @@ use std::fs;
 use hastmon_harness::lab::Lab;
 use hastmon_harness::plan::Plan;
 use hastmon_harness::time::wait_for;
+use rustix::process::Signal;
 
 use super::{plan, wait_field};
 
@@ -42,6 +43,25 @@ fn service_with_a_slow_stop_is_killed_also_after_a_restart_of_the_daemon() {
     wait_field(&lab, "a", "lease", "3 of 3 votes");
     assert_eq!(lab.services("a"), service);
     lose_the_lease(&lab, SLOW_STOP);
+}
+
+#[test]
+fn service_that_a_new_daemon_finds_without_a_worker_is_killed() {
+    let lab = cluster();
+    lab.allow_overlap();
+    lab.before_hook("a", "stop", SLOW_STOP);
+    ["b", "w"].into_iter().for_each(|node| lab.freeze(node));
+    let mut others = lab.all_processes("a");
+    others.retain(|pid| lab.services("a").iter().all(|(_, service)| service != pid));
+    for signal in [Signal::STOP, Signal::KILL] {
+        others.iter().for_each(|pid| hastmon_harness::process::signal(*pid, signal));
+    }
+    lab.wait_exit("a");
+    assert_eq!(lab.running("a"), 1);
+    lab.start("a");
+    lab.wait_stopped("a");
+    lab.clear_before("a", "stop");
+    ["b", "w"].into_iter().for_each(|node| lab.thaw(node));
 }
 
 #[test]
