@@ -54,9 +54,24 @@ struct Stream {
     begin: u64,
     end: u64,
     periods: Vec<Period>,
+    /// The changes under this ID while the server had no backlog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unsent: Option<Unsent>,
     /// The streams of this node before this one, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     earlier: Vec<Self>,
+}
+
+/// The changes of a primary without a backlog. They advance no offset, and no other copy can have them.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Unsent {
+    count: u64,
+    /// The [`Counter::epoch`] of all answers, if the server has never saved. The count is then exact.
+    epoch: Option<[u64; 3]>,
+    /// The server refused writes at the last answer, so none came after it.
+    is_final: bool,
+    /// When the first and the last change were seen, in seconds since 1970.
+    times: (u64, u64),
 }
 
 /// The count of changes of a server that receives none from a primary.
@@ -84,7 +99,7 @@ pub(super) struct Changes {
     /// The count at the last answer, if the server was writable then.
     counter: Option<Counter>,
     was_writable: bool,
-    /// The end of the last period at the last save, and when the next save may follow.
+    /// The end of the last period or the unsent count at the last save, and when the next save may follow.
     saved: (Option<u64>, Duration),
 }
 
@@ -98,18 +113,20 @@ impl Changes {
     /// Takes in an answer of a server that has loaded its data.
     pub(super) fn observe(&mut self, info: &Info) {
         let (earlier, counter) = (self.counter.take(), Counter::read(info));
-        // Without a backlog, writes do not advance the offset.
-        if !info.has_backlog() {
+        if !info.has_backlog() && !info.is_writable() && !self.was_writable {
             return;
         }
+        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let (id, offset, stream) = (info.id("master_replid"), info.offset(), &mut self.stream);
         if id != stream.id {
             let mut last = std::mem::replace(stream, Stream { id, begin: offset, end: offset, ..Stream::default() });
             stream.earlier = std::mem::take(&mut last.earlier);
-            stream.earlier.extend((last.end > last.begin).then_some(last));
+            stream.earlier.extend((last.end > last.begin || last.unsent.is_some()).then_some(last));
             stream.earlier.drain(..stream.earlier.len().saturating_sub(MAX_EARLIER));
         }
-        if offset > stream.end {
+        if !info.has_backlog() {
+            stream.count_unsent(counter, !info.is_writable(), time);
+        } else if offset > stream.end {
             let count = match earlier.zip(counter) {
                 _ if offset - stream.end <= PING_BYTES => Some(0),
                 Some((old, new)) if old.epoch == new.epoch && old.offset == stream.end => {
@@ -117,9 +134,9 @@ impl Changes {
                 }
                 _ => None,
             };
-            stream.extend(offset, count, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+            stream.extend(offset, count, time);
         }
-        let changed_until = stream.periods.last().map(|period| period.end);
+        let changed_until = stream.periods.last().map(|period| period.end).or(stream.unsent.map(|it| it.count));
         let mut is_due = self.was_writable;
         if info.is_writable() {
             (self.counter, is_due) = (counter, changed_until != self.saved.0 && now() >= self.saved.1);
@@ -141,6 +158,14 @@ impl Changes {
         for branch in branches.iter().rev() {
             let begin = branch.begin.max(after);
             match self.stream.earlier.iter().chain([&self.stream]).rfind(|stream| branch.id == Some(stream.id)) {
+                Some(Stream { unsent: Some(unsent), id, .. }) if branch.begin >= after => {
+                    let is_watched = *id == self.stream.id && self.was_writable;
+                    writes.is_complete &= unsent.epoch.is_some() && (unsent.is_final || is_watched);
+                    if unsent.count > 0 {
+                        writes.add(unsent.count, unsent.times.0);
+                        writes.add(0, unsent.times.1);
+                    }
+                }
                 _ if begin >= end => {}
                 Some(stream) => stream.count(begin, end, &mut writes),
                 None => writes.is_complete = false,
@@ -162,6 +187,20 @@ impl Stream {
                 writes.add(period.count, period.times.0);
                 writes.add(0, period.times.1);
             }
+        }
+    }
+
+    /// Takes in an answer of a server without a backlog. It has had no primary, so it counts from its start.
+    fn count_unsent(&mut self, counter: Option<Counter>, is_final: bool, time: u64) {
+        let epoch = counter.map(|it| it.epoch).filter(|[_, saves, _]| *saves == 0);
+        let unsent = self.unsent.get_or_insert(Unsent { count: 0, epoch, is_final, times: (time, time) });
+        unsent.is_final = is_final;
+        unsent.epoch.take_if(|known| Some(*known) != epoch);
+        if let Some(Counter { changes, .. }) = counter
+            && changes > unsent.count
+        {
+            unsent.times = (if unsent.count == 0 { time } else { unsent.times.0 }, time);
+            unsent.count = changes;
         }
     }
 
@@ -256,6 +295,25 @@ mod tests {
             changes.observe(&answer(role, 117, 0, saves));
             assert_eq!(since(&changes, 100, 117), (0, false));
         }
+    }
+
+    #[test]
+    fn primary_without_a_backlog_has_no_changes_only_if_it_was_watched_to_its_end_and_never_saved() {
+        let counted = |answers: &[(&str, u64, u64)]| {
+            let directory = tempfile::tempdir().unwrap();
+            let mut changes = Changes::open(directory.path());
+            for (role, count, saves) in answers {
+                changes.observe(&Info::new(format!(
+                    "role:{role}\nmaster_replid:{:016}\nrdb_changes_since_last_save:{count}\nrdb_saves:{saves}\n",
+                    7
+                )));
+            }
+            [since(&changes, 0, 1), since(&Changes::open(directory.path()), 0, 1)]
+        };
+        assert_eq!(counted(&[("master", 0, 0)]), [(0, true), (0, false)]);
+        assert_eq!(counted(&[("master", 0, 0), ("slave", 0, 0)]), [(0, true); 2]);
+        assert_eq!(counted(&[("master", 0, 0), ("slave", 2, 0)]), [(2, true); 2]);
+        assert_eq!(counted(&[("master", 0, 0), ("master", 0, 1), ("slave", 0, 0)]), [(0, false); 2]);
     }
 
     #[test]
