@@ -187,7 +187,7 @@ fn shorten_file(args: &CtlArgs, output: Option<&Path>) -> Result<u8, ControlErro
     Ok(sysexits::OK)
 }
 
-/// Runs `hastmonctl role`. `yes`: the operator has already confirmed that no other node runs the resources.
+/// Runs `hastmonctl role`. `yes`: the operator has already answered its questions.
 fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool) -> Result<u8, ControlError> {
     let action = || format!("start here without a majority: {}", names.join(", "));
     if force {
@@ -198,6 +198,10 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
     }
     let request = Request::SetRole { role, resources: names.to_vec(), force };
     let control = control_in_use(args)?;
+    let runs_here = |detail: &StatusDetail| detail.runs_on.as_ref() == Some(&detail.node);
+    if role != Role::Primary && !crate::unlogged::may_drop(&control, names, runs_here, yes)? {
+        return Ok(sysexits::USAGE);
+    }
     let reply = query(&control, &request, RoleReply::decode)?;
     let code = show_role_reply(&reply);
     report_unknown(&control, &reply);

@@ -42,8 +42,8 @@ pub enum CtlCommand {
         /// Do not wait for votes: the other nodes are off
         #[arg(long)]
         force: bool,
-        /// With --force: do not ask
-        #[arg(short, long, requires = "force")]
+        /// Do not ask
+        #[arg(short, long)]
         yes: bool,
         /// The new role
         #[arg(value_parser = role_parser(), hide_possible_values = true)]

@@ -34,7 +34,7 @@ fn expiring_certificate_and_unlogged_rows_are_named_and_planned_work_asks_first(
     db.await_status("a", UNLOGGED);
     let forecast = db.ctl("a", &["apply", "--dry-run", "--restart", "db"]);
     assert!(forecast.stderr.contains(UNLOGGED), "{forecast:?}");
-    for order in ["switchover db b", "restart db", "stop db", "drain a"] {
+    for order in ["switchover db b", "restart db", "stop db", "drain a", "role standby db"] {
         let refused = db.ctl("a", &Vec::from_iter(order.split(' ')));
         assert!(refused.code != 0 && format!("{refused:?}").contains(UNLOGGED), "{refused:?}");
     }
