@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
+use std::time::Duration;
 
 use hastmon_core::replication::{CopyDetail, Discard, ReplicaCommand};
 use hastmon_core::wire::detail::StatusDetail;
@@ -9,13 +10,19 @@ use hastmon_core::wire::reply::PauseReply;
 use hastmon_core::wire::request::{ALL_RESOURCES, Request};
 use hastmon_host::cluster::call::CallError;
 use hastmon_host::os::log::clean;
-use hastmon_host::os::sysexits;
+use hastmon_host::os::{clock, sysexits};
 use hastmon_replica::Act;
 
 use crate::cli::{CtlArgs, ReplicaAction, ReplicaArgs};
 use crate::client::{ControlError, confirm, control_in_use, print, status};
 use crate::forward::{ask, detail_of};
 use crate::replies::{no_resource, show_pause_reply};
+use crate::waiting::progress::Work;
+use crate::waiting::{Look, Wait};
+
+/// A copy reports no progress for a moment between two steps.
+const PROGRESS_GAP: Duration = Duration::from_secs(2);
+const PROGRESS_POLL: Duration = Duration::from_millis(250);
 
 pub(super) fn in_sync(args: &CtlArgs, resource: &str, nodes: &[String]) -> Result<u8, ControlError> {
     send(&control_in_use(args)?, None, resource, ReplicaCommand::InSync(nodes.to_vec()))
@@ -58,7 +65,24 @@ pub(super) fn replica(args: &CtlArgs, wanted: &ReplicaArgs) -> Result<u8, Contro
             return Ok(sysexits::USAGE);
         }
     }
-    send(&control, remote, resource, command)
+    let is_watched = command == ReplicaCommand::Rebuild && io::stderr().is_terminal();
+    let code = send(&control, remote, resource, command)?;
+    if is_watched && code == sysexits::OK {
+        show_progress(&control, resource);
+    }
+    Ok(code)
+}
+
+/// Shows a copy's progress for as long as the daemon reports any. The work goes on without this command.
+fn show_progress(control: &Path, resource: &str) {
+    let (wait, mut seen_at) = (Wait::new(format!("{resource}: the copy is being prepared")), clock::now());
+    while clock::now().since(seen_at) < PROGRESS_GAP {
+        if let Some(work) = detail_of(control, resource).and_then(|detail| Work::of(resource, &detail)) {
+            wait.show(Look::Work(work));
+            seen_at = clock::now();
+        }
+        crate::sleep(PROGRESS_POLL);
+    }
 }
 
 /// The reply of this node to a command that only lists files.

@@ -46,10 +46,10 @@ struct State {
     /// The present waits with their beginnings, the oldest first.
     waits: BTreeMap<u64, (Instant, Reason)>,
     next_id: u64,
-    /// When each reason was last printed. Empty while nothing waits.
+    /// When each reason or step may be printed again. Empty while nothing waits.
     shown: BTreeMap<String, Instant>,
-    /// The work that is shown, and when its last line was printed.
-    meter: Option<(Meter, Option<Instant>)>,
+    /// The work that is shown.
+    meter: Option<Meter>,
 }
 
 static STATE: Mutex<State> =
@@ -149,25 +149,21 @@ impl State {
             Look::Reason(reason) => {
                 self.meter = None;
                 let reason = printable::line(&reason);
-                return self.is_news(now, &reason).then(|| format!("  waiting: {reason}"));
+                return self.is_news(now, &reason, REPEAT_TIME).then(|| format!("  waiting: {reason}"));
             }
             Look::Work(work) => Work { step: printable::line(&work.step), ..work },
         };
-        self.meter.take_if(|(meter, _)| meter.step != work.step);
-        let (meter, printed_at) = self.meter.get_or_insert_with(|| (Meter::new(&work), None));
+        self.meter.take_if(|meter| meter.step != work.step);
+        let meter = self.meter.get_or_insert_with(|| Meter::new(&work));
         let line = meter.update(work.amount);
-        if meter.is_drawn() || printed_at.is_some_and(|at| now.since(at) < PROGRESS_TIME) {
-            return None;
-        }
-        *printed_at = Some(now);
-        Some(format!("  {line}"))
+        (!meter.is_drawn() && self.is_news(now, &work.step, PROGRESS_TIME)).then(|| format!("  {line}"))
     }
 
     /// Whether to print this reason now. If so, it counts as printed.
-    fn is_news(&mut self, now: Instant, reason: &str) -> bool {
-        self.shown.retain(|_, at| now.since(*at) < REPEAT_TIME);
+    fn is_news(&mut self, now: Instant, reason: &str, pause: Duration) -> bool {
+        self.shown.retain(|_, again| now < *again);
         let key = without_numbers(reason);
-        !self.shown.contains_key(&key) && self.shown.insert(key, now).is_none()
+        !self.shown.contains_key(&key) && self.shown.insert(key, now + pause).is_none()
     }
 }
 
@@ -207,7 +203,7 @@ mod tests {
         let mut state = State { waits, next_id: 2, shown: BTreeMap::new(), meter: None };
         assert_eq!([1999, 2000, 2400].map(|ms| state.due(at(ms)).map(|(id, _)| id)), [None, Some(0), Some(1)]);
         let looks = [(2000, "lag 5 MB"), (3000, "lag 4 MB"), (4000, "stopping"), (62_000, "lag 3 MB")];
-        assert_eq!(looks.map(|(ms, reason)| state.is_news(at(ms), reason)), [true, false, true, true]);
+        assert_eq!(looks.map(|(ms, reason)| state.is_news(at(ms), reason, REPEAT_TIME)), [true, false, true, true]);
     }
 
     #[test]
@@ -218,7 +214,7 @@ mod tests {
             let now = Instant::default() + Duration::from_secs(seconds);
             let line = state.line_for(now, Look::Work(Work { step: step.into(), amount }));
             // On a terminal, the bar takes the place of all lines.
-            line.is_some() || (seconds != 29 && state.meter.as_ref().unwrap().0.is_drawn())
+            line.is_some() || (seconds != 29 && state.meter.as_ref().unwrap().is_drawn())
         };
         assert_eq!([(0, "a"), (29, "a"), (30, "a"), (31, "b")].map(&mut is_printed), [true, false, true, true]);
     }

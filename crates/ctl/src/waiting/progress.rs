@@ -29,7 +29,10 @@ impl Work {
         let of_copy = |copy: &CopyDetail| {
             let is_behind = copy.state == Some(CopyState::Streaming) && !copy.is_in_sync;
             let (what, amount) = match (copy.progress, copy.lag, copy.lag_transactions) {
-                (Some(progress), ..) if copy.has_files => ("copying the files to", Amount::Done(progress)),
+                (Some(progress), ..) if progress.unit == Unit::Files => {
+                    ("copying the files to", Amount::Done(progress))
+                }
+                (Some(progress), ..) if copy.has_files => ("copying a large file to", Amount::Done(progress)),
                 (Some(progress), ..) => ("copying the data to", Amount::Done(progress)),
                 (None, _, Some(left @ 1..)) if is_behind => ("catching up on", Amount::Left(left, Unit::Transactions)),
                 (None, Some(left @ 1..), _) if is_behind => ("catching up on", Amount::Left(left, Unit::Bytes)),
@@ -50,13 +53,13 @@ pub(super) struct Meter {
 impl Meter {
     /// Draws a bar if standard error is a terminal.
     pub(super) fn new(work: &Work) -> Self {
-        let bar =
-            ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr()).with_finish(ProgressFinish::AndClear);
+        let bar = ProgressBar::hidden().with_finish(ProgressFinish::AndClear).with_prefix(work.step.clone());
         // The amount of the first look was done at an unknown rate.
         let done = if let Amount::Done(progress) = work.amount { progress.done } else { 0 };
         bar.set_position(done);
         bar.reset_eta();
-        Self { step: work.step.clone(), bar: bar.with_prefix(work.step.clone()) }
+        bar.set_draw_target(ProgressDrawTarget::stderr());
+        Self { step: work.step.clone(), bar }
     }
 
     pub(super) fn is_drawn(&self) -> bool {

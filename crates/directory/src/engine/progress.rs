@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hastmon_replica::human_bytes;
+use hastmon_replica::{Unit, human_bytes};
 
 use super::key::Key;
 
@@ -41,6 +41,8 @@ pub(super) struct Progress {
     received: u64,
     /// The bytes that the primary has read of the request's earlier files. Unchanged blocks count, but are not sent.
     passed: u64,
+    /// The files of this request that have arrived.
+    files: u64,
 }
 
 impl Progress {
@@ -113,10 +115,11 @@ impl Transfers {
 
     /// Ends the present file. Its transfer is not complete if the primary's file was deleted or replaced meanwhile.
     pub(super) fn end_file(&mut self, is_complete: bool, now: Duration) {
-        let Some(Progress { key, size, position, file_began, .. }) = &mut self.request else { return };
+        let Some(Progress { key, size, position, file_began, files, .. }) = &mut self.request else { return };
         let mut time = now.saturating_sub(*file_began);
         if is_complete {
             *position = *size;
+            *files += 1;
         } else if *position >= MIN_MEASURED_BYTES {
             time = Duration::from_secs(*size / rate(*position, time).max(1)).max(time);
         }
@@ -125,6 +128,22 @@ impl Transfers {
             self.slow.insert(key.clone(), SlowFile { size: *size, time, is_repeated });
         } else if is_complete {
             self.slow.remove(key);
+        }
+    }
+
+    /// The files that have arrived, of which `installed` did so in earlier requests.
+    pub(super) fn files(&self, installed: u64) -> u64 {
+        installed.saturating_add(self.request.as_ref().map_or(0, |request| request.files))
+    }
+
+    /// How far a first copy of `total` files has come. While one file takes long, its bytes say more.
+    pub(super) fn first_copy(&self, installed: u64, total: u64, now: Duration) -> Option<hastmon_replica::Progress> {
+        match &self.request {
+            Some(file) if file.position < file.size && now.saturating_sub(file.file_began) >= SHOWN_AFTER => {
+                Some(hastmon_replica::Progress::bytes(file.position, file.size))
+            }
+            _ if installed >= total => None,
+            _ => Some(hastmon_replica::Progress { done: self.files(installed).min(total), total, unit: Unit::Files }),
         }
     }
 
@@ -176,6 +195,17 @@ mod tests {
         // Few blocks have changed, so the file is passed quickly.
         transfers.add_run(90 << 20, 4096);
         assert!(!transfers.is_far_behind(seconds(11)));
+    }
+
+    #[test]
+    fn first_copy_counts_files_before_they_are_installed_and_the_bytes_of_a_slow_one() {
+        let mut transfers = Transfers::default();
+        transfers.begin_file(&Key::default(), 10, 0, seconds(0));
+        transfers.end_file(true, seconds(0));
+        transfers.begin_file(&Key::default(), 1000, 0, seconds(0));
+        transfers.add_run(300, 300);
+        let shown = |at| transfers.first_copy(5, 9, seconds(at)).map(|it| (it.done, it.total, it.unit));
+        assert_eq!([1, 2].map(shown), [Some((6, 9, Unit::Files)), Some((300, 1000, Unit::Bytes))]);
     }
 
     /// Two requests each get 5 MB of a file in 5 s, before it is replaced.

@@ -4,7 +4,6 @@ use hastmon_replica::{
     Act, Ancestry, Branch, CopyId, CopyState, DiskFault, FilesReport, Goal, Origin, Position, Refusal, Report, Warning,
     WarningKind, human_bytes,
 };
-use hastmon_replica::{Progress, Unit};
 use hastmon_sys::program::now;
 
 use super::{Driver, Order, identity};
@@ -38,8 +37,8 @@ pub(in crate::engine) fn summarize(record: &Record, is_serving: bool) -> Report 
     }
 }
 
-fn progress(store: &Store, hello: &Hello, primary: &str) -> String {
-    let (done, total) = (store.index.files(), hello.files);
+fn progress(store: &Store, hello: &Hello, done: u64, primary: &str) -> String {
+    let total = hello.files;
     if let Some(text) =
         store.roots.0.iter().find_map(|it| single::mismatch(&it.tree, &store.record, &hello.record, primary))
     {
@@ -155,8 +154,8 @@ impl Driver {
             report.refused = self.pull.as_ref().and_then(|pull| pull.refused).filter(|it| it.needs_operator());
             (report.state, report.detail) = self.standby_state(&store, order);
             if let Some(follower) = self.follower().filter(|_| report.state == CopyState::Preparing) {
-                let (done, total) = (store.index.files(), follower.hello().files);
-                report.progress = (done < total).then_some(Progress { done, total, unit: Unit::Files });
+                let (installed, total) = (store.index.files(), follower.hello().files);
+                report.progress = lock(&self.shared.progress).first_copy(installed, total, now());
             }
         }
         self.add_warnings(&store, order, &mut report);
@@ -199,7 +198,8 @@ impl Driver {
             }
             (None, Some(follower)) => {
                 let transfer = self.long_transfer().map(|(text, _)| format!("; {text}")).unwrap_or_default();
-                (CopyState::Preparing, Some(progress(store, follower.hello(), primary) + &transfer))
+                let done = lock(&self.shared.progress).files(store.index.files());
+                (CopyState::Preparing, Some(progress(store, follower.hello(), done, primary) + &transfer))
             }
             (None, None) => {
                 (CopyState::Standby, pull.failure.as_ref().map(|why| format!("cannot copy from {primary}: {why}")))
@@ -227,13 +227,14 @@ impl Driver {
         let Amount { files, bytes, .. } = self.inventory.set_aside;
         let (noun, size) = (if files == 1 { "file" } else { "files" }, human_bytes(bytes));
         let next = match store.record.is_recovered {
-            true => "They could not be brought back. Copy what you need, then run:".to_owned(),
+            true => "They could not be brought back. Copy what you need, then delete them:".to_owned(),
             false if store.has_only_conflicts => format!(
                 "The primary has other versions. To see if you can go back, run on {node}: hastmonctl replica recover \
-                 {resource}. Or run:"
+                 {resource}. Or delete them:"
             ),
             false => format!(
-                "To bring them back, run on {node}: hastmonctl replica recover {resource} (may damage a store). Or run:"
+                "To bring them back, which may damage a store, run on {node}: hastmonctl replica recover {resource}. Or \
+                 delete them:"
             ),
         };
         Some(format!(
