@@ -163,7 +163,7 @@ pub(crate) fn control_in_use(args: &CtlArgs) -> Result<PathBuf, ControlError> {
             // This user may be unable to read an included file or the `secret_file`.
             Some(found) if is_of_another_user(&found) => Ok(found),
             Some(found) => {
-                log::warn!("{summary}. The daemon keeps its previous configuration; hastmonctl check shows the errors");
+                log::warn!("The file has errors. The daemon keeps its previous configuration. Next: hastmonctl check");
                 Ok(found)
             }
             None => Err(LoadError::Invalid { summary, report: report + &no_daemon_advice() }.into()),

@@ -78,7 +78,7 @@ fn judge(entries: &[Entry<ResourceStatus>]) -> (ProbeStatus, String) {
         init_without_primary(entry).or_else(|| down_without_reason(entry)).or_else(|| long_drain(entry))
     };
     let extra: Vec<_> = entries.iter().filter_map(|entry| Some((entry.resource.as_str(), unlisted(entry)?))).collect();
-    let view::StatusSummary { counts, verdict } = view::summarize(entries.iter(), &extra);
+    let view::StatusSummary { counts, verdict, .. } = view::summarize(entries.iter(), &extra);
     match verdict {
         None => (ProbeStatus::Ok, counts),
         Some((false, text)) => (ProbeStatus::Warning, format!("{counts}; {text}")),

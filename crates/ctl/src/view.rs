@@ -75,7 +75,8 @@ pub(crate) fn shown(finding: &Finding, resource: &str, node: &str) -> view::Caus
 
 /// Formats `status` for a terminal: a summary line, then each resource's block with its problems.
 pub(crate) fn for_terminal(blocks: &[(&Entry<ResourceStatus>, String)], screen: Screen) -> String {
-    let mut text = summary(blocks.iter().map(|(entry, _)| *entry), screen) + "\n\n";
+    let mut text =
+        hang("", "  ", &summary(blocks.iter().map(|(entry, _)| *entry), screen), width()).join("\n") + "\n\n";
     for (entry, block) in blocks {
         let mut lines = block.split_inclusive('\n');
         let head = lines.next().unwrap_or_default();
@@ -117,6 +118,8 @@ pub(crate) struct StatusSummary {
     pub(crate) counts: String,
     /// The severity of the worst problem (`true` if critical), and a text that names it and counts the other problems.
     pub(crate) verdict: Option<(bool, String)>,
+    /// The same without the problem's detail, for a place above the problems.
+    headline: Option<(bool, String)>,
 }
 
 /// Counts the running resources and picks their worst problem. `extra` lists problems that the daemon did not report,
@@ -147,7 +150,7 @@ pub(crate) fn summarize<'a>(
     }
     let details: Vec<&StatusDetail> =
         entries.iter().filter_map(|entry| entry.outcome.as_ref().ok()?.detail.as_ref()).collect();
-    let verdict = verdict(&problems, &absence(&details));
+    let [verdict, headline] = [false, true].map(|is_brief| verdict(&problems, &absence(&details), is_brief));
     // A pause prevents recovery, so it stays visible when a severe problem takes its place.
     let is_severe = verdict.as_ref().is_some_and(|(is_severe, _)| *is_severe);
     let paused = if is_severe && paused > 0 { format!(", {paused} paused") } else { String::new() };
@@ -156,7 +159,7 @@ pub(crate) fn summarize<'a>(
         count if count == running => ", without a standby".to_owned(),
         count => format!(", {count} without a standby"),
     };
-    StatusSummary { counts: format!("{running} of {all} {resources} {verb}{alone}{paused}"), verdict }
+    StatusSummary { counts: format!("{running} of {all} {resources} {verb}{alone}{paused}"), verdict, headline }
 }
 
 fn has_lost_its_standbys(detail: &StatusDetail) -> bool {
@@ -176,16 +179,20 @@ fn absence<'a>(details: &[&'a StatusDetail]) -> Absence<'a> {
 }
 
 /// Names the cause of the worst problem with the resources that share it, and counts the other causes.
-fn verdict(problems: &[(&str, &Finding)], absence: &Absence<'_>) -> Option<(bool, String)> {
+fn verdict(problems: &[(&str, &Finding)], absence: &Absence<'_>, is_brief: bool) -> Option<(bool, String)> {
     let findings = problems.iter().map(|(name, found)| view::Cause::of(found, Some(name), None));
     let causes = causes::group(&causes::sorted(findings), absence);
     let (worst, others) = causes.split_first()?;
-    Some((worst.problem.level == Severity::Critical, format!("{}{}", worst.problem, causes::and_more(others.len()))))
+    let mut problem = worst.problem.clone();
+    if is_brief && let Some(brief) = &worst.brief {
+        problem.text.clone_from(brief);
+    }
+    Some((problem.level == Severity::Critical, format!("{problem}{}", causes::and_more(others.len()))))
 }
 
 fn summary<'a>(entries: impl Iterator<Item = &'a Entry<ResourceStatus>> + Clone, screen: Screen) -> String {
-    let StatusSummary { counts, verdict } = summarize(entries, &[]);
-    match verdict {
+    let StatusSummary { counts, headline, .. } = summarize(entries, &[]);
+    match headline {
         Some((is_severe, text)) => format!("{counts}; {}", screen.paint_problem(is_severe, &text)),
         None => counts,
     }

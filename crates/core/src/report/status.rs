@@ -320,11 +320,18 @@ pub(crate) fn move_advice(supervisor: &Supervisor) -> Option<String> {
 }
 
 /// Reports the consequence of a failed `stop` on this node.
-fn stop_failure(supervisor: &Supervisor) -> Option<Finding> {
+fn stop_failure(now: Instant, supervisor: &Supervisor) -> Option<Finding> {
     let me = supervisor.inbound().me();
     let failed = |summary| Finding::new(CauseName::StopFailed, true, summary).related(Relation::Local, true);
     if supervisor.may_still_run() {
-        return Some(failed(brief::state(me, State::Failed)));
+        let failure = supervisor.failures(now).find(|failure| failure.hook == Hook::Stop);
+        let error = failure.map(|failure| failure.with_last_line(supervisor.program())).unwrap_or_default();
+        let finding = failed(brief::state(me, State::Failed)).because(error);
+        if !supervisor.keeps_lease() {
+            return Some(finding);
+        }
+        let advice = public!("remove the cause, or power {me} off; {me} keeps the lease until a stop succeeds");
+        return Some(finding.advise(advice, None));
     }
     supervisor.is_stuck_on_old_program().then(|| {
         failed(public!("stop has failed on {me}, so the reload has not finished"))
@@ -409,7 +416,7 @@ fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) ->
 fn collect_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail, location: &Location) -> Vec<Finding> {
     let (role, me) = (supervisor.role(), &detail.node);
     let paused = paused_by(detail);
-    let mut problems = unfinished_work(supervisor, me);
+    let mut problems = unfinished_work(now, supervisor);
     let maintenance = maintenance(supervisor, detail);
     let stopped =
         detail.restrictions.stop().map(|stop| Finding::new(CauseName::Stopped, false, public!("stopped {stop}")));
@@ -432,10 +439,10 @@ fn collect_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail
     );
     let failed_starts = failed_starts(now, supervisor, detail);
     // A service that starts nowhere is one problem, although its error differs between the hosts.
-    for (index, failed) in failed_starts.iter().enumerate() {
-        let brief = failing::start_brief(now, supervisor, failed, &failing::starts(now, supervisor, detail));
-        let name = failing::name_of_start(supervisor, failed);
-        problems.push(Finding::new(name, true, brief).because(failed.clone()).related(Relation::Effect, index > 0));
+    if let Some((first, others)) = failed_starts.split_first() {
+        let brief = failing::start_brief(now, supervisor, first, &failing::starts(now, supervisor, detail));
+        let errors = others.iter().fold(first.clone(), |errors, other| errors + "; " + other.clone());
+        problems.push(Finding::new(failing::name_of_start(supervisor, first), true, brief).because(errors));
     }
     problems.extend(probes::problems(detail).into_iter().chain(routes::problems(detail)));
     problems.extend(checks::of_servers(detail));
@@ -480,12 +487,8 @@ fn collect_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail
 }
 
 /// A failed stop, and clients that were not released. Both matter in every role.
-fn unfinished_work(supervisor: &Supervisor, me: &str) -> Vec<Finding> {
-    let mut problems = Vec::from_iter(stop_failure(supervisor));
-    if supervisor.keeps_lease() {
-        let finding = Finding::new(CauseName::StopFailed, true, public!("{me} keeps the lease until a stop succeeds"));
-        problems.push(finding.advise(public!("remove the cause, or power {me} off"), None));
-    }
+fn unfinished_work(now: Instant, supervisor: &Supervisor) -> Vec<Finding> {
+    let mut problems = Vec::from_iter(stop_failure(now, supervisor));
     for (proxy, why) in supervisor.clients.unreleased_proxies() {
         let finding = Finding::new(CauseName::ClientsHeld, false, public!("{proxy} may still hold its clients"));
         problems.push(finding.because(public!("retrying: ") + why.clone()));
@@ -563,7 +566,8 @@ fn redundancy_problems(
     let has_given_up_here = detail.is_retrying && matches!(standby, Some(FailoverOutlook::HoldsOff(..)));
     let own_outlook = |is_severe| {
         let (text, readiness) = (detail.takeover_outlook.clone()?, outlook::readiness(now, supervisor));
-        let is_effect = obstacle.is_some_and(NoFailover::is_about_data) || has_given_up_here;
+        let is_effect =
+            obstacle.is_some_and(NoFailover::is_about_data) || has_given_up_here || readiness.unstopped_peer.is_some();
         let finding = brief::obstacle(supervisor.program(), &detail.node, &readiness, is_severe);
         Some(finding.because(public!("{} ", detail.node) + text).related(Relation::Effect, is_effect))
     };
@@ -657,6 +661,7 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
         || readiness.has(NoFailover::AwaitsMoment)
         || readiness.has(NoFailover::OtherImage)
         || readiness.has(NoFailover::OtherSorting)
+        || readiness.unstopped_peer.is_some()
         || (readiness.has_given_up && detail.is_retrying);
     brief::obstacle(supervisor.program(), &of.node, readiness, false)
         .because(public!("{} ", of.node) + text)

@@ -481,7 +481,7 @@ fn decode_readiness(list: &List) -> Readiness {
         was_found_running: list.flag("found_running"),
         has_given_up: list.flag("gave_up"),
         is_last_resort: list.flag("last_resort"),
-        findings: super::findings::decode(list.fields(), "findings"),
+        findings: super::findings::of_peer(list.fields(), "findings"),
         replica: replication::status(list),
     }
 }

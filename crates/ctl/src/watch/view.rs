@@ -192,7 +192,7 @@ fn head(page: &mut Page<'_>, model: &WatchModel, now: Now, theme: &Theme) {
     } else if model.is_new() {
         page.line("asking hastmon ...", PLAIN);
     } else {
-        let StatusSummary { counts, verdict } = summarize(model.entries().iter(), &[]);
+        let StatusSummary { counts, verdict, .. } = summarize(model.entries().iter(), &[]);
         let problems = verdict.iter().map(|(is_grave, text)| (clean(text), theme.problem_style(*is_grave)));
         let problems: Vec<_> = problems.collect();
         let rest = problems.iter().flat_map(|(text, style)| [("; ", PLAIN), (text.as_str(), *style)]);

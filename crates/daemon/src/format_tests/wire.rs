@@ -116,7 +116,9 @@ fn status_json_has_the_released_keys_and_values() {
     assert_rewritten("status_json.txt", |number, old| {
         let (_, reply) = &replies[number.parse::<usize>().unwrap()];
         match StatusReply::decode(&to_list(reply)) {
-            Ok(Reply::Entries(entries)) => Ok(with_first_trouble_only(hastmon_host::cluster::status::json(&entries), old)),
+            Ok(Reply::Entries(entries)) => {
+                Ok(with_first_trouble_only(hastmon_host::cluster::status::json(&entries), old))
+            }
             other => Err(format!("{other:?}")),
         }
     });
@@ -129,7 +131,7 @@ fn with_first_trouble_only(mut new: Value, old: &Value) -> Value {
             for (key, new) in new.iter_mut().filter(|(key, _)| old.contains_key(*key)) {
                 let old = &old[key];
                 if key == "troubles" && !old[0].is_null() {
-                    assert!(new[0]["text"].as_str().unwrap().ends_with(old[0]["text"].as_str().unwrap()), "{new}");
+                    assert!(new[0]["text"].as_str().unwrap().starts_with(old[0]["text"].as_str().unwrap()), "{new}");
                     assert_eq!(new[0]["grave"], old[0]["grave"]);
                     *new = old.clone();
                 } else {

@@ -182,7 +182,8 @@ mod tests {
         let mut cause = Cause { name: "node-unreachable".into(), choice, ..Cause::default() };
         (cause.summary, cause.problem.command) = ("a is off".into(), Some("hastmonctl explain db".into()));
         let view = ClusterView { level: Severity::Critical, causes: vec![cause], ..ClusterView::default() };
-        let expected = "! a is off [node-unreachable]\n    Next: Bring a back.\n    Or run on b: hastmonctl takeover db\n";
+        let expected =
+            "! a is off [node-unreachable]\n    Next: Bring a back.\n    Or run on b: hastmonctl takeover db\n";
         assert_eq!(Message::of(&view, &Record::default(), &[]).details, expected);
     }
 

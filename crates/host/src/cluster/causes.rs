@@ -13,6 +13,8 @@ use hastmon_core::wire::last_release::LAST_RELEASE;
 use super::view::{Cause, Severity, some_of};
 use crate::net::UNREACHABLE_ADVICE;
 
+const START_COMMAND: &str = if cfg!(target_os = "linux") { "systemctl start hastmon" } else { "service hastmon start" };
+
 /// The nodes that are not heard.
 #[derive(Debug, Default)]
 #[expect(missing_docs, reason = "a comment would only repeat the name")]
@@ -61,6 +63,7 @@ impl<'a> Absence<'a> {
         let nodes = some_of(&self.nodes);
         let time = self.silent_for.map_or(String::new(), |time| format!(" for {}", roughly(time)));
         let upgrade = format!("upgrade it there to {LAST_RELEASE} first, or finish the manual upgrade");
+        let start = format!("run on {nodes}: {START_COMMAND}");
         let (name, text, advice) = if !self.too_old.is_empty() {
             (
                 CauseName::ConfigurationDiffers,
@@ -71,7 +74,7 @@ impl<'a> Absence<'a> {
             let text = format!("{one} and {other} cannot reach each other");
             (CauseName::NetworkFault, text, "check the network and the firewalls between them")
         } else if self.are_hosts_up {
-            (CauseName::DaemonDown, format!("hastmon does not run on {nodes}"), "start hastmon there")
+            (CauseName::DaemonDown, format!("hastmon does not run on {nodes}"), start.as_str())
         } else {
             let verb = if self.nodes.len() == 1 { "is" } else { "are" };
             (

@@ -14,7 +14,9 @@ impl Cause {
     pub fn lines(&self, width: usize, prepare: &dyn Fn(&str) -> String) -> Vec<String> {
         let mut lines = Vec::new();
         let mut add = |first: &str, rest: &str, text: &str| lines.extend(hang(first, rest, &prepare(text), width));
-        let (deeper, summary) = (format!("{INDENT}  "), Problem { text: self.summary.clone(), ..self.problem.clone() });
+        // A daemon of 1.0.0-rc.2 sends only the whole text.
+        let text = if self.summary.is_empty() { &self.problem.text } else { &self.summary };
+        let (deeper, summary) = (format!("{INDENT}  "), Problem { text: text.clone(), ..self.problem.clone() });
         add("! ", "  ", &format!("{summary} [{}]", self.name));
         if !self.detail.is_empty() {
             add(INDENT, INDENT, &self.detail);
@@ -99,6 +101,9 @@ mod tests {
         assert_eq!(lines(&finding), expected);
         let own = finding.clone().run("a", "true".into());
         assert_eq!(lines(&own)[4..], ["    Next, on a: true"]);
+        let old: Cause =
+            serde_json::from_str(r#"{"name":"paused","level":"warning","resources":[],"text":"x"}"#).unwrap();
+        assert_eq!(old.lines(24, &str::to_owned), ["! x [paused]"]);
     }
 
     #[test]

@@ -167,7 +167,10 @@ fn unreachable_node_is_named_with_the_remaining_redundancy() {
     let message = |bench: &DaemonBench| bench.detail().findings.pop().unwrap();
     let bench = bench_in(Role::Primary, "c");
     let found = message(&bench);
-    assert_eq!((found.is_severe(), &*found.text()), (false, "a reaches only 2 of 3 votes, without c: no other node may fail now"));
+    assert_eq!(
+        (found.is_severe(), &*found.text()),
+        (false, "a reaches only 2 of 3 votes, without c: no other node may fail now")
+    );
     let mut bench = bench_in(Role::Secondary, "b c");
     assert_eq!(
         message(&bench).text(),

@@ -34,7 +34,10 @@ pub(in crate::daemon) async fn watch(to_loop: mpsc::Sender<LoopEvent>, source: C
     let node = source.node();
     let finding = |why: String| {
         let summary = Message::public(format!("hastmon on {node} would not start again"));
-        let why: String = printable::line(&why).chars().take(MAX_ERROR_CHARS).collect();
+        let mut why = printable::line(&why);
+        if let Some((end, _)) = why.char_indices().nth(MAX_ERROR_CHARS) {
+            why.replace_range(end.., "…");
+        }
         Finding::new(CauseName::NextStartFails, false, summary).because(why).run(node, "hastmonctl check".into())
     };
     let check = async || {
