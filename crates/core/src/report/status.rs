@@ -406,8 +406,9 @@ fn own_problems(now: Instant, supervisor: &Supervisor, detail: &StatusDetail) ->
     for (nodes, text) in group_by_text(differences) {
         let nodes = nodes.join(", ");
         let summary = public!("the configurations of {me} and {nodes} differ");
-        problems
-            .push(Finding::new(CauseName::ConfigurationDiffers, false, summary).because(text + public!(" on {nodes}")));
+        let finding = Finding::new(CauseName::ConfigurationDiffers, false, summary);
+        let advice = public!("copy the correct file to the other node, and run there:");
+        problems.push(finding.because(text + public!(" on {nodes}")).advise(advice, Some("hastmonctl reload".into())));
     }
     problems
 }

@@ -352,6 +352,10 @@ impl CheckReport {
                     let resume = format!("hastmonctl resume {}", shell_quote(&entry.resource));
                     Cause::of(finding, Some(&entry.resource), Some((&detail.node, resume)))
                 }
+                CauseName::NodeUnreachable => Cause {
+                    consequences: detail.node_problems.iter().map(|(node, why)| format!("{node} {why}")).collect(),
+                    ..view::shown(finding, &entry.resource, &detail.node)
+                },
                 _ => view::shown(finding, &entry.resource, &detail.node),
             }));
             if let Some((&name, &found)) = consequences.get_key_value(&entry.resource) {
