@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 
-use crate::time::{WAIT_TIMEOUT, wait_some};
+use crate::time::{WAIT_TIMEOUT, remember, wait_some};
 
 /// The exit code and output of a command.
 #[derive(Clone, Debug)]
@@ -30,6 +30,7 @@ pub fn run(command: &mut Command) -> Output {
         let _ = child.kill();
         panic!("{command:?} has not ended, or something that it has left behind holds its output open");
     };
+    remember(&stdout);
     Output { code: exit_code(child.wait().unwrap()), stdout, stderr }
 }
 

@@ -1,5 +1,6 @@
 //! The clock for all tests, and helpers that wait for a condition instead of sleeping for a fixed time.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -15,6 +16,15 @@ const MAX_POLL_INTERVAL: Duration = if cfg!(debug_assertions) { Duration::from_m
 /// A pause is this many times as long as the check before it. Many checks run hastmonctl, and would otherwise take more
 /// processor time than the daemons.
 const PAUSE_PER_CHECK: u32 = 10;
+
+thread_local! {
+    static LAST_SEEN: Cell<String> = const { Cell::new(String::new()) };
+}
+
+/// Keeps the output of a command, which is shown if the current wait times out.
+pub(crate) fn remember(output: &str) {
+    LAST_SEEN.set(format!("\nThe last command printed:\n{output}"));
+}
 
 /// Nanoseconds since boot, on the clock that `/proc/uptime` shows as well.
 pub fn now_ns() -> u64 {
@@ -49,6 +59,7 @@ pub fn wait_some<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
 #[track_caller]
 pub fn wait_some_within<T>(span: Duration, what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let start = now_ns();
+    LAST_SEEN.take();
     loop {
         let began = now_ns();
         // Check once more after the deadline, so that a test does not fail only because it slept too long.
@@ -56,7 +67,7 @@ pub fn wait_some_within<T>(span: Duration, what: &str, mut found: impl FnMut() -
         if let Some(found) = found() {
             return found;
         }
-        assert!(!late, "timed out after {span:?} waiting until {what}");
+        assert!(!late, "timed out after {span:?} waiting until {what}{}", LAST_SEEN.take());
         pause_after_check(began);
     }
 }

@@ -471,7 +471,9 @@ impl Machine {
         let errors = tempfile::tempfile().unwrap();
         let job = self.spawn_with(self.entering(words), Some(&errors));
         let code = job.wait(limit).unwrap_or_else(|| panic!("{words:?} on {} has not ended", self.name));
-        Output { code, stdout: job.output(), stderr: text_of(&errors) }
+        let stdout = job.output();
+        crate::time::remember(&stdout);
+        Output { code, stdout, stderr: text_of(&errors) }
     }
 
     #[track_caller]
