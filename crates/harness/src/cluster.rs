@@ -237,9 +237,7 @@ impl Cluster {
                     "for old in /var/lib/hastmon/files-{resource}/trees/*/set-aside/*; do
                          [ ! -e $old ] || cp -al $old $(mktemp -dp /var/lib); done; sync -f /var/lib"
                 );
-                for node in
-                    self.site.nodes().filter(|node| problems.contains(&format!("on {} has a problem", node.name)))
-                {
+                for node in self.site.nodes().filter(|node| problems.contains(&format!("set aside on {}", node.name))) {
                     node.shell(&save);
                     let code = self.order(node.name, &format!("replica discard --yes {resource} {}", node.name));
                     notes.push(format!("discarded on {} ({code:?})", node.name));

@@ -62,7 +62,6 @@ fn force_requires_primary_role_and_explicit_names() {
     assert_eq!(command("hastmonctl role --force primary web"), forced(false));
     assert_eq!(command("hastmonctl role primary web --force -d --yes"), forced(true));
     for (line, part) in [
-        ("hastmonctl role --yes primary web", "--force"),
         ("hastmonctl role --force secondary web", "applies only to the role primary"),
         ("hastmonctl role --force primary all", "needs the names"),
         ("hastmonctl status --force", "'--force'"),

@@ -32,7 +32,7 @@ fn await_dispute(db: &Cluster) {
     for text in [
         "it has acknowledged writes that the primary a lacks. Since they diverged, clients wrote",
         "UTC) on b, and",
-        "UTC) on a.",
+        "UTC) on a - db: ",
         "run on b: hastmonctl takeover db",
         "run on b: hastmonctl replica rebuild db",
     ] {

@@ -88,7 +88,7 @@ fn refused_writes_and_a_failing_next_start_are_reported_until_they_are_repaired(
     let config = edit_config(cluster, replica, |config| format!("{config}loadmodule /missing.so\n"));
     call(cluster, primary, "CONFIG SET min-replicas-to-write 2");
     call(cluster, replica, "CONFIG SET min-replicas-to-write 1");
-    for text in ["a write fails: the server replies: NOREPLICAS", "but a failover leaves 0", "would not start again: "]
+    for text in ["a write fails: the server replies: NOREPLICAS", "but a failover leaves 0", "would not start again ["]
     {
         wait_for(text, || {
             order(cluster, "w", &["explain"]).split_whitespace().collect::<Vec<_>>().join(" ").contains(text)

@@ -169,7 +169,7 @@ fn node_is_not_ready_after_a_failed_drill_until_the_operator_says_so() {
     assert_eq!(drill(&lab, "a", &["-y", "res", "b"]).code, REFUSED);
     let said = |words: &[&str]| lab.ctl("w", words).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     let is_reported = || {
-        said(&["explain", "res"]).contains("b is not ready: its last start has failed")
+        said(&["explain", "res"]).contains("only as a last resort: its last start has failed")
             && said(&["cluster"]).contains("run on b: hastmonctl role secondary res")
     };
     wait_for("the hold-off is over", is_reported);

@@ -158,7 +158,8 @@ fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
         let coloured = on_terminal(&lab, "a", "env -u NO_COLOR TERM=xterm");
         coloured.starts_with(&start)
             && coloured.contains("role: secondary")
-            && coloured.contains("! 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere")
+            && coloured.contains("! a reaches only 1 of 3 votes, without b and w")
+            && coloured.contains("no quorum; the resource may be running elsewhere")
     });
     for environment in ["env NO_COLOR=1 TERM=xterm", "env -u NO_COLOR TERM=dumb"] {
         let plain = on_terminal(&lab, "a", environment);
@@ -166,7 +167,7 @@ fn only_a_terminal_gets_a_summary_and_colours_carry_no_extra_information() {
         assert!(
             !plain.contains('\u{1b}')
                 && plain
-                    .contains("  ! 1 of 3 votes, without b and w: no quorum; the resource may be running elsewhere\n"),
+                    .contains("  ! a reaches only 1 of 3 votes, without b and w [node-unreachable]\n      no quorum; "),
             "{plain:?}"
         );
     }
@@ -224,7 +225,7 @@ fn pause_is_shown_first_in_status_explain_and_check() {
         );
     }
     let output = lab.ctl("b", &["check"]);
-    assert!(output.code == 0 && output.stdout.contains("warning: res: paused by "), "{output:?}");
+    assert!(output.code == 0 && output.stdout.contains("\n! res: paused by "), "{output:?}");
     assert_eq!(lab.ctl("b", &["resume", "res"]).code, 0);
     wait_for("nothing is left of it", || {
         let resource = &json(&lab.ctl("a", &["status", "--json"]))["resources"][0];
@@ -248,7 +249,9 @@ fn configuration_mismatch_names_the_node_and_setting_but_no_secret() {
     });
     let output = lab.ctl("a", &["check"]);
     assert!(
-        output.stdout.contains("res: b has a different configuration: complaint_interval is 90s there and 1m here. If")
+        output
+            .stdout
+            .contains("of a and b differ [configuration-differs]\n    complaint_interval is 1m on a, 90s on b\n")
             && output.stdout.contains("run there: hastmonctl reload"),
         "{output:?}"
     );
@@ -274,21 +277,19 @@ fn check_reports_current_fault_tolerance_and_why_a_node_is_missing() {
     lab.wait_status("a", "primary", "run");
     let check = || lab.ctl("a", &["check"]).stdout;
     wait_for("the one with another secret is named", || {
-        check()
-            .lines()
-            .any(|line| line.contains("warning: res: no node may fail now: w is not in reach: the keys differ"))
+        check().lines().any(|line| line.contains("- w is not in reach: the keys differ"))
     });
     assert!(check().contains("any 1 may fail when all of them work, and none now"), "{}", check());
     assert_eq!(json(&lab.ctl("a", &["check", "--json"]))["resources"][0]["nodes_that_may_fail_now"], 0);
     wait_for("b has heard that a votes", || {
-        lab.ctl("b", &["explain", "res"]).stdout.contains("no further node may fail")
+        lab.ctl("b", &["explain", "--verbose", "res"]).stdout.contains("no further node may fail")
     });
     assert_eq!(lab.ctl("w", &["reload"]).code, 0);
     wait_for("nothing is missing", || check().contains("any 1 may fail\n"));
     assert!(!check().contains("may fail now"), "{}", check());
     lab.power_off("b");
     wait_for("the one that is off is named", || {
-        check().contains("warning: res: no node may fail now: b is not in reach: ")
+        check().contains("no other node may fail now\n    - b is not in reach: ")
     });
 }
 

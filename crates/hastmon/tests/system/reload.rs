@@ -287,7 +287,7 @@ fn failed_stop_on_removal_or_init_is_reported_everywhere_and_retried() {
         for (args, expected) in [
             (&["explain", "res"][..], "but stop has failed: it MAY STILL RUN there"),
             (&["status", "res"], "  script: stop: "),
-            (&["check"], "warning: res: stop has failed, it may still run here"),
+            (&["check"], "! res: stop has failed on a, so it may still run there"),
             (&["status", "--probe"], "CRITICAL: "),
         ] {
             let printed = || lab.ctl("a", args).stdout;

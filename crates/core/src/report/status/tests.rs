@@ -273,13 +273,11 @@ fn failed_starts_on_each_node_are_listed_first() {
     bench.on("b", |b| b.reply.readiness.takeover.clone_from(&takeover));
     let resource = &bench.daemon.resources()[0];
     let troubles = detail(bench.now, resource, None).findings;
-    let first: Vec<&str> = troubles.iter().take(2).map(|trouble| &*trouble.detail).collect();
     let expected = [
         "on a: start: process /bin/webd: /bin/webd has ended; its last words: no such option",
         "on b: start: process /bin/webd: no such file",
     ];
-    assert_eq!(first, expected);
-    assert_eq!([troubles[0].relation, troubles[1].relation], [Relation::Other, Relation::Effect], "one problem");
+    assert_eq!(Vec::from_iter(troubles.iter().map(|trouble| &*trouble.detail)), [expected.join("; ")], "one problem");
     let explained = crate::report::explain::explain((bench.now, bench.unix_now_s), resource, None, false);
     let expected = expected.map(|text| format!("It cannot be started {text}."));
     assert!(explained.why.starts_with(&expected), "{:?}", explained.why);

@@ -42,7 +42,7 @@ fn dispute_shows_the_changes_on_each_side() {
     wait_for("both sides are counted", || {
         let text = cluster.ctl("w", &["cluster"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
         let sides =
-            ["clients wrote 2 changes (at 2", &format!("on {old}, and 1 change (at 2"), &format!("on {new}. To")];
+            ["clients wrote 2 changes (at 2", &format!("on {old}, and 1 change (at 2"), &format!("on {new} - data")];
         sides.iter().all(|words| text.contains(words))
     });
     assert!(call(cluster, old, "EXISTS x y").contains(":2"));

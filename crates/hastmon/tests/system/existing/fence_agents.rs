@@ -89,7 +89,8 @@ fn unknown_plug_is_found_and_the_cluster_view_shows_it_for_each_node() {
     lab.start_all();
     wait_for("both faults are shown", || {
         let view = lab.ctl("a", &["cluster"]).stdout;
-        lab.nodes().all(|node| view.contains(&format!("agent for {node} does not work: ")))
+        lab.nodes().all(|node| view.contains(&format!("the fence agent for {node} does not work on ")))
+            && view.contains("no such plug")
     });
 }
 

@@ -117,10 +117,10 @@ fn output_and_arguments_of_programs_are_not_served() {
     let check = |node, output| assert_hidden(&lab, node, output);
     wait_for("the check has failed", || lab.log_text("a").contains(" fails: "));
     check("a", "Hidden by the probe");
-    wait_reply(&lab, "w", "/cluster.json", 200, "/probe fails: […]");
+    wait_reply(&lab, "w", "/cluster.json", 200, "/probe fails on a: […]");
     lab.before_hook("b", "status", "echo 'not ready: Hidden by status'");
     check("b", "Hidden by status");
-    wait_reply(&lab, "w", "/cluster.json", 200, "b is not ready: its script says");
+    wait_reply(&lab, "w", "/cluster.json", 200, "the script on b says that it is not ready");
     wait_reply(&lab, "w", "/metrics", 200, r#"hastmon_standby_ready{resource="res",standby="b"} 0"#);
     lab.before_hook("a", "start", "echo Hidden by start; exit 1");
     lab.kill_service("a", "res");

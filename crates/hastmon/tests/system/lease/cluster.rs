@@ -105,8 +105,8 @@ fn commands_print_the_reason_of_a_long_wait_and_refuse_to_act_as_another_node() 
     ["a", "b"].into_iter().for_each(|node| lab.block_hook(node, "start"));
     let mut start = std::process::Command::new(hastmonctl());
     let terminal = Terminal::run(start.args(["start", "res", "-n", "w", "-c"]).arg(lab.config()), 200, 24);
-    terminal.wait_text("waiting: res: primary ");
-    terminal.wait_text("state starting");
+    terminal.wait_text("waiting: res: the start on ");
+    terminal.wait_text(" has not finished");
     ["a", "b"].into_iter().for_each(|node| lab.clear_before(node, "start"));
     terminal.wait_text("res: runs on ");
 }

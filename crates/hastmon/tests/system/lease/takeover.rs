@@ -22,7 +22,7 @@ fn await_advice(lab: &Lab, node: &str) {
     wait_for("explain begins with the cause and the choice", || {
         let text = unwrapped(&["explain", "res"]);
         let opening = text.split(" Why:").next().unwrap_or_default();
-        opening.starts_with("! ") && opening.contains("That loses nothing") && opening.ends_with(&choice)
+        opening.starts_with("! ") && opening.contains("That loses nothing") && opening.contains(&choice)
     });
 }
 
