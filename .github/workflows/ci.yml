@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 180
     container:
       # The tests install Debian's packages. The Rust version is fixed, because each new clippy adds warnings.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create namespaces, control groups and loop devices.
       options: --privileged --init --volume /dev:/dev --volume /lib/modules:/lib/modules:ro
     steps:

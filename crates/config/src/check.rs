@@ -59,7 +59,7 @@ fn record_name<'a>(
 ) -> Option<SourceLine> {
     if let Some(first) = lines.get(section.name.as_str()) {
         // The parser has already reported a section without a name.
-        return Some(problems.line(*first)).filter(|_| !section.name.is_empty());
+        return (!section.name.is_empty()).then(|| problems.line(*first));
     }
     lines.insert(&section.name, section.keyword.start);
     None

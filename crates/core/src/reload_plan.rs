@@ -143,7 +143,7 @@ mod tests {
             witness_change_pending: false,
         };
         change(&mut facts);
-        plan_reload(&facts, Some(&Definition { exec, role_on_start: Role::Secondary }).filter(|_| !new.is_empty()))
+        plan_reload(&facts, (!new.is_empty()).then_some(&Definition { exec, role_on_start: Role::Secondary }))
     }
 
     #[test]

@@ -384,7 +384,7 @@ fn reload(args: &CtlArgs) -> Result<u8, ControlError> {
 const FOLLOW_BACKLOG: u64 = 10;
 
 fn show_history(args: &CtlArgs, history: &cli::HistoryArgs) -> Result<u8, ControlError> {
-    let now = jiff::Zoned::now();
+    let now = jiff::ZonedDateTime::now();
     let since = history
         .since
         .as_ref()

@@ -110,7 +110,7 @@ fn unfinished(db: &Database, wanted: &PostgresqlArgs) -> Result<Option<Record>, 
     let is_held = copies.any(|copy| copy.node == detail.node && copy.is_held);
     let task = match own {
         _ if db.server_in(&files)?.0.is_detached() => {
-            Some(Maintenance::Detach).filter(|_| wanted.task == PostgresqlTask::Undo)
+            (wanted.task == PostgresqlTask::Undo).then_some(Maintenance::Detach)
         }
         None if is_held => Some(Maintenance::Upgrade),
         own => own,

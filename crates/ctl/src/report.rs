@@ -172,7 +172,7 @@ fn header(node: &str, knows_secrets: bool) -> String {
     let mut text = format!(
         "Report of hastmonctl {} on {node}, at {}\n{}, {system}\n{REVIEW}\n",
         env!("CARGO_PKG_VERSION"),
-        jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S %:z"),
+        jiff::ZonedDateTime::now().strftime("%Y-%m-%d %H:%M:%S %:z"),
         release.trim_matches('"')
     );
     if !knows_secrets {

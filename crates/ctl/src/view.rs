@@ -220,7 +220,7 @@ pub(crate) fn in_zone(sentence: &str, zone: &TimeZone) -> String {
     for (end, _) in sentence.match_indices(UTC) {
         for (format, len) in TIME_FORMATS {
             let Some(time) = end.checked_sub(len).and_then(|start| sentence.get(start..end)) else { continue };
-            if let Ok(zoned) = DateTime::strptime(format, time).and_then(|time| time.to_zoned(TimeZone::UTC)) {
+            if let Ok(zoned) = DateTime::strptime(format, time).and_then(|time| time.to_zoned_datetime(TimeZone::UTC)) {
                 let here = zoned.with_time_zone(zone.clone()).strftime(&format!("{format} %Z")).to_string();
                 text = text.replace(&format!("{time}{UTC}"), &here);
             }

@@ -45,7 +45,6 @@ fn parse_arguments(words: &[String]) -> Claims {
 }
 
 /// Does the work, and prints one line for each outcome.
-#[must_use]
 pub fn main() -> ExitCode {
     title::set_short_name();
     let claims = parse_arguments(&std::env::args().skip(1).collect::<Vec<_>>());

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 /// implementation.
 const PROGRAMS_VAR: &str = "HASTMON_TEST_PROGRAMS";
 
-/// The directory into which cargo has built the programs. The running test is in its subdirectory `deps`.
+/// The directory into which cargo has built the programs. The running test is below it, in `build/PACKAGE/HASH/out`.
 pub fn built() -> PathBuf {
-    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
+    std::env::current_exe().unwrap().ancestors().nth(5).unwrap().to_owned()
 }
 
 /// The directory of the programs under test.

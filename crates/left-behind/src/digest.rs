@@ -1,6 +1,6 @@
 //! The keyed digests by which two hosts compare files and passwords.
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 /// The first 64 bits of an HMAC.

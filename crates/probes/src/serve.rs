@@ -57,7 +57,6 @@ pub struct Report {
 
 /// The main function of the helper process. At the end of its input or output, or on SIGTERM or SIGINT, it kills its
 /// commands and returns.
-#[must_use]
 pub fn serve() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(dispatch())) {

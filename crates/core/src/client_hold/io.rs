@@ -50,7 +50,8 @@ impl Record {
     /// The name of the record's file in the state directory.
     pub fn file_name(&self) -> String {
         let digest = Sha256::digest(format!("{}\n{}", self.resource, self.proxy));
-        format!("{FILE_PREFIX}{digest:.16x}{FILE_SUFFIX}")
+        let digest = digest.first_chunk().copied().map_or(0, u64::from_be_bytes);
+        format!("{FILE_PREFIX}{digest:016x}{FILE_SUFFIX}")
     }
 
     /// Whether a file in the state directory is a record.

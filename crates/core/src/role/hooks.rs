@@ -125,7 +125,7 @@ impl RoleShared {
             let answer = Some(state_from_status(&finished.outcome)).filter(|answer| *answer != State::Unknown);
             let later = self.backoff.record(now, finished.took, answer, self.heartbeat());
             // A `status` that timed out is reported as such, and says nothing about the load of the host.
-            self.lateness.record(now, Some(now - later).filter(|_| !finished.outcome.is_timeout()));
+            self.lateness.record(now, (!finished.outcome.is_timeout()).then_some(now - later));
         }
     }
 }

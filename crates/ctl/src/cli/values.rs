@@ -70,9 +70,11 @@ pub struct SetupArgs {
     pub fence: Option<String>,
     /// Name of the resource
     #[arg(long, value_name = "NAME", default_value = "web")]
-    #[arg(default_value_if("postgresql", clap::builder::ArgPredicate::IsPresent, "db"))]
-    #[arg(default_value_if("mariadb", clap::builder::ArgPredicate::IsPresent, "db"))]
-    #[arg(default_value_if("redis", clap::builder::ArgPredicate::IsPresent, "cache"))]
+    #[arg(default_value_ifs([
+        ("postgresql", clap::builder::ArgPredicate::IsPresent, "db"),
+        ("mariadb", clap::builder::ArgPredicate::IsPresent, "db"),
+        ("redis", clap::builder::ArgPredicate::IsPresent, "cache"),
+    ]))]
     pub resource: String,
     /// Floating address of the resource
     #[arg(long = "address", value_name = "ADDR/PREFIX")]

@@ -84,7 +84,7 @@ impl Theme {
 
     fn clock(&self, unix_ms: u64) -> String {
         let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default();
-        time.to_zoned(self.zone.clone()).strftime("%H:%M:%S").to_string()
+        time.to_zoned_datetime(self.zone.clone()).strftime("%H:%M:%S").to_string()
     }
 }
 

@@ -140,7 +140,8 @@ impl Workers {
         if self.keepalive_due().is_some_and(|due| clock::now() >= due) {
             let (now, permits) = (clock::now(), self.running.values().filter_map(WorkerEntry::renewal_deadline));
             let fenced = daemon.resources().iter().filter_map(|resource| Some(now + resource.fenced_after()?));
-            let next = Some(self.keepalive.beat(now, permits.chain(fenced))).filter(|_| !is_stopping);
+            let next = self.keepalive.beat(now, permits.chain(fenced));
+            let next = (!is_stopping).then_some(next);
             if !self.spawner.send_keepalive(next) {
                 self.keepalive.send_soon();
             }

@@ -121,7 +121,6 @@ pub(crate) fn command(setup: &HelperSetup) -> io::Result<Command> {
 }
 
 /// Runs until the daemon closes the input.
-#[must_use]
 pub fn main() -> ExitCode {
     title::set_short_name();
     if let Err(error) = run() {

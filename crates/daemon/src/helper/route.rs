@@ -44,7 +44,6 @@ pub(crate) async fn result(started: io::Result<Child>, cancel: impl Future) -> R
 }
 
 /// The main function of the helper. Prints the result as JSON.
-#[must_use]
 pub fn main() -> ExitCode {
     let call = std::env::var(CALL_VARIABLE).ok().and_then(|text| serde_json::from_str::<Call>(&text).ok());
     let Some(call) = call else { return ExitCode::FAILURE };

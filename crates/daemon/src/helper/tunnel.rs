@@ -29,7 +29,6 @@ pub(super) fn start(peer: &str, [local, remote]: [OwnedFd; 2], key: StreamKey, e
 }
 
 /// Runs until the connection ends. The servers log that.
-#[must_use]
 pub fn main() -> ExitCode {
     title::set_short_name();
     if run().is_ok() { ExitCode::SUCCESS } else { ExitCode::from(sysexits::TEMPFAIL) }

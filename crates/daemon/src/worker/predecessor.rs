@@ -18,6 +18,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Waits for the lock, and logs the wait. Returns the lock and whether the previous worker was killed, or an error if
 /// this worker must not start. If the lock cannot be created, for example on a read-only or full disk, the worker
 /// continues without it.
+#[expect(clippy::result_large_err, reason = "called once in the life of a worker")]
 pub(super) async fn wait_for_predecessor(
     channel: &Channel,
     setup: &mut WorkerLaunch,

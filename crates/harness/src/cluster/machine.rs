@@ -563,7 +563,7 @@ fn clean_environment() -> [String; 5] {
 
 /// A line of a log, with the time of day.
 pub fn stamp(text: &str) -> String {
-    format!("{} {}\n", jiff::Zoned::now().strftime("%T%.3f"), text.trim_end())
+    format!("{} {}\n", jiff::ZonedDateTime::now().strftime("%T%.3f"), text.trim_end())
 }
 
 fn inside(init: i32, file: &str) -> PathBuf {

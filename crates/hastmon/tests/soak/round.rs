@@ -60,7 +60,7 @@ impl Round {
             faults.pop();
         }
         let victim = settings.pick_resource(&mut random, &["db", "db", "cache", "wiki", "shop", "vip", "stack", "job"]);
-        let power_loss = Some(victim).filter(|_| random.below(100) < settings.power_loss_percent);
+        let power_loss = (random.below(100) < settings.power_loss_percent).then_some(victim);
         let recovery = draw_recovery(settings, number, &mut random);
         Self { name: format!("{}/{number}", settings.seed), command, faults, power_loss, recovery, random }
     }

@@ -120,7 +120,7 @@ fn hooks_of_a_resource_run_one_at_a_time() {
     lab.run_standard();
     lab.wait_call("a", "end status", 5);
     let calls: Vec<String> = lab.calls("a").into_iter().filter(|call| call != "up res").collect();
-    for pair in calls.chunks_exact(2) {
+    for pair in calls.as_chunks::<2>().0 {
         let event = pair[0].split(' ').next().unwrap();
         assert_eq!(pair[1], format!("end {event}"), "{calls:?}");
     }

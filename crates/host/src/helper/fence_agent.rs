@@ -46,7 +46,6 @@ pub fn command(agent: Option<&FenceAgent>) -> Command {
 }
 
 /// The main function of the helper. Prints at most one line, to standard error.
-#[must_use]
 pub fn main() -> ExitCode {
     let agent = std::env::var(AGENT_VARIABLE).ok().and_then(|text| serde_json::from_str::<FenceAgent>(&text).ok());
     let outcome = agent.ok_or_else(|| "the node has no `fence_agent` line".to_owned()).and_then(|agent| {

@@ -102,7 +102,6 @@ pub fn launcher() -> io::Result<Command> {
 }
 
 /// The main function of the helper. Handles the event in the arguments, and exits as a script would.
-#[must_use]
 pub fn main() -> ExitCode {
     title::set_short_name();
     let mut args = std::env::args().skip(1).peekable();
@@ -190,7 +189,7 @@ pub fn cut_off(exec: &Program, node: &str, resource: &str, how: CutOff) {
 
 /// The resources in `args` with a program that has no space for its output, or soon will not.
 fn lacking_space(args: &[String]) -> impl Iterator<Item = &String> {
-    let pairs = args.chunks_exact(2).filter_map(|pair| Some((pair.first()?, pair.last()?.parse::<usize>().ok()?)));
+    let pairs = args.as_chunks().0.iter().filter_map(|[name, count]| Some((name, count.parse::<usize>().ok()?)));
     let has_room = |resource: &str, number| process::maintain_log(Owner { resource, node: "", number }).is_ok();
     pairs
         .filter(move |(resource, programs)| !(1..=*programs).all(|number| has_room(resource, number)))

@@ -25,7 +25,6 @@ pub fn command() -> io::Result<Command> {
 }
 
 /// Runs probes until the daemon closes the input.
-#[must_use]
 pub fn main() -> ExitCode {
     title::set_short_name();
     hastmon_probes::serve()

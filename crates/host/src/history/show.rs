@@ -86,7 +86,7 @@ impl<W: Write> Printer<W> {
             Some((_, second)) => second,
             None => {
                 let time = i64::try_from(unix_s).ok().and_then(|s| Timestamp::from_second(s).ok()).unwrap_or_default();
-                let time = time.to_zoned(self.zone.clone()).datetime();
+                let time = time.to_zoned_datetime(self.zone.clone()).datetime();
                 format!("{} {}", time.date(), time.time())
             }
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hastmon_core::config::parse_duration_up_to;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, ToSpan as _, Zoned};
+use jiff::{Span, Timestamp, ToSpan as _, ZonedDateTime};
 
 /// The accepted forms, for the error message.
 pub const FORMS: &str = "30m, 2h, 3d, 01:30, 2026-11-23, \"2026-11-23 01:30\" or 2026-11-23T00:30:00Z";
@@ -15,7 +15,7 @@ pub const FORMS: &str = "30m, 2h, 3d, 01:30, 2026-11-23, \"2026-11-23 01:30\" or
 const MAX_AGE: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 
 /// Parses a time into milliseconds since 1970; `None` if it is invalid.
-pub fn parse(text: &str, now: &Zoned) -> Option<u64> {
+pub fn parse(text: &str, now: &ZonedDateTime) -> Option<u64> {
     // A date comes first, because `20261123` is also a number of seconds.
     let time = text.parse::<Timestamp>().ok().or_else(|| civil(text, now));
     let time = time.or_else(|| with_zone_name(text, now)).or_else(|| ago(text, now))?;
@@ -24,7 +24,7 @@ pub fn parse(text: &str, now: &Zoned) -> Option<u64> {
 }
 
 /// An age has the syntax of all other times. It may also have forms such as `1w` and `2h30m`.
-fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn ago(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     if let Some(age) = parse_duration_up_to(text, MAX_AGE) {
         return now.timestamp().checked_sub(age).ok();
     }
@@ -38,15 +38,15 @@ fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
 }
 
 /// A time as the other commands print it: followed by `UTC`, or by the abbreviation of this host's zone.
-fn with_zone_name(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn with_zone_name(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let (time, name) = text.rsplit_once(' ')?;
     let zone = if name == "UTC" { TimeZone::UTC } else { now.time_zone().clone() };
     let time = civil(time, &now.with_time_zone(zone.clone()))?;
     (zone.to_offset_info(time).abbreviation() == name).then_some(time)
 }
 
-fn civil(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let in_zone = |time: DateTime, zone: &TimeZone| time.to_zoned(zone.clone()).ok();
+fn civil(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
+    let in_zone = |time: DateTime, zone: &TimeZone| time.to_zoned_datetime(zone.clone()).ok();
     let zone = now.time_zone();
     // Try date and time first, because such a text also parses as a plain date.
     let time = match (text.contains(':'), text.parse::<Time>(), text.parse::<DateTime>(), text.parse::<Date>()) {
@@ -67,8 +67,8 @@ mod tests {
     use super::*;
 
     /// A fixed time in the zone UTC+1.
-    fn now() -> Zoned {
-        "2026-11-23T00:15:00Z".parse::<Timestamp>().unwrap().to_zoned(TimeZone::posix("CET-1").unwrap())
+    fn now() -> ZonedDateTime {
+        "2026-11-23T00:15:00Z".parse::<Timestamp>().unwrap().to_zoned_datetime(TimeZone::posix("CET-1").unwrap())
     }
 
     fn parsed(text: &str) -> Option<String> {

@@ -297,7 +297,7 @@ mod helper_process {
     fn writes_until_it_is_killed() {
         let store = open_soon(&child_directory());
         let epoch = store.read("web").unwrap().map_or(0, |record| record.epoch);
-        for epoch in epoch + 1.. {
+        for epoch in epoch + 1..u64::MAX {
             store.write("web", &record(epoch)).unwrap();
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{
-    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol,
 };
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use rustix::event::{Timespec, poll};
@@ -124,7 +124,7 @@ fn assigned_address(message: &AddressMessage, keeps_marks: bool) -> Option<Assig
     Some(AssignedAddress {
         ip: local.or_else(address)?,
         prefix: message.header.prefix_len,
-        is_duplicate: flags.contains(AddressHeaderFlags::Dadfailed),
+        is_duplicate: flags.contains(AddressHeaderFlags::DadFailed),
         // An optimistic address is usable during duplicate address detection.
         is_tentative: flags.contains(AddressHeaderFlags::Tentative) && !flags.contains(AddressHeaderFlags::Optimistic),
         is_leased: !flags.contains(AddressHeaderFlags::Permanent),
@@ -160,12 +160,12 @@ pub(super) fn add(link: &Link, ip: IpAddr, prefix: u8, label: Option<&str>) -> i
     message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
     if ip.is_ipv6() {
         // Skip duplicate address detection, which would delay clients by over a second.
-        message.header.flags = AddressHeaderFlags::Nodad;
-        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+        message.header.flags = AddressHeaderFlags::NoDad;
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
         if prefix == 128 {
             // Deprecate the address, so that the host's outgoing connections use its own address and not one that may
             // move.
-            let mut lifetimes = CacheInfo::default();
+            let mut lifetimes = AddressCacheInfo::default();
             (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, FOREVER);
             message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
         }

@@ -110,8 +110,8 @@ fn control_file(instance: &Instance) -> PathBuf {
 pub(super) fn verify(instance: &Instance) -> Result<(), String> {
     let path = control_file(instance);
     let (bytes, crc, mut sum) = (files::read(&path)?.unwrap_or_default(), Records::new(0, 0), u32::MAX);
-    for (at, word) in (0..CHECKSUM_AT.end).step_by(4).zip(bytes.chunks_exact(4)) {
-        if CHECKSUM_AT.contains(&at) && word == (!sum).to_ne_bytes() {
+    for (at, word) in (0..CHECKSUM_AT.end).step_by(4).zip(bytes.as_chunks::<4>().0) {
+        if CHECKSUM_AT.contains(&at) && *word == (!sum).to_ne_bytes() {
             return Ok(());
         }
         sum = crc.checksum(sum, word);

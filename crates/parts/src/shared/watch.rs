@@ -58,7 +58,6 @@ impl Trigger {
 
     /// Returns the descriptor, whether to wait for `POLLPRI`, and the callback. Call it when the descriptor is ready,
     /// and once after the waiting has begun.
-    #[must_use]
     pub fn into_parts(self) -> (OwnedFd, bool, IsUnchanged) {
         (self.descriptor, self.is_urgent, self.is_unchanged)
     }

@@ -243,7 +243,7 @@ impl Kernel {
     /// Checks that fencing is justified. The target must have campaigned for the lease, and a quorum must have received
     /// nothing from it for a whole lease. With two nodes, the peer must have been silent for all resources.
     fn check_fence(&mut self, (host, about): Site, target: HostId, its_lease: Duration, voters: &Voters) {
-        let about = Some(about).filter(|_| voters.len() > 2);
+        let about = (voters.len() > 2).then_some(about);
         let resource = &self.host(host).config.resources[0];
         let nodes: Vec<HostId> =
             (0..self.hosts.len()).map(HostId).filter(|at| voters.contains(&self.host(*at).name)).collect();

@@ -61,7 +61,7 @@ impl Explainer<'_> {
         match locate(self.now, self.supervisor, &self.detail) {
             Location::LeftPaused(holder) | Location::MayRun(holder) | Location::Unseen(holder) => {
                 let is_bound = self.detail.bound.as_ref().is_some_and(|(bound, _)| *bound == holder);
-                Some(holder).filter(|_| is_bound && self.detail.is_vote_pinned)
+                (is_bound && self.detail.is_vote_pinned).then_some(holder)
             }
             _ => None,
         }

@@ -217,8 +217,8 @@ impl Replicas {
         let status = self.recent_status(facts, node)?;
         let report = status.report.as_ref()?;
         let follows = report.state == CopyState::Streaming && !report.is_partial() && report.position?.offset >= floor;
-        Some(Member { node: node.into(), copy: status.copy()? })
-            .filter(|_| follows && !status.wants_rebuild && !facts.settings.is_replica_only(node))
+        (follows && !status.wants_rebuild && !facts.settings.is_replica_only(node))
+            .then_some(Member { node: node.into(), copy: status.copy()? })
     }
 
     /// Whether a member is gone, is departing, or has to be rebuilt.

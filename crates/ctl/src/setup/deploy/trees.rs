@@ -100,7 +100,7 @@ pub(super) fn choose(hosts: &[(&str, &Facts)], databases: &[(String, String)]) -
                     "{name}: REPLACE {directory} ({own}) with that of {keeper} ({}), and set aside the files that differ",
                     amount(wanted)
                 );
-                let text = Some(text).filter(|_| tree.digest.is_none() || tree.digest != wanted.digest);
+                let text = (tree.digest.is_none() || tree.digest != wanted.digest).then_some(text);
                 replacements.push(Replacement { host: name.to_string(), resource: resource.into(), text });
             }
         }

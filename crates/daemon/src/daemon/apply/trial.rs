@@ -59,7 +59,7 @@ impl Trial {
         let (record, sets, adopted) = statedir.as_deref().and_then(journal::read).unwrap_or_default();
         if record.phase.is_unproven() {
             let load = |set| source.load_from(&Installation::new(source.current_path(), set).ok()?.1).ok();
-            let stored = Some(&sets.new).filter(|_| record.uses_new).and_then(load).or_else(|| load(&sets.old));
+            let stored = record.uses_new.then_some(&sets.new).and_then(load).or_else(|| load(&sets.old));
             loaded = stored.map_or(loaded, Ok);
         }
         let (config, files) = loaded?;

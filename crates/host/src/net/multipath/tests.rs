@@ -72,7 +72,7 @@ impl Node {
 /// Accepts links as the daemon does.
 async fn serve(listener: TcpListener, key: Option<Key>, is_old: bool, received: Rc<RefCell<Vec<u64>>>) {
     let mut joined = MultipathAcceptor::new("b".into(), TEST_TIMEOUT);
-    for conn in 0.. {
+    for conn in 0..u64::MAX {
         let (mut stream, _) = listener.accept().await.unwrap();
         let first = MessageReader::with_versions(&[Version::V1], NETWORK_LIMIT).next(&mut stream).await;
         let Ok(hello) = first else { continue };

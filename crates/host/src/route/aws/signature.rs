@@ -1,6 +1,7 @@
 //! Signs a request to EC2 with Signature Version 4. curl can do that only from version 7.75 on.
 
-use hmac::{Hmac, Mac as _};
+use hastmon_core::config::hex;
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::digest::Output;
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
@@ -19,14 +20,14 @@ pub(super) fn headers(keys: &Keys, region: &str, url: &str, time: &str, body: &s
     headers.extend(keys.session.as_ref().map(|token| ("x-amz-security-token", token.as_str().to_owned())));
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let lines = headers.iter().map(|(name, value)| format!("{name}:{value}")).collect::<Vec<_>>().join("\n");
-    let request = format!("POST\n/{path}\n\n{lines}\n\n{names}\n{:x}", Sha256::digest(body));
+    let request = format!("POST\n/{path}\n\n{lines}\n\n{names}\n{}", hex(Sha256::digest(body)));
     let scope = format!("{}/{region}/ec2/aws4_request", time.split('T').next().unwrap_or_default());
     let mut key = Zeroizing::new(["AWS4", keys.secret.as_str()].concat().into_bytes());
     for word in scope.split('/') {
         key = Zeroizing::new(hmac(&key, word).to_vec());
     }
-    let signature = hmac(&key, &format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{:x}", Sha256::digest(request)));
-    let proof = format!("Credential={}/{scope}, SignedHeaders={names}, Signature={signature:x}", keys.id);
+    let signature = hmac(&key, &format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(Sha256::digest(request))));
+    let proof = format!("Credential={}/{scope}, SignedHeaders={names}, Signature={}", keys.id, hex(signature));
     headers.push(("Authorization", format!("AWS4-HMAC-SHA256 {proof}")));
     headers
 }

@@ -4,14 +4,16 @@ use std::io;
 use std::net::Ipv6Addr;
 
 use netlink_packet_core::{
-    Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR,
-    NetlinkBuffer, NetlinkHeader, Parseable,
+    Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REQUEST, NetlinkBuffer,
+    NetlinkHeader, Parseable,
 };
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressMessage;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, sendto, socket_with};
 
+const ERROR: u16 = 2;
+const DONE: u16 = 3;
 pub(super) const NEW_ADDRESS: u16 = 20;
 const REMOVE_ADDRESS: u16 = 21;
 const LIST_ADDRESSES: u16 = 22;
@@ -36,7 +38,7 @@ pub(super) fn change(change: Change, address: &AddressMessage) -> io::Result<()>
         Change::Add => (NEW_ADDRESS, NLM_F_CREATE | NLM_F_EXCL),
         Change::Remove => (REMOVE_ADDRESS, 0),
     };
-    query(kind, flags | NLM_F_ACK, &bytes(address)).map(drop)
+    query(kind, flags | NLM_F_ACK, &bytes(address)?).map(drop)
 }
 
 /// Whether packets to an address are delivered locally.
@@ -50,10 +52,10 @@ pub(super) fn is_local(ip: Ipv6Addr) -> io::Result<bool> {
     Ok(found.iter().any(|route| route.get(7) == Some(&LOCAL)))
 }
 
-fn bytes(address: &AddressMessage) -> Vec<u8> {
-    let mut bytes = vec![0; address.buffer_len()];
-    address.emit(&mut bytes);
-    bytes
+fn bytes(message: &impl Emitable) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 /// All addresses of a family.
@@ -61,7 +63,7 @@ pub(super) fn addresses(family: AddressFamily) -> io::Result<Vec<AddressMessage>
     let mut all = AddressMessage::default();
     all.header.family = family;
     for _ in 0..MAX_DUMP_ATTEMPTS {
-        if let Some(found) = query(LIST_ADDRESSES, NLM_F_DUMP, &bytes(&all))? {
+        if let Some(found) = query(LIST_ADDRESSES, NLM_F_DUMP, &bytes(&all)?)? {
             // A kernel without IPv6 replies with addresses of other families.
             let own = found.iter().filter(|message| message.first() == Some(&u8::from(family)));
             return own.map(|message| AddressMessage::parse(message).map_err(io::Error::other)).collect();
@@ -102,18 +104,16 @@ pub(super) fn exchange(
 }
 
 fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<u8>> {
-    let mut front = [0; HEADER_LENGTH];
     let mut header = NetlinkHeader::default();
     header.length = u32::try_from(HEADER_LENGTH + body.len()).map_err(io::Error::other)?;
     (header.message_type, header.flags) = (kind, NLM_F_REQUEST | flags);
-    header.emit(&mut front);
-    Ok([&front, body].concat())
+    Ok([&bytes(&header)?, body].concat())
 }
 
 /// The type and body of each message in a datagram, up to the first malformed one.
 pub(super) fn messages(mut bytes: &[u8]) -> Vec<(u16, &[u8])> {
     let mut found = Vec::new();
-    while let Ok(message) = NetlinkBuffer::new_checked(bytes) {
+    while let Ok(message) = NetlinkBuffer::new(bytes) {
         let Ok(length) = usize::try_from(message.length()) else { break };
         found.push((message.message_type(), bytes.get(HEADER_LENGTH..length).unwrap_or_default()));
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
@@ -131,13 +131,13 @@ impl NetlinkReply {
     /// Reads the messages of one datagram.
     fn read(&mut self, mut bytes: &[u8], visit: &mut dyn FnMut(u16, &[u8])) -> io::Result<()> {
         while !bytes.is_empty() && !self.is_complete {
-            let message = NetlinkBuffer::new_checked(bytes).map_err(io::Error::other)?;
+            let message = NetlinkBuffer::new(bytes).map_err(io::Error::other)?;
             let length = usize::try_from(message.length()).map_err(io::Error::other)?;
             let body = bytes.get(HEADER_LENGTH..length).unwrap_or_default();
             self.has_changed |= message.flags() & NLM_F_DUMP_INTR != 0;
             match message.message_type() {
                 // Both begin with a negated errno; 0 means success.
-                NLMSG_DONE | NLMSG_ERROR => {
+                DONE | ERROR => {
                     let code = body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
                     if code != 0 {
                         return Err(io::Error::from_raw_os_error(code.saturating_neg()));

@@ -176,7 +176,8 @@ impl Primary {
             (self.leader.order.proof, self.leader.order.is_moving) = (self.prover.proofs.latest(), is_moving);
             // Behind a commit that hangs here, the replica would appear stalled, and leave the set when it is needed most.
             let hangs_here = self.prover.proofs.is_overdue(now()) && !progress.0;
-            report.leader = Some(self.lead(wait_for, &evidence.direct_peers, seen)).filter(|_| !hangs_here);
+            let leader = self.lead(wait_for, &evidence.direct_peers, seen);
+            report.leader = (!hangs_here).then_some(leader);
         }
         report.needs_checkpoint = !self.prover.proofs.allows_move();
         report.unproven = self.prover.proofs.doubt(now()).map(str::to_owned);
