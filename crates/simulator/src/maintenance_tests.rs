@@ -321,9 +321,9 @@ fn node_in_role_init_reports_a_failed_stop() {
     apply_in_order(&mut world, [Fault::SetRole(A, Role::Init)]);
     for _ in 0..20 {
         world.run_for(BEAT * 7 / 10);
-        assert!(
-            problems(&mut world, A).starts_with("stop has failed, it may still run here\nthis node keeps the lease")
-        );
+        let problems = problems(&mut world, A);
+        assert!(problems.starts_with("stop has failed on a, so it may still run there"), "{problems}");
+        assert!(problems.contains("a keeps the lease until a stop succeeds"), "{problems}");
     }
     set_stop(&mut world, A, Behaviour::Works);
     world.run_for(BEAT * 10);

@@ -86,12 +86,17 @@ fn forcing_is_taken_back(site: &mut Site) {
     expect_primary(site, A);
 }
 
-/// The writes are too recent for the floor on the primary's disk.
+/// The writes are too recent for the floor on the primary's disk. The standby does not reboot, because another rule would
+/// then keep them as well.
 fn primary_writes_alone_for_a_moment(site: &mut Site) {
-    site.world.apply(Fault::PowerLoss(B));
+    [(A, B), (B, A)].into_iter().for_each(|(from, to)| site.world.apply(Fault::Cut(from, to)));
     site.world.run_for(site.cluster.heartbeat);
-    site.world.await_write(LONG).unwrap();
+    // The first write may have reached the standby before the cut.
+    (0..2).for_each(|_| _ = site.world.await_write(LONG).unwrap());
     site.world.apply(Fault::PowerLoss(A));
+    // Packets that are still on their way must not bring the writes to the standby.
+    site.world.run_for(LONG);
+    site.connect(A, B);
     take_over_and_let_a_return(site);
 }
 
