@@ -80,6 +80,8 @@ pub struct Supervisor {
     leaving: bool,
     /// The resource is leaving because the daemon is shutting down, not because it was removed from the configuration.
     daemon_stopping: bool,
+    /// The in-sync set for which this node had the pins of an only copy when an operation began. A stop releases them.
+    pinned_set: Option<(u64, u64)>,
 
     role: Role,
     previous: Role,
@@ -151,6 +153,7 @@ impl Supervisor {
             settings,
             legacy: legacy.then(Box::default),
             leaving: false,
+            pinned_set: None,
             daemon_stopping: false,
             role: Role::Init,
             previous: Role::Init,

@@ -8,6 +8,7 @@ use crate::cluster::{Cluster, Node};
 use crate::kernel::faults::{Fault, StoreFault};
 use crate::kernel::ids::HostId;
 use crate::only_copy_scenarios::{A, B, LONG, W, cluster, without_standby};
+use crate::trace::TraceLevel;
 use crate::world::World;
 
 /// The witness has lost power too.
@@ -99,6 +100,29 @@ fn stop_works_on_the_only_copy_without_a_quorum() {
     assert!(world.kernel.exclusion.running().is_empty());
     world.apply(Fault::Operate(B, Operation::Lift(Scope::Everywhere)));
     assert_serves(&mut world, A, "after start");
+}
+
+#[test]
+fn isolated_primary_that_has_only_proposed_to_go_on_alone_confirms_no_stop() {
+    let (cluster, mut proposals) = (cluster(Sync), 0);
+    for seed in 0..30 {
+        let mut world = cluster.build(seed, TraceLevel::Normal);
+        world.until(LONG, "b is in sync with a", |world| world.is_in_sync(&[A, B]));
+        world.run_for(LONG / 4);
+        [(A, B), (B, A)].into_iter().for_each(|(from, to)| world.apply(Fault::Cut(from, to)));
+        world.until(LONG, "a proposes a set without b", |world| !world.is_member(A, B));
+        world.isolate(A);
+        world.run_for(cluster.heartbeat * 4);
+        if !world.is_member(W, B) {
+            continue;
+        }
+        proposals += 1;
+        world.apply(Fault::Operate(A, Operation::Restrict(Scope::Everywhere)));
+        world.run_for(LONG);
+        assert!(world.runs_on(B), "seed {seed}");
+        assert!(matches!(world.kernel.commands[0].reply, Some((_, false))), "seed {seed}: the stop was confirmed");
+    }
+    assert!(proposals > 0, "the cut never fell between a proposal and its commit");
 }
 
 #[test]

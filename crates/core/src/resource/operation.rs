@@ -16,6 +16,7 @@ use crate::config::Resource;
 use crate::hooks::Hook;
 use crate::io::caller::NEEDS_SECRET;
 use crate::io::ids::WorkerId;
+use crate::lease::in_sync::InSyncSet;
 use crate::lease::timing::{failover_time, terms};
 use crate::lease::two_node::is_pair;
 use crate::lease::unseen::{Answer, Poll, unseen_primaries};
@@ -165,12 +166,18 @@ impl Supervisor {
         let lacks_quorum = self.facts().replies().count() < self.settings.nodes.len() / 2;
         let lifts =
             matches!(operation, Operation::Lift(_) | Operation::LiftMaintenanceStop | Operation::EndMaintenance);
-        let acts_alone = is_only_copy || self.needs_no_peer() || (lifts && self.runs_by_force());
+        // The newest set may be a proposal that no other node has heard of. Pins show that it was committed.
+        let is_proven = lifts || self.has_own_pin() || set.map(InSyncSet::id) == self.pinned_set;
+        let acts_alone = (is_only_copy && is_proven) || self.needs_no_peer() || (lifts && self.runs_by_force());
         if self.assumed_peer().is_some() || (acts_alone && lacks_quorum) {
             1
         } else {
             self.settings.nodes.len() / 2 + 1
         }
+    }
+
+    fn has_own_pin(&self) -> bool {
+        self.lease().claim.has_only_copy_pins()
     }
 
     /// Whether peers may be missing only because the role is changing. Each role opens its own sessions.
@@ -328,6 +335,9 @@ impl Supervisor {
     /// Begins an operation that [`may_operate`](Self::may_operate) has allowed.
     pub(crate) fn operate(&mut self, cx: &mut Context<'_>, operation: &Operation, by: &str, unix_now_s: u64) {
         let is_in_maintenance = self.restrictions().maintenance().is_some();
+        if self.has_own_pin() {
+            self.pinned_set = self.inbound.in_sync().newest().map(InSyncSet::id);
+        }
         match operation {
             // These would replace the restrictions of the task.
             Operation::Lift(_) if is_in_maintenance => {}
