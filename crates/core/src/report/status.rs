@@ -652,7 +652,11 @@ fn peer_problem(supervisor: &Supervisor, detail: &StatusDetail, of: &NodeProblem
             ProblemKind::NoVote => CauseName::NoVote,
             ProblemKind::NoFailover | ProblemKind::RoleInit => CauseName::StandbyNotReady,
         };
-        return Finding::new(name, false, public!("{} {}", of.node, of.predicate())).because(of.why.clone());
+        let finding = Finding::new(name, false, public!("{} {}", of.node, of.predicate()));
+        return match of.what {
+            ProblemKind::DifferentSecret => finding.advise(of.why.clone(), None),
+            _ => finding.because(of.why.clone()),
+        };
     };
     let text = match &readiness.takeover {
         Some(why) if readiness.is_last_resort => public!("would take over only as a last resort: ") + why.message(),

@@ -137,7 +137,7 @@ impl Trial {
         pause(ABSENCE);
         if stage == "working" && self.task != "detach" {
             assert!(db.clients.rows.last().unwrap().sent < began, "a server has started behind the task's back");
-            let advice = "Next, on a: hastmonctl postgresql continue db";
+            let advice = "Next: If it was interrupted, run on a: hastmonctl postgresql continue db";
             wait_for(advice, || db.ctl("b", &["cluster"]).stdout.contains(advice));
         }
         stage

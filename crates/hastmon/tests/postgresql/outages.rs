@@ -189,7 +189,7 @@ mod slow {
         let (cause, next) = text.split_once("\n    Next: ").unwrap();
         assert!(cause.contains("postgresql.conf") && cause.contains("[copy-failed]\n"), "{text}");
         assert!(next.starts_with("Remove that cause on b"), "{text}");
-        assert!(text.contains("b is not ready: its copy has failed"), "{text}");
+        assert!(text.starts_with("! db: the copy on b has failed"), "{text}");
     }
 
     #[test]

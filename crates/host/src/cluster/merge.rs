@@ -462,6 +462,9 @@ impl<'a> Reports<'a> {
                 cause.relation = match found.relation {
                     Relation::Absence if !lacks_a_node => Relation::Other,
                     Relation::ClosedPort if are_copies_cut => Relation::Absence,
+                    Relation::Other if are_copies_cut && found.cause == CauseName::StandbyNotInSync => {
+                        Relation::Absence
+                    }
                     relation => relation,
                 };
                 problems.push(cause);

@@ -124,10 +124,11 @@ mod slow {
             for (command, other) in
                 ["status", "explain", "check"].into_iter().flat_map(|c| others.iter().map(move |o| (c, o)))
             {
-                let what = format!("{other} has a different secret: copy the configuration");
+                let names = [format!("{other} has a different secret"), format!("different secret (also {other})")];
                 let arguments = if command == "explain" { vec![command, "res"] } else { vec![command] };
-                wait_for(&format!("{command} of {node} says that {what}"), || {
-                    lab.ctl(node, &arguments).stdout.contains(&what)
+                wait_for(&format!("{command} of {node} names the secret of {other}"), || {
+                    let text = lab.ctl(node, &arguments).stdout;
+                    names.iter().any(|name| text.contains(name)) && text.contains(": copy the configuration")
                 });
             }
         }
