@@ -194,9 +194,18 @@ fn throughput() -> Vec<f64> {
         output.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next()?.parse::<f64>().ok()).unwrap()
     };
     let with = measure();
+    let name = sql(&db, primary, "SELECT application_name FROM pg_stat_replication");
     db.site.members().for_each(Machine::disable_restarts);
     let is_hastmon = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| it.ends_with("hastmon"));
     process::kill_all(|| db.site.members().flat_map(Machine::processes).filter(is_hastmon).collect());
+    // The tunnel has ended with hastmon, so the standby connects directly, without encryption.
+    let (standby, hba) = (db.standby_of(primary), sql(&db, primary, "SHOW hba_file"));
+    db.shell(primary, &format!("sed -i '1i host replication postgres all trust' {hba}"));
+    let direct = format!("host={} user=postgres application_name={name}", address(primary));
+    sql(&db, standby, &format!("ALTER SYSTEM SET primary_conninfo = '{direct}'"));
+    [primary, standby].into_iter().for_each(|node| _ = sql(&db, node, "SELECT pg_reload_conf()"));
+    let state = "SELECT sync_state FROM pg_stat_replication WHERE usename = 'postgres'";
+    wait_for("the standby streams directly", || sql(&db, primary, state) == "sync");
     vec![with, measure()]
 }
 
