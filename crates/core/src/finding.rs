@@ -53,6 +53,8 @@ pub enum Source {
     FenceAgent(String),
     /// What a move of this resource would leave behind.
     Hosts(String),
+    /// The helper that keeps the container images of this resource.
+    Images(String),
 }
 
 /// One way out of a finding.

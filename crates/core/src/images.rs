@@ -11,9 +11,9 @@ use crate::reason::sanitize::sanitize;
 
 const HEADER: &str = "hastmon images 1\n";
 /// Each heartbeat reply carries the images, so their number is limited.
-const MAX_IMAGES: usize = 64;
+pub const MAX_IMAGES: usize = 256;
 /// The limit of a stored record. It suffices for `MAX_IMAGES` lines of the longest kind.
-pub const MAX_TEXT_LEN: usize = 128 * 1024;
+pub const MAX_TEXT_LEN: usize = 512 * 1024;
 
 /// One start. Of two records, the greater one is the later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +28,21 @@ pub struct LastStart {
 impl LastStart {
     pub(crate) const fn is_known(&self) -> bool {
         self.generation > 0
+    }
+
+    /// Grows with each change.
+    pub const fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The node that has started them; empty if no start is known.
+    pub fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Each service with its version.
+    pub fn versions(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.images.iter().filter_map(|image| image.rsplit_once('='))
     }
 
     /// Records that `node` runs these images. A node whose engine hangs reports none, which changes nothing.
@@ -58,6 +73,19 @@ impl LastStart {
     pub fn from_text(text: &str) -> Option<Self> {
         Self::from_lines(verified_content(text)?.strip_prefix(HEADER)?)
     }
+}
+
+/// The state of a resource, for the helper that keeps its images.
+#[derive(Debug)]
+pub struct ImageFacts<'a> {
+    /// The cluster's record.
+    pub last: &'a LastStart,
+    /// The other data nodes that answer.
+    pub peers: Vec<String>,
+    /// The resource runs on this node, and its start is over.
+    pub is_up: bool,
+    /// hastmon does not manage the resource for now.
+    pub is_left_alone: bool,
 }
 
 /// Whether an entry `SERVICE=VERSION` has this version.

@@ -205,8 +205,8 @@ impl Daemon {
             Input::StateDirSlow(is_slow) => self.for_each_resource(step, |resource, _| resource.set_slow_disk(is_slow)),
             Input::Checked(source, findings) => self.on_findings(step, &source, &findings),
             Input::HardwareWatchdog(armed) => self.on_hardware_watchdog(step, armed),
-            Input::ImagesChecked { resource, images } => {
-                self.with_named(step, &resource, |of, cx| of.set_images(cx, &images))
+            Input::ImagesChecked { resource, images, awaits_rehearsal } => {
+                self.with_named(step, &resource, |of, cx| of.set_images(cx, &images, awaits_rehearsal))
             }
             Input::FoundRunning(resource) => self.reloads.found_running.push(resource),
             Input::PartsChecked { resource, result } => {

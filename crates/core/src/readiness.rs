@@ -136,6 +136,8 @@ pub struct Readiness {
     pub parts: Option<Message>,
     /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
     pub trouble: Option<Message>,
+    /// That problem is only a stack whose start is not over.
+    pub is_stack_starting: bool,
     /// The findings about the node as a whole.
     pub findings: Vec<crate::finding::Finding>,
     /// The node reaches another one on the network of the resource's address. Reported only where nodes have several
@@ -153,6 +155,8 @@ pub struct Readiness {
     pub routes: Vec<RouteReport>,
     /// The container images that the node runs or would start, each as `SERVICE=VERSION`.
     pub images: Vec<String>,
+    /// The standby has not rehearsed a start with its present files and images.
+    pub awaits_rehearsal: bool,
     /// The images that have last begun to start on any node, as far as this one knows.
     pub last_start: LastStart,
     /// The node has just given the resource up, because it did not start or kept exiting there.

@@ -25,6 +25,7 @@ mod values;
 pub use commands::{CtlArgs, CtlCommand};
 pub use import::ImportArgs;
 pub use postgresql::{PostgresqlArgs, PostgresqlTask};
+pub(crate) use values::DEFAULT_RESOURCE;
 use values::parse_hosts;
 pub use values::{
     ApplyArgs, DeployArgs, DrillArgs, HistoryArgs, HostSpec, NameKind, ReplicaAction, ReplicaArgs, SetupArgs, Shell,

@@ -23,6 +23,7 @@ use hastmon_host::os::{clock, log as log_sink, sysexits};
 use crate::cli::{self, CtlArgs, CtlCommand, NameKind, Shell};
 use crate::client::{self, ControlError, confirm, control_in_use, done, operator, print, query, query_within, status};
 use crate::explain::explain;
+use crate::images;
 use crate::man;
 use crate::probe;
 use crate::replication;
@@ -202,8 +203,20 @@ fn set_role(args: &CtlArgs, role: Role, names: &[String], force: bool, yes: bool
     if role != Role::Primary && !crate::unlogged::may_drop(&control, names, runs_here, yes)? {
         return Ok(sysexits::USAGE);
     }
+    let mut orders = Vec::new();
+    if role == Role::Primary {
+        let me = client::about(&control).map(|about| about.identity.0);
+        for name in names.iter().filter(|name| images::last_node(&control, name).is_some_and(|node| Some(node) != me)) {
+            if !orders.push_mut(images::Order::new(&control, name, None, None)).upgrade(yes)? {
+                return Ok(sysexits::USAGE);
+            }
+        }
+    }
     let reply = query(&control, &request, RoleReply::decode)?;
     let code = show_role_reply(&reply);
+    if code == sysexits::OK {
+        orders.into_iter().for_each(images::Order::keep);
+    }
     report_unknown(&control, &reply);
     // Without --force, only on a terminal: scripts expect no output, and should not be delayed for a message.
     if !force && io::stderr().is_terminal() {

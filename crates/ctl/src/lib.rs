@@ -13,6 +13,7 @@ mod drill;
 mod exec;
 mod explain;
 mod forward;
+mod images;
 mod import;
 mod is_primary;
 mod leave;

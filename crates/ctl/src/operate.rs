@@ -23,6 +23,7 @@ use hastmon_parts::detached::DetachMark;
 
 use crate::client::{ControlError, call, confirm, done, operator, print, status};
 use crate::forward::{self, ask, detail_of, holder, remote_holder};
+use crate::images::{self, Order};
 use crate::replies::{show_pause_reply, steps_text};
 use crate::{cluster, procedure, unlogged, verdict};
 
@@ -112,11 +113,25 @@ pub(super) fn start(control: &Path, names: &[String], yes: bool) -> Result<u8, C
             return Ok(sysexits::USAGE);
         }
     }
+    let mut orders = Vec::new();
+    for name in names {
+        let Some(node) = images::last_node(control, name) else { continue };
+        if detail_of(control, name).is_some_and(|detail| detail.restrictions.stop().is_some())
+            && !orders.push_mut(Order::new(control, name, Some(&node), None)).upgrade(yes)?
+        {
+            return Ok(sysexits::USAGE);
+        }
+    }
     show_pause_reply(&request(control, None, names, Operation::Lift(Scope::Everywhere))?)
 }
 
 pub(super) fn restart(control: &Path, name: &str, part: Option<String>, yes: bool) -> Result<u8, ControlError> {
     if part.is_none() && !unlogged::may_drop(control, &[name.into()], |_| true, yes)? {
+        return Ok(sysexits::USAGE);
+    }
+    let last_node = images::last_node(control, name);
+    let mut order = Order::new(control, name, last_node.as_deref(), part.clone());
+    if last_node.is_some() && !order.upgrade(yes)? {
         return Ok(sysexits::USAGE);
     }
     let operation = part.map_or(Operation::Restart, Operation::RestartPart);
@@ -137,6 +152,13 @@ fn other_sorting(control: &Path, name: &str, to: Option<&str>) -> Option<(String
 pub(super) fn switchover(control: &Path, name: &str, to: Option<&str>, yes: bool) -> Result<u8, ControlError> {
     if !unlogged::may_drop(control, &[name.into()], |_| true, yes)? {
         return Ok(sysexits::USAGE);
+    }
+    let mut order = Order::new(control, name, to, None);
+    if let Some(last_node) = images::last_node(control, name) {
+        images::refresh(control, name, &last_node);
+        if to.is_some_and(|to| to != last_node) && !order.upgrade(yes)? {
+            return Ok(sysexits::USAGE);
+        }
     }
     // Such a node takes over only if the request names it.
     let (named, warning) = other_sorting(control, name, to).unzip();
@@ -254,7 +276,10 @@ fn run(control: &Path, drain: Drain) -> u8 {
     let send = |ask: &Ask| match ask {
         Ask::Operate(names, operation) => request(control, None, names, operation.clone()).map(Answer::Operated),
         Ask::Locate(name) => Ok(Answer::Located(detail_of(control, name).as_ref().and_then(holder).map(String::from))),
-        Ask::Switchover(name) => forward::switchover(control, name, None).map(Answer::Switched),
+        Ask::Switchover(name) => {
+            images::last_node(control, name).inspect(|node| images::refresh(control, name, node));
+            forward::switchover(control, name, None).map(Answer::Switched)
+        }
     };
     let outcome =
         procedure::run(drain, |round| round.iter().map(|ask| send(ask).map_err(procedure::failure)).collect());

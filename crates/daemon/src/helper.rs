@@ -1,6 +1,7 @@
 //! The helper processes that only the daemon starts. Each is the hastmon binary under another process title.
 
 pub mod fork_server;
+pub mod images;
 pub mod replica;
 pub mod route;
 pub mod status_runner;

@@ -2,7 +2,7 @@
 //! when the client is killed. This file reads the command lines of clients such as `docker`.
 //!
 //! - `compose`: a Compose stack as a part; `machine`: a system container as a part
-//! - `of_unit`: the containers that a systemd unit starts
+//! - `of_unit`: the containers that a systemd unit starts; `images`: the images of both
 //! - `inspect`: what an engine reports; `groups`: what is known without the engine
 
 #[cfg(target_os = "linux")]
@@ -10,8 +10,7 @@ mod call;
 pub mod compose;
 #[cfg(target_os = "linux")]
 pub(crate) mod groups;
-#[cfg(target_os = "linux")]
-mod image;
+pub mod images;
 #[cfg(target_os = "linux")]
 mod inspect;
 pub mod machine;
@@ -20,8 +19,6 @@ pub(crate) mod of_unit;
 
 #[cfg(target_os = "linux")]
 pub(crate) use call::{Call, Kind, shell_script};
-#[cfg(target_os = "linux")]
-pub(crate) use image::Image;
 #[cfg(target_os = "linux")]
 pub(crate) use inspect::{Container, Health, Mount, State, host_address, text};
 

@@ -94,10 +94,9 @@ pub trait Part: Sync {
         footprint::Footprint::default()
     }
 
-    /// The services of the part, each with the version of its container image, as
-    /// [`check_can_start`](Self::check_can_start) has found them.
-    fn images(&self) -> Vec<(String, String)> {
-        Vec::new()
+    /// The part's side of the work on container images, if it can run containers.
+    fn containers(&self) -> Option<&dyn container::images::Containers> {
+        None
     }
 
     /// Ensures that only hastmon starts and stops the part on this node. Called when the node becomes a primary or a
@@ -135,6 +134,24 @@ pub trait Part: Sync {
     /// # Errors
     /// If it is not running. It may be partly started.
     fn start(&self) -> Result<(), String>;
+
+    /// Whether the part is stopped together with such parts next to it, and may be started together with them.
+    fn is_concurrent(&self) -> bool {
+        false
+    }
+
+    /// Whether such a part may start once the one before it is [prepared](Self::prepare_start).
+    fn can_start_early(&self) -> bool {
+        false
+    }
+
+    /// The steps of the start that the next part needs before its own. [`start`](Self::start) follows.
+    ///
+    /// # Errors
+    /// If the part cannot start.
+    fn prepare_start(&self) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Like [`start`](Self::start), but returns within moments. A slow optional part must not hold up the others.
     ///
@@ -181,6 +198,11 @@ pub trait Part: Sync {
 
     /// Returns the current state quickly, without starting or stopping anything.
     fn status(&self) -> PartState;
+
+    /// Whether [`status`](Self::status) waits for a container engine. The waits of several parts must not add up.
+    fn has_slow_status(&self) -> bool {
+        self.is_concurrent()
+    }
 
     /// Why the part stopped without being asked to, if that is known.
     fn exit_reason(&self) -> Option<String> {

@@ -109,12 +109,14 @@ pub enum Input {
         /// Success, or the faulty part followed by the reason.
         result: Result<(), String>,
     },
-    /// The container images that a successful check of the parts has found.
+    /// The container images that this node runs or would start.
     ImagesChecked {
         /// The name of the resource.
         resource: String,
         /// Each as `SERVICE=VERSION`.
         images: Vec<String>,
+        /// This standby has not rehearsed a start with them and its present files.
+        awaits_rehearsal: bool,
     },
     /// The result of one attempt of a probe.
     ProbeOutcome {

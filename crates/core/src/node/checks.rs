@@ -14,7 +14,7 @@ impl Daemon {
             let is_concerned = match source {
                 Source::NextStart => true,
                 Source::FenceAgent(node) => of.settings().fence_agent(node).is_some(),
-                Source::Hosts(resource) => of.settings().name == *resource,
+                Source::Hosts(resource) | Source::Images(resource) => of.settings().name == *resource,
             };
             let known = of.inbound().findings_of(source);
             if is_concerned && known != findings {

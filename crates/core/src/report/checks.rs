@@ -19,6 +19,7 @@ pub(super) fn local(supervisor: &Supervisor) -> Vec<Finding> {
         let is_current = match source {
             Source::NextStart => false,
             Source::FenceAgent(node) => supervisor.settings().fence_agent(node).is_some(),
+            Source::Images(_) => supervisor.role() != Role::Witness,
             Source::Hosts(_) => supervisor.role() == Role::Primary,
         };
         if is_current {

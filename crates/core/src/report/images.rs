@@ -2,8 +2,6 @@
 
 use alloc::vec::Vec;
 
-use crate::config::part_output::MISSING_IMAGE;
-use crate::images::has_version;
 use crate::readiness::Readiness;
 use crate::reason::message::{Message, public};
 
@@ -11,19 +9,22 @@ use crate::reason::message::{Message, public};
 pub(super) fn difference(standby: &Readiness, name: &str, primary: &Readiness) -> Option<Message> {
     let differing = primary.images.iter().filter(|image| !standby.images.contains(image));
     let services: Vec<&str> = differing.filter_map(|image| Some(image.rsplit_once('=')?.0)).collect();
-    if services.is_empty() || standby.parts.is_some() {
+    if standby.parts.is_some() {
         return None;
+    }
+    if services.is_empty() {
+        return standby.awaits_rehearsal.then(|| public!("it has not rehearsed a start yet"));
     }
     if standby.images.is_empty() {
         return Some(public!(
             "its images are not known yet: it needs a running engine, and any Compose file while it is a standby"
         ));
     }
-    if standby.images.iter().any(|image| has_version(image, MISSING_IMAGE)) {
-        return Some(public!("it lacks an image of {}: load the one that {name} runs", services.join(", ")));
-    }
-    Some(public!(
-        "it has another version of the image of {} than {name} runs: load the same image on both, or finish the upgrade",
-        services.join(", ")
-    ))
+    let is_listed = |service: &&str| {
+        standby.images.iter().any(|image| image.rsplit_once('=').is_some_and(|(own, _)| own == *service))
+    };
+    Some(match services.iter().find(|service| !is_listed(service)) {
+        Some(service) => public!("its files lack {service}, which {name} runs"),
+        None => public!("it lacks the image of {} that {name} runs", services.join(", ")),
+    })
 }

@@ -14,8 +14,10 @@ use crate::resource::Supervisor;
 use crate::time::Instant;
 use crate::types::{Role, State};
 
-fn of_part(part: Option<&Part>, node: &str) -> Finding {
-    Finding::new(CauseName::ServiceFails, true, brief::name_of(part) + public!(" has a problem on {node}"))
+/// A stack that is starting, or that a backup has stopped in part, needs no administrator yet.
+fn of_part(part: Option<&Part>, node: &str, is_starting: bool) -> Finding {
+    let what = if is_starting { public!(" runs only in part on {node}") } else { public!(" has a problem on {node}") };
+    Finding::new(CauseName::ServiceFails, !is_starting, brief::name_of(part) + what)
 }
 
 /// The findings of this node. The subject is empty for a part that is no longer configured.
@@ -23,7 +25,7 @@ pub(crate) fn own(now: Instant, supervisor: &Supervisor) -> Vec<Finding> {
     let (me, program, mut findings) = (supervisor.inbound().me(), supervisor.program(), Vec::new());
     for report in supervisor.part_warnings(now) {
         let part = report.part_in(program);
-        let finding = of_part(part, me).because(part_message(program, report));
+        let finding = of_part(part, me, report.is_starting).because(part_message(program, report));
         findings.push(Finding {
             subject: part.map(subject_of).unwrap_or_default(),
             relation: Relation::OfPart,
@@ -47,7 +49,7 @@ pub(crate) fn of_peers(supervisor: &Supervisor) -> Vec<Finding> {
         let Some(message) = reply.readiness.trouble.clone() else { continue };
         let finding = match reply.state {
             State::Failed => Finding::new(CauseName::StopFailed, true, brief::state(node, State::Failed)),
-            _ => of_part(quoted_part(supervisor.program(), &message), node),
+            _ => of_part(quoted_part(supervisor.program(), &message), node, reply.readiness.is_stack_starting),
         };
         findings.push(Finding {
             subject: format!("node {node}"),

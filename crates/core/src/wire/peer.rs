@@ -426,6 +426,8 @@ fn with_readiness(list: List, reasons: &Readiness) -> List {
         .with_flag("reaches_network", reasons.reaches_network)
         .with_flag("check_failed", reasons.check_failed)
         .with_flag("found_running", reasons.was_found_running)
+        .with_flag("awaits_rehearsal", reasons.awaits_rehearsal)
+        .with_flag("stack_starting", reasons.is_stack_starting)
         .with_flag("gave_up", reasons.has_given_up)
         .with_flag("last_resort", reasons.is_last_resort)
         .with_flag("slow_disk", reasons.has_slow_disk)
@@ -479,6 +481,8 @@ fn decode_readiness(list: &List) -> Readiness {
         trouble: message("trouble"),
         optional: message("optional"),
         was_found_running: list.flag("found_running"),
+        awaits_rehearsal: list.flag("awaits_rehearsal"),
+        is_stack_starting: list.flag("stack_starting"),
         has_given_up: list.flag("gave_up"),
         is_last_resort: list.flag("last_resort"),
         findings: super::findings::of_peer(list.fields(), "findings"),

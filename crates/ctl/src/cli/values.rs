@@ -69,7 +69,7 @@ pub struct SetupArgs {
     #[arg(help_heading = "Hosts")]
     pub fence: Option<String>,
     /// Name of the resource
-    #[arg(long, value_name = "NAME", default_value = "web")]
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_RESOURCE)]
     #[arg(default_value_ifs([
         ("postgresql", clap::builder::ArgPredicate::IsPresent, "db"),
         ("mariadb", clap::builder::ArgPredicate::IsPresent, "db"),
@@ -109,7 +109,7 @@ pub struct SetupArgs {
     /// Unit whose failure moves nothing
     #[arg(long, value_name = "NAME")]
     pub optional_unit: Vec<String>,
-    /// Compose stack to run, with its volumes
+    /// Compose stack to run, with its volumes; may be repeated
     #[arg(long = "compose", value_name = "DIR")]
     pub stacks: Vec<String>,
     /// Path or volume that stays on each host
@@ -145,6 +145,9 @@ pub struct SetupArgs {
     #[command(flatten)]
     pub deploy: DeployArgs,
 }
+
+/// The name of a resource without a database, unless `setup` is given one.
+pub(crate) const DEFAULT_RESOURCE: &str = "web";
 
 impl SetupArgs {
     /// The replicated parts that the options name.

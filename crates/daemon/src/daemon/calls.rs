@@ -97,6 +97,7 @@ impl Shell {
         match call.message.str("op").unwrap_or_default() {
             hastmon_host::cluster::apply::OP => self.on_apply(daemon, call),
             hastmon_host::cluster::trial::OP => self.on_trial(daemon, call),
+            hastmon_host::cluster::images::OP => self.on_image_call(daemon, call),
             hastmon_host::route::reach::OP => super::clients::try_routes(daemon, call),
             hastmon_left_behind::OP => {
                 self.comparisons.request(call.message.str("resource0"));

@@ -13,6 +13,7 @@ mod feeder;
 mod fences;
 mod files;
 mod fork_server;
+mod images;
 mod inbound;
 mod keepalive;
 mod left_behind;
@@ -102,6 +103,8 @@ enum LoopEvent {
     Call(Box<Call>),
     /// An event about the streams of a replica helper.
     Stream(streams::HelperId, streams::StreamEvent),
+    /// News about the containers of a resource.
+    Images(String, images::ImageEvent),
     /// A worker's report, with the time at which it was made.
     WorkerReport(WorkerId, Instant, WorkerReport),
     /// A worker of the previous daemon has replied after this daemon's start.
@@ -200,6 +203,7 @@ struct Shell {
     routes: routes::RouteCaller,
     replicas: replicas::ReplicaHelpers,
     streams: streams::Streams,
+    images: images::ImageHelpers,
     web: Web,
     primary_socket: primary_socket::PrimarySocket,
     clients: clients::Clients,
@@ -274,6 +278,7 @@ impl Shell {
             let actions = daemon.handle(clock::now(), input);
             ended = self.execute(&daemon, actions);
             self.workers.dismiss_unadopted();
+            self.update_image_goals(&daemon, stopping);
             // Close the sockets of a configuration that was not applied.
             (self.opened, self.apply.loaded) = (None, None);
             self.events.worker_time = None;
@@ -431,6 +436,7 @@ impl Shell {
             }
             LoopEvent::FirstMessage(heard) => self.inbound.input_for(heard).and_then(|new| self.divert(daemon, new)),
             LoopEvent::Stream(helper, event) => self.on_stream_event(daemon, helper, event),
+            LoopEvent::Images(resource, event) => self.on_image_event(daemon, resource, event),
             LoopEvent::Call(call) => self.route_call(daemon, *call),
             LoopEvent::Validated(validated) => {
                 validated.answer(daemon);
@@ -491,7 +497,7 @@ impl Shell {
         if matches!(event, Event::RoleChanged { .. }) {
             self.housekeeping_due = self.housekeeping_due.min(roles::due(daemon.resources().len()));
         }
-        if part_checks::may_be_part_fault(&event) || part_checks::may_change_images(daemon, resource, &event) {
+        if part_checks::may_be_part_fault(&event) {
             self.parts_changed.notify_one();
         }
         self.events.emit(daemon, resource, event);

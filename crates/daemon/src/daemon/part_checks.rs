@@ -14,12 +14,10 @@ use std::time::Duration;
 
 use hastmon_core::config::{Config, Part, Program, Resource};
 use hastmon_core::event::{Event, GiveUpReason, RoleReason};
-use hastmon_core::hooks::Hook;
 use hastmon_core::node::{Daemon, Input};
-use hastmon_core::resource::Supervisor;
 use hastmon_core::restriction::Maintenance;
 use hastmon_core::types::Role;
-use hastmon_host::helper::parts::{CHECK, IMAGE, RESERVE_SPACE, check};
+use hastmon_host::helper::parts::{CHECK, RESERVE_SPACE, check};
 use hastmon_host::os::clock;
 use hastmon_host::os::realtime::Starter;
 use hastmon_host::script::{group_of, prepare, printable};
@@ -35,6 +33,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use self::schedule::{CHECK_INTERVAL, CHECK_TIMEOUT, RECHECK_INTERVAL, Schedule};
 pub(super) use self::schedule::{CheckTarget, next_limit};
 use super::LoopEvent;
+use super::images::ImageEvent;
 use crate::ipc::watched;
 
 /// The roles are read again before a check if they are older than this. The list is long with a thousand resources.
@@ -72,8 +71,7 @@ impl LinkWatch {
 pub(super) fn check_targets(daemon: &Daemon) -> Vec<CheckTarget> {
     let targets = daemon.resources().iter().filter_map(|of| {
         let is_detached = matches!(of.restrictions().maintenance(), Some((Maintenance::Detach, _)));
-        let last_images = of.own_last_images().to_vec();
-        Some(CheckTarget { is_detached, last_images, ..check_target(of.settings(), &daemon.config().node, of.role())? })
+        Some(CheckTarget { is_detached, ..check_target(of.settings(), &daemon.config().node, of.role())? })
     });
     targets.collect()
 }
@@ -86,7 +84,6 @@ fn check_target(settings: &Resource, node: &str, role: Role) -> Option<CheckTarg
         node: settings.own_name(node).to_string(),
         role,
         is_detached: false,
-        last_images: Vec::new(),
     })
 }
 
@@ -104,13 +101,6 @@ fn forgotten_detach(target: &CheckTarget) -> Option<String> {
 /// and ends the hold-off.
 pub(super) const fn may_be_part_fault(event: &Event) -> bool {
     matches!(event, Event::RoleChanged { reason: RoleReason::GaveUp(GiveUpReason::StartsFailed(_)), .. })
-}
-
-/// Whether containers begin to start or have stopped. Their names may refer to other images than those that ran, and the
-/// peers must learn that before a new version has failed.
-pub(super) fn may_change_images(daemon: &Daemon, resource: Option<&str>, event: &Event) -> bool {
-    matches!(event, Event::Starting { attempt: 1, .. } | Event::HookEnded { hook: Hook::Stop | Hook::Kill, .. })
-        && resource.and_then(|name| daemon.resource(name)).is_some_and(Supervisor::has_images)
 }
 
 /// Asks the main loop for the current [`check_targets`]. Returns `None` when the daemon exits.
@@ -137,7 +127,7 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
             let began = clock::now();
             let checked = match forgotten_detach(&target) {
                 Some(why) => Ok(Err(why)),
-                None => check_parts(&starter, &target, None, limit).await.map(|checked| checked.images),
+                None => check_parts(&starter, &target, None, limit).await.map(|checked| checked.has_containers),
             };
             schedule.on_checked(
                 clock::now(),
@@ -146,18 +136,8 @@ pub(super) async fn watch(to_loop: mpsc::Sender<LoopEvent>, starter: Rc<Starter>
                 matches!(checked, Ok(Ok(_))),
             );
             let resource = target.resource;
-            if let Ok(Ok(images)) = &checked {
-                schedule.set_has_images(clock::now(), &resource, !images.is_empty());
-            }
             match checked {
-                Ok(result) => {
-                    if let Ok(images) = result.clone() {
-                        let found = Input::ImagesChecked { resource: resource.clone(), images };
-                        let _ = to_loop.send(LoopEvent::Input(found)).await;
-                    }
-                    let checked = Input::PartsChecked { resource, result: result.map(drop) };
-                    let _ = to_loop.send(LoopEvent::Input(checked)).await;
-                }
+                Ok(result) => _ = to_loop.send(LoopEvent::Images(resource, ImageEvent::Checked(result))).await,
                 // The system cannot start processes right now, which says nothing about the parts.
                 Err(error) => log::debug!(target: &resource, "the parts were not checked: {error}"),
             }
@@ -249,12 +229,11 @@ impl RunningParts {
     /// Lets the parts run without hastmon again, and logs the result.
     pub(super) async fn give_back(self, starter: Rc<Starter>) -> Result<(), String> {
         let Self { resource, exec, node, .. } = self.clone();
-        let target =
-            CheckTarget { resource, exec, node, role: Role::Secondary, is_detached: false, last_images: Vec::new() };
+        let target = CheckTarget { resource, exec, node, role: Role::Secondary, is_detached: false };
         let checked = check_parts(&starter, &target, Some(check::UNDO), self.start_timeout + CHECK_TIMEOUT).await;
         checked
             .map_err(|error| error.to_string())
-            .and_then(|checked| checked.images)
+            .and_then(|checked| checked.has_containers)
             .inspect_err(|why| self.abandon(why))?;
         log::info!(target: &self.resource, "runs without hastmon again: {}", self.exec);
         Ok(())
@@ -344,7 +323,7 @@ async fn check_all(
     let limit = if mode == check::ADOPT { ADOPTION_TIMEOUT } else { CHECK_TIMEOUT };
     for (settings, target) in new {
         if let Ok(checked) = check_parts(starter, target, Some(mode), limit).await {
-            faults.extend(checked.images.err().map(|why| format!("{}: {why}", target.resource)));
+            faults.extend(checked.has_containers.err().map(|why| format!("{}: {why}", target.resource)));
             adoption.note(settings, target, checked.running, current).await;
         }
     }
@@ -352,8 +331,8 @@ async fn check_all(
 
 /// The result of one check.
 struct Checked {
-    /// The images of the parts, or why the parts cannot work.
-    images: Result<Vec<String>, String>,
+    /// An error says why the parts cannot work.
+    has_containers: Result<bool, String>,
     /// The parts that ran without hastmon.
     running: Vec<Part>,
 }
@@ -372,24 +351,21 @@ async fn check_parts(
     let reason = "hastmon looks whether its parts could work on this node";
     let mut command = prepare((exec, resource, false), node, *role, (CHECK, limit), reason)?;
     command.args([CHECK, resource]).args(mode);
-    if !target.last_images.is_empty() {
-        command.env(hastmon_parts::container::compose::LAST_IMAGES_VARIABLE, target.last_images.join("\n"));
-    }
     let Some(output) = run(starter, command, limit).await? else {
         let why = format!("the check of the parts has not finished after {}s: does a disk hang?", limit.as_secs());
-        return Ok(Checked { images: Err(why), running: Vec::new() });
+        return Ok(Checked { has_containers: Err(why), running: Vec::new() });
     };
     let mut lines = printable::lines(&output.stdout);
     let index = |line: &String| line.strip_prefix(check::RUNNING)?.parse::<usize>().ok();
     let running = lines.iter().filter_map(|line| Some(parts_of(exec).get(index(line)?)?.plain().clone())).collect();
     lines.retain(|line| index(line).is_none());
     let printed = lines.join("; ");
-    let images = match output.status.code() {
-        Some(0) => Ok(lines.iter().filter_map(|line| line.strip_prefix(IMAGE)).map(str::to_owned).collect()),
+    let has_containers = match output.status.code() {
+        Some(0) => Ok(lines.iter().any(|line| line == check::CONTAINERS)),
         Some(1) if !printed.is_empty() => Err(printed),
         _ => return Err(io::Error::other(format!("{}: {printed}", output.status))),
     };
-    Ok(Checked { images, running })
+    Ok(Checked { has_containers, running })
 }
 
 /// Runs a check and returns its output; `None` if it timed out and was killed.

@@ -257,7 +257,7 @@ impl HelperTask {
 }
 
 /// Logs a helper's messages, such as the removal of kept data. A daemon in the background has no error output to share.
-async fn log_messages(resource: String, messages: ChildStderr) {
+pub(super) async fn log_messages(resource: String, messages: ChildStderr) {
     let mut lines = BufReader::new(messages).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         log::warn!(target: &resource, "{}", String::from_utf8_lossy(&line));
@@ -268,7 +268,7 @@ fn hung() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "it does not respond")
 }
 
-async fn send(input: &mut ChildStdin, message: &impl Serialize) -> io::Result<()> {
+pub(super) async fn send(input: &mut ChildStdin, message: &impl Serialize) -> io::Result<()> {
     let line = serde_json::to_string(message)? + "\n";
     timeout(HUNG_AFTER, input.write_all(line.as_bytes())).await.map_err(|_| hung())?
 }

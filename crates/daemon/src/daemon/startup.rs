@@ -206,6 +206,7 @@ fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartErr
             inbound: InboundConnections::new(config.node.clone(), urgent.clone(), sockets, limit.now),
             fences: FenceRunner::new(to_loop.clone(), Rc::clone(&starter), resolver.clone()),
             replicas: super::replicas::ReplicaHelpers::new(to_loop.clone(), Rc::clone(&starter)),
+            images: super::images::ImageHelpers::default(),
             streams: super::streams::Streams::default(),
             probes: ProbeRunner::new(to_loop.clone(), Rc::clone(&starter)),
             routes: super::routes::RouteCaller::new(to_loop.clone(), Rc::clone(&starter)),

@@ -33,6 +33,7 @@ pub enum Check {
     NoAllClear,
     TwoJobs,
     TwoContainers,
+    OldVersion,
     NotOneInstance,
     UncleanExit,
     WrongReload,
@@ -49,7 +50,7 @@ impl Check {
         match self {
             Self::RowLost | Self::KeyLost => "lost",
             Self::FileLost | Self::FileNotKept | Self::UploadDamaged | Self::SqliteDamaged => "lost",
-            Self::RepositoryDamaged => "lost",
+            Self::RepositoryDamaged | Self::OldVersion => "lost",
             Self::TwoAddresses | Self::TwoPostgresql | Self::TwoRedis | Self::WrongCronHost => "two",
             Self::TwoJobs | Self::TwoContainers => "two",
             Self::CommandHangs | Self::PausedServiceStops | Self::NoRecovery | Self::Unreadable | Self::ClientsHeld => {

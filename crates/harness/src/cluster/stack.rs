@@ -22,6 +22,8 @@ pub const FILE: &str = "/var/lib/stack/compose.yaml";
 pub const IMAGE: &str = "/var/lib/stack.version";
 /// The version of the container on a host.
 pub const STARTED_IMAGE: &str = "/var/lib/engine/image";
+/// A host has this file once it has started a version on the data of a later one.
+pub const DAMAGED: &str = "/var/lib/engine/damaged";
 /// Shell commands that the container runs first, if a host has this file. It is unhealthy meanwhile.
 pub const MIGRATION: &str = "/var/lib/stack.migration";
 

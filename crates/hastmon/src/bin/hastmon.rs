@@ -1,5 +1,5 @@
 //! The `hastmon` binary. Depending on its process title, it runs as the daemon, the fork server, the status runner, the
-//! hardware watchdog feeder, a tunnel, or the helper for parts, probes, replicas, routes or units.
+//! hardware watchdog feeder, a tunnel, or the helper for parts, probes, replicas, images, routes or units.
 
 #[path = "../commit.rs"]
 mod commit;
@@ -7,7 +7,7 @@ mod commit;
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use hastmon_daemon::helper::{fork_server, replica, route, status_runner, tunnel, watchdog_feeder};
+use hastmon_daemon::helper::{fork_server, images, replica, route, status_runner, tunnel, watchdog_feeder};
 use hastmon_daemon::{daemon, unit_upkeep};
 use hastmon_host::cli;
 use hastmon_host::helper::{fence_agent, parts, probes};
@@ -22,6 +22,7 @@ fn main() -> ExitCode {
         Some(parts::TITLE) => return parts::main(),
         Some(probes::TITLE) => return probes::main(),
         Some(replica::TITLE) => return replica::main(),
+        Some(images::TITLE) => return images::main(),
         Some(route::TITLE) => return route::main(),
         Some(tunnel::TITLE) => return tunnel::main(),
         Some(unit_upkeep::TITLE) => return unit_upkeep::main(),

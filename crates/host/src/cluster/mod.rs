@@ -10,6 +10,7 @@ mod choice;
 mod cut_link;
 mod headline;
 pub mod history;
+pub mod images;
 mod merge;
 pub mod peer;
 pub mod print;

@@ -63,8 +63,6 @@ const HOOK_VARIABLES: [&str; 6] =
 
 /// The event that checks whether the parts could work on this node. Scripts never receive it.
 pub const CHECK: &str = "check";
-/// Begins a line of a successful [`CHECK`] that has a service and the version of its container image.
-pub const IMAGE: &str = "image ";
 /// The event that follows a test run. Scripts never receive it.
 pub const AFTER_TEST_RUN: &str = "after-trial";
 /// A pseudo-event: reserve space for program output. The arguments are resources, each with its number of programs.

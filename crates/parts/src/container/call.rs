@@ -133,9 +133,13 @@ impl Call {
         self.command != "start"
     }
 
-    /// Whether it downloads an image that the host already has.
+    /// Whether it downloads or builds an image that the host already has.
     pub(crate) fn pulls(&self) -> bool {
-        self.command == "pull" || matches!(self.option(&["--pull"]), Some("always" | "newer"))
+        let command =
+            if self.command == "image" { self.arguments.first().unwrap_or(&self.command) } else { &self.command };
+        matches!(command.as_str(), "pull" | "build")
+            || matches!(self.option(&["--pull"]), Some("always" | "newer"))
+            || (self.kind == Kind::Compose && self.arguments.iter().any(|word| word == "--build"))
     }
 
     /// The arguments of `run` among which the image is, in their order. systemd shows a command line without its quotes,

@@ -12,6 +12,9 @@ use crate::shared::volume;
 /// MongoDB's image declares this volume, which only the configuration server of a sharded cluster uses.
 const USUALLY_UNUSED: &str = "/data/configdb";
 
+/// An engine takes so many digits of a container's ID as its host name.
+const SHORT_ID_LEN: usize = 12;
+
 /// The result of a container's own health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Health {
@@ -68,12 +71,25 @@ pub(crate) struct Container {
     /// The Compose files and the files of variables that it was made from, separated by commas.
     pub(crate) config_files: String,
     pub(crate) env_files: String,
-    /// The container was created by `compose run`.
+    /// The container was created by `compose run`, or for a `pre_start` job.
     pub(crate) is_one_off: bool,
+    /// Its number among the containers of its service.
+    pub(crate) number: String,
     pub(crate) image_id: String,
+    /// The name of the image when the container was created.
+    pub(crate) image_name: String,
+    /// Its host name, if an engine has chosen it.
+    pub(crate) host_name: String,
+    pub(crate) network_ids: Vec<String>,
+    /// When it was created, in a form that sorts by time.
+    pub(crate) created_at: String,
+    /// Podman has stopped or killed it by order.
+    pub(crate) was_stopped: bool,
     pub(crate) state: State,
     /// hastmon has restarted it a moment ago, after an exit during the start of its stack.
     pub(crate) is_retried: bool,
+    /// hastmon has not tried to start it in the present start of its stack.
+    pub(crate) is_waiting: bool,
     /// When it was last started. The text only tells one run from another.
     pub(crate) started_at: String,
     /// The policy by which the engine starts it again, if it has one.
@@ -107,6 +123,9 @@ impl Container {
     fn of(value: &Value) -> Self {
         let label = |name: &str| text(value, &format!("/Config/Labels/com.docker.compose.{name}")).to_owned();
         let restart = text(value, "/HostConfig/RestartPolicy/Name");
+        let host_name = text(value, "/Config/Hostname");
+        let is_chosen = host_name.len() == SHORT_ID_LEN && host_name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let networks = value.pointer("/NetworkSettings/Networks").and_then(Value::as_object).into_iter().flatten();
         Self {
             id: text(value, "/Id").to_owned(),
             name: text(value, "/Name").trim_start_matches('/').to_owned(),
@@ -115,7 +134,14 @@ impl Container {
             directory: label("project.working_dir"),
             config_files: label("project.config_files"),
             env_files: label("project.environment_file"),
-            is_one_off: label("oneoff") == "True",
+            is_one_off: label("oneoff") == "True" || !label("hook").is_empty(),
+            number: label("container-number"),
+            image_name: text(value, "/Config/Image").to_owned(),
+            host_name: if is_chosen { host_name.to_owned() } else { String::new() },
+            network_ids: networks.map(|(_, network)| text(network, "/NetworkID").to_owned()).collect(),
+            created_at: text(value, "/Created").to_owned(),
+            was_stopped: value.pointer("/State/StoppedByUser") == Some(&Value::Bool(true)),
+            is_waiting: false,
             image_id: text(value, "/Image").to_owned(),
             state: state_of(value),
             is_retried: false,

@@ -92,10 +92,15 @@ fn end_in_order(parts: &[Named], within: Duration, how: Ending) -> Result<(), Ve
             }
         }
         let (mut results, mut overdue) = (Vec::new(), Vec::new());
-        for (at, (named, call)) in parts.iter().zip(calls).enumerate().rev() {
-            let call = call.unwrap_or_else(|| begin(scope, named, limit(at), how));
+        for (at, named) in parts.iter().enumerate().rev() {
+            let together = parts.iter().take(at + 1).rev().take_while(|named| named.part.is_concurrent()).count();
+            let first = at + 1 - together.max(1);
+            for (named, call) in parts.iter().zip(&mut calls).skip(first) {
+                call.get_or_insert_with(|| begin(scope, named, limit(first), how));
+            }
+            let Some(call) = calls.pop().flatten() else { continue };
             // Scripts do not know their share, and a planned stop has no reason to cut it short.
-            match call.recv_timeout(if how == Ending::Planned { left() } else { limit(at) }) {
+            match call.recv_timeout(if how == Ending::Planned { left() } else { limit(first) }) {
                 Ok(result) => results.push(result),
                 Err(why) => {
                     if why == RecvTimeoutError::Timeout && how != Ending::Kill && named.part.is_server() {

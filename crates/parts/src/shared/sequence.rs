@@ -1,5 +1,6 @@
 //! Runs several parts as one resource: started in order, stopped in reverse. Each error names the part that failed.
 
+use std::thread;
 use std::time::Duration;
 
 use hastmon_config::part_output::{fault_line, running_line, stopped_line};
@@ -26,7 +27,11 @@ pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
         let left = within.saturating_sub(now() - began);
         stop(parts.get(first..).unwrap_or_default(), left * RECOVERY_SHARE / 100).map_err(|why| why.join("\n"))
     };
+    let mut started = 0;
     for (at, named) in parts.iter().enumerate() {
+        if at < started {
+            continue;
+        }
         if named.is_optional {
             // The next status reports a failure.
             let _ = named.start();
@@ -38,9 +43,31 @@ pub fn start(parts: &[Named], within: Duration) -> Result<(), String> {
             Preparation::StopDependents => stop_from(at + 1)?,
             Preparation::Recover => stop_from(at)?,
         }
-        named.start()?;
+        let joins = |next: &&Named| named.part.is_concurrent() && !next.is_optional && next.part.can_start_early();
+        started = at + 1 + parts.iter().skip(at + 1).take_while(joins).count();
+        match parts.get(at..started).unwrap_or_default() {
+            together @ [_, _, ..] => {
+                together.iter().try_for_each(|named| named.tell(named.part.prepare_start()))?;
+                side_by_side(together, |_| true, Named::start).into_iter().collect::<Result<(), _>>()?;
+            }
+            _ => named.start()?,
+        }
     }
     Ok(())
+}
+
+/// Calls each part, and returns the results in their order. Those that are `slow` get a thread, if there is one.
+fn side_by_side<T: Send>(parts: &[Named], is_slow: fn(&Named) -> bool, call: fn(&Named) -> T) -> Vec<T> {
+    thread::scope(|scope| {
+        let begin = |named| {
+            if is_slow(named) { thread::Builder::new().spawn_scoped(scope, move || call(named)).ok() } else { None }
+        };
+        let threads: Vec<_> = parts.iter().map(begin).collect();
+        let finish = |(named, thread): (_, Option<thread::ScopedJoinHandle<'_, T>>)| {
+            thread.and_then(|thread| thread.join().ok()).unwrap_or_else(|| call(named))
+        };
+        parts.iter().zip(threads).map(finish).collect()
+    })
 }
 
 /// Stops all parts in reverse order. The remaining parts are stopped even after a failure: another node starts them
@@ -65,7 +92,8 @@ pub fn stop_each(parts: &[Named], limits: &[Duration]) -> Result<(), Vec<String>
 /// The combined state of all parts, and messages about parts that have a problem or differ from the others.
 #[must_use]
 pub fn status(parts: &[Named]) -> (PartState, Vec<String>) {
-    let found: Vec<(&Named, PartState)> = parts.iter().map(|named| (named, named.status())).collect();
+    let found: Vec<(&Named, PartState)> =
+        parts.iter().zip(side_by_side(parts, |named| named.part.has_slow_status(), Named::status)).collect();
     if found.iter().all(|(_, state)| *state == PartState::Stopped) {
         let messages = parts.iter().filter_map(|named| Some(fault_line(&named.name, &named.part.exit_reason()?)));
         return (PartState::Stopped, messages.collect());
@@ -158,6 +186,58 @@ mod tests {
         stop(&parts, WITHIN).unwrap();
         assert_eq!(*calls.lock().unwrap(), ["stop unit", "stop address", "stop disk"]);
         assert_eq!(status(&parts), (PartState::Stopped, Vec::new()));
+    }
+
+    /// A stack whose calls return only once the other stack has begun the same call.
+    struct Stack(Arc<Mutex<u32>>);
+
+    impl Stack {
+        fn meets_the_other(&self) -> Result<(), String> {
+            let arrived = {
+                let mut count = self.0.lock().unwrap();
+                *count += 1;
+                *count
+            };
+            let has_met = || *self.0.lock().unwrap() >= arrived.next_multiple_of(2);
+            let met = hastmon_sys::poll::until(now() + Duration::from_secs(30), Duration::from_millis(1), has_met);
+            if met { Ok(()) } else { Err("it was called alone".into()) }
+        }
+    }
+
+    impl Part for Stack {
+        fn check(&self) -> Result<(), String> {
+            Ok(())
+        }
+        fn start(&self) -> Result<(), String> {
+            self.meets_the_other()
+        }
+        fn stop(&self, _: Duration) -> Result<(), String> {
+            self.meets_the_other()
+        }
+        fn status(&self) -> PartState {
+            self.meets_the_other().map_or_else(PartState::Unclear, |()| PartState::Running)
+        }
+        fn is_concurrent(&self) -> bool {
+            true
+        }
+        fn can_start_early(&self) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn waits_of_stacks_do_not_add_up_and_the_other_parts_keep_their_order() {
+        let ((mut parts, calls), count) = (parts(""), Arc::default());
+        for name in ["proxy", "shop"] {
+            let (part, journal) = (Box::new(Stack(Arc::clone(&count))), crate::shared::journal::Journal::default());
+            parts.insert(1, Named { name: name.into(), part, journal, is_optional: false });
+        }
+        let within = Duration::from_secs(100);
+        start(&parts, within).unwrap();
+        assert_eq!(status(&parts), (PartState::Running, Vec::new()));
+        calls.lock().unwrap().clear();
+        stop(&parts, within).unwrap();
+        assert_eq!(*calls.lock().unwrap(), ["stop unit", "stop address", "stop disk"]);
     }
 
     #[test]

@@ -111,17 +111,22 @@ impl<'a> Environment<'a> {
         self.variables.get(name).map_or("", String::as_str)
     }
 
-    /// Runs a command, and kills it at `until`.
-    pub(crate) fn run(&self, words: &[String], until: Duration) -> Result<RunOutput, String> {
+    /// The command that runs these words. More can be appended.
+    pub(crate) fn command(&self, words: &[String]) -> Command {
         let mut setup = vec![format!("unset {SETUP}"), format!("cd {} || cd /", single_quoted(&self.directory))];
         setup.extend(self.variables.iter().map(|(name, value)| format!("export {name}={}", single_quoted(value))));
         let script = format!("eval \"${SETUP}\"; exec \"$@\"");
         let mut all = self.change_user.iter().map(String::as_str).chain(["/bin/sh", "-c", &script, "sh"]);
-        let program = all.next().unwrap_or_default();
-        let mut command = Command::new(program);
+        let mut command = Command::new(all.next().unwrap_or_default());
         command.args(all).args(words).env_clear().env("PATH", self.path).env(SETUP, setup.join("\n"));
+        command
+    }
+
+    /// Runs a command, and kills it at `until`.
+    pub(crate) fn run(&self, words: &[String], until: Duration) -> Result<RunOutput, String> {
+        let mut command = self.command(words);
         let ended = program::run(&mut command, Some(until.saturating_sub(now())))
-            .map_err(|error| format!("cannot start {program}: {error}"))?;
+            .map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
         let client = words.first().map_or("", String::as_str);
         ended.status.ok_or_else(|| format!("{client} did not finish in time; raise kill_timeout"))?;
         Ok(ended)

@@ -4,6 +4,7 @@
 //! nothing here may wait for systemd's own ordering: hence `--job-mode=ignore-dependencies`.
 
 mod boot;
+mod images;
 mod restarts;
 mod stop_commands;
 mod upgrades;
@@ -30,7 +31,7 @@ use super::environment::declared_variables;
 use super::family::{PROPERTIES, UnitFamily, UnitProperties};
 use super::migrate;
 use crate::container::CHECK_INTERVAL;
-use crate::container::of_unit::{self, Containers, Ending, images, survey};
+use crate::container::of_unit::{self, Containers, Ending, survey};
 use crate::shared::adoption::Adoption;
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, WATCHED_CHECK_INTERVAL, Watch};
@@ -103,7 +104,8 @@ impl Adoption for Systemd {
     }
 
     fn check_adoptable(&self) -> Result<(), String> {
-        if boot::can_disable(&self.check_usable()?.unit) { Ok(()) } else { self.check() }
+        let family = self.check_usable()?;
+        if boot::can_disable(&family.unit) { self.check_images(&family) } else { self.check() }
     }
 
     /// Starts the unit without its guard, which the upkeep may remove at any moment.
@@ -133,7 +135,8 @@ impl Part for Systemd {
     }
 
     fn check(&self) -> Result<(), String> {
-        self.check_boot_chain(&self.check_unit()?)
+        let family = self.check_unit()?;
+        self.check_boot_chain(&family).and_then(|()| self.check_images(&family))
     }
 
     /// A chain of dependencies is a risk at the next boot, and no reason to refuse a takeover now. The exception is a
@@ -144,11 +147,12 @@ impl Part for Systemd {
         if family.unit.get("UnitFileState") == "enabled-runtime" { self.check_boot_chain(family) } else { Ok(()) }
     }
 
-    fn images(&self) -> Vec<(String, String)> {
-        self.checked
-            .get()
-            .map(|family| images::versions(family, &self.path, now() + ENGINE_TIMEOUT))
-            .unwrap_or_default()
+    fn containers(&self) -> Option<&dyn crate::container::images::Containers> {
+        Some(self)
+    }
+
+    fn has_slow_status(&self) -> bool {
+        self.guard().is_ok_and(|guard| !recorded_containers(&guard).is_empty())
     }
 
     fn warning(&self) -> Option<String> {
@@ -175,7 +179,7 @@ impl Part for Systemd {
             Err(why) => Some(format!("cannot check the dependencies of {id}: {why}")),
         };
         let policy = survey::restart_warning(&family, &self.path, now() + ENGINE_TIMEOUT);
-        let image = images::warning(&family, &self.path, now() + ENGINE_TIMEOUT);
+        let image = of_unit::images::warning(&family, &self.path, now() + ENGINE_TIMEOUT);
         container
             .into_iter()
             .chain(policy)
@@ -241,7 +245,7 @@ impl Part for Systemd {
         self.keep_containers_on_record(&guard, &family);
         guard.permit(&Containers::of(&family).lines())?;
         let names: Vec<&str> = family.not_running().into_iter().map(UnitProperties::id).collect();
-        self.systemctl(&["start"], &names, Some(now() + OPTIONAL_START_TIME)).map(drop)
+        self.systemctl(self.start_command(&family)?, &names, Some(now() + OPTIONAL_START_TIME)).map(drop)
     }
 
     fn start(&self) -> Result<(), String> {
@@ -261,7 +265,7 @@ impl Part for Systemd {
         guard.permit(&Containers::of(&family).lines())?;
         let not_running = family.not_running();
         let names: Vec<&str> = not_running.iter().map(|unit| unit.id()).collect();
-        let output = self.systemctl(&["start"], &names, None)?;
+        let output = self.systemctl(self.start_command(&family)?, &names, None)?;
         if output.status.success() && not_running.iter().any(|unit| unit.has_no_readiness()) {
             sleep(STARTUP_GRACE);
         }

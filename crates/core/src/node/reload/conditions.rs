@@ -5,6 +5,7 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
 use crate::config::DEFAULT_START_TIMEOUT;
+use crate::finding::Finding;
 use crate::hooks::Hook;
 use crate::hooks::failures::subject_of;
 use crate::node::Daemon;
@@ -60,8 +61,10 @@ fn faults(now: Instant, of: &Supervisor, detail: &StatusDetail) -> Vec<Fault> {
     }
     faults
         .extend(of.health().failed_probes().map(|probe| Fault::new(FaultKind::Probe, probe.subject(), probe.report())));
-    let own = parts::own(now, of).into_iter().map(|it| (it.detail, it.subject));
-    for (text, subject) in own.chain(parts::of_peers(of).into_iter().map(|it| (it.text(), it.subject))) {
+    // A stack that is still starting has no fault, however long a busy host needs for it.
+    let own = parts::own(now, of).into_iter().filter(Finding::is_severe).map(|it| (it.detail, it.subject));
+    let of_peers = parts::of_peers(of).into_iter().filter(Finding::is_severe).map(|it| (it.text(), it.subject));
+    for (text, subject) in own.chain(of_peers) {
         let subject = (!subject.is_empty()).then_some(subject);
         faults.push(Fault { kind: FaultKind::Part, subject, text: text.to_string() });
     }

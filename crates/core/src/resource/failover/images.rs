@@ -6,13 +6,14 @@
 
 use alloc::string::String;
 
-use crate::config::part_output::{MISSING_IMAGE, UNKNOWN_IMAGE};
-use crate::images::{self, LastStart};
+use crate::config::part_output::MISSING_IMAGE;
+use crate::images::{self, ImageFacts, LastStart};
 use crate::io::action::Action;
 use crate::readiness::NoFailover;
 use crate::reason::Reason;
 use crate::reason::message::{Message, public};
 use crate::resource::{Context, Supervisor};
+use crate::restriction::Maintenance;
 use crate::role::RoleMachine;
 use crate::time::Instant;
 use crate::types::{Role, State};
@@ -23,6 +24,8 @@ pub(in crate::resource) struct LastImages {
     pub(in crate::resource) start: LastStart,
     /// This daemon has learned the versions of this node.
     are_own_known: bool,
+    /// This standby has not rehearsed a start with its present files and images.
+    pub(in crate::resource) awaits_rehearsal: bool,
     /// This node has begun a start since it became primary, so its versions are those that count.
     has_begun: bool,
     /// An operator has stopped the resource after it last ran here. The next `start` is an order for this node's
@@ -38,22 +41,31 @@ const fn has_begun(role: Role, state: State) -> bool {
 
 impl Supervisor {
     /// Records the container images of this node.
-    pub(crate) fn set_images(&mut self, cx: &mut Context<'_>, found: &[String]) {
-        let known = found.iter().filter(|image| !images::has_version(image, UNKNOWN_IMAGE));
-        self.inbound.images = images::clean(known.map(String::as_str));
-        self.carryover.last_images.are_own_known = true;
+    pub(crate) fn set_images(&mut self, cx: &mut Context<'_>, found: &[String], awaits_rehearsal: bool) {
+        let found = images::clean(found.iter().map(String::as_str));
+        let last = &mut self.carryover.last_images;
+        (last.are_own_known, last.awaits_rehearsal) = (true, awaits_rehearsal);
+        // The primary may have sent the images of an upgrade before this node has learned of it.
+        let may_be_ahead = found != self.inbound.images && last.start.is_known() && self.role != Role::Primary;
+        self.inbound.images = found;
         self.note_images(cx);
+        if may_be_ahead {
+            self.update_active_role(cx, RoleMachine::poll_peers);
+        }
     }
 
-    /// Whether this node is known to run the resource in containers.
-    pub fn has_images(&self) -> bool {
-        self.settings.exec.has_stack() || !self.inbound.images.is_empty()
-    }
-
-    /// The images of the last start, if that was on this node.
-    pub fn own_last_images(&self) -> &[String] {
-        let start = &self.carryover.last_images.start;
-        if start.node == self.inbound.me() { &start.images } else { &[] }
+    /// The state for the helper that keeps the images.
+    pub fn image_facts(&self) -> ImageFacts<'_> {
+        let is_heard = |node: &&str| self.quorum().is_some_and(|quorum| quorum.reply_of(node).is_some());
+        let has_started =
+            |machine: &RoleMachine| machine.state() == State::Run && !machine.failure_record().has_starting_stack();
+        let is_detached = matches!(self.restrictions().maintenance(), Some((Maintenance::Detach, _)));
+        ImageFacts {
+            last: &self.carryover.last_images.start,
+            peers: self.settings.data_nodes().filter(is_heard).map(String::from).collect(),
+            is_up: self.role == Role::Primary && self.current.machine().is_some_and(has_started),
+            is_left_alone: self.is_paused() || is_detached || self.role == Role::Init,
+        }
     }
 
     /// Adopts a later start from the peers, and records a start on this node.
@@ -125,9 +137,9 @@ impl Supervisor {
             self.inbound.images.iter().filter(|own| !images.contains(own)).filter_map(|it| service_of(it));
         let service = services.find(|service| images.iter().any(|image| service_of(image) == Some(*service)))?;
         let is_missing = self.inbound.images.contains(&alloc::format!("{service}={MISSING_IMAGE}"));
-        let whose = if is_missing { "the version that it would download for" } else { "its version of" };
+        let whose = if is_missing { "another version of" } else { "its version of" };
         let head = public!(
-            "{whose} {service} could damage the data. Load the one that {node} has last started, or start it anyway: "
+            "{whose} {service} could damage the data. It needs the one that {node} has last started. To start it anyway: "
         );
         Some(head + self.orders())
     }
@@ -155,7 +167,10 @@ mod tests {
         resource r { compose /srv/shop }";
 
     fn load(net: &mut Net, at: usize, image: &str) {
-        net.give(at, Input::ImagesChecked { resource: RESOURCE.into(), images: [image.into()].into() });
+        net.give(
+            at,
+            Input::ImagesChecked { resource: RESOURCE.into(), images: [image.into()].into(), awaits_rehearsal: false },
+        );
         net.wait(s(10));
     }
 
@@ -204,6 +219,36 @@ mod tests {
                 net.set_role(A, Role::Primary);
             }
             net.until(s(30), |net| net.runs(A, RESOURCE));
+        }
+    }
+
+    #[test]
+    fn standby_is_ready_only_after_its_rehearsal_but_takes_over_without_it() {
+        let mut net = running("web=1");
+        let is_ready = |net: &Net| net.detail(A, RESOURCE).standbys.iter().all(|standby| standby.causes.is_empty());
+        assert!(is_ready(&net));
+        net.give(
+            B,
+            Input::ImagesChecked { resource: RESOURCE.into(), images: ["web=1".into()].into(), awaits_rehearsal: true },
+        );
+        net.wait(s(10));
+        assert!(!is_ready(&net));
+        net.kill(A);
+        net.until(s(10), |net| net.runs(B, RESOURCE));
+    }
+
+    #[test]
+    fn stack_that_is_still_starting_is_not_critical_and_undoes_no_apply() {
+        for is_starting in [true, false] {
+            let mut net = running("web=1");
+            let warning = crate::config::part_output::stack_warning("container web is slow", is_starting);
+            net.nodes[A].host.output.push(alloc::format!("compose /srv/shop: {warning}"));
+            net.wait(s(30));
+            for at in [A, B] {
+                let findings = net.detail(at, RESOURCE).findings;
+                assert_eq!(findings.first().map(|finding| finding.is_severe()), Some(!is_starting), "{findings:?}");
+                assert_eq!(net.daemon(at).conditions(net.now)[RESOURCE].faults.is_empty(), is_starting);
+            }
         }
     }
 

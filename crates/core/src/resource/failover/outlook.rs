@@ -116,8 +116,9 @@ pub(in crate::resource) fn why_not_running(now: Instant, supervisor: &Supervisor
 /// The readiness that this node reports to its peers.
 pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
     let (script, facts) = (supervisor.current_failures(), supervisor.facts());
-    let not_stopped = supervisor.may_still_run().then(|| NOT_STOPPED.into());
-    let warnings = supervisor.part_warnings(now).map(|report| part_message(supervisor.program(), report));
+    let not_stopped: Option<Message> = supervisor.may_still_run().then(|| NOT_STOPPED.into());
+    let reports = || supervisor.part_warnings(now);
+    let warnings = reports().map(|report| part_message(supervisor.program(), report));
     let outlook = failover_outlook(now, supervisor);
     let fault = supervisor.parts_fault().or_else(|| supervisor.network_fault().map(Message::public));
     Readiness {
@@ -145,10 +146,14 @@ pub(crate) fn readiness(now: Instant, supervisor: &Supervisor) -> Readiness {
         has_slow_disk: supervisor.inbound().has_slow_disk(),
         findings: supervisor.inbound().findings_of(&crate::finding::Source::NextStart).to_vec(),
         images: supervisor.inbound().images.clone(),
+        awaits_rehearsal: supervisor.carryover.last_images.awaits_rehearsal,
         last_start: supervisor.carryover.last_images.start.clone(),
         is_unstopped: supervisor.owes_stop(),
         unstopped_peer: unstopped_peer(now, supervisor).map(Into::into),
         reaches_network: supervisor.carryover.network.is_reached,
+        is_stack_starting: not_stopped.is_none()
+            && reports().next().is_some()
+            && reports().all(|report| report.is_starting),
         trouble: Message::join(not_stopped.into_iter().chain(warnings)),
         replica: supervisor.replica_status(now),
     }

@@ -9,8 +9,6 @@ use hastmon_core::types::Role;
 
 /// The interval for checking the parts on a standby. A disk or a unit rarely disappears suddenly.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval for containers, whose images change with each `pull` and are compared between the nodes.
-const IMAGE_INTERVAL: Duration = Duration::from_secs(20);
 /// The check interval after a fault, so that a fix is seen quickly.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay after a check, as a multiple of its duration. Many quick checks then use at most a fiftieth of a CPU.
@@ -31,8 +29,6 @@ pub(in crate::daemon) struct CheckTarget {
     pub(super) role: Role,
     /// The cluster has recorded that the resource is detached.
     pub(super) is_detached: bool,
-    /// The container images of the last start, if that was on this node.
-    pub(super) last_images: Vec<String>,
 }
 
 impl CheckTarget {
@@ -47,15 +43,13 @@ struct Entry {
     due: Instant,
     /// The latest check of these parts has passed.
     has_passed: bool,
-    /// The parts run containers. For a unit, only a check shows that.
-    has_images: bool,
     limit: Duration,
 }
 
 impl Entry {
-    /// Parts are checked until they work, and from then on only on a standby or for their images.
+    /// Parts are checked until they work, and from then on only on a standby.
     fn is_wanted(&self) -> bool {
-        !self.has_passed || self.target.role == Role::Secondary || self.has_images
+        !self.has_passed || self.target.role == Role::Secondary
     }
 }
 
@@ -84,13 +78,7 @@ impl Schedule {
             let name = target.resource.clone();
             let entry = match old.remove(&name) {
                 Some(entry) if entry.target.exec == target.exec => Entry { target, ..entry },
-                _ => Entry {
-                    has_images: target.exec.has_stack(),
-                    target,
-                    due: now,
-                    has_passed: false,
-                    limit: CHECK_TIMEOUT,
-                },
+                _ => Entry { target, due: now, has_passed: false, limit: CHECK_TIMEOUT },
             };
             self.entries.insert(name, entry);
         }
@@ -127,22 +115,12 @@ impl Schedule {
         Some((entry.target.clone(), entry.limit))
     }
 
-    /// Records whether the check that has just passed has found containers.
-    pub(super) fn set_has_images(&mut self, now: Instant, resource: &str, has_images: bool) {
-        let Some(entry) = self.entries.get_mut(resource) else { return };
-        entry.has_images = has_images || entry.target.exec.has_stack();
-        if has_images {
-            entry.due = entry.due.min(now + IMAGE_INTERVAL);
-        }
-    }
-
     /// Records a check that has ended now.
     pub(super) fn on_checked(&mut self, now: Instant, resource: &str, took: Duration, has_passed: bool) {
         self.idle_until = now + (took * IDLE_FACTOR).min(MAX_IDLE);
         let Some(entry) = self.entries.get_mut(resource) else { return };
         self.was_routine = std::mem::replace(&mut entry.has_passed, has_passed);
-        let usual = if entry.has_images { IMAGE_INTERVAL } else { CHECK_INTERVAL };
-        entry.due = now + if has_passed { usual } else { RECHECK_INTERVAL };
+        entry.due = now + if has_passed { CHECK_INTERVAL } else { RECHECK_INTERVAL };
         entry.limit = next_limit(took);
     }
 }
@@ -187,12 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn primary_is_checked_again_only_for_its_images() {
+    fn primary_is_not_checked_again() {
         let mut bench = Bench::new(1, Role::Primary);
         bench.check(QUICK, |_| true);
         assert_eq!(bench.0.next_at(), None);
-        bench.0.set_has_images(bench.1, "r0", true);
-        assert_eq!(bench.wait(), IMAGE_INTERVAL);
     }
 
     #[test]

@@ -71,16 +71,53 @@ fn old_version_gets_no_migrated_data_also_after_a_boot() {
     eventually("the versions differ", || cluster.ask(old, "cluster").contains("image"));
     let _switchover = cluster.begin(old, &format!("switchover stack {new}"));
     eventually("the migrated data arrives", || primary.read(&format!("{DATA}/schema")) == "2\n");
-    let is_barred = || cluster.ask(old, "status stack").contains(&format!("that {new} has last started"));
-    eventually("the old version is barred", is_barred);
+    eventually("the old primary runs the new version", || runs(primary));
+    assert_eq!(primary.read(STARTED_IMAGE), "2\n");
 
-    // Only its own disk has the record when the old primary returns.
+    // Only its own disk has the record and the image when the old primary returns.
+    primary.save(IMAGE, "1");
+    primary.shell("rm -r /var/lib/engine");
     primary.sync();
     WITH_WITNESS.iter().for_each(|name| cluster.site.machine(name).power_off());
-    cluster.power_on(primary);
-    eventually("it says why", is_barred);
-    cluster.power_on(cluster.site.machine("w"));
-    assert_stays(Duration::from_secs(15), "the old version is stopped", || !runs(primary));
+    [primary, cluster.site.machine("w")].into_iter().for_each(|host| cluster.power_on(host));
+    eventually("it runs again", || runs(primary));
+    assert_eq!(primary.read(STARTED_IMAGE), "2\n");
+}
+
+#[test]
+fn standby_gets_each_upgrade_and_keeps_it_through_a_prune() {
+    let Some(mut cluster) = create() else { return };
+    let (old, new) = launch(&mut cluster);
+    let [primary, standby] = [old, new].map(|name| cluster.site.machine(name));
+    primary.save(IMAGE, "2");
+    primary.shell("/usr/local/sbin/docker compose up --detach");
+    eventually("the name follows", || standby.read(IMAGE) == "2\n");
+
+    primary.save(IMAGE, "3");
+    primary.save(MIGRATION, "sleep 600");
+    let _restart = cluster.begin(old, "restart stack");
+    eventually("the new version starts", || primary.read(STARTED_IMAGE) == "3\n");
+    assert_eq!(standby.shell("grep -lx 3 /var/lib/hastmon/containers-stack/blobs/* | wc -l").trim(), "1");
+    eventually("the standby is ready", || !cluster.ask(old, "status stack").contains("is not ready"));
+    standby.shell("/usr/local/sbin/docker system prune -af");
+    primary.power_off();
+    eventually("the standby takes over", || runs(standby));
+    assert_eq!(standby.read(STARTED_IMAGE), "3\n");
+}
+
+#[test]
+fn container_that_a_backup_has_stopped_stays_stopped_in_spite_of_a_check() {
+    let Some(mut cluster) = create() else { return };
+    cluster.edit_config(|text| text.replace("compose /", "check tcp://127.0.0.1:8082\ncompose /"));
+    let (primary, _) = launch(&mut cluster);
+    let node = cluster.site.machine(primary);
+    node.shell("/usr/local/sbin/docker compose stop");
+    eventually("it is reported", || cluster.ask("w", "cluster").contains("was stopped by hand"));
+    assert_stays(Duration::from_secs(15), "it is stopped", || !cluster.site.nodes().any(runs));
+    assert!(cluster.ask("w", "cluster").starts_with("WARNING"), "{}", cluster.ask("w", "cluster"));
+    node.shell("/usr/local/sbin/docker compose up --detach");
+    cluster.wait_until_healthy();
+    assert_eq!(cluster.site.holders("stack"), [primary]);
 }
 
 #[test]
@@ -89,7 +126,7 @@ fn crash_after_a_pull_starts_the_same_version() {
     let (primary, _) = launch(&mut cluster);
     let node = cluster.site.machine(primary);
     node.save(IMAGE, "2");
-    node.shell("/usr/local/sbin/docker compose stop");
+    node.shell("/usr/local/sbin/docker crash");
     eventually("it runs again", || runs(node));
     assert_eq!(node.read(STARTED_IMAGE), "1\n");
     cluster.wait_until_healthy();

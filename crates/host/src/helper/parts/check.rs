@@ -7,7 +7,7 @@ use hastmon_core::config::part_output::fault_line;
 use hastmon_parts::adoption::{self, Adoption};
 use hastmon_parts::detached::DetachMark;
 
-use super::{IMAGE, faults, faults_by, named};
+use super::{faults, faults_by, named};
 
 /// Follows the resource's name if the parts are not in use yet. Likely mistakes count as faults then.
 pub const NEW: &str = "new";
@@ -19,6 +19,8 @@ pub const ADOPT: &str = "adopt";
 pub const UNDO: &str = "undo-adoption";
 /// Begins a line of [`ADOPTABLE`] or [`ADOPT`] with the index of a part that was running already.
 pub const RUNNING: &str = "running ";
+/// The line of a successful check, without one of those words, of parts that run containers.
+pub const CONTAINERS: &str = "containers";
 
 /// Prints the faults. `args` are the resource's name, and one of the words above or none.
 pub(super) fn run(parts: &[Part], args: &[String], mark: &DetachMark) -> ExitCode {
@@ -55,9 +57,8 @@ fn check(parts: &[Part], resource: &[String], mode: Option<&str>) -> Result<Exit
         let lines: Vec<String> = found.iter().map(|fault| fault_line(&fault.part, &fault.why)).collect();
         return Err(lines.join("\n"));
     }
-    if mode.is_none() {
-        let images = named.iter().flat_map(|named| named.part.images());
-        images.for_each(|(service, version)| println!("{IMAGE}{service}={version}"));
+    if mode.is_none() && named.iter().filter_map(|named| named.part.containers()).any(|part| part.has_any()) {
+        println!("{CONTAINERS}");
     }
     if matches!(mode, Some(ADOPTABLE | ADOPT)) {
         let running =

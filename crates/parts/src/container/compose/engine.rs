@@ -11,12 +11,17 @@ use hastmon_sys::account::Account;
 use hastmon_sys::program::{self, PATH, RunOutput, last_lines, now};
 use hastmon_sys::{files, proc};
 
+use crate::container::images::Client;
 use crate::container::{Container, DEFAULT_FILES};
 
 /// The label in which every implementation of Compose records the stack's directory.
 const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
 /// The label with the name of the stack's project.
-const PROJECT_LABEL: &str = "com.docker.compose.project";
+pub(super) const PROJECT_LABEL: &str = "com.docker.compose.project";
+/// The label of the container for a `pre_start` job, which lacks the directory.
+const JOB_LABEL: &str = "com.docker.compose.hook";
+/// So many lines of a container's output are saved before it is removed from a standby.
+const SAVED_LINES: &str = "--tail=10000";
 /// The directories in which Docker looks for its Compose plugin.
 const PLUGIN_PATH: &str = "/usr/libexec/docker/cli-plugins:/usr/lib/docker/cli-plugins:\
     /usr/local/lib/docker/cli-plugins:/usr/local/libexec/docker/cli-plugins:/root/.docker/cli-plugins";
@@ -76,7 +81,7 @@ impl Engine {
 
     /// The output of `compose config`. Its errors are not passed on, because they quote the files, passwords included.
     pub(super) fn config(&self, until: Duration) -> Result<String, String> {
-        let mut command = self.compose_command(None);
+        let mut command = self.compose_with(None);
         let ran = finish(command.arg("config"), Some(until))?;
         if ran.succeeded() {
             return Ok(ran.output);
@@ -87,44 +92,128 @@ impl Engine {
         Err(format!("Compose cannot read the stack's files. To see why: cd {directory} && {files}{words}"))
     }
 
-    /// Runs Compose, and returns its last line of errors. `extra` is a file that is merged last. Neither that line nor an
-    /// error has a value of .env or one of the `secrets`.
+    pub(super) fn client(&self) -> Client {
+        Client::like(self.name(), &command(self.name()))
+    }
+
+    /// The socket at which Docker's client reaches the engine.
+    pub(super) fn socket(&self, until: Option<Duration>) -> Option<PathBuf> {
+        let address = self.run(&["context", "inspect", "--format={{.Endpoints.docker.Host}}"], &[], until).ok()?;
+        address.trim().strip_prefix("unix://").map(PathBuf::from)
+    }
+
+    /// Runs Compose, and returns its last line of errors.
     pub(super) fn compose(
         &self,
-        args: &[&str],
-        extra: Option<&Path>,
+        command: &mut Command,
         secrets: &[String],
         until: Option<Duration>,
     ) -> Result<String, String> {
-        let ran = finish(self.compose_command(extra).args(args), until)?;
+        let ran = finish(command, until)?;
+        if ran.succeeded() {
+            Ok(self.last_error(&ran.errors, secrets))
+        } else {
+            Err(self.failure(&ran.errors, secrets))
+        }
+    }
+
+    pub(super) fn failure(&self, errors: &str, secrets: &[String]) -> String {
+        format!("{} compose has failed: {}", self.name(), self.last_error(errors, secrets))
+    }
+
+    /// The line has no value of .env, and none of the `secrets`.
+    fn last_error(&self, errors: &str, secrets: &[String]) -> String {
         let env = self.env_text();
         let known: Vec<String> = variables(&env).map(|(_, value)| value.to_owned()).chain(secrets.to_vec()).collect();
         // Earlier lines are progress, and warnings that quote pieces of values.
-        let errors = masked_output(&ran.errors, &known);
-        let last = last_lines(errors.trim_end().lines().last().unwrap_or_default());
-        if ran.succeeded() { Ok(last) } else { Err(format!("{} compose has failed: {last}", self.name())) }
+        last_lines(masked_output(errors, &known).trim_end().lines().last().unwrap_or_default())
     }
 
-    fn compose_command(&self, extra: Option<&Path>) -> Command {
-        let (program, first) = if self.is_podman() {
-            ("podman-compose", None)
-        } else if exists_in(PATH, "docker-compose") && !exists_in(PLUGIN_PATH, "docker-compose") {
-            ("docker-compose", None)
-        } else {
-            ("docker", Some("compose"))
-        };
-        let mut command = command(program);
-        if let Some(extra) = extra {
-            command.env("COMPOSE_FILE", format!("{}:{}", self.files(), extra.display()));
-        } else if let Some(files) = &self.0.files {
-            command.env("COMPOSE_FILE", files);
+    fn compose_program(&self) -> Command {
+        if self.is_podman() {
+            return command("podman-compose");
         }
-        command.current_dir(self.directory()).env("PWD", self.directory()).args(first);
+        if exists_in(PATH, "docker-compose") && !exists_in(PLUGIN_PATH, "docker-compose") {
+            return command("docker-compose");
+        }
+        let mut command = command("docker");
+        command.arg("compose");
+        command
+    }
+
+    /// Compose for the stack. Podman merges a `derived` file last, and Docker reads no other.
+    pub(super) fn compose_with(&self, derived: Option<&Path>) -> Command {
+        let mut command = self.compose_program();
+        command.current_dir(self.directory()).env("PWD", self.directory());
+        match (derived, &self.0.files) {
+            (Some(file), _) if self.is_podman() => {
+                _ = command.env("COMPOSE_FILE", format!("{}:{}", self.files(), file.display()))
+            }
+            (Some(file), _) => _ = command.arg("--project-directory").arg(self.directory()).arg("--file").arg(file),
+            (None, Some(files)) => _ = command.env("COMPOSE_FILE", files),
+            (None, None) => {}
+        }
         if self.is_podman() {
             // podman-compose up to 1.5 ignores this variable.
             command.args(profiles(&self.env_text()).map(|name| format!("--profile={name}")));
         }
         command
+    }
+
+    /// Compose for a file that needs nothing from the stack's directory.
+    pub(super) fn compose_alone(&self, file: &Path, project: &str) -> Command {
+        let mut command = self.compose_program();
+        command.current_dir("/").args(["--project-name", project, "--file"]).arg(file);
+        if self.is_podman() {
+            command.arg("--in-pod=false");
+        }
+        command
+    }
+
+    /// The IDs that `ps` prints with these options.
+    pub(super) fn list(&self, options: &[&str], until: Option<Duration>) -> Result<Vec<String>, String> {
+        Ok(self.run(&[&["ps"], options].concat(), &[], until)?.split_whitespace().map(str::to_owned).collect())
+    }
+
+    /// Runs a command that removes containers.
+    pub(super) fn remove(&self, args: &[&str], ids: Vec<String>, until: Option<Duration>) -> Result<(), String> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        // Podman removes a container only together with those that use its network.
+        let dependents: &[&str] = if self.is_podman() { &["--depend"] } else { &[] };
+        self.run(&[args, dependents].concat(), &ids, until).map(drop)
+    }
+
+    /// The last output of a container.
+    pub(super) fn logs(&self, id: &str, until: Option<Duration>) -> Result<String, String> {
+        let ran = finish(command(self.name()).args(["logs", "--timestamps", SAVED_LINES, id]), until)?;
+        let mut lines: Vec<&str> = ran.output.lines().chain(ran.errors.lines()).collect();
+        lines.sort_by_key(|line| line.split(' ').next());
+        Ok(lines.join("\n") + "\n")
+    }
+
+    /// The stack's events of these kinds between two times of day, as lines of JSON.
+    pub(super) fn events(
+        &self,
+        kinds: [&str; 2],
+        [since, end]: [&str; 2],
+        until: Option<Duration>,
+    ) -> Result<String, String> {
+        let mut all = String::new();
+        for stack in self.filters() {
+            let mut options = vec![format!("--since={since}"), format!("--until={end}"), stack];
+            options.extend(kinds.map(|kind| format!("--filter=event={kind}")));
+            all += &self.run(&["events", "--format={{json .}}"], &options, until)?;
+        }
+        Ok(all)
+    }
+
+    /// The running containers of the project's `pre_start` jobs.
+    pub(super) fn jobs(&self, project: &str, until: Option<Duration>) -> Result<Vec<Container>, String> {
+        let filters = [format!("--filter=label={PROJECT_LABEL}={project}"), format!("--filter=label={JOB_LABEL}")];
+        // Compose removes each one as soon as it has ended.
+        Ok(self.inspect(&self.list(&["-q", &filters[0], &filters[1]], until)?, until).unwrap_or_default())
     }
 
     /// All containers of the stack, also stopped ones. This needs no Compose file.
@@ -136,16 +225,16 @@ impl Engine {
 
     /// The running containers that belong to the project, but were not created by Compose.
     pub(super) fn strays(&self, project: &str, until: Option<Duration>) -> Result<Vec<Container>, String> {
-        let listed = self.run(&["ps", "-q", &format!("--filter=label={PROJECT_LABEL}={project}")], &[], until)?;
-        let mut all = self.inspect(&Vec::from_iter(listed.split_whitespace().map(str::to_owned)), until)?;
-        all.retain(|container| container.directory.is_empty());
+        let mut all =
+            self.inspect(&self.list(&["-q", &format!("--filter=label={PROJECT_LABEL}={project}")], until)?, until)?;
+        all.retain(|container| container.directory.is_empty() && !container.is_one_off);
         Ok(all)
     }
 
     fn ids(&self, until: Option<Duration>) -> Result<Vec<String>, String> {
         let mut ids = Vec::new();
         for filter in self.filters() {
-            ids.extend(self.run(&["ps", "-aq", &filter], &[], until)?.split_whitespace().map(str::to_owned));
+            ids.extend(self.list(&["-aq", &filter], until)?);
         }
         Ok(ids)
     }
@@ -242,7 +331,7 @@ mod tests {
         let env = "export COMPOSE_PROFILES=\"mail, cron\" # both\n#COMPOSE_PROFILES=old\n";
         std::fs::write(directory.path().join(".env"), env).unwrap();
         let (directory, engine) = (directory.path().display().to_string(), Some(ContainerEngine::Podman));
-        let command = Engine(ComposeLine { directory, engine, ..ComposeLine::default() }).compose_command(None);
+        let command = Engine(ComposeLine { directory, engine, ..ComposeLine::default() }).compose_with(None);
         assert_eq!(command.get_args().collect::<Vec<_>>(), ["--profile=mail", "--profile=cron"]);
     }
 }

@@ -17,8 +17,9 @@ fn facts_keep_their_paths() {
         (Fact::Controlled, "controlled"),
         (Fact::MayStart, "may-start"),
         (Fact::Override, "override.json"),
-        (Fact::Resumes, "resumes"),
-        (Fact::WasStopped, "was-stopped"),
+        (Fact::Claimed, "claimed"),
+        (Fact::Launcher, "launcher"),
+        (Fact::Stops, "stops"),
         (Fact::Phases, "phases"),
         (Fact::RetriesUntil, "retries-until"),
     ] {

@@ -4,6 +4,7 @@ use hastmon_config::ComposeLine;
 use hastmon_config::part_output::{incomplete_stack_warning, stack_warning};
 
 use super::model::{Condition, Dependency, Service};
+use super::stops::HOLD_TIME;
 use crate::PartState;
 use crate::container::{Container, Health, State};
 
@@ -22,10 +23,24 @@ pub(super) struct Judgement<'a> {
     /// The containers that are not known to be healthy, or wait for another one.
     doubtful: Vec<&'a Container>,
     pub(super) any_is_alive: bool,
-    /// A container may be migrating data, so nothing may stop the stack.
+    /// A service that somebody has stopped.
+    held: Option<String>,
+    /// A container may be migrating data, or a backup may be copying it, so nothing may stop the stack.
     pub(super) is_starting: bool,
-    /// A job has ended well, and the containers that have waited for it have not started yet.
-    pub(super) is_halfway: bool,
+}
+
+/// The reasons for patience with a stack.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Situation<'a> {
+    /// The stack was started a short time ago. Many containers exit until another one is ready, and rely on their restart
+    /// policy.
+    pub(super) may_retry: bool,
+    /// That other container may belong to another stack.
+    pub(super) has_siblings: bool,
+    /// Compose is still starting containers, or running their `pre_start` jobs.
+    pub(super) is_launching: bool,
+    /// The services that somebody has stopped.
+    pub(super) held: &'a [String],
 }
 
 fn of_service<'a>(name: &str, containers: &'a [Container]) -> impl Iterator<Item = &'a Container> {
@@ -64,37 +79,46 @@ fn awaited(service: &Service, containers: &[Container]) -> Vec<Progress> {
 }
 
 impl<'a> Judgement<'a> {
-    /// `may_retry`: the stack was started a short time ago. Many containers exit until another one is ready, and rely on
-    /// their restart policy.
     pub(super) fn of(
         services: &'a [Service],
         containers: &'a [Container],
         line: &ComposeLine,
-        may_retry: bool,
+        situation: Situation<'_>,
     ) -> Self {
         let any_is_alive = containers.iter().any(Container::is_alive);
-        let is_starting = services.iter().filter(|service| !line.optional.contains(&service.name)).any(|service| {
+        let may_retry = situation.may_retry && (any_is_alive || situation.has_siblings);
+        let services = || services.iter().filter(|service| !situation.held.contains(&service.name));
+        let is_starting = services().filter(|service| !line.optional.contains(&service.name)).any(|service| {
             of_service(&service.name, containers).any(|container| match container.state {
-                State::Created => awaited(service, containers).contains(&Progress::Underway),
-                State::Exited(Some(1..)) => may_retry && any_is_alive && service.restart != "no",
-                State::Exited(None) => may_retry && any_is_alive && service.restart != "no" && !service.may_finish,
+                State::Created => {
+                    let awaited = awaited(service, containers);
+                    awaited.contains(&Progress::Underway)
+                        || (container.is_waiting && !awaited.contains(&Progress::Stalled))
+                }
+                State::Exited(Some(1..)) => may_retry && service.restart != "no",
+                State::Exited(None) => may_retry && service.restart != "no" && !service.may_finish,
                 state => state == State::Running(Health::Starting),
             })
         });
-        let mut this = Self { any_is_alive, is_starting, ..Self::default() };
-        let mut has_finished_job = false;
-        for service in services {
+        let held = situation.held.first().cloned();
+        let is_starting = is_starting || situation.is_launching || held.is_some();
+        let mut this = Self { any_is_alive, is_starting, held, ..Self::default() };
+        for service in services() {
             // `prune` removes the container of a finished job.
             if of_service(&service.name, containers).next().is_none() && !service.may_finish {
                 this.missing.push(&service.name);
             }
             let is_minor = is_starting || line.optional.contains(&service.name);
-            let waits = awaited(service, containers).iter().any(|progress| *progress != Progress::Met);
-            for container in of_service(&service.name, containers) {
+            let waits = situation.is_launching
+                || awaited(service, containers).iter().any(|progress| *progress != Progress::Met);
+            let is_alive = of_service(&service.name, containers).any(Container::is_alive);
+            // Somebody's `compose up` creates the new container before it stops the old one.
+            let is_successor = |it: &&Container| is_alive && it.state == State::Created && !it.is_waiting;
+            for container in of_service(&service.name, containers).filter(|it| !is_successor(it)) {
                 this.due.extend((container.state == State::Created && !waits).then_some(container));
                 match container.state {
                     State::Running(Health::Good) => {}
-                    State::Exited(Some(0) | None) if service.may_finish => has_finished_job = true,
+                    State::Exited(Some(0) | None) if service.may_finish => {}
                     // Backup scripts pause containers.
                     State::Running(Health::Starting) | State::Paused => this.doubtful.push(container),
                     State::Running(Health::Failing) if line.keeps_unhealthy => this.doubtful.push(container),
@@ -105,9 +129,6 @@ impl<'a> Judgement<'a> {
                 }
             }
         }
-        this.is_halfway = has_finished_job
-            && (is_starting || !this.due.is_empty())
-            && this.failed.iter().all(|container| container.state == State::Created);
         this
     }
 
@@ -126,8 +147,15 @@ impl<'a> Judgement<'a> {
     }
 
     pub(super) fn state(&self, engine: &str) -> PartState {
-        if !self.any_is_alive {
+        if !self.any_is_alive && !self.is_starting {
             return PartState::Stopped;
+        }
+        if let (Some(service), true) = (&self.held, self.minor.is_empty() && self.missing.is_empty()) {
+            let minutes = HOLD_TIME.as_secs() / 60;
+            return PartState::Degraded(stack_warning(
+                &format!("service {service} was stopped by hand, and stays so for up to {minutes} minutes"),
+                true,
+            ));
         }
         match (self.failure(engine), self.minor.first(), self.doubtful.first()) {
             (Some(why), ..) => PartState::Unclear(why),
@@ -152,6 +180,7 @@ mod tests {
             name: name.into(),
             service: name.into(),
             state,
+            is_waiting: state == State::Created,
             ..Container::default()
         };
         let judge = |condition, db, other| {
@@ -162,19 +191,19 @@ mod tests {
                 Service { name: "other".into(), ..Service::default() },
             ];
             let containers = [("web", State::Created), ("db", db), ("other", other)].map(container);
-            let found = Judgement::of(&services, &containers, &ComposeLine::default(), false);
+            let found = Judgement::of(&services, &containers, &ComposeLine::default(), Situation::default());
             let starts = matches!(found.state(""), PartState::Degraded(why) if why.ends_with(&stack_warning("", true)));
-            (starts, found.due.len(), found.is_halfway)
+            (starts, found.due.len())
         };
         let (good, crashed) = (State::Running(Health::Good), State::Exited(Some(1)));
         for other in [good, crashed] {
-            assert_eq!(judge(Condition::Completed, good, other), (true, 0, false));
-            assert_eq!(judge(Condition::Healthy, State::Running(Health::Starting), other), (true, 0, false));
+            assert_eq!(judge(Condition::Completed, good, other), (true, 0));
+            assert_eq!(judge(Condition::Healthy, State::Running(Health::Starting), other), (true, 0));
         }
-        assert_eq!(judge(Condition::Completed, State::Exited(Some(0)), good), (false, 1, true));
-        assert_eq!(judge(Condition::Healthy, good, good), (false, 1, false));
-        assert_eq!(judge(Condition::Completed, crashed, good), (false, 0, false));
-        assert_eq!(judge(Condition::Healthy, State::Running(Health::Failing), good), (false, 0, false));
+        assert_eq!(judge(Condition::Completed, State::Exited(Some(0)), good), (true, 1));
+        assert_eq!(judge(Condition::Healthy, good, good), (true, 1));
+        assert_eq!(judge(Condition::Completed, crashed, good), (false, 0));
+        assert_eq!(judge(Condition::Healthy, State::Running(Health::Failing), good), (false, 0));
     }
 
     #[test]
@@ -194,9 +223,29 @@ mod tests {
                 state,
                 ..Container::default()
             });
-            let found = Judgement::of(&services, &containers, &ComposeLine::default(), may_retry);
+            let found = Judgement::of(
+                &services,
+                &containers,
+                &ComposeLine::default(),
+                Situation { may_retry, ..Situation::default() },
+            );
             assert_eq!((found.is_starting, found.is_hopeless()), (is_starting, !is_starting), "{restart}, {db:?}");
         }
+    }
+
+    #[test]
+    fn stack_without_a_running_container_is_stopped_unless_it_has_a_reason() {
+        let services = [Service { name: "web".into(), restart: "always".into(), ..Service::default() }];
+        let is_up = |state, is_waiting, situation| {
+            let containers = [Container { service: "web".into(), state, is_waiting, ..Container::default() }];
+            Judgement::of(&services, &containers, &ComposeLine::default(), situation).state("docker").is_up()
+        };
+        let (plain, crashed, held) = (Situation::default(), State::Exited(Some(1)), ["web".to_owned()]);
+        assert!(!is_up(crashed, false, plain) && !is_up(crashed, false, Situation { may_retry: true, ..plain }));
+        assert!(is_up(crashed, false, Situation { held: &held, ..plain }));
+        assert!(is_up(crashed, false, Situation { may_retry: true, has_siblings: true, ..plain }));
+        assert!(is_up(State::Created, true, plain) && !is_up(State::Created, false, plain));
+        assert!(is_up(State::Created, false, Situation { is_launching: true, ..plain }));
     }
 
     #[test]
@@ -207,7 +256,8 @@ mod tests {
         let services = [service("web"), service("job")];
         let judge = |web, job, keeps| {
             let line = ComposeLine { keeps_unhealthy: keeps, ..ComposeLine::default() };
-            Judgement::of(&services, &[container("web", web), container("job", job)], &line, false).state("docker")
+            Judgement::of(&services, &[container("web", web), container("job", job)], &line, Situation::default())
+                .state("docker")
         };
         let (good, sick, done) =
             (State::Running(Health::Good), State::Running(Health::Failing), State::Exited(Some(0)));
@@ -220,19 +270,20 @@ mod tests {
             assert!(matches!(judge(web, job, false), PartState::Unclear(_)), "{web:?}, {job:?}");
         }
         assert_eq!(
-            Judgement::of(&services, &[container("job", good)], &ComposeLine::default(), false).missing,
+            Judgement::of(&services, &[container("job", good)], &ComposeLine::default(), Situation::default()).missing,
             ["web"]
         );
         for (web, is_hopeless) in [(good, false), (sick, false), (State::Exited(Some(1)), true)] {
             let containers = [container("web", web)];
             assert_eq!(
-                Judgement::of(&services, &containers, &ComposeLine::default(), false).is_hopeless(),
+                Judgement::of(&services, &containers, &ComposeLine::default(), Situation::default()).is_hopeless(),
                 is_hopeless
             );
         }
         let line = ComposeLine { optional: vec!["job".into()], ..ComposeLine::default() };
         let state =
-            Judgement::of(&services, &[container("web", good), container("job", sick)], &line, false).state("docker");
+            Judgement::of(&services, &[container("web", good), container("job", sick)], &line, Situation::default())
+                .state("docker");
         assert_eq!(state, PartState::Degraded("runs, but container job is unhealthy".into()));
     }
 }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use crate::container::{Mount, host_address};
@@ -48,9 +49,18 @@ pub(super) struct Definition {
     pub(super) mounts: Vec<(Mount, Option<String>)>,
     /// The service also gets the mounts of another container.
     pub(super) inherits_mounts: bool,
-    /// The ports on the host, each with its address unless it is on all.
-    pub(super) ports: Vec<(Option<IpAddr>, RangeInclusive<u16>)>,
+    pub(super) ports: Vec<Port>,
     pub(super) environment: Vec<(String, String)>,
+}
+
+/// A port on the host.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Port {
+    /// `None` stands for all addresses.
+    pub(super) address: Option<IpAddr>,
+    /// The numbers that it may get.
+    pub(super) numbers: RangeInclusive<u16>,
+    pub(super) is_udp: bool,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +69,9 @@ pub(super) struct Model {
     pub(super) name: String,
     /// The networks that the services use, and that Compose does not create.
     pub(super) external_networks: Vec<String>,
-    /// The same for volumes.
+    /// The networks that Compose creates.
+    pub(super) own_networks: Vec<String>,
+    /// The volumes that the services use, and that Compose does not create.
     pub(super) external_volumes: Vec<String>,
     pub(super) services: Vec<Service>,
     /// By the name of the service.
@@ -68,6 +80,10 @@ pub(super) struct Model {
     pub(super) may_pull: bool,
     /// The files and directories that the containers only read.
     pub(super) settings: Vec<PathBuf>,
+    /// The devices, secrets and configurations without which a service does not start.
+    pub(super) needed_files: Vec<(String, PathBuf)>,
+    /// The whole output.
+    pub(super) file: Value,
 }
 
 /// The facts that the output may lack.
@@ -89,11 +105,14 @@ impl Model {
         // Only Compose 2 prints a name of its own accord, and joins it to that of a built image with a dash.
         let separator = if project.engine == "docker" && file["name"].as_str().is_some() { '-' } else { '_' };
         let services = || file["services"].as_hash().into_iter().flatten();
-        let mut model = Self { name: file["name"].as_str().unwrap_or(&own_name).to_owned(), ..Self::default() };
+        let name = file["name"].as_str().unwrap_or(&own_name).to_owned();
+        let mut model = Self { name, file: to_json(file), ..Self::default() };
         for (name, service) in services() {
             let copies = service["deploy"]["replicas"].as_i64().or(service["scale"].as_i64());
             let Some(name) = name.as_str().filter(|_| copies != Some(0)) else { continue };
-            model.external_networks.extend(external_networks(service, &file["networks"]));
+            model.add_networks(service, &file["networks"], prefix);
+            let needed = needed_files(service, file).map(|path| PathBuf::from(absolute(path, project.directory)));
+            model.needed_files.extend(needed.map(|path| (name.to_owned(), path)));
             model.may_pull |= !service["pull_policy"].is_badvalue() && (separator == '-' || project.engine != "docker");
             let restart = restart_policy(service);
             let is_awaited = services().any(|(_, other)| {
@@ -127,10 +146,50 @@ impl Model {
         if model.services.is_empty() { Err("the Compose file has no service to start".to_owned()) } else { Ok(model) }
     }
 
+    fn add_networks(&mut self, service: &Yaml, networks: &Yaml, prefix: &str) {
+        let keys: Vec<&str> = match &service["networks"] {
+            Yaml::Hash(map) => map.keys().filter_map(Yaml::as_str).collect(),
+            Yaml::Array(list) => list.iter().filter_map(Yaml::as_str).collect(),
+            _ if service["network_mode"].is_badvalue() => vec!["default"],
+            _ => Vec::new(),
+        };
+        for key in keys {
+            let (external, name) = (&networks[key]["external"], networks[key]["name"].as_str());
+            let (all, name) = if external.as_bool() == Some(true) || external.is_hash() {
+                (&mut self.external_networks, name.or(external["name"].as_str()).unwrap_or(key).to_owned())
+            } else {
+                (&mut self.own_networks, name.map_or_else(|| format!("{prefix}_{key}"), str::to_owned))
+            };
+            if !all.contains(&name) {
+                all.push(name);
+            }
+        }
+    }
+
+    pub(super) fn setting(&self, service: &str, key: &str) -> Option<&Value> {
+        self.file.get("services")?.get(service)?.get(key)
+    }
+
+    /// The `pre_start` jobs of a service, each with the name under which its image is recorded, and with that image. A job
+    /// with the image of its service has the name of the service.
+    pub(super) fn jobs_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = (String, &'a str)> {
+        let own = self.services.iter().find(|it| it.name == service).map_or("", |it| it.image.as_str());
+        let jobs = self.setting(service, "pre_start").and_then(Value::as_array).into_iter().flatten();
+        (1..).zip(jobs).map(move |(number, job): (u32, _)| match job.get("image").and_then(Value::as_str) {
+            Some(image) if image != own => (format!("{service}.pre_start.{number}"), image),
+            _ => (service.to_owned(), own),
+        })
+    }
+
+    /// The names of the images that these services and their jobs need.
+    pub(super) fn image_names<'a>(&'a self, services: &[&'a Service]) -> BTreeMap<String, &'a str> {
+        services.iter().flat_map(|it| self.jobs_of(&it.name).chain([(it.name.clone(), it.image.as_str())])).collect()
+    }
+
     /// Each service with an address on which it publishes a port. Every host has the loopback addresses.
     pub(super) fn addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
         self.definitions.iter().flat_map(|(service, definition)| {
-            let addresses = definition.ports.iter().filter_map(|(address, _)| *address);
+            let addresses = definition.ports.iter().filter_map(|port| port.address);
             addresses.filter(|address| !address.is_loopback()).map(move |address| (service.as_str(), address))
         })
     }
@@ -184,8 +243,8 @@ fn dependencies(service: &Yaml) -> Vec<Dependency> {
     service["depends_on"].as_hash().into_iter().flatten().chain(listed).filter_map(dependency).collect()
 }
 
-/// The address and the numbers that a port may get on the host. Without a number, the engine chooses any.
-fn port(entry: &Yaml) -> (Option<IpAddr>, RangeInclusive<u16>) {
+/// Without a number, the engine chooses any.
+fn port(entry: &Yaml) -> Port {
     let (address, numbers) = match entry.as_str() {
         Some(short) => {
             let mut fields = short.rsplitn(3, ':').skip(1);
@@ -200,7 +259,12 @@ fn port(entry: &Yaml) -> (Option<IpAddr>, RangeInclusive<u16>) {
     let numbers = numbers.unwrap_or_default();
     let (first, last) = numbers.split_once('-').unwrap_or((&numbers, &numbers));
     let last = last.parse().ok().filter(|last| *last > 0);
-    (address.and_then(host_address), first.parse().unwrap_or(0)..=last.unwrap_or(u16::MAX))
+    let is_udp = entry.as_str().or(entry["protocol"].as_str()).is_some_and(|text| text.ends_with("udp"));
+    Port {
+        address: address.and_then(host_address),
+        numbers: first.parse().unwrap_or(0)..=last.unwrap_or(u16::MAX),
+        is_udp,
+    }
 }
 
 /// The `env_file` entries in the text of a Compose file. In the output of `config`, Docker has replaced them.
@@ -214,15 +278,28 @@ pub(super) fn env_files(text: &str, directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn external_networks(service: &Yaml, networks: &Yaml) -> Vec<String> {
-    let keys: Vec<&str> = match &service["networks"] {
-        Yaml::Hash(map) => map.keys().filter_map(Yaml::as_str).collect(),
-        Yaml::Array(list) => list.iter().filter_map(Yaml::as_str).collect(),
-        _ if service["network_mode"].is_badvalue() => vec!["default"],
-        _ => Vec::new(),
-    };
-    let external = keys.into_iter().filter(|key| networks[*key]["external"].as_bool() == Some(true));
-    external.map(|key| networks[key]["name"].as_str().unwrap_or(key).to_owned()).collect()
+fn needed_files<'a>(service: &'a Yaml, file: &'a Yaml) -> impl Iterator<Item = &'a str> {
+    let sources =
+        |key: &str| service[key].as_vec().into_iter().flatten().filter_map(|it| it.as_str().or(it["source"].as_str()));
+    let devices = sources("devices").filter_map(|device| device.split(':').next()).filter(|path| path.starts_with('/'));
+    let declared =
+        ["configs", "secrets"].map(|kind| sources(kind).filter_map(move |name| file[kind][name]["file"].as_str()));
+    devices.chain(declared.into_iter().flatten())
+}
+
+fn to_json(yaml: &Yaml) -> Value {
+    match yaml {
+        Yaml::String(text) => text.as_str().into(),
+        Yaml::Real(text) => yaml.as_f64().map_or_else(|| text.as_str().into(), Value::from),
+        Yaml::Integer(number) => (*number).into(),
+        Yaml::Boolean(value) => (*value).into(),
+        Yaml::Array(list) => list.iter().map(to_json).collect(),
+        Yaml::Hash(map) => {
+            let name = |key: &Yaml| key.as_str().map_or_else(|| to_json(key).to_string(), str::to_owned);
+            Value::Object(map.iter().map(|(key, value)| (name(key), to_json(value))).collect())
+        }
+        Yaml::Alias(_) | Yaml::Null | Yaml::BadValue => Value::Null,
+    }
 }
 
 fn restart_policy(service: &Yaml) -> &str {
@@ -317,7 +394,7 @@ volumes:
         let stores: Vec<_> = model.definitions["web"].mounts.iter().filter_map(|(_, place)| place.as_deref()).collect();
         assert_eq!(stores, ["podman:myshop_data", "/srv/up", "/mnt/x", "podman:old"]);
         assert!(model.may_pull);
-        let numbers: Vec<_> = model.definitions["web"].ports.iter().map(|(_, numbers)| numbers.clone()).collect();
+        let numbers: Vec<_> = model.definitions["web"].ports.iter().map(|port| port.numbers.clone()).collect();
         assert_eq!(numbers, [0..=u16::MAX, 81..=81, 82..=83, 0..=u16::MAX, 84..=84]);
         assert_eq!(model.addresses().collect::<Vec<_>>(), [("web", IpAddr::from([192, 0, 2, 1]))]);
         let awaited = Dependency { service: "migrate".into(), condition: Condition::Completed, is_required: true };

@@ -78,7 +78,7 @@ fn missing_mount(container: &Container, definition: &Definition) -> Option<Strin
 
 fn other_port(container: &Container, definition: &Definition) -> Option<String> {
     let (address, number) = container.ports.iter().find(|(address, number)| {
-        !definition.ports.iter().any(|(own, numbers)| own == address && numbers.contains(number))
+        !definition.ports.iter().any(|own| own.address == *address && own.numbers.contains(number))
     })?;
     let port = address.map_or(number.to_string(), |address| SocketAddr::new(address, *number).to_string());
     Some(format!("publishes the port {port}, which it would not under hastmon"))

@@ -18,10 +18,15 @@ const SETTLING_TIME: Duration = Duration::from_secs(5);
 pub(super) enum Phase {
     /// The stack is being started, and this container has not run since.
     Waiting,
+    /// hastmon has tried to start the container, and it has not run since.
+    Launched,
     /// The container has exited during the start, and was restarted at this monotonic time.
     Retried(Duration),
     /// The container has not been healthy since this monotonic time.
     Starting(Duration),
+    /// The container has passed a health check that hastmon has run. An engine runs its first one only after an
+    /// interval, by default 30 s.
+    Passed,
     /// The container has been healthy, or was restarted for being unhealthy. A failed health check counts at once.
     Established,
 }
@@ -45,15 +50,17 @@ impl Phases {
         for container in containers {
             let run = run_of(container);
             let phase = match (before.get(&run), container.state) {
-                (Some(Phase::Waiting), _) if !container.is_alive() => Phase::Waiting,
+                (Some(phase @ (Phase::Waiting | Phase::Launched)), _) if !container.is_alive() => *phase,
                 _ if !container.is_alive() => continue,
                 (Some(Phase::Retried(at)), _) if now < *at + SETTLING_TIME => Phase::Retried(*at),
-                (Some(Phase::Established), _) | (_, State::Running(Health::Good)) => Phase::Established,
+                (Some(Phase::Passed), State::Running(Health::Starting)) => Phase::Passed,
+                (Some(Phase::Established | Phase::Passed), _) | (_, State::Running(Health::Good)) => Phase::Established,
                 (Some(Phase::Starting(since)), _) => Phase::Starting(*since),
-                (Some(Phase::Waiting | Phase::Retried(_)) | None, _) => Phase::Starting(now),
+                (Some(Phase::Waiting | Phase::Launched | Phase::Retried(_)) | None, _) => Phase::Starting(now),
             };
             container.state = match (phase, container.state) {
-                (Phase::Waiting, _) => State::Created,
+                (Phase::Waiting | Phase::Launched, _) => State::Created,
+                (Phase::Passed, _) => State::Running(Health::Good),
                 (Phase::Retried(_), State::Running(_)) => State::Running(Health::Starting),
                 (Phase::Starting(since), State::Running(Health::Failing)) if now < since + PATIENCE => {
                     State::Running(Health::Starting)
@@ -61,6 +68,7 @@ impl Phases {
                 (_, state) => state,
             };
             container.is_retried = matches!(phase, Phase::Retried(_));
+            container.is_waiting = phase == Phase::Waiting;
             self.0.insert(run, phase);
         }
     }
@@ -97,6 +105,16 @@ mod tests {
         let (mut phases, good) = (Phases::default(), State::Running(Health::Good));
         phases.set([container("1", good)].iter(), Phase::Retried(Duration::ZERO));
         assert_eq!([0, 1].map(|minute| seen(&mut phases, "1", good, minute)), [STARTING, good]);
+    }
+
+    #[test]
+    fn own_health_check_counts_until_the_engine_has_run_one() {
+        let mut phases = Phases::default();
+        phases.set([container("1", STARTING)].iter(), Phase::Passed);
+        assert_eq!(
+            [STARTING, FAILING].map(|state| seen(&mut phases, "1", state, 0)),
+            [State::Running(Health::Good), FAILING]
+        );
     }
 
     #[test]

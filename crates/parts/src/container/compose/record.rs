@@ -15,10 +15,18 @@ pub(super) enum Fact {
     Ids,
     /// The services of the running stack.
     Services,
-    /// The containers are those of the cluster's last start, and the next start keeps their images.
-    Resumes,
-    /// hastmon has stopped the running stack since the boot.
-    WasStopped,
+    /// A start has begun since the last stop or change of role, so no rehearsal may begin.
+    Claimed,
+    /// The process of the last launcher, with its start time.
+    Launcher,
+    /// Its errors.
+    LauncherOutput,
+    /// hastmon has begun to stop the stack, and has not finished.
+    Stopping,
+    /// The services that somebody has stopped.
+    Stops,
+    /// The Compose file of the last rehearsal.
+    Rehearsal,
     /// How far each container has come in the present start.
     Phases,
     /// Until this monotonic time, a container that exits may only be waiting for another one.
@@ -27,7 +35,7 @@ pub(super) enum Fact {
     Controlled,
     /// The engine may start a container: a start is under way, or a restart policy is left.
     MayStart,
-    /// The Compose file that switches off the restart policies for Podman.
+    /// The Compose file that hastmon has derived for the present start.
     Override,
 }
 
@@ -42,8 +50,12 @@ impl Record {
         self.0.join(match fact {
             Fact::Ids => "ids",
             Fact::Services => "services",
-            Fact::Resumes => "resumes",
-            Fact::WasStopped => "was-stopped",
+            Fact::Claimed => "claimed",
+            Fact::Launcher => "launcher",
+            Fact::LauncherOutput => "launcher.log",
+            Fact::Stopping => "stopping",
+            Fact::Stops => "stops",
+            Fact::Rehearsal => "rehearsal.json",
             Fact::Phases => "phases",
             Fact::RetriesUntil => "retries-until",
             Fact::Controlled => "controlled",

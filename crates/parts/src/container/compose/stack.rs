@@ -1,6 +1,10 @@
-//! Stops a Compose stack, and reports its state. `start` starts it, and `checks` examines it.
+//! Stops a Compose stack, and reports its state. `create` and `start` start it, `held` finds the services that somebody has
+//! stopped, `checks` examines it, and `standby` rehearses it.
 
 mod checks;
+mod create;
+mod held;
+mod standby;
 mod start;
 
 use std::path::Path;
@@ -13,13 +17,14 @@ use hastmon_sys::program::{now, sleep};
 use rustix::process::{Signal, kill_process};
 
 use super::engine::Engine;
-use super::images;
-use super::judge::Judgement;
+use super::judge::{Judgement, Situation};
+use super::launcher;
 use super::model::{Model, Project, Service};
 use super::origin;
 use super::phases::Phases;
 use super::record::{Fact, Record};
-use crate::container::{CHECK_INTERVAL, Container, Image, State, groups};
+use crate::container::images::Containers;
+use crate::container::{CHECK_INTERVAL, Container, State, groups};
 use crate::shared::adoption::Adoption;
 use crate::shared::footprint::Footprint;
 use crate::shared::watch::{Trigger, Watch};
@@ -35,11 +40,18 @@ const GRACE: Duration = Duration::from_secs(10);
 const EXIT_DELAY: Duration = Duration::from_millis(300);
 /// No engine answers sooner, and on a busy host the attempt would make a kill late.
 const SHORTEST_QUERY: Duration = Duration::from_millis(200);
+/// The wait for a stack that is given back. Compose then continues alone, and the next stack gets its turn.
+const UNDO_WAIT: Duration = Duration::from_secs(2);
+/// The time for the health checks in a status check.
+const HEALTH_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Stack {
     engine: Engine,
     record: Record,
+    resource: String,
+    /// Begins the names under which the cluster records the images of its services.
+    prefix: String,
     /// The parts of the resource that start before the stack, and those that start after it.
     earlier: Vec<config::Part>,
     later: Vec<config::Part>,
@@ -53,8 +65,8 @@ pub(super) struct Stack {
     deadline: Duration,
     /// Compose is too slow to be asked twice.
     model: OnceLock<Model>,
-    /// The images that the check has found, by service.
-    checked: OnceLock<Vec<(String, Image)>>,
+    /// The services whose containers this hook has created.
+    prepared: OnceLock<Vec<Service>>,
 }
 
 fn after(time: Duration) -> Option<Duration> {
@@ -68,6 +80,15 @@ fn ids<'a>(containers: impl IntoIterator<Item = &'a Container>) -> Vec<String> {
 impl Adoption for Stack {
     fn adopt(&self) -> Result<(), String> {
         self.take_control()
+    }
+
+    /// The restart policies come first, so that a stack which is slow to start is not left without them.
+    fn undo_adoption(&self) -> Result<(), String> {
+        let given_back = self.give_back();
+        let mut command = self.engine.compose_with(None);
+        command.args(["up", "--detach", "--no-build", "--no-recreate"]);
+        let failure = launcher::run(&self.record, command, now() + UNDO_WAIT)?;
+        failure.map_or(given_back.map(drop), |errors| Err(self.engine.failure(&errors, &self.model(&[])?.values())))
     }
 
     fn runs_unmanaged(&self) -> bool {
@@ -110,8 +131,8 @@ impl Part for Stack {
         self.check_all()
     }
 
+    /// The rehearsal answers this.
     fn check_can_start(&self) -> Result<(), String> {
-        let _ = self.checked.set(self.images_to_start()?);
         Ok(())
     }
 
@@ -119,8 +140,8 @@ impl Part for Stack {
         Some(self.warnings()?.join("; also, ")).filter(|text| !text.is_empty())
     }
 
-    fn images(&self) -> Vec<(String, String)> {
-        self.versions(self.checked.get().map_or(&[], Vec::as_slice))
+    fn containers(&self) -> Option<&dyn Containers> {
+        Some(self)
     }
 
     fn footprint(&self) -> Footprint {
@@ -129,6 +150,7 @@ impl Part for Stack {
 
     /// The next status check removes the restart policies. A role change must not wait for the engine.
     fn take_control(&self) -> Result<(), String> {
+        self.record.remove(Fact::Claimed)?;
         self.record.write(Fact::Controlled, &true)
     }
 
@@ -137,16 +159,31 @@ impl Part for Stack {
     }
 
     fn start(&self) -> Result<(), String> {
-        self.take_control()?;
         self.start_or_repair()
+    }
+
+    fn prepare_start(&self) -> Result<(), String> {
+        self.prepare().map(|services| _ = self.prepared.set(services))
+    }
+
+    fn is_concurrent(&self) -> bool {
+        true
+    }
+
+    /// An engine starts such stacks together at boot. Any other may have a job that needs an earlier stack.
+    fn can_start_early(&self) -> bool {
+        self.model(&[]).is_ok_and(|model| model.services.iter().all(|it| it.restart != "no" && !it.may_finish))
     }
 
     fn stop(&self, within: Duration) -> Result<(), String> {
         let (graceful, end) = (now() + within / 4 * 3, now() + within);
+        launcher::kill(&self.record);
+        // A full /run must not fail the stop.
+        let _ = self.record.write(Fact::Stopping, &true);
         let containers = self.observe(after(QUERY_TIMEOUT.min(within / 4)));
         if containers.is_ok_and(|all| all.iter().any(Container::is_alive)) {
             // Compose knows the order and the signals. The steps below end whatever it leaves.
-            let _ = self.engine.compose(&["stop"], None, &[], Some(graceful));
+            let _ = self.engine.compose(self.engine.compose_with(None).arg("stop"), &[], Some(graceful));
         }
         let (known, patience) = (self.record.ids(), graceful.min(now() + GRACE));
         groups::processes(&known).into_iter().for_each(|process| _ = kill_process(process, Signal::TERM));
@@ -156,7 +193,7 @@ impl Part for Stack {
 
     fn kill(&self, within: Duration) -> Result<(), String> {
         let end = now() + within;
-        groups::kill(&self.record.ids());
+        self.cut_off(false);
         // The engine may know of containers that somebody has created since the last status check.
         let needs_answer = !self.can_tell_alone();
         let limit = STATUS_TIMEOUT.min(if needs_answer { within / 4 * 3 } else { within / 4 });
@@ -173,32 +210,37 @@ impl Part for Stack {
             Ok(_) => return Err(self.may_run("a container keeps its restart policy")),
             Err(why) => return Err(self.may_run(&why)),
         }
-        if self.record.has(Fact::Services) {
-            // A full /run must not fail the stop. Without this fact, the next start may only keep the present version.
-            let _ = self.record.write(Fact::WasStopped, &true);
-        }
-        [Fact::MayStart, Fact::Services, Fact::Phases, Fact::RetriesUntil]
-            .into_iter()
-            .try_for_each(|fact| self.record.remove(fact))
+        self.record.remove(Fact::MayStart)?;
+        self.forget_start()
     }
 
     fn cut_off(&self, _is_late: bool) {
+        launcher::kill(&self.record);
         groups::kill(&self.record.ids());
     }
 
     fn status(&self) -> PartState {
-        let containers = match self.observe(after(STATUS_TIMEOUT.max(self.limit / 2))) {
+        let mut containers = match self.observe(after(STATUS_TIMEOUT.max(self.limit / 2))) {
             Ok(containers) => containers,
             Err(why) if !groups::of(&self.record.ids()).is_empty() => {
                 return PartState::Degraded(format!("containers run, but their state is unknown: {why}"));
             }
+            // A start would end the backup.
+            Err(why) if self.has_held_service() => return PartState::Degraded(why),
             Err(_) if self.can_tell_alone() => return PartState::Stopped,
             Err(why) => return PartState::Unclear(self.may_run(&why)),
         };
-        if !containers.iter().any(Container::is_alive) {
+        if containers.iter().any(Container::is_alive) {
+            // The stack may have been taken over while it ran. A full /run must not disturb it.
+            let _ = self.record.write(Fact::Claimed, &true);
+        } else if !self.record.has(Fact::Services) || !self.record.has(Fact::Claimed) {
             return PartState::Stopped;
         }
-        match self.services(&containers).map(|services| self.judge(&services, &containers).state(self.engine.name())) {
+        self.test_health(&mut containers, self.deadline.min(now() + HEALTH_TIME));
+        let state = |services: Vec<Service>| {
+            self.judge(&services, &containers, &self.held(&services, &containers)).state(self.engine.name())
+        };
+        match self.services(&containers).map(state) {
             Ok(PartState::Running) if self.record.has(Fact::MayStart) => PartState::Degraded(
                 "a container keeps its restart policy, so a boot may start it: run hastmonctl restart".to_owned(),
             ),
@@ -212,10 +254,10 @@ impl Part for Stack {
 
     fn exit_reason(&self) -> Option<String> {
         let services: Vec<Service> = self.record.read(Fact::Services)?;
-        match self.engine.containers(after(STATUS_TIMEOUT / 2)) {
+        match self.engine.containers(Some(self.deadline.min(now() + STATUS_TIMEOUT / 2))) {
             Ok(mut containers) => {
                 self.phases().apply(&mut containers, now());
-                self.judge(&services, &containers).failure(self.engine.name())
+                self.judge(&services, &containers, &[]).failure(self.engine.name())
             }
             Err(why) => Some(why),
         }
@@ -238,7 +280,15 @@ impl Stack {
         let mounts_it = |part: &config::Part| matches!(part, config::Part::Filesystem { directory, .. } if Path::new(&line.directory).starts_with(directory));
         let replicated = siblings.iter().filter(|part| part.has_files()).filter_map(config::Part::data_location);
         let is_other = |part: &&config::Part| !matches!(part.plain(), config::Part::Compose(other) if other == line);
+        let name = |line: &ComposeLine| {
+            Path::new(&line.directory).file_name().unwrap_or_default().to_string_lossy().into_owned()
+        };
+        let is_namesake =
+            |part: &config::Part| matches!(part.plain(), config::Part::Compose(other) if name(other) == name(line));
+        let has_namesake = siblings.iter().take_while(is_other).any(is_namesake);
         Self {
+            resource: resource.to_owned(),
+            prefix: format!("{}/", if has_namesake { line.directory.clone() } else { name(line) }),
             earlier: siblings.iter().take_while(is_other).cloned().collect(),
             later: siblings.iter().skip_while(is_other).skip(1).cloned().collect(),
             engine: Engine(line.clone()),
@@ -248,17 +298,39 @@ impl Stack {
             limit,
             deadline: now() + limit / 4 * 3,
             model: OnceLock::new(),
-            checked: OnceLock::new(),
+            prepared: OnceLock::new(),
         }
     }
 
-    fn judge<'a>(&self, services: &'a [Service], containers: &'a [Container]) -> Judgement<'a> {
-        Judgement::of(services, containers, &self.engine.0, self.may_retry(containers))
+    fn judge<'a>(&self, services: &'a [Service], containers: &'a [Container], held: &[String]) -> Judgement<'a> {
+        let is_launching = launcher::process(&self.record).is_some();
+        let situation =
+            Situation { may_retry: self.may_retry(containers), has_siblings: self.has_siblings(), is_launching, held };
+        Judgement::of(services, containers, &self.engine.0, situation)
+    }
+
+    fn has_siblings(&self) -> bool {
+        self.earlier.iter().chain(&self.later).any(|part| matches!(part, config::Part::Compose(_)))
     }
 
     fn may_retry(&self, containers: &[Container]) -> bool {
         let left = self.record.read(Fact::RetriesUntil).map_or(Duration::ZERO, |at: Duration| at.saturating_sub(now()));
-        start::may_retry(left, containers)
+        start::may_retry(left, containers, self.has_siblings())
+    }
+
+    fn forget_start(&self) -> Result<(), String> {
+        [
+            Fact::Services,
+            Fact::Phases,
+            Fact::RetriesUntil,
+            Fact::Stopping,
+            Fact::Stops,
+            Fact::Launcher,
+            Fact::Override,
+            Fact::Claimed,
+        ]
+        .into_iter()
+        .try_for_each(|fact| self.record.remove(fact))
     }
 
     fn model(&self, containers: &[Container]) -> Result<&Model, String> {
@@ -291,34 +363,21 @@ impl Stack {
 
     /// The services that were started. A later edit of the file does not make a running stack incomplete.
     fn services(&self, containers: &[Container]) -> Result<Vec<Service>, String> {
-        let is_current = |services: &Vec<Service>| {
-            // Somebody may have added a service with `compose up`.
-            containers.iter().filter(|it| it.is_alive()).all(|it| services.iter().any(|known| known.name == it.service))
-        };
-        if let Some(services) = self.record.read(Fact::Services).filter(is_current) {
-            return Ok(services);
+        let known: Vec<Service> = self.record.read(Fact::Services).unwrap_or_default();
+        let has_container = |service: &Service| containers.iter().any(|it| it.service == service.name);
+        // Somebody may have added or removed a service with `compose up`.
+        let has_new = containers.iter().any(|it| it.is_alive() && known.iter().all(|known| known.name != it.service));
+        if !has_new && known.iter().all(|service| service.may_finish || has_container(service)) {
+            return Ok(known);
         }
         // A status check that exceeds its limit would move a stack that runs well.
-        let services = self.model_until(containers, self.deadline)?.services.clone();
+        let mut services = match self.model_until(containers, self.deadline) {
+            Ok(model) => model.services.clone(),
+            Err(why) if has_new => return Err(why),
+            Err(_) => return Ok(known),
+        };
+        services.retain(|it| known.is_empty() || has_container(it) || known.iter().any(|known| known.name == it.name));
         self.record.write(Fact::Services, &services).map(|()| services)
-    }
-
-    /// The versions of the images, each under the name by which the cluster knows its service.
-    fn versions(&self, images: &[(String, Image)]) -> Vec<(String, String)> {
-        let stack = self.engine.directory().file_name().unwrap_or_default().to_string_lossy();
-        images.iter().map(|(service, image)| (format!("{stack}/{service}"), image.version.clone())).collect()
-    }
-
-    /// Whether a start keeps the images of the existing containers, as the engine itself would after a crash or a boot.
-    /// Neither is an order to use the images of a later `pull`.
-    fn keeps_images(&self) -> bool {
-        self.record.has(Fact::Services) || (self.record.has(Fact::Resumes) && !self.record.has(Fact::WasStopped))
-    }
-
-    fn images_of(&self, services: &[Service]) -> Result<Vec<(String, Image)>, String> {
-        let names: Vec<String> = services.iter().map(|service| service.image.clone()).collect();
-        let images = images::find(&self.engine, &names, after(QUERY_TIMEOUT))?;
-        Ok(services.iter().map(|service| service.name.clone()).zip(images).collect())
     }
 
     /// Lists the containers and records them. Under hastmon's control it also removes their restart policies, which
@@ -328,6 +387,12 @@ impl Stack {
         if containers.iter().any(|container| container.state == State::Exited(None)) {
             sleep(EXIT_DELAY.min(until.map_or(EXIT_DELAY, |until| until.saturating_sub(now()) / 2)));
             containers = self.engine.containers(until).unwrap_or(containers);
+        }
+        if let Some(project) = containers.first().map(|container| container.project.clone())
+            && containers.iter().any(|container| !container.is_alive())
+            && self.record.has(Fact::Launcher)
+        {
+            containers.extend(self.engine.jobs(&project, until)?);
         }
         self.record.write(Fact::Ids, &ids(&containers))?;
         let mut phases = self.phases();
@@ -341,7 +406,10 @@ impl Stack {
                 return Ok(containers);
             }
         }
-        self.record.remove(Fact::MayStart).map(|()| containers)
+        if launcher::process(&self.record).is_none() {
+            self.record.remove(Fact::MayStart)?;
+        }
+        Ok(containers)
     }
 
     fn set_policy(&self, policy: &str, ids: &[String], until: Option<Duration>) -> Result<(), String> {

@@ -3,18 +3,17 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use hastmon_config::Part;
 use hastmon_sys::files;
 use hastmon_sys::program::now;
 
 use super::{QUERY_TIMEOUT, STATUS_TIMEOUT, Stack, after};
-use crate::container::compose::images::has_other_image;
 use crate::container::compose::model::{Model, Service, env_files};
 use crate::container::compose::record::Fact;
-use crate::container::compose::{LAST_IMAGES_VARIABLE, access, origin, volumes};
-use crate::container::{Container, Health, Image, State, groups};
+use crate::container::compose::{access, origin, volumes};
+use crate::container::{Container, Health, State, groups};
 use crate::shared::footprint::{Footprint, Sign, Store};
 use crate::shared::volume;
 
@@ -45,59 +44,32 @@ impl Stack {
             self.hazards(&containers, model).into_iter().next().map_or(Ok(()), Err)?;
             self.check_works(&containers, model)?;
         }
-        self.check_networks(model)?;
         self.check_kinds_of_volumes(model)?;
         let services = &model.services;
         if let Some(name) = self.engine.0.optional.iter().find(|name| services.iter().all(|it| it.name != **name)) {
             return Err(format!("the stack has no service {name}: correct optional="));
         }
-        let images = self.images_of(services)?;
-        match containers.iter().find(|it| is_new && it.is_alive() && has_other_image(it, &images)) {
-            Some(Container { name, .. }) => Err(format!(
-                "container {name} runs another image than the Compose file names now, so a move would change its version. \
-                 Correct the file or .env, or run compose up -d as root if they are right"
-            )),
-            None => Ok(()),
-        }
+        if is_new { self.check_images(&containers, services) } else { Ok(()) }
     }
 
-    /// The images that run or would start, unless a start would fail.
-    pub(super) fn images_to_start(&self) -> Result<Vec<(String, Image)>, String> {
-        // The daemon raises the limit after a check that has used more than half of it.
-        let answer = self.engine.containers(after(QUERY_TIMEOUT.min(self.limit / 4 * 3)));
-        let started: Option<Vec<Service>> = self.record.read(Fact::Services);
-        if let Some(services) = started.filter(|_| !groups::of(&self.record.ids()).is_empty()) {
-            // The status reports the faults of a running stack.
-            return Ok(answer.and_then(|containers| self.images_in_use(services, &containers)).unwrap_or_default());
+    /// hastmon keeps only an image that the engine still has under its name.
+    fn check_images(&self, containers: &[Container], services: &[Service]) -> Result<(), String> {
+        for Container { name, service, image_id, .. } in containers.iter().filter(|it| it.is_alive() && !it.is_one_off)
+        {
+            let Some(Service { image, .. }) = services.iter().find(|it| it.name == *service) else { continue };
+            if self.engine.client().find(image)?.is_none_or(|named| named.id != *image_id) {
+                return Err(format!(
+                    "container {name} runs another image than the Compose file names now, so a move would change its version. \
+                     Correct the file or .env, or run compose up -d as root if they are right"
+                ));
+            }
         }
-        let containers = answer?;
-        if self.is_on_mount && !self.engine.has_file() {
-            return Ok(Vec::new());
-        }
-        self.check_volumes()?;
-        let model = self.model(&containers)?;
-        self.check_networks(model)?;
-        self.check_kinds_of_volumes(model)?;
-        self.missing_address(model).map_or(Ok(()), Err)?;
-        let named = self.images_of(&model.services)?;
-        if self.are_of_last_start(&containers, model, &named) {
-            self.record.write(Fact::Resumes, &true)?;
-        } else {
-            self.record.remove(Fact::Resumes)?;
-        }
-        if self.keeps_images() { self.images_in_use(model.services.clone(), &containers) } else { Ok(named) }
+        Ok(())
     }
 
-    /// Whether this node has last started the stack, and its containers still have those versions while their names refer
-    /// to others. The record in /run cannot show that after a boot.
-    fn are_of_last_start(&self, containers: &[Container], model: &Model, named: &[(String, Image)]) -> bool {
-        let Ok(last) = std::env::var(LAST_IMAGES_VARIABLE) else { return false };
-        if !containers.iter().any(|container| has_other_image(container, named)) {
-            return false;
-        }
-        let Ok(in_use) = self.images_in_use(model.services.clone(), containers) else { return false };
-        let was_started = |(service, version)| last.lines().any(|line| line == format!("{service}={version}"));
-        self.versions(&in_use).into_iter().all(was_started)
+    /// The networks that the stack creates, and those that it only uses.
+    pub(in crate::container) fn networks(&self) -> [Vec<String>; 2] {
+        self.model(&[]).map(|model| [model.own_networks.clone(), model.external_networks.clone()]).unwrap_or_default()
     }
 
     /// `None` if `check` has an error about the engine or the file.
@@ -111,6 +83,7 @@ impl Stack {
             found = self.hazards(&containers, model);
         } else {
             found.extend(access::open_to_some(self.engine.directory(), &Vec::from_iter(self.engine.paths())));
+            found.extend(model.services.iter().filter_map(|service| snapshot_warning(service, model)));
             found.extend(self.foreign_addresses(model).next().map(|(service, address)| {
                 format!(
                     "service {service} publishes a port on {address}, which does not move: every data node needs it"
@@ -155,7 +128,7 @@ impl Stack {
     }
 
     /// An address that the engine could not bind. An earlier unit may provide it, for example with a tunnel.
-    fn missing_address(&self, model: &Model) -> Option<String> {
+    pub(super) fn missing_address(&self, model: &Model) -> Option<String> {
         if self.earlier.iter().any(|part| matches!(part.plain(), Part::Unit(_))) {
             return None;
         }
@@ -212,16 +185,6 @@ impl Stack {
         all
     }
 
-    /// A name may refer to a newer image than the one that runs.
-    fn images_in_use(&self, mut services: Vec<Service>, all: &[Container]) -> Result<Vec<(String, Image)>, String> {
-        for service in &mut services {
-            if let Some(container) = all.iter().find(|it| it.service == service.name && !it.is_one_off) {
-                service.image.clone_from(&container.image_id);
-            }
-        }
-        self.images_of(&services)
-    }
-
     /// Checks that hastmon would start the same stack that it is about to take over.
     fn check_origin(&self, containers: &[Container], model: &Model) -> Result<(), String> {
         let env = self.engine.env_text();
@@ -232,7 +195,7 @@ impl Stack {
 
     /// An engine leaves a failed container alone, but hastmon would restart and move the stack for it.
     fn check_works(&self, containers: &[Container], model: &Model) -> Result<(), String> {
-        let found = self.judge(&model.services, containers);
+        let found = self.judge(&model.services, containers, &[]);
         let has_failed = |it: &&&Container| found.any_is_alive && it.state != State::Created;
         let Some(container) = found.failed.iter().find(has_failed) else { return Ok(()) };
         let option = match container.state {
@@ -245,25 +208,14 @@ impl Stack {
         ))
     }
 
-    fn check_kinds_of_volumes(&self, model: &Model) -> Result<(), String> {
+    pub(super) fn check_kinds_of_volumes(&self, model: &Model) -> Result<(), String> {
         let prefix = format!("{}:", self.engine.name());
         let replicated = self.replicated.iter().filter_map(|path| path.strip_prefix(&prefix)).map(str::to_owned);
         volumes::check(&self.engine, &model.external_volumes, &Vec::from_iter(replicated), after(STATUS_TIMEOUT))
     }
 
-    fn check_networks(&self, model: &Model) -> Result<(), String> {
-        if model.external_networks.is_empty() {
-            return Ok(());
-        }
-        let known = self.engine.run(&["network", "ls", "--format={{.Name}}"], &[], after(STATUS_TIMEOUT))?;
-        match model.external_networks.iter().find(|name| known.lines().all(|line| line != name.as_str())) {
-            Some(name) => Err(format!("an external network is missing: {} network create {name}", self.engine.name())),
-            None => Ok(()),
-        }
-    }
-
     /// Checks that the engine will use the directories that are replicated for its volumes.
-    fn check_volumes(&self) -> Result<(), String> {
+    pub(super) fn check_volumes(&self) -> Result<(), String> {
         let prefix = format!("{}:", self.engine.name());
         let volumes: Vec<&String> = self.replicated.iter().filter(|path| !path.starts_with('/')).collect();
         let Some(volume) = volumes.iter().find(|path| path.starts_with(&prefix)).or(volumes.first()) else {
@@ -275,5 +227,41 @@ impl Stack {
         }
         let (engine, actual) = (self.engine.name(), actual.display());
         Err(format!("{engine} keeps its volumes in {actual} here: write {actual}/NAME/_data instead of {volume}"))
+    }
+}
+
+/// Redis and Valkey keep their data in memory, and by default save it only now and then.
+fn snapshot_warning(Service { name, image, .. }: &Service, model: &Model) -> Option<String> {
+    let program = image.rsplit('/').next()?.split([':', '@']).next()?;
+    let (_, place) =
+        model.definitions.get(name)?.mounts.iter().find(|(mount, _)| mount.target == Path::new("/data"))?;
+    let data = volume::resolve(place.as_ref()?);
+    let has_log = ["appendonlydir", "appendonly.aof"].iter().any(|log| data.join(log).exists());
+    (matches!(program, "redis" | "valkey") && !has_log).then(|| {
+        format!(
+            "service {name} saves its data only in snapshots, so a failover takes up to an hour of writes, as a power loss \
+             does now. Unless it is a cache, start it with --appendonly yes"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::container::compose::model::Project;
+
+    #[test]
+    fn redis_is_named_until_it_has_an_append_only_file() {
+        let data = tempfile::tempdir().unwrap();
+        let warns = |image: &str| {
+            let file =
+                format!("services: {{queue: {{image: '{image}', volumes: ['{}:/data']}}}}", data.path().display());
+            let model =
+                Model::parse(&file, &Project { directory: "/srv/s".as_ref(), engine: "docker", name: None }).unwrap();
+            snapshot_warning(&model.services[0], &model).is_some()
+        };
+        assert!(warns("docker.io/valkey/valkey:9") && warns("redis@sha256:0a") && !warns("redis/redisinsight"));
+        std::fs::create_dir(data.path().join("appendonlydir")).unwrap();
+        assert!(!warns("redis"));
     }
 }

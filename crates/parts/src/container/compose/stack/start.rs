@@ -1,23 +1,21 @@
 //! Starts a stack, and the containers that have failed in a running one.
 //!
-//! Compose is never left to wait for a `depends_on`: a migration may outlast the hook, and a Compose that outlived the
-//! hook could start containers on a standby. Each container is started when it is due, by this hook or a later one.
+//! Compose is never left to wait for a `depends_on`. Each container is started when it is due, by this hook or a later one.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use hastmon_config as config;
 use hastmon_sys::program::{now, sleep};
-use serde_json::json;
 
 use super::{QUERY_TIMEOUT, Stack, after, ids};
 use crate::Part as _;
 use crate::address::Address;
-use crate::container::compose::images::has_other_image;
 use crate::container::compose::judge::Judgement;
-use crate::container::compose::model::{Model, Service};
+use crate::container::compose::launcher;
+use crate::container::compose::model::Service;
 use crate::container::compose::phases::Phase;
 use crate::container::compose::record::Fact;
+use crate::container::images::rehearsal;
 use crate::container::{Container, Health, State};
 
 /// The pause between two health checks during a start.
@@ -27,29 +25,51 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(2);
 /// For this long after a start, or for `start_timeout` if that is longer, a container may exit because another one is
 /// not ready. That covers the crash recovery of a database. An engine would retry forever, but a container that cannot
 /// work on this host looks the same, and the stack must then move.
-const RETRY_TIME: Duration = Duration::from_secs(5 * 60);
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(5 * 60);
 /// The shorter time while all other containers pass their health checks, so that there is nothing left to wait for.
 const READY_RETRY_TIME: Duration = Duration::from_secs(30);
 
-/// Whether a container may still exit, if so much of [`RETRY_TIME`] is `left`.
-pub(super) fn may_retry(left: Duration, containers: &[Container]) -> bool {
+/// Whether a container may still exit, if so much of [`RETRY_TIME`] is `left`. With `has_siblings`, it may be waiting
+/// for another stack.
+pub(super) fn may_retry(left: Duration, containers: &[Container], has_siblings: bool) -> bool {
     let is_ready = |it: &Container| it.state == State::Running(Health::Good) && !it.health_check.is_empty();
     let mut others = containers.iter().filter(|it| it.is_alive() && !it.is_retried);
-    if others.all(is_ready) { left + READY_RETRY_TIME > RETRY_TIME } else { !left.is_zero() }
+    if !has_siblings && others.all(is_ready) { left + READY_RETRY_TIME > RETRY_TIME } else { !left.is_zero() }
 }
 
 impl Stack {
-    pub(super) fn start_or_repair(&self) -> Result<(), String> {
-        let containers = self.observe(after(QUERY_TIMEOUT))?;
-        let services = if containers.iter().any(Container::is_alive) {
-            self.services(&containers)?
-        } else {
-            self.record.read(Fact::Services).unwrap_or_default()
-        };
-        let found = self.judge(&services, &containers);
-        if !(found.any_is_alive || found.is_halfway) || !found.missing.is_empty() {
-            return self.up(&containers);
+    /// Creates the containers that are missing. Returns the services that the stack has now.
+    pub(super) fn prepare(&self) -> Result<Vec<Service>, String> {
+        // A change of role can interrupt a stop, which the engine then continues.
+        if self.record.has(Fact::Stopping) {
+            self.stop(self.limit / 2)?;
         }
+        let containers = self.observe(after(QUERY_TIMEOUT))?;
+        let is_alive = containers.iter().any(Container::is_alive);
+        if !is_alive && !self.record.has(Fact::Claimed) {
+            self.forget_start()?;
+        }
+        self.record.write(Fact::Controlled, &true)?;
+        self.record.write(Fact::Claimed, &true)?;
+        rehearsal::interrupt(&self.resource);
+        let services =
+            if is_alive || self.record.has(Fact::Services) { self.services(&containers)? } else { Vec::new() };
+        let held = self.held(&services, &containers);
+        let found = self.judge(&services, &containers, &held);
+        if (is_alive || found.is_starting) && found.missing.is_empty() {
+            return Ok(services);
+        }
+        self.create(&containers, &held)?;
+        self.record.read(Fact::Services).ok_or_else(|| "its record in /run is gone".to_owned())
+    }
+
+    pub(super) fn start_or_repair(&self) -> Result<(), String> {
+        let services = match self.prepared.get() {
+            Some(services) => services.clone(),
+            None => self.prepare()?,
+        };
+        let containers = self.observe(after(QUERY_TIMEOUT))?;
+        let found = self.judge(&services, &containers, &self.held(&services, &containers));
         // The next status reports a failure.
         let _ = self.restart(&found.minor, &containers);
         if found.failed.is_empty() && found.due.is_empty() {
@@ -63,10 +83,11 @@ impl Stack {
     fn while_starting<T>(&self, start: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
         self.record.write(Fact::MayStart, &true)?;
         let result = start();
-        self.record.remove(Fact::MayStart).and(result)
+        self.note_own_action();
+        if launcher::process(&self.record).is_some() { result } else { self.record.remove(Fact::MayStart).and(result) }
     }
 
-    fn set_phase(
+    pub(super) fn set_phase(
         &self,
         phase: Phase,
         containers: &[Container],
@@ -99,58 +120,6 @@ impl Stack {
         self.set_phase(Phase::Established, &restarted, |container| unhealthy.contains(&container.id))
     }
 
-    /// The option that keeps Docker from downloading an image. Podman has it in the file of [`Self::extra_file`].
-    fn no_pull(&self, model: &Model) -> Option<&'static str> {
-        (model.may_pull && !self.engine.is_podman()).then_some("--pull=never")
-    }
-
-    /// Writes the Compose file that podman-compose merges last.
-    fn extra_file(&self, model: &Model) -> Result<PathBuf, String> {
-        let policy =
-            if model.may_pull { json!({"restart": "no", "pull_policy": "never"}) } else { json!({"restart": "no"}) };
-        let policies: serde_json::Map<_, _> =
-            model.services.iter().map(|service| (service.name.clone(), policy.clone())).collect();
-        self.record.write(Fact::Override, &json!({"services": policies}))?;
-        Ok(self.record.path(Fact::Override))
-    }
-
-    /// Creates the containers, and starts them only when they are on record and have no restart policy.
-    fn up(&self, before: &[Container]) -> Result<(), String> {
-        let (model, engine) = (self.model(before)?, self.engine.name());
-        // Compose would download a missing image, in whatever version is current.
-        let images = self.images_of(&model.services)?;
-        let mut create: Vec<&str> = ["up", "--no-start", "--no-build"].into_iter().chain(self.no_pull(model)).collect();
-        if before.iter().any(|container| has_other_image(container, &images)) {
-            if self.keeps_images() {
-                create.push("--no-recreate");
-            } else if self.engine.is_podman() {
-                // podman-compose does not notice a new image under the same name.
-                create.push("--force-recreate");
-            }
-        }
-        let extra = self.engine.is_podman().then(|| self.extra_file(model)).transpose()?;
-        let output = self.engine.compose(&create, extra.as_deref(), &model.values(), None)?;
-        let containers = self.observe(after(QUERY_TIMEOUT))?;
-        let lacks_container = |service: &&Service| containers.iter().all(|it| it.service != service.name);
-        if let Some(Service { name, .. }) = model.services.iter().find(lacks_container) {
-            return Err(format!(
-                "service {name} has no container from this directory. If the stack was moved, run {engine} compose down: {output}"
-            ));
-        }
-        if self.record.has(Fact::MayStart) {
-            return Err(format!("{engine} update cannot remove the restart policy of its containers"));
-        }
-        self.set_phase(Phase::Waiting, &containers, |it| {
-            !it.is_alive() && model.definitions.contains_key(&it.service)
-        })?;
-        // A repair, such as that of a removed container, is no new start.
-        if !before.iter().any(Container::is_alive) {
-            self.record.write(Fact::RetriesUntil, &(now() + RETRY_TIME.max(self.limit)))?;
-        }
-        self.record.write(Fact::Services, &model.services)?;
-        self.complete(&model.services)
-    }
-
     /// Starts containers that wait for no other.
     fn launch(&self, due: &[&Container], all: &[Container]) -> Result<(), String> {
         let model = self.model(all)?;
@@ -162,27 +131,29 @@ impl Stack {
                 Address::new(*address, *prefix, interface.clone()).with_label(label.clone()).start()?;
             }
         }
+        self.set_phase(Phase::Launched, all, |container| due.iter().any(|it| it.id == container.id))?;
         if self.engine.is_podman() {
             // Podman knows the order itself, and podman-compose would try to create everything again.
             return self.while_starting(|| self.engine.run(&["start"], &ids(due.iter().copied()), None)).map(drop);
         }
-        let mut start = vec!["up", "--detach", "--no-build", "--no-recreate"];
-        start.extend(self.no_pull(model));
+        let mut command = self.compose_up(model);
+        command.args(["--detach", "--no-recreate"]);
         if !model.services.iter().all(|service| due.iter().any(|container| container.service == service.name)) {
-            start.push("--no-deps");
-            start.extend(due.iter().map(|container| container.service.as_str()));
+            command.arg("--no-deps").args(due.iter().map(|container| &container.service));
         }
-        self.while_starting(|| self.engine.compose(&start, None, &model.values(), None)).map(drop)
+        let failure = self.while_starting(|| launcher::run(&self.record, command, self.deadline))?;
+        failure.map_or(Ok(()), |errors| Err(self.engine.failure(&errors, &model.values())))
     }
 
     /// Starts each container when it is due, and returns once the required ones have passed their health checks, or one
     /// has failed. A stack that is still starting at the deadline is left to the status checks.
     fn complete(&self, services: &[Service]) -> Result<(), String> {
-        let (mut launched, mut passed, mut errors) = (Vec::new(), Vec::new(), String::new());
+        let (mut launched, mut errors) = (Vec::new(), String::new());
         let mut restart_at = now() + RESTART_INTERVAL;
         loop {
-            let containers = self.observe(after(QUERY_TIMEOUT))?;
-            let found = self.judge(services, &containers);
+            let mut containers = self.observe(after(QUERY_TIMEOUT))?;
+            self.test_health(&mut containers, self.deadline.min(now() + QUERY_TIMEOUT));
+            let found = self.judge(services, &containers, &self.held(services, &containers));
             let due: Vec<&Container> = found.due.iter().copied().filter(|it| !launched.contains(&it.id)).collect();
             if !due.is_empty() {
                 launched.extend(ids(due.iter().copied()));
@@ -190,10 +161,10 @@ impl Stack {
                 errors.extend(self.launch(&due, &containers).err().map(|why| format!("; {why}")));
                 continue;
             }
-            if found.is_hopeless() || self.is_ready(&found, &containers, &mut passed) || now() >= self.deadline {
+            if found.is_hopeless() || self.is_ready(&found, &containers) || now() >= self.deadline {
                 let engine = self.engine.name();
                 return match found.failure(engine) {
-                    None if found.any_is_alive => Ok(()),
+                    None if found.any_is_alive || found.is_starting => Ok(()),
                     None => Err(format!("all its containers have exited: {engine} compose logs{errors}")),
                     Some(why) => Err(why + &errors),
                 };
@@ -207,29 +178,30 @@ impl Stack {
         }
     }
 
-    /// Whether the later parts may start. The health checks are run from here, because an engine runs its first one only
-    /// after an interval, by default 30 s. `passed` has the containers that have passed one so far.
-    fn is_ready(&self, found: &Judgement<'_>, containers: &[Container], passed: &mut Vec<String>) -> bool {
-        let line = &self.engine.0;
-        let mut is_ready = found.failed.is_empty();
-        for container in containers.iter().filter(|it| !it.is_one_off && !line.optional.contains(&it.service)) {
-            match container.state {
-                State::Created => is_ready &= !found.is_starting,
-                State::Exited(Some(1..) | None) if found.minor.iter().any(|it| it.id == container.id) => {
-                    is_ready &= !found.is_starting
-                }
-                State::Running(_) if container.is_retried && container.health_check.is_empty() => is_ready = false,
-                State::Running(Health::Starting) if !line.keeps_unhealthy && !passed.contains(&container.id) => {
-                    let until = self.deadline.min(now() + QUERY_TIMEOUT);
-                    match self.engine.run(&["exec", &container.id], &container.health_check, Some(until)) {
-                        Ok(_) => passed.push(container.id.clone()),
-                        Err(_) => is_ready = false,
-                    }
-                }
-                _ => {}
+    /// Runs the health checks of the containers that are starting, because an engine runs its first one late.
+    pub(super) fn test_health(&self, containers: &mut [Container], until: Duration) {
+        let is_due = |it: &&mut Container| it.state == State::Running(Health::Starting) && !it.health_check.is_empty();
+        for container in containers.iter_mut().filter(is_due) {
+            if now() < until && self.engine.run(&["exec", &container.id], &container.health_check, Some(until)).is_ok()
+            {
+                (container.state, container.is_retried) = (State::Running(Health::Good), false);
+                // Without the record, the check is repeated.
+                let _ = self.set_phase(Phase::Passed, std::slice::from_ref(container), |_| true);
             }
         }
-        is_ready
+    }
+
+    /// Whether the later parts may start.
+    fn is_ready(&self, found: &Judgement<'_>, containers: &[Container]) -> bool {
+        let line = &self.engine.0;
+        let is_ready = |container: &Container| match container.state {
+            State::Created => !found.is_starting,
+            State::Exited(Some(1..) | None) if found.minor.iter().any(|it| it.id == container.id) => !found.is_starting,
+            State::Running(Health::Starting) => line.keeps_unhealthy && !container.is_retried,
+            _ => true,
+        };
+        let mut required = containers.iter().filter(|it| !it.is_one_off && !line.optional.contains(&it.service));
+        found.failed.is_empty() && required.all(is_ready)
     }
 }
 
@@ -243,7 +215,7 @@ mod tests {
             let health_check = check.iter().map(|word| (*word).to_owned()).collect();
             let db = Container { state: State::Running(health), health_check, ..Container::default() };
             let web = Container { state: State::Exited(Some(1)), ..Container::default() };
-            may_retry(RETRY_TIME.saturating_sub(Duration::from_secs(seconds)), &[db, web])
+            may_retry(RETRY_TIME.saturating_sub(Duration::from_secs(seconds)), &[db, web], false)
         };
         assert_eq!([20, 40].map(|seconds| retries(seconds, Health::Good, &["true"])), [true, false]);
         assert!(retries(290, Health::Starting, &["true"]) && retries(290, Health::Good, &[]));

@@ -1,0 +1,28 @@
+//! The container images of a resource. hastmon records each image that runs, keeps a copy of it outside the engine, and
+//! sends it to the other data nodes. A start then uses the recorded version, whatever its name refers to by now.
+//!
+//! - `keeper`: the helper that does this on each data node; `goal`: its messages; `decide`: its decisions
+//! - `survey`: what the parts tell the helper; `plan`: what the helper tells their next start
+//! - `client`, `catalog`, `image`: an engine; `kept`: hastmon's images in it; `store`: their copies on disk
+//! - `peers`, `transfer`: send them; `rehearsal`: keeps a rehearsal and a start apart
+
+mod catalog;
+mod client;
+mod decide;
+mod goal;
+mod image;
+mod keeper;
+mod kept;
+mod peers;
+mod plan;
+pub mod rehearsal;
+mod store;
+mod survey;
+mod transfer;
+
+pub use self::client::Client;
+pub use self::goal::{Answer, Goal, Notice, Report, Request, RequestKind};
+pub use self::image::Image;
+pub use self::keeper::{Event, run};
+pub use self::plan::Plan;
+pub use self::survey::{Containers, Network, Source, Surroundings, Survey, Workload};
