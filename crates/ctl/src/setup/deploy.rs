@@ -1,6 +1,7 @@
 //! `hastmonctl setup --deploy`: examines all hosts, shows a plan, and carries it out. It keeps no record of its own:
 //! each run starts from what the hosts have, so it can be repeated after a failure, or with another list of hosts.
 
+mod addition;
 mod examine;
 mod members;
 mod plan;
@@ -24,6 +25,7 @@ use hastmon_host::script::printable;
 use hastmon_sys::host;
 use zeroize::Zeroizing;
 
+pub(super) use self::examine::parts;
 use self::members::Member;
 use self::plan::{Host, Plan};
 use self::protocol::{Facts, Files, Outcome, Step, Stored};
@@ -85,7 +87,11 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
     let uses_file = common.config.is_some() || wanted.nodes.is_empty() && source.path().symlink_metadata().is_ok();
     let file = if uses_file { Some(own_file(&source)?) } else { None };
     if file.is_none() {
-        super::complete(source.node(), &mut wanted)?;
+        super::ask_for_hosts(source.node(), &mut wanted)?;
+    }
+    let existing = source.read().map(|(config, _)| config.resources).unwrap_or_default();
+    super::find_data(&mut wanted, &existing)?;
+    if file.is_none() {
         // Finds invalid arguments before the first login.
         super::validate(&super::text_of(&wanted, &super::secret()?, ""), &wanted, source.node())?;
         if super::is_unfenced_pair(&wanted) {
@@ -243,17 +249,22 @@ fn configuration(
     if members::of_text(&files).is_empty() {
         return Err(vec!["the configuration has no node lines. To convert it: hastmonctl dump --short".to_string()]);
     }
-    let service = [super::parts(wanted), super::probes_and_routes(wanted)].concat();
-    let resource = service.first().map(|_| format!("resource {}", hastmon_core::config::word(&wanted.resource)));
-    let mut lines = resource.into_iter().chain(service).chain(super::option_lines(wanted));
-    if let Some(line) = lines.find(|line| !members::has_line(&files, line)) {
+    if let Some(line) = super::option_lines(wanted).find(|line| !members::has_line(&files, line)) {
         return Err(vec![format!(
-            "the existing configuration lacks `{}`, and only its hosts are changed here. Leave that option out, or \
-             edit the file on a data node and run there: hastmonctl setup --deploy",
+            "the existing configuration lacks `{}`, and only hosts and services are added here. Leave that option out, or \
+             edit the file on a data node and run there: hastmonctl apply",
             hastmon_core::config::masked_text(&line)
         )]);
     }
-    Ok(Shared { files: members::replace(&files, members), key, ..Shared::default() })
+    let old = members::replace(&files, members);
+    let files =
+        addition::add(&old, &wanted.resource, &[super::parts(wanted), super::probes_and_routes(wanted)].concat());
+    // Each host reports an invalid file itself.
+    let node = members.first().map_or("", |member| &member.host.name);
+    if let (Some(old), Some(new)) = (step::load(node, &old), step::load(node, &files)) {
+        addition::check(&old, &new, &wanted.resource).map_err(|why| vec![why])?;
+    }
+    Ok(Shared { files, key, ..Shared::default() })
 }
 
 /// Shows the plan. Returns an exit code unless it is to be carried out.
@@ -313,9 +324,16 @@ fn carry_out(
             })
         })?;
     }
-    let running = hosts.iter().filter(|host| host.facts.daemon.is_some()).map(Host::name);
-    for name in running.filter(|name| !plan.yielded_by(name).is_empty()) {
-        on(name, "giving way with its files", &|_, login| login.ask(Step::YieldFiles(plan.yielded_by(name))))?;
+    for name in hosts.iter().filter(|host| host.facts.daemon.is_some()).map(Host::name) {
+        if !plan.yielded_by(name, false).is_empty() {
+            on(name, "giving way with its files", &|_, login| {
+                login.ask(Step::YieldFiles(plan.yielded_by(name, false)))
+            })?;
+        }
+        if let Some(directories) = plan.set_aside.get(name) {
+            let step = || Step::SetAside { files: files.clone(), directories: directories.clone() };
+            on(name, "setting its unused database aside", &|_, login| login.ask(step()))?;
+        }
     }
     for name in &plan.start {
         reached.starting.push(name.clone());
@@ -323,14 +341,19 @@ fn carry_out(
             login.ask(Step::Start { files: files.clone(), stop: host.facts.active.clone() })
         })?;
         reached.started += 1;
-        if !plan.yielded_by(name).is_empty() {
-            on(name, "giving way with its files", &|_, login| login.ask(Step::YieldFiles(plan.yielded_by(name))))?;
+        if !plan.yielded_by(name, false).is_empty() {
+            on(name, "giving way with its files", &|_, login| {
+                login.ask(Step::YieldFiles(plan.yielded_by(name, false)))
+            })?;
         }
     }
     if let Some(name) = &plan.apply_on {
         on(name, "applying", &|_, login| {
             login.ask(Step::Apply { files: files.clone(), off: options.host_is_off.clone() })
         })?;
+    }
+    for name in hosts.iter().map(Host::name).filter(|name| !plan.yielded_by(name, true).is_empty()) {
+        on(name, "giving way with its files", &|_, login| login.ask(Step::YieldFiles(plan.yielded_by(name, true))))?;
     }
     let _ = print("Waiting until the standbys are ready.\n");
     let first = logins.first().ok_or("there is no host")?;
@@ -372,14 +395,16 @@ fn undo(hosts: &[Host], logins: &[Login<'_>], files: &Files, reached: &Reached) 
         return (lines.concat() + "The services were NOT started again.\n", false);
     }
     for (host, login) in among(&reached.prepared) {
-        let (name, Facts { enabled, active, .. }) = (host.name(), &host.facts);
-        if left.contains(&name) || (enabled.is_empty() && active.is_empty()) {
+        let (name, Facts { enabled, active, running, .. }) = (host.name(), &host.facts);
+        if left.contains(&name) || (enabled.is_empty() && active.is_empty() && running.is_empty()) {
             continue;
         }
-        let step = Step::Restore { files: files.clone(), enable: enabled.clone(), start: active.clone() };
+        let running = running.iter().map(|(_, part)| part.clone()).collect();
+        let step = Step::Restore { files: files.clone(), enable: enabled.clone(), start: active.clone(), running };
+        let what = if host.facts.stacks.is_empty() { "units" } else { "services" };
         lines.push(match login.ask::<()>(step) {
-            Ok(()) => format!("{name}: its units run as before, without hastmon.\n"),
-            Err(why) => format!("{name}: its units may be STOPPED or disabled: {why}\n"),
+            Ok(()) => format!("{name}: its {what} run as before, without hastmon.\n"),
+            Err(why) => format!("{name}: its {what} may be STOPPED or disabled: {why}\n"),
         });
     }
     (lines.concat(), left.is_empty())

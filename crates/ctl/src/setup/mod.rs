@@ -62,7 +62,8 @@ pub(crate) fn setup(common: &CommonArgs, mut wanted: SetupArgs) -> Result<(Strin
         return Err(ControlError::Exists { path });
     }
     let here = common.node.clone().unwrap_or_else(host::host_name);
-    complete(&here, &mut wanted)?;
+    ask_for_hosts(&here, &mut wanted)?;
+    find_data(&mut wanted, &[])?;
     let key = key::KeyFile::beside(&path)?;
     let text = text_of(&wanted, &secret()?, &key.line());
     let node = validate(&text, &wanted, &here)?;
@@ -80,16 +81,22 @@ fn is_unfenced_pair(wanted: &SetupArgs) -> bool {
     wanted.nodes.len() == 2 && wanted.witnesses.is_empty() && wanted.fence.is_none()
 }
 
-/// Asks the questions if no hosts are given, finds the data of stacks and system containers, and asks about databases.
-fn complete(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
+/// Asks the questions if no hosts are given.
+fn ask_for_hosts(here: &str, wanted: &mut SetupArgs) -> Result<(), ControlError> {
     if wanted.nodes.is_empty() {
         if !io::stdin().is_terminal() {
             return Err(ControlError::NoHosts);
         }
         questions::ask(here, wanted, &mut io::stdin().lock(), &mut io::stdout())?;
     }
+    Ok(())
+}
+
+/// Finds the data of stacks and system containers, and asks about databases. `existing` are the resources of this host's file.
+fn find_data(wanted: &mut SetupArgs, existing: &[config::Resource]) -> Result<(), ControlError> {
+    compose::arrange(wanted, existing)?;
     let lines = parts(wanted);
-    compose::add_directories(wanted, &lines);
+    compose::add_directories(wanted, &lines, existing);
     machine::add_lines(wanted)?;
     Ok(databases::allow_found(wanted)?)
 }
@@ -317,7 +324,9 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         }
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
         (None, false) => format!("1. On each node that may run it: systemctl disable --now {}", units.join(" ")),
-        _ if !wanted.stacks.is_empty() => "1. Put the stack and its images on each node that may run it.".to_string(),
+        _ if !wanted.stacks.is_empty() => {
+            "1. Install Docker or Podman, with Compose, on each node that may run it.".to_string()
+        }
         _ if wanted.process.is_some() => "1. Make sure that nothing else starts the program on any node.".to_string(),
         _ if !wanted.addresses.is_empty() => "1. Make sure that nothing else sets the address on any node.".to_string(),
         _ => format!("1. Define the service in `resource {}` at the end of the file.", wanted.resource),

@@ -10,13 +10,14 @@ use hastmon_core::types::Role;
 use hastmon_core::wire::request::ALL_RESOURCES;
 use hastmon_host::config_file::snapshot::Snapshot;
 use hastmon_host::config_file::{ConfigSource, LoadError};
-use hastmon_host::helper::parts::footprint;
+use hastmon_host::helper::parts::{footprint, named};
 use hastmon_host::plugin_of;
 use hastmon_left_behind::{Inventory, Order, Scope, elsewhere, is_compared};
+use hastmon_parts::adoption::Adoption;
 use hastmon_sys::host::host_name;
 use hastmon_sys::systemctl;
 
-use super::protocol::{Daemon, Database, Facts};
+use super::protocol::{Daemon, Database, Facts, Tree};
 use super::ssh::INSTALLED;
 use crate::upgrade::service::SYSTEMD;
 use crate::{check, client, cluster};
@@ -41,13 +42,22 @@ pub(super) fn examine(source: &ConfigSource, config: &Config, files: &Snapshot) 
         return Err(format!("there is no service to run: add --unit, {kinds}, --process, --exec or --address"));
     }
     let mut facts = Facts { is_installed: is_installed(), ..Facts::default() };
-    let control = compare(source, config, files, &mut facts)?;
+    let (control, managed) = compare(source, config, files, &mut facts)?;
     let (_, mut checked) =
         check::check(&source.as_if(files), Some(Path::new(&control)), false).map_err(|error| error.to_string())?;
     for resource in &config.resources {
         facts.replicates |= resource.replication.is_some();
         if resource.role_on_start != Role::Witness {
-            parts(resource).iter().try_for_each(|part| examine_part(resource, part, &mut facts))?;
+            let is_managed = |part: &Part| {
+                managed.iter().any(|old| {
+                    old.plain() == part.plain() || (old.is_replicated() && old.data_location() == part.data_location())
+                })
+            };
+            parts(resource).iter().try_for_each(|part| examine_part(resource, part, is_managed(part), &mut facts))?;
+            let built = named(parts(resource), resource.own_name(&config.node), std::slice::from_ref(&resource.name))?;
+            let new = parts(resource).iter().zip(built).filter(|(part, _)| !is_managed(part));
+            let running = new.filter(|(_, it)| it.part.adoption().is_some_and(Adoption::runs_unmanaged));
+            facts.running.extend(running.map(|(_, it)| (resource.name.clone(), it.name)));
             resource.routes.iter().for_each(|route| examine_token(route, &mut facts));
         }
     }
@@ -91,8 +101,13 @@ pub(super) fn is_installed() -> bool {
     own.is_ok_and(|own| std::fs::read(INSTALLED).is_ok_and(|installed| own == installed))
 }
 
-/// Notes the host's present files and daemon. Returns the control socket.
-fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Facts) -> Result<String, String> {
+/// Notes the host's present files and daemon. Returns the control socket, and the parts that the daemon has.
+fn compare(
+    source: &ConfigSource,
+    new: &Config,
+    files: &Snapshot,
+    facts: &mut Facts,
+) -> Result<(String, Vec<Part>), String> {
     let path = source.path().display();
     let old = match source.files().and_then(|found| Ok((source.parse(&found)?.0, Snapshot::of(&found)))) {
         Ok((old, old_files)) => {
@@ -107,14 +122,18 @@ fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Fa
         return Err(format!("{path} has another secret. If its cluster no longer exists, move the file away"));
     }
     let config = old.as_ref().unwrap_or(new);
-    let control = Path::new(&config.control);
+    let (control, mut managed) = (Path::new(&config.control), Vec::new());
     if let Some(about) = client::about(control) {
         let old = old.as_ref().ok_or_else(|| format!("hastmon runs without {path}: restore the file, or stop it"))?;
         let view =
             cluster::fetch(control).map_err(|error| format!("hastmon runs, but may need an upgrade: {error}"))?;
         let own = view.nodes.iter().find(|node| node.name == view.node);
         facts.voters = Some(view.nodes.iter().map(|node| node.name.clone()).collect());
+        // The file may have a resource that is not in effect yet.
+        let in_effect = old.resources.iter().filter(|it| view.resources.iter().any(|known| known.name == it.name));
+        managed.extend(in_effect.flat_map(parts).cloned());
         facts.daemon = Some(Daemon {
+            primaries: view.resources.iter().filter_map(|it| Some((it.name.clone(), it.runs_on.clone()?))).collect(),
             version: own.and_then(|node| node.version.clone()).unwrap_or_default(),
             is_edited: about.identity.1 != Config { node: host_name(), ..old.clone() }.digest(),
             up: view.nodes.iter().filter(|node| node.up).map(|node| node.name.clone()).collect(),
@@ -124,7 +143,7 @@ fn compare(source: &ConfigSource, new: &Config, files: &Snapshot, facts: &mut Fa
     } else if Path::new(&config.statedir).exists() {
         facts.voters = old.as_ref().and_then(|old| Some(old.resources.first()?.nodes.clone()));
     }
-    Ok(config.control.clone())
+    Ok((config.control.clone(), managed))
 }
 
 /// The resources that an unreachable node may still be serving, each with that node.
@@ -154,23 +173,27 @@ fn examine_token(route: &Route, facts: &mut Facts) {
     }
 }
 
-pub(super) fn parts(resource: &Resource) -> &[Part] {
+pub(in crate::setup) fn parts(resource: &Resource) -> &[Part] {
     if let Program::Parts(parts) = &resource.exec { parts } else { &[] }
 }
 
-fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(), String> {
+fn examine_part(resource: &Resource, part: &Part, is_managed: bool, facts: &mut Facts) -> Result<(), String> {
+    let is_added = facts.daemon.is_some() && !is_managed;
     match part {
         Part::Replicated { path, .. } => {
-            let survey = plugin_of(part).ok_or("the part does not replicate")?.survey(facts.daemon.is_some())?;
+            let survey = plugin_of(part).ok_or("the part does not replicate")?.survey(is_managed)?;
             facts.errors.extend(survey.port.into_iter().flat_map(|port| blocked_data_nodes(resource, port)));
             if resource.data_nodes().count() > 1 {
                 facts.errors.extend(survey.obstacle);
             }
-            facts.trees.extend(part.has_files().then(|| super::trees::survey(&resource.name, path)));
+            facts
+                .trees
+                .extend(part.has_files().then(|| Tree { is_added, ..super::trees::survey(&resource.name, path) }));
             let Some(found) = survey.contents else { return Ok(()) };
             facts.databases.push(Database {
                 resource: resource.name.clone(),
                 directory: found.place.unwrap_or_else(|| path.clone()),
+                is_added,
                 id: found.database,
                 use_sign: found.use_sign,
                 is_replica: found.is_replica,
@@ -181,10 +204,12 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
                 series: found.series,
             });
         }
-        Part::Optional(part) => examine_part(resource, part, facts)?,
-        _ if facts.daemon.is_some() && !matches!(part, Part::Unit(_)) => {}
+        Part::Optional(part) => examine_part(resource, part, is_managed, facts)?,
+        _ if is_managed && !matches!(part, Part::Unit(_)) => {}
         Part::Address { address, prefix, interface, .. } => {
-            facts.taken.extend(hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken());
+            let taken = hastmon_parts::address::Address::new(*address, *prefix, interface.clone()).why_taken();
+            let taken = taken.map(|why| format!("{why}: choose an unused address"));
+            if is_added { facts.errors.extend(taken) } else { facts.taken.extend(taken) }
         }
         Part::Unit(name) => {
             let answers = |verb, state| systemctl::run(&[verb, "--", name], None).is_ok_and(|ran| ran.output == state);
@@ -198,7 +223,7 @@ fn examine_part(resource: &Resource, part: &Part, facts: &mut Facts) -> Result<(
                 facts.enabled.push(name.clone());
             }
         }
-        Part::Compose(line) => facts.stacks.push(line.directory.clone()),
+        Part::Compose(_) => facts.stacks.push(part.to_string()),
         Part::Filesystem { .. } | Part::Ocf { .. } | Part::Process(_) | Part::Exec(_) | Part::ReplicatedExec(_) => {}
     }
     Ok(())
@@ -243,7 +268,7 @@ mod tests {
         let resource = load(&text, &NodeName::new("a").unwrap()).config.unwrap().resources.remove(0);
         let errors = || {
             let mut facts = Facts::default();
-            examine_part(&resource, &parts(&resource)[0], &mut facts).unwrap();
+            examine_part(&resource, &parts(&resource)[0], false, &mut facts).unwrap();
             facts.errors.concat()
         };
         assert_eq!(errors(), "");

@@ -25,6 +25,11 @@ impl Host {
         self.facts.daemon.is_some()
     }
 
+    /// Whether its daemon runs this database.
+    const fn manages(&self, database: &Database) -> bool {
+        self.runs() && !database.is_added
+    }
+
     /// Whether its daemon uses another configuration than the new one.
     fn is_outdated(&self) -> bool {
         self.facts.daemon.as_ref().is_some_and(|daemon| daemon.is_edited || self.facts.diff.as_deref() != Some(""))
@@ -96,7 +101,15 @@ fn faults_of(host: &Host, hosts: &[Host], is_serving: bool) -> Vec<String> {
     let daemons = || hosts.iter().filter_map(|other| other.facts.daemon.as_ref());
     let mut faults = facts.errors.clone();
     // A running cluster has its own addresses.
-    faults.extend(facts.taken.iter().filter(|_| !is_serving).map(|why| format!("{why}: choose an unused address")));
+    faults.extend(facts.taken.iter().filter(|_| !is_serving).cloned());
+    for (resource, part) in &facts.running {
+        let primary = facts.daemon.as_ref().and_then(|daemon| daemon.primaries.get(resource));
+        if let Some(primary) = primary.filter(|primary| *primary != name) {
+            faults.push(format!(
+                "{part} runs here, but {resource} runs on {primary}. First run: hastmonctl switchover {resource} {name}"
+            ));
+        }
+    }
     match &facts.daemon {
         Some(daemon) if daemon.version != VERSION => {
             faults.push(format!("hastmon {} runs there: upgrade it to {VERSION} first", daemon.version));
@@ -143,7 +156,7 @@ fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<()
     if all().any(|(_, database)| database.is_replaced_if_unused) {
         return find_used_database(&all().collect::<Vec<_>>(), plan);
     }
-    let is_used = |(host, database): &(&Host, &Database)| host.runs() || database.use_sign.is_some();
+    let is_used = |(host, database): &(&Host, &Database)| host.manages(database) || database.use_sign.is_some();
     let (keeper, kept) = all().filter(|(_, it)| it.id.is_some()).min_by_key(|it| !is_used(it)).ok_or_else(|| {
         format!("{resource}: no node has a database in its data directory: correct the path, or create one")
     })?;
@@ -154,12 +167,12 @@ fn choose_database(hosts: &[Host], resource: &str, plan: &mut Plan) -> Result<()
         if let Some((major, needed)) = versions.filter(|(_, needed)| !database.programs.contains(needed)) {
             return Err(format!("{name} has PostgreSQL {major}, but {} has {needed}: install that", keeper.name()));
         }
-        let lacks_config = !host.runs() && database.id.is_none() && database.outer_config.is_none();
+        let lacks_config = !host.manages(database) && database.id.is_none() && database.outer_config.is_none();
         if let Some(path) = kept.outer_config.as_ref().filter(|_| lacks_config) {
             let directory = path.parent().unwrap_or(path).display();
             return Err(format!("{name} has no configuration for PostgreSQL: copy {directory} from {}", keeper.name()));
         }
-        let replicates = [(keeper, kept), (host, database)].iter().any(|(host, it)| host.runs() || it.is_replica);
+        let replicates = [(keeper, kept), (host, database)].iter().any(|(host, it)| host.manages(it) || it.is_replica);
         let is_copy = database.id == kept.id && replicates && is_used(&(host, database));
         if database.id.is_none() || name == keeper.name() || is_copy {
             continue;
@@ -233,9 +246,13 @@ fn start_order(hosts: &[Host], plan: &Plan) -> Vec<String> {
 }
 
 impl Plan {
-    /// The resources whose files on this host give way.
-    pub(super) fn yielded_by(&self, host: &str) -> BTreeSet<String> {
-        self.replacements.iter().filter(|it| it.host == host).map(|it| it.resource.clone()).collect()
+    /// The resources whose files on this host give way. `is_added`: its daemon learns of them only from `apply`.
+    pub(super) fn yielded_by(&self, host: &str, is_added: bool) -> BTreeSet<String> {
+        self.replacements
+            .iter()
+            .filter(|it| it.host == host && it.is_added == is_added)
+            .map(|it| it.resource.clone())
+            .collect()
     }
 
     /// The warnings about what the first primary has and other new hosts lack.
@@ -253,12 +270,20 @@ impl Plan {
         lines
     }
 
+    fn database_steps(&self, host: &str) -> impl Iterator<Item = String> {
+        let kept = self.keep.iter().filter(move |(keeper, _)| keeper == host);
+        let aside = self.set_aside.get(host).into_iter().flatten();
+        let aside = aside.map(|directory| {
+            format!("SET ASIDE the unused database in {directory}: stop it, and add .unused to its name")
+        });
+        kept.map(|(_, directory)| format!("keep the database in {directory}")).chain(aside)
+    }
+
     /// The plan for the user, with one line for each change.
     pub(super) fn text(&self, hosts: &[Host]) -> String {
         let mut lines = Vec::new();
         for host in hosts.iter().filter(|host| !host.runs()) {
             let (name, facts, mut steps) = (host.name(), &host.facts, Vec::new());
-            let aside = self.set_aside.get(name);
             steps.extend((!facts.is_installed).then(|| format!("install hastmon {VERSION}")));
             steps.extend(match facts.diff.as_deref() {
                 None => Some("write the configuration".to_string()),
@@ -267,20 +292,22 @@ impl Plan {
             });
             steps.extend(facts.enabled.iter().map(|unit| format!("disable {unit} in systemd")));
             steps.extend(facts.active.iter().map(|unit| format!("STOP {unit}, which hastmon then runs on one node")));
+            let stacks = facts.running.iter().filter(|(_, part)| facts.stacks.contains(part));
             steps.extend(
-                facts
-                    .stacks
-                    .iter()
-                    .map(|it| format!("take over the stack in {it}, which may RESTART, and then runs on one node")),
+                stacks.map(|(_, part)| format!("take over {part}, which may RESTART, and then runs on one node")),
             );
-            let kept = self.keep.iter().filter(|(keeper, _)| keeper == name);
-            steps.extend(kept.map(|(_, directory)| format!("keep the database in {directory}")));
-            steps.extend(aside.into_iter().flatten().map(|directory| {
-                format!("SET ASIDE the unused database in {directory}: stop it, and add .unused to its name")
-            }));
+            steps.extend(self.database_steps(name));
             // The remarks would describe the database that is set aside.
-            steps.extend(facts.remarks.iter().filter(|_| aside.is_none()).cloned());
+            steps.extend(facts.remarks.iter().filter(|_| !self.set_aside.contains_key(name)).cloned());
             lines.extend(steps.into_iter().map(|step| format!("{name}: {step}")));
+        }
+        for host in hosts.iter().filter(|host| host.runs()) {
+            let (name, facts) = (host.name(), &host.facts);
+            lines
+                .extend(facts.running.iter().map(|(_, part)| format!("{name}: take over {part}, which keeps running")));
+            if facts.databases.iter().any(|database| database.is_added) {
+                lines.extend(self.database_steps(name).map(|step| format!("{name}: {step}")));
+            }
         }
         for host in hosts {
             let name = host.name();

@@ -33,8 +33,10 @@ pub(super) enum Step {
     Start { files: Files, stop: Vec<String> },
     /// Stops and disables the daemon of a first deployment that has failed.
     Withdraw(Files),
-    /// Enables and starts these units again after that.
-    Restore { files: Files, enable: Vec<String>, start: Vec<String> },
+    /// Enables and starts these units again after that, and the stacks among the parts that were `running`.
+    Restore { files: Files, enable: Vec<String>, start: Vec<String>, running: Vec<String> },
+    /// Stops and renames the unused databases of a new resource, on a host with a daemon.
+    SetAside { files: Files, directories: Vec<String> },
     /// Removes the state of a first deployment whose service does not work, and renames a configuration that was new.
     Forget { files: Files, was_new: bool },
     /// Lets the primary's files replace those in the directories of these resources.
@@ -58,6 +60,7 @@ impl Step {
             Self::Start { .. } => Some("started hastmon"),
             Self::Withdraw(_) => Some("stopped hastmon"),
             Self::Restore { .. } => Some("started its services again"),
+            Self::SetAside { .. } => Some("set its database aside"),
             Self::Forget { .. } => Some("put its configuration away"),
             Self::YieldFiles(_) => Some("set its files aside"),
             Self::Run(_) => Some("finished the command"),
@@ -104,9 +107,11 @@ pub(super) struct Facts {
     pub(super) enabled: Vec<String>,
     /// The resources' units that run outside hastmon.
     pub(super) active: Vec<String>,
-    /// The directories of the resources' Compose stacks.
+    /// The lines of the Compose stacks that no daemon of this host has.
     #[serde(default)]
     pub(super) stacks: Vec<String>,
+    /// The new parts that run outside hastmon, each after its resource.
+    pub(super) running: Vec<(String, String)>,
     pub(super) replicates: bool,
     pub(super) databases: Vec<Database>,
     pub(super) trees: Vec<Tree>,
@@ -126,6 +131,8 @@ pub(super) struct Daemon {
     /// The nodes that it is in contact with.
     pub(super) up: Vec<String>,
     pub(super) paused: Vec<String>,
+    /// The node on which each resource runs.
+    pub(super) primaries: BTreeMap<String, String>,
     /// The resources that an unreachable node may still be serving, each with that node.
     pub(super) unseen_primaries: Vec<(String, String)>,
 }
@@ -135,6 +142,8 @@ pub(super) struct Daemon {
 pub(super) struct Database {
     pub(super) resource: String,
     pub(super) directory: String,
+    /// The host's daemon runs, and does not have this part yet.
+    pub(super) is_added: bool,
     pub(super) id: Option<u64>,
     pub(super) use_sign: Option<String>,
     pub(super) is_replica: bool,
@@ -152,6 +161,8 @@ pub(super) struct Database {
 pub(super) struct Tree {
     pub(super) resource: String,
     pub(super) directory: String,
+    /// As in [`Database`].
+    pub(super) is_added: bool,
     pub(super) files: u64,
     pub(super) bytes: u64,
     /// A hash of the names and contents of a small directory.

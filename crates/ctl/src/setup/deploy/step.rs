@@ -64,7 +64,10 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         }
         Step::Start { files, stop } => json!(Target::new(&node, &files)?.start(&stop)?),
         Step::Withdraw(files) => json!(systemctl(&["disable", "--now", &Target::new(&node, &files)?.unit()])?),
-        Step::Restore { files, enable, start } => json!(Target::new(&node, &files)?.restore(&enable, &start)?),
+        Step::Restore { files, enable, start, running } => {
+            json!(Target::new(&node, &files)?.restore(&enable, &start, &running)?)
+        }
+        Step::SetAside { files, directories } => json!(Target::new(&node, &files)?.set_aside(&directories)?),
         Step::Forget { files, was_new } => json!(Target::new(&node, &files)?.forget(was_new)?),
         Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
         Step::YieldFiles(names) => json!(names.iter().try_for_each(|name| yield_files(&node, name))?),
@@ -78,6 +81,11 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
 
 fn source(node: &str, config: Option<PathBuf>) -> Result<ConfigSource, String> {
     ConfigSource::new(&CommonArgs { config, debug: 0, node: Some(node.to_string()) }).map_err(describe)
+}
+
+/// The configuration of a node in these files, if they are valid.
+pub(super) fn load(node: &str, files: &str) -> Option<Config> {
+    Target::new(node, files).ok().map(|target| target.config)
 }
 
 fn describe(error: LoadError) -> String {
@@ -140,16 +148,21 @@ impl Target {
         self.back_up()?;
         self.write(&self.files)?;
         disable.iter().try_for_each(|unit| systemctl(&["disable", "--", unit]))?;
+        self.set_aside(set_aside)?;
+        let (errors, _) = check::check(&self.source, None, false).map_err(describe)?.1.errors_and_remarks();
+        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+    }
+
+    fn set_aside(&self, directories: &[String]) -> Result<(), String> {
         for part in self.config.resources.iter().flat_map(parts) {
             if let Part::Replicated { path, .. } = part
-                && set_aside.contains(path)
+                && directories.contains(path)
                 && let Some(plugin) = plugin_of(part)
             {
                 plugin.set_unused_aside()?;
             }
         }
-        let (errors, _) = check::check(&self.source, None, false).map_err(describe)?.1.errors_and_remarks();
-        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+        Ok(())
     }
 
     /// The daemon's unit.
@@ -164,9 +177,17 @@ impl Target {
         systemctl(&["enable", "--now", &unit]).map_err(|why| format!("{why}\nFor the reason: journalctl -u {unit}"))
     }
 
-    fn restore(&self, enable: &[String], start: &[String]) -> Result<(), String> {
+    fn restore(&self, enable: &[String], start: &[String], running: &[String]) -> Result<(), String> {
         for resource in &self.config.resources {
             let node = resource.own_name(&self.config.node);
+            let stacks: Vec<Part> =
+                parts(resource).iter().filter(|part| matches!(part, Part::Compose(_))).cloned().collect();
+            for stack in named(&stacks, node, std::slice::from_ref(&resource.name))?
+                .iter()
+                .filter(|it| running.contains(&it.name))
+            {
+                stack.tell(stack.part.adoption().map_or(Ok(()), adoption::Adoption::undo_adoption))?;
+            }
             for part in parts(resource) {
                 let Part::Unit(unit) = part.plain() else { continue };
                 if !enable.contains(unit) && !start.contains(unit) {

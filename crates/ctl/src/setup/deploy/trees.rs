@@ -21,13 +21,22 @@ const MAX_HASHED_BYTES: u64 = 16 << 20;
 pub(super) struct Replacement {
     pub(super) host: String,
     pub(super) resource: String,
+    /// The host's daemon does not have the directory yet.
+    pub(super) is_added: bool,
     /// The line of the plan. An equal directory has none, and gives way only in case the service still changes it.
     pub(super) text: Option<String>,
 }
 
 /// Counts the files of a `directory` part on this host. It follows no link below the directory.
 pub(super) fn survey(resource: &str, directory: &str) -> Tree {
-    let mut tree = Tree { resource: resource.into(), directory: directory.into(), files: 0, bytes: 0, digest: Some(0) };
+    let mut tree = Tree {
+        resource: resource.into(),
+        directory: directory.into(),
+        is_added: false,
+        files: 0,
+        bytes: 0,
+        digest: Some(0),
+    };
     let root = hastmon_parts::volume::resolve(directory);
     if let Some(file) = fs::metadata(&root).ok().filter(fs::Metadata::is_file) {
         let digest = if file.len() <= MAX_HASHED_BYTES { hash(&root, &root).ok() } else { None };
@@ -86,11 +95,23 @@ pub(super) fn choose(hosts: &[(&str, &Facts)], databases: &[(String, String)]) -
         };
         // A host that joins a running cluster gives way to it, wherever it is listed.
         let data_nodes = hosts.iter().copied().filter(|(_, facts)| trees_of(facts, resource).next().is_some());
-        let Some((keeper, kept)) = data_nodes.min_by_key(|host| (!host.1.has_served, rank(host))) else { continue };
-        for (name, facts) in hosts.iter().filter(|(name, facts)| *name != keeper && !facts.has_served) {
-            for (tree, wanted) in trees_of(facts, resource).zip(trees_of(kept, resource)).filter(|it| it.0.files > 0) {
+        let has_served = |facts: &Facts, tree: &Tree| facts.has_served && !tree.is_added;
+        let runs_it = |(name, facts): &(&str, &Facts)| {
+            let Some(daemon) = &facts.daemon else { return false };
+            daemon
+                .primaries
+                .get(resource)
+                .map_or_else(|| facts.running.iter().any(|(of, _)| of == resource), |primary| primary == name)
+        };
+        let order = |host: &(&str, &Facts)| {
+            (!runs_it(host), !trees_of(host.1, resource).any(|tree| has_served(host.1, tree)), rank(host))
+        };
+        let Some((keeper, kept)) = data_nodes.min_by_key(order) else { continue };
+        for (name, facts) in hosts.iter().filter(|(name, _)| *name != keeper) {
+            let pairs = trees_of(facts, resource).zip(trees_of(kept, resource));
+            for (tree, wanted) in pairs.filter(|(tree, _)| tree.files > 0 && !has_served(facts, tree)) {
                 let (directory, own) = (&tree.directory, amount(tree));
-                if wanted.files == 0 && !kept.has_served {
+                if wanted.files == 0 && !has_served(kept, wanted) {
                     return Err(format!(
                         "{resource} would start on {keeper}, where {directory} is empty or missing, but {name} has files there \
                          ({own}). Copy them to {keeper}, or move them away"
@@ -101,7 +122,12 @@ pub(super) fn choose(hosts: &[(&str, &Facts)], databases: &[(String, String)]) -
                     amount(wanted)
                 );
                 let text = (tree.digest.is_none() || tree.digest != wanted.digest).then_some(text);
-                replacements.push(Replacement { host: name.to_string(), resource: resource.into(), text });
+                replacements.push(Replacement {
+                    host: name.to_string(),
+                    resource: resource.into(),
+                    is_added: tree.is_added,
+                    text,
+                });
             }
         }
     }
@@ -138,7 +164,14 @@ mod tests {
     #[test]
     fn files_of_the_cluster_or_the_database_or_the_first_host_are_kept() {
         let host = |files, has_served| Facts {
-            trees: vec![Tree { resource: "r".into(), directory: "/d".into(), files, bytes: 0, digest: None }],
+            trees: vec![Tree {
+                resource: "r".into(),
+                directory: "/d".into(),
+                is_added: false,
+                files,
+                bytes: 0,
+                digest: None,
+            }],
             databases: vec![Database { resource: "r".into(), directory: "/db".into(), ..Database::default() }],
             has_served,
             ..Facts::default()
