@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use hastmon_harness::cluster::protocols::{REDIS_SOCKET, client_database};
 use hastmon_harness::cluster::settings::Settings;
-use hastmon_harness::cluster::{CONFIG, Cluster};
+use hastmon_harness::cluster::{CONFIG, Cluster, stack};
 use hastmon_harness::random::Random;
 use hastmon_harness::time::pause;
 
@@ -65,6 +65,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         order.words = format!("replica --yes rebuild {}", order.resource);
     })
     .of(&["db", "cache", "wiki", "shop", "stack"]),
+    command("upgrade-image", 4, 3000, upgrade_image).of(&["stack"]),
+    command("prune", 2, 1000, |order, scene| {
+        heavy_work(order, scene, "stack", "/usr/local/sbin/docker system prune -af".to_owned());
+        order.host = scene.standby("stack");
+    })
+    .of(&["stack"]),
     command("apply", 3, 4000, harmless_apply),
     command("apply-restart", 4, 9000, |order, scene| change_number(order, scene, "max_connections ", 30..60))
         .of(&["db"]),
@@ -239,6 +245,14 @@ fn task(order: &mut Order, scene: &Scene, words: &str) {
 /// A client's command on the primary.
 pub(crate) fn heavy_work(order: &mut Order, scene: &Scene, resource: &'static str, words: String) {
     *order = Order { resource, host: scene.primary(resource), words, is_client: true, ..Order::default() };
+}
+
+/// Pulls a later version on the primary, and restarts the stack once hastmon has seen the pull.
+fn upgrade_image(order: &mut Order, scene: &mut Scene) {
+    let primary = scene.cluster.site.machine(scene.primary("stack"));
+    primary.shell(&format!("date +%s >{0} && sync {0} && touch {1}", stack::IMAGE, stack::FILE));
+    pause(std::time::Duration::from_secs(2));
+    (order.resource, order.words) = ("stack", "restart stack".to_owned());
 }
 
 fn psql(order: &mut Order, scene: &Scene, statements: &[&str]) {

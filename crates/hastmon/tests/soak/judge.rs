@@ -76,7 +76,11 @@ pub(crate) fn judge(scene: &mut Scene, case: Case, title: String) -> Report {
             "stack" => {
                 let stored: Reader = |node, _| stack::stored(node);
                 findings.push(judge.check_files("stack", |node, _| stack::committed(node), stack::files_anywhere));
-                findings.extend([judge.check_standbys("stack", stored), judge.check_one_instance("stack")]);
+                findings.extend([
+                    judge.check_standbys("stack", stored),
+                    judge.check_one_instance("stack"),
+                    judge.check_versions(),
+                ]);
             }
             "job" => findings.push(judge.check_one_instance("job")),
             SHARED => findings.push(judge.check_one_holder()),
@@ -348,6 +352,15 @@ impl Judge<'_, '_> {
         }
         let (hosts, holders) = (hosts(), site.holders(resource));
         Err((Check::NotOneInstance, format!("{resource} runs on {hosts:?}, and its address is on {holders:?}")))
+    }
+
+    fn check_versions(&self) -> Result<(), Finding> {
+        match self.scene.cluster.site.nodes().find(|node| node.is_on() && node.path(stack::DAMAGED).exists()) {
+            Some(node) => {
+                Err((Check::OldVersion, format!("{} has started an old version on migrated data", node.name)))
+            }
+            None => Ok(()),
+        }
     }
 
     fn check_one_holder(&self) -> Result<(), Finding> {

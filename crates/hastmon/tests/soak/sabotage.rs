@@ -376,8 +376,14 @@ mod slow {
     #[test]
     fn each_check_of_stack_fails_after_its_sabotage() {
         let Some(cluster) = start_with(&["a", "b", "w"], &["stack"]) else { return };
-        let checks =
-            [Check::FileLost, Check::FileNotKept, Check::StandbyLacksData, Check::TwoContainers, Check::NotOneInstance];
+        let checks = [
+            Check::FileLost,
+            Check::FileNotKept,
+            Check::StandbyLacksData,
+            Check::TwoContainers,
+            Check::NotOneInstance,
+            Check::OldVersion,
+        ];
         expect(&cluster, &checks, |case| {
             let ((primary, standby), first) =
                 (roles(&cluster, "stack"), cluster.clients.of("stack").first().unwrap().number);
@@ -388,7 +394,7 @@ mod slow {
                 .nodes()
                 .for_each(|node| _ = node.shell(&format!("find /var/lib -path '*/data/{first}' -delete")));
             primary.save(&format!("{}/1000000000", stack::DATA), "1000000000\n");
-            standby.shell("/usr/local/sbin/docker compose up --detach");
+            standby.shell("echo 2 >/var/lib/stack/schema; /usr/local/sbin/docker compose up --detach");
             wait_for("the container is seen twice", || cluster.watch.has_seen(Check::TwoContainers));
         });
     }
