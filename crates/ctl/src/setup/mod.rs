@@ -316,7 +316,7 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
             format!("1. {}{}", preparations.join(". "), mkdir.as_deref().unwrap_or("."))
         }
         (Some(exec), _) => format!("1. Put {exec} on each node that may run the resource."),
-        (None, false) => format!("1. On each node that may run it: systemctl disable --now {}", units.join(" ")),
+        (None, false) => format!("1. On each node that may run it: systemctl disable {}", units.join(" ")),
         _ if !wanted.stacks.is_empty() => "1. Put the stack and its images on each node that may run it.".to_string(),
         _ if wanted.process.is_some() => "1. Make sure that nothing else starts the program on any node.".to_string(),
         _ if !wanted.addresses.is_empty() => "1. Make sure that nothing else sets the address on any node.".to_string(),
@@ -333,7 +333,9 @@ fn next_steps(path: &Path, wanted: &SetupArgs, here: Option<&HostSpec>, has_syst
         true => ("systemctl enable --now hastmon", "where there is no systemd: hastmon"),
         false => ("hastmon", "under systemd: systemctl enable --now hastmon"),
     };
-    add(format!("3. Run on each of {}:\n     {first}\n   or, {other}", names.join(", ")));
+    // Otherwise the other nodes could start a unit that still runs there.
+    let order = if units.is_empty() { "" } else { ", first where the service runs now (hastmon restarts it)" };
+    add(format!("3. Run on each of {}{order}:\n     {first}\n   or, {other}", names.join(", ")));
     for (witness, instance) in wanted.witnesses.iter().zip(wanted.instance.iter().cycle()) {
         add(format!("4. Copy the file to {} as hastmon.conf, and run there:", witness.name));
         add(format!("     install -D -m 600 hastmon.conf {}/{instance}/hastmon.conf", config::WITNESS_STATE_DIRECTORY));

@@ -469,12 +469,10 @@ impl Systemd {
     fn check_unit(&self) -> Result<UnitFamily, String> {
         let family = self.check_usable()?;
         if let Some((unit, why)) = family.started_at_boot_by() {
-            // Do not suggest `--now` for a unit that hastmon manages: it must keep running.
-            let now = if has_drop_in(unit, &self.guard()?) { "" } else { "--now " };
             let runtime = if unit.get("UnitFileState") == "enabled-runtime" { "--runtime " } else { "" };
             let id = unit.id();
             let fix =
-                boot::how_to_disable_generated(unit).unwrap_or_else(|| format!("systemctl disable {runtime}{now}{id}"));
+                boot::how_to_disable_generated(unit).unwrap_or_else(|| format!("systemctl disable {runtime}{id}"));
             return Err(format!("each boot starts {id}, so it may run on two hosts ({why}): {fix}"));
         }
         Ok(family)
@@ -811,7 +809,7 @@ impl Systemd {
 }
 
 /// The name with its type suffix, as `systemctl` completes it.
-fn full_name(name: &str) -> Result<String, String> {
+pub(crate) fn full_name(name: &str) -> Result<String, String> {
     let is_known = name.rsplit_once('.').is_some_and(|(_, kind)| UNIT_TYPES.contains(&kind));
     let full = if is_known { name.to_owned() } else { format!("{name}.service") };
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);

@@ -43,7 +43,7 @@ fn generated_unit_is_disabled_in_its_source() {
             false,
         ),
         ("/etc/fstab", "add the option noauto to its line in /etc/fstab", false),
-        ("/etc/init.d/nginx", "systemctl disable --now nginx.service", true),
+        ("/etc/init.d/nginx", "systemctl disable nginx.service", true),
     ] {
         programs.put(
             "shown",
