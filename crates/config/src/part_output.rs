@@ -18,6 +18,8 @@ const RUNS: &str = "runs";
 const RUNS_IN_PART: &str = "runs, but ";
 /// Ends the message of a stack that has a container which may be migrating data.
 const STILL_STARTS: &str = "; the stack is still starting";
+/// The whole message of a system container that boots, or shuts down for a reboot.
+pub const MACHINE_STARTS: &str = "runs; the machine is starting";
 /// Begins the name of a script among the parts.
 const SCRIPT_PREFIX: &str = "exec ";
 
@@ -74,7 +76,7 @@ pub struct PartReport {
     pub state: LineState,
     /// The whole line, for operators.
     pub text: String,
-    /// The part is a stack whose start is not over.
+    /// The part is a stack or a system container whose start is not over.
     pub is_starting: bool,
 }
 
@@ -124,14 +126,14 @@ impl Reader {
         for (name, is_stack) in &self.parts {
             let Some(rest) = line.strip_prefix(name.as_str()) else { continue };
             let Some(message) = rest.strip_prefix(SEPARATOR) else { continue };
-            let state = if message == RUNS {
+            let state = if message == RUNS || message == MACHINE_STARTS {
                 LineState::Runs
             } else if *is_stack && message.starts_with(RUNS_IN_PART) {
                 LineState::RunsInPart
             } else {
                 LineState::Faulty
             };
-            let is_starting = message.ends_with(STILL_STARTS);
+            let is_starting = message.ends_with(STILL_STARTS) || message == MACHINE_STARTS;
             return Some(PartReport { name: name.clone(), state, text: line.into(), is_starting });
         }
         None
@@ -173,6 +175,11 @@ impl PartOutput {
             }
         }
         found
+    }
+
+    /// Whether a system container that `program` needs has not finished its boot.
+    pub fn boots(&self, program: &Program) -> bool {
+        self.running.iter().any(|report| report.is_starting && report.optional_part_in(program).is_none())
     }
 
     /// Whether the output reports `part` as working.

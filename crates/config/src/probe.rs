@@ -41,6 +41,16 @@ pub struct Probe {
     pub is_paced: bool,
 }
 
+impl Probe {
+    /// The requirement that stands for all links of the system container that `unit` runs. Their changes cause events, so
+    /// it needs few attempts.
+    pub fn links_of(unit: &str) -> Self {
+        let (interval, timeout) = (DEFAULT_PROBE_INTERVAL * 5, DEFAULT_PROBE_TIMEOUT * 5);
+        let (target, fall, rise) = (ProbeTarget::Link(unit.into()), DEFAULT_PROBE_FALL, DEFAULT_PROBE_RISE);
+        Self { target, interval, timeout, fall, rise, is_paced: false }
+    }
+}
+
 /// The thing that a probe tests.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProbeTarget {

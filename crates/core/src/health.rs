@@ -133,7 +133,8 @@ pub struct ProbeRun {
     pub probe: Probe,
     /// The time from the start of a failed attempt to the next one.
     pub retry: Duration,
-    /// The units whose restart explains a failed attempt. Empty while the check would not wait for a restart.
+    /// The units whose restart explains a failed attempt. While the check would not wait for a restart, only those of
+    /// system containers are listed. A link gets those too, because one of them may own it.
     pub units: Vec<String>,
 }
 

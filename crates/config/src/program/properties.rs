@@ -187,6 +187,18 @@ impl Program {
         matches!(self, Self::Parts(parts) if parts.iter().any(|part| matches!(part, Part::Compose(_))))
     }
 
+    /// The units that run a system container, and are not optional.
+    pub fn machines(&self) -> impl Iterator<Item = &String> + Clone {
+        let parts: &[Part] = if let Self::Parts(parts) = self { parts } else { &[] };
+        let units = parts.iter().filter_map(|part| if let Part::Unit(name) = part { Some(name) } else { None });
+        units.filter(|name| name.starts_with("systemd-nspawn@") || name.starts_with("lxc@"))
+    }
+
+    /// Whether there are any [`machines`](Self::machines).
+    pub fn has_machine(&self) -> bool {
+        self.machines().next().is_some()
+    }
+
     /// Whether a part is a Compose stack or a unit. Only the host knows whether a unit runs containers.
     pub fn may_have_containers(&self) -> bool {
         matches!(self, Self::Parts(parts) if parts.iter().any(|part| matches!(part.plain(), Part::Compose(_) | Part::Unit(_))))

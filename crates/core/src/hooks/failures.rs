@@ -202,6 +202,8 @@ pub(crate) struct Failures {
     is_start_unconfirmed: bool,
     /// According to the last `status` that did not report the resource as running.
     pub(crate) remains: Remains,
+    /// The last `status` reported a system container that has not finished its boot.
+    pub(crate) boots: bool,
 }
 
 impl Failures {
@@ -230,6 +232,7 @@ impl Failures {
             Hook::Start => (self.start, self.is_start_unconfirmed) = (Some(call()), false),
             Hook::Stop | Hook::Kill => self.stop = (!outcome.is_success()).then(call),
             Hook::Status => {
+                self.boots = parts.boots(exec);
                 // A running resource can still have a problem that a part reports, such as an address that another host
                 // also has.
                 let has_warnings = outcome.is_success() && !parts.faults.is_empty();

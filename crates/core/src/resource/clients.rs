@@ -124,6 +124,7 @@ impl Clients {
     pub(super) fn check_served(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>, routes: &Routes) {
         let has_clients = !facts.settings.proxies.is_empty()
             || facts.settings.routes.iter().any(|route| route.address().is_some())
+            || facts.program.has_machine()
             || facts.program.floating_addresses().next().is_some();
         let is_served = has_clients && facts.serves_clients && routes.lead_here(facts);
         if is_served && !self.is_served {

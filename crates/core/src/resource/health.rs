@@ -8,6 +8,7 @@
 mod damping;
 mod reaction;
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,7 +21,7 @@ use crate::health::{ProbeKind, ProbeOutcome, ProbeReport, ProbeRun, ProbeState, 
 use crate::io::action::Action;
 use crate::reason::message::Message;
 use crate::role::RoleMachine;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use crate::types::Role;
 use reaction::Reaction;
 pub(super) use reaction::Remedy;
@@ -74,10 +75,23 @@ fn units_of(settings: &Resource) -> impl Iterator<Item = &String> + Clone {
     parts.chain(targets.filter_map(|target| if let ProbeTarget::Unit(name) = target { Some(name) } else { None }))
 }
 
+/// The `require` lines. Unless one names a link, a system container also requires its own links, as an `address` does.
+fn requirements_of(settings: &Resource) -> Cow<'_, [Probe]> {
+    let mut all = Cow::from(&settings.requirements);
+    if !all.iter().any(|probe| matches!(probe.target, ProbeTarget::Link(_))) {
+        settings.exec.machines().for_each(|unit| all.to_mut().push(Probe::links_of(unit)));
+    }
+    all
+}
+
 /// Starts the run of a probe, or replaces one whose parameters are outdated.
 fn update_run(cx: &mut Context<'_>, settings: &Resource, tracker: &mut ProbeTracker) {
     let (retry, watches_units) = (tracker.retry(), tracker.may_await_restart());
-    let units = units_of(settings).filter(|_| watches_units);
+    let watches_machines =
+        tracker.report().kind == ProbeKind::Check || matches!(tracker.probe.target, ProbeTarget::Link(_));
+    let is_watched =
+        |unit: &&String| watches_units || (watches_machines && settings.exec.machines().any(|it| it == *unit));
+    let units = units_of(settings).filter(is_watched);
     if let Some(run) = &tracker.run
         && run.retry == retry
         && run.units.iter().eq(units.clone())
@@ -113,9 +127,9 @@ impl Health {
     pub(super) fn update_probes(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>) {
         let (now, settings) = (cx.now, facts.settings);
         let may_run = matches!(facts.role, Role::Primary | Role::Secondary) && !facts.is_leaving;
-        let wanted = if may_run { settings.requirements.as_slice() } else { &[] };
+        let wanted = if may_run { requirements_of(settings) } else { Cow::default() };
         let begin = |probe: &Probe| ProbeTracker::new(now, ProbeKind::Require, probe.clone(), None);
-        reconcile(cx, &mut self.requirements, wanted, begin);
+        reconcile(cx, &mut self.requirements, &wanted, begin);
 
         let is_primary = may_run && facts.role == Role::Primary && facts.active_worker.is_some();
         let is_up = is_primary && facts.serves_clients;
@@ -159,6 +173,11 @@ impl Health {
             && tracker.may_await_restart()
         {
             tracker.await_restart(cx.now + start_timeout.saturating_sub(ago));
+        } else if matches!(outcome, ProbeOutcome::Restarted { ago: Duration::ZERO, .. })
+            && facts.settings.exec.has_machine()
+        {
+            // A move would only interrupt the boot or the upgrade, however long it takes.
+            tracker.extend_start(cx.now + start_timeout);
         }
         let before = tracker.record(cx.now, outcome);
         if before.is_none() && was_unmet == tracker.is_unmet() {
@@ -224,7 +243,7 @@ impl Health {
     /// Whether all requirements pass, and so did their latest attempts.
     pub(super) fn are_requirements_sound(&self, settings: &Resource) -> bool {
         let sound = self.requirements.iter().filter(|tracker| tracker.report().is_sound());
-        sound.count() >= settings.requirements.len()
+        sound.count() >= requirements_of(settings).len()
     }
 
     /// Tries the checks again after a change that needs no restart, so that `apply` does not rely on an earlier pass.
@@ -238,7 +257,7 @@ impl Health {
 
     /// Whether a requirement has no result yet. This includes those that have not been started.
     pub(super) fn awaits_requirements(&self, now: Instant, settings: &Resource) -> bool {
-        self.requirements.len() < settings.requirements.len()
+        self.requirements.len() < requirements_of(settings).len()
             || self.requirements.iter().any(|tracker| tracker.awaits_first_result(now))
     }
 

@@ -275,11 +275,13 @@ impl Supervisor {
         if is_notable((cx.now - took).since(check.due), self.settings.heartbeat_interval) {
             machine.base.lateness.record(cx.now - took, Some(check.due));
         }
-        let PartOutput { faults, running } = PartOutput::read(&steady.probe.exec, &output);
+        let reports = PartOutput::read(&steady.probe.exec, &output);
+        let boots = self.role == Role::Primary && reports.boots(&steady.probe.exec);
+        let PartOutput { faults, running } = reports;
         let lacks_optional_part = self.role == Role::Primary
             && faults.iter().chain(&running).any(|report| report.optional_part_in(&steady.probe.exec).is_some());
         // A part can report a problem, or its end, without a change of the exit code.
-        let has_other_warnings = exit == Exit::Code(0) && faults != machine.failure_record().warnings();
+        let has_other_warnings = exit == Exit::Code(0) && (boots || faults != machine.failure_record().warnings());
         if steady.plan.status.map(Exit::Code).as_ref() != Some(&exit) || lacks_optional_part || has_other_warnings {
             let (outcome, parts) = (HookOutcome::Ended(exit.clone()), texts(&faults));
             let is_left_over = self.role != Role::Primary && !running.is_empty();

@@ -322,9 +322,14 @@ impl Primary {
     }
 
     /// Sets the state of a resource whose `status` says that it runs. After a start, it is starting until its checks pass.
+    /// A system container is starting during each of its boots.
     fn confirm_start(&mut self, base: &mut RoleShared) {
         self.unconfirmed_start.take_if(|_| !base.awaits_checks);
-        base.set_state(if self.unconfirmed_start.is_some() { State::Starting } else { State::Run });
+        base.set_state(if self.unconfirmed_start.is_some() || base.failures.boots {
+            State::Starting
+        } else {
+            State::Run
+        });
     }
 
     /// Whether the last `start` or `status` found the resource running, so that its checks can be run.
@@ -469,8 +474,9 @@ impl Primary {
 
     /// Whether another node should try a resource that keeps failing here. `has_service`: some of it still serves.
     fn may_move(&self, now: Instant, base: &RoleShared, has_service: bool, quorum: &Quorum) -> bool {
+        let exec = &base.resource.exec;
         quorum.has_standby()
-            && (!has_application(&base.resource.exec) || self.failed_peers.allows_move(now, has_service, quorum))
+            && (!has_application(exec) || self.failed_peers.allows_move(now, has_service, exec.has_machine(), quorum))
     }
 
     /// A peer on which the resource has failed too, if it fails here and stays for that reason.

@@ -3,6 +3,9 @@
 //! A cause that all nodes share, such as a dead back end, must not make the resource bounce. So each node reports
 //! whether its check has failed recently, and gets the resource back for a failed check only after that time. It remains
 //! a standby for every other failure. `damping.rs` limits the moves for a requirement.
+//!
+//! A system container takes its programs and settings along, and a restart interrupts all its services. So it is tried
+//! once on each node, and restarted once, until its checks have passed again.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -51,6 +54,8 @@ pub(super) struct Reaction {
     was_paused: bool,
     /// Since when all checks have been passing.
     passing_since: Option<Instant>,
+    /// The checks have passed since the last restart in place.
+    has_passed: bool,
     /// The standbys have been asked for their present state, and must reply by this time.
     confirm_by: Option<Instant>,
     /// When to kill a service that has not stopped.
@@ -64,8 +69,12 @@ impl Reaction {
         [self.kill_at, self.check_at].into_iter().flatten().min()
     }
 
-    fn has_failed_on(&self, now: Instant, node: &str, reply: &HeartbeatReply) -> bool {
-        reply.readiness.check_failed || self.history.failed_peers.get(node).is_some_and(|until| now < *until)
+    fn has_failed_on(&self, node: &str, reply: &HeartbeatReply) -> bool {
+        reply.readiness.check_failed || self.history.failed_peers.contains_key(node)
+    }
+
+    fn may_restart(&self, facts: &Facts<'_>) -> bool {
+        self.has_passed || self.history.restarts == 0 || !facts.settings.exec.has_machine()
     }
 }
 
@@ -104,7 +113,8 @@ impl Health {
     /// The time until the next restart in place, while a check fails and that restart is waited for.
     pub(crate) fn next_restart_in(&self, now: Instant, facts: &Facts<'_>) -> Option<Duration> {
         let is_failing = first_failing(&self.checks).is_some();
-        (is_failing && checks_have_effect(facts)).then(|| self.reaction.history.next_restart.since(now))
+        (is_failing && checks_have_effect(facts) && self.reaction.may_restart(facts))
+            .then(|| self.reaction.history.next_restart.since(now))
     }
 
     /// The record of failed checks that the worker keeps for the next daemon, unless it is empty.
@@ -137,7 +147,9 @@ impl Health {
     /// Records the failures here and on the peers. Precedes each decision.
     pub(in crate::resource) fn observe(&mut self, now: Instant, facts: &Facts<'_>) {
         self.reaction.check_at = None;
-        if !facts.settings.checks.is_empty() {
+        if facts.settings.checks.is_empty() {
+            self.reaction.history.failed_peers.clear();
+        } else {
             self.remember_failures(now, facts);
         }
         let is_bearing = facts.role == Role::Primary && first_failing(&self.requirements).is_none();
@@ -149,7 +161,11 @@ impl Health {
         let failed: Vec<String> = failed.map(|(node, _)| node.to_string()).collect();
         let (passes, is_failing) = (self.checks_pass(), self.failing_check(facts).is_some());
         let reaction = &mut self.reaction;
-        reaction.history.failed_peers.retain(|node, until| now < *until || failed.contains(node));
+        let is_proven = reaction.passing_since.is_some_and(|since| now.since(since) >= RECENT);
+        if is_proven || !facts.settings.exec.has_machine() {
+            reaction.history.failed_peers.retain(|node, until| now < *until || failed.contains(node));
+        }
+        reaction.has_passed |= passes;
         for node in failed {
             reaction.history.failed_peers.entry(node).or_insert(now + RECENT);
         }
@@ -234,7 +250,7 @@ impl Health {
         let is_fit = |probe: &ProbeReport| probe.is_sound() && !(is_damped && probe.error.is_some());
         let mut candidates = Vec::new();
         for (node, reply) in quorum.replies() {
-            let has_failed = reaction.has_failed_on(now, node, reply);
+            let has_failed = reaction.has_failed_on(node, reply);
             let is_ready = is_eligible_peer(reply) && reply.readiness.probes.iter().all(is_fit);
             let is_silent = is_overdue && !quorum.has_replied(node);
             if is_ready && !is_silent && !(has_failed && must_be_unfailed) {
@@ -285,6 +301,9 @@ impl Health {
     }
 
     fn restart_in_place(&mut self, cx: &mut Context<'_>, facts: &Facts<'_>, failed: &ProbeReport) -> Option<Remedy> {
+        if !self.reaction.may_restart(facts) {
+            return None;
+        }
         let (now, history) = (cx.now, &mut self.reaction.history);
         if now < history.next_restart {
             let check_at = self.reaction.check_at.unwrap_or(history.next_restart);
@@ -294,6 +313,7 @@ impl Health {
         history.next_restart = now + doubled(FIRST_RESTART_PAUSE, history.restarts, MAX_RESTART_PAUSE);
         history.restarts = history.restarts.saturating_add(1);
         cx.event(facts.settings, Event::CheckRestart { why: failed.to_string(), restarts: history.restarts });
+        self.reaction.has_passed = false;
         self.kill_after_grace(now);
         Some(Remedy::Restart(failed.to_string()))
     }

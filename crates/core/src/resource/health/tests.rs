@@ -77,6 +77,74 @@ fn check_waits_for_a_stack_that_is_still_starting() {
     net.until(s(30), |net| net.runs(B, RESOURCE));
 }
 
+const MACHINE: &str = "unit \"lxc@box\"";
+
+/// Like [`running`], for a system container.
+fn running_machine(lines: &str) -> Net {
+    let mut net = Net::of([&file(lines).replace("exec /r", MACHINE); 3].map(String::as_str));
+    net.wait(s(15));
+    assert!(net.runs(A, RESOURCE), "{:?}", net.events(A));
+    net.clear_logs();
+    net
+}
+
+#[test]
+fn machine_is_starting_during_each_boot() {
+    let mut net = running_machine("");
+    net.nodes[A].host.output.push(format!("{MACHINE}: {}", crate::config::part_output::MACHINE_STARTS));
+    net.wait(s(120));
+    assert_eq!(net.resource(A, RESOURCE).state(), Some(State::Starting));
+    assert!(net.detail(A, RESOURCE).script_failures.is_empty(), "a boot is no failure");
+    net.nodes[A].host.output.clear();
+    net.until(s(5), |net| net.resource(A, RESOURCE).state() == Some(State::Run));
+    assert_eq!([Hook::Start, Hook::Stop].map(|hook| net.calls(A, hook)), [0, 0]);
+}
+
+#[test]
+fn check_waits_for_as_long_as_a_machine_boots_or_upgrades() {
+    let mut net = running_machine(CHECK);
+    net.nodes[A].host.is_restarting = true;
+    fail(&mut net, &[A], URL);
+    net.wait(s(1200));
+    assert_eq!((count(&net, A, "probe_failed"), net.calls(A, Hook::Stop)), (0, 0));
+    net.nodes[A].host.is_restarting = false;
+    net.until(s(30), |net| net.runs(B, RESOURCE));
+}
+
+#[test]
+fn machine_whose_check_fails_everywhere_is_moved_once_and_restarted_once() {
+    let mut net = running_machine(CHECK);
+    fail(&mut net, &[A, B], URL);
+    net.wait(s(3600));
+    assert_eq!((takeovers(&net), count(&net, B, "check_restart")), (1, 1));
+    // After the repair has lasted, a failure is a new one.
+    [A, B].into_iter().for_each(|at| net.nodes[at].host.failing.clear());
+    net.wait(s(11 * 60));
+    fail(&mut net, &[B], URL);
+    net.until(s(10), |net| net.runs(A, RESOURCE));
+}
+
+#[test]
+fn machine_that_boots_nowhere_is_tried_once_on_each_node() {
+    let mut net = running_machine("");
+    for at in [A, B] {
+        net.nodes[at].host.cannot_start.insert(RESOURCE.to_string());
+        net.nodes[at].host.running.clear();
+    }
+    net.wait(s(1200));
+    assert_eq!(takeovers(&net), 1);
+    net.nodes[B].host.cannot_start.clear();
+    net.until(s(30), |net| net.runs(B, RESOURCE));
+}
+
+#[test]
+fn machine_requires_its_links_without_a_line() {
+    let mut net = running_machine("");
+    fail(&mut net, &[A], "link lxc@box");
+    net.until(s(15), |net| net.runs(B, RESOURCE));
+    assert_eq!(running_machine("require link br0").nodes[A].host.probes.len(), 1);
+}
+
 #[test]
 fn failed_check_moves_the_resource_and_the_old_primary_stays_a_standby() {
     let mut net = running(CHECK);

@@ -40,10 +40,11 @@ impl FailedPeers {
     }
 
     /// Whether a move may help. `has_service`: a move would interrupt something that still serves here.
-    pub(super) fn allows_move(&self, now: Instant, has_service: bool, quorum: &Quorum) -> bool {
+    /// `is_machine`: all its programs and settings move with it, so a second try on a peer would end like the first.
+    pub(super) fn allows_move(&self, now: Instant, has_service: bool, is_machine: bool, quorum: &Quorum) -> bool {
         let has_untried = quorum.replies().any(|(node, reply)| is_eligible_peer(reply) && !self.nodes.contains(node));
         let pause = if has_service { INTERRUPT_AFTER } else { RETRY_AFTER };
-        self.nodes.is_empty() || (!has_service && has_untried) || now.since(self.reported_at) >= pause
+        self.nodes.is_empty() || (!has_service && has_untried) || (!is_machine && now.since(self.reported_at) >= pause)
     }
 
     pub(super) fn first(&self) -> Option<&str> {
