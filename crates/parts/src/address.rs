@@ -15,6 +15,7 @@ use crate::shared::names::{file_name, run_directory};
 #[cfg(target_os = "linux")]
 use crate::shared::watch::{SETTLING_CHECK_INTERVAL, Trigger, WATCHED_CHECK_INTERVAL, Watch};
 use crate::{Part, PartState};
+pub use link::Card;
 use link::{AssignedAddress, Link};
 pub use many::ManyAddresses;
 use subnet::Subnet;

@@ -53,6 +53,15 @@ impl Link {
     }
 }
 
+/// An interface that a system container takes from its host while it runs.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct Card {
+    /// The name on the host.
+    pub outside: String,
+    /// The name in the container.
+    pub inside: String,
+}
+
 /// An address that is assigned to an interface.
 pub(super) struct AssignedAddress {
     pub(super) ip: IpAddr,

@@ -93,11 +93,27 @@ pub(crate) fn remove_link(name: &str) {
     const REMOVE_LINK: u16 = 17;
     /// `IFLA_ALT_IFNAME`, which also takes the main name.
     const ANY_NAME: u16 = 53;
-    let Ok(length) = u16::try_from(name.len() + 5) else { return };
-    // An empty link message, and one attribute with its final zero.
-    let mut body = [&[0; 16][..], &length.to_ne_bytes(), &ANY_NAME.to_ne_bytes(), name.as_bytes(), &[0]].concat();
-    body.resize(body.len().next_multiple_of(4), 0);
-    let _ = netlink::exchange(None, REMOVE_LINK, netlink_packet_core::NLM_F_ACK, &body, &mut |_, _| {});
+    change_link(REMOVE_LINK, 0, &[(ANY_NAME, &[name.as_bytes(), &[0]].concat())]);
+}
+
+/// Moves an interface into another network namespace, under this name. It arrives down, and without addresses.
+pub(super) fn move_link(link: &Link, namespace: &std::fs::File, name: &str) {
+    const SET_LINK: u16 = 19;
+    /// `IFLA_IFNAME` and `IFLA_NET_NS_FD`.
+    const ATTRIBUTES: (u16, u16) = (3, 28);
+    let (name, namespace) = ([name.as_bytes(), &[0]].concat(), std::os::fd::AsRawFd::as_raw_fd(namespace));
+    change_link(SET_LINK, link.index, &[(ATTRIBUTES.0, &name), (ATTRIBUTES.1, &namespace.to_ne_bytes())]);
+}
+
+/// Sends a link message that has only an index and these attributes.
+fn change_link(kind: u16, index: u32, attributes: &[(u16, &[u8])]) {
+    let mut body = [&[0; 4][..], &index.to_ne_bytes(), &[0; 8]].concat();
+    for (attribute, value) in attributes {
+        let Ok(length) = u16::try_from(value.len() + 4) else { return };
+        body.extend([&length.to_ne_bytes()[..], &attribute.to_ne_bytes(), value].concat());
+        body.resize(body.len().next_multiple_of(4), 0);
+    }
+    let _ = netlink::exchange(None, kind, netlink_packet_core::NLM_F_ACK, &body, &mut |_, _| {});
 }
 
 /// Finds an interface by any name that the kernel accepts, including alternative names.

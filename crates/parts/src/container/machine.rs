@@ -1,15 +1,25 @@
 //! Reads the settings of a system container, which a unit `systemd-nspawn@NAME` or `lxc@NAME` runs. `part` uses them to
 //! keep the container on one node.
+//!
+//! - `run`: its processes and its network; `inside`: the state of its systemd; `services`: which of them are down
 
 #[cfg(target_os = "linux")]
+mod inside;
+#[cfg(target_os = "linux")]
 pub(crate) mod part;
+#[cfg(target_os = "linux")]
+mod run;
+#[cfg(target_os = "linux")]
+mod services;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hastmon_sys::{files, systemctl};
 
+pub use crate::address::Card;
 use crate::shared::footprint::{Sign, Store};
 
 const MACHINES: &str = "/var/lib/machines";
@@ -83,10 +93,16 @@ pub struct Settings {
     pub binds: Vec<Bind>,
     /// The bridges and other interfaces that connect it to the network of its clients.
     pub links: Vec<String>,
+    /// Those `links` that must be bridges.
+    pub bridges: Vec<String>,
+    /// Those `links` that leave the host while the container runs.
+    pub cards: Vec<Card>,
+    /// The other paths of the host without which it does not start, such as hooks.
+    pub needed: Vec<PathBuf>,
     /// The container joins a network namespace that others use too.
     pub shares_network: bool,
-    /// The IDs that LXC maps: the file that must allow them, the first ID on the host, and their number.
-    pub id_maps: Vec<(&'static str, u64, u64)>,
+    /// The IDs that LXC maps, as lxc-usernsexec(1) takes them.
+    pub id_maps: Vec<String>,
     /// A setting with which the container's writes do not reach `root`.
     pub volatile: Option<String>,
 }
@@ -116,10 +132,18 @@ impl Machine {
                 let top = global.iter().rfind(|(key, _)| key == "lxc.lxcpath").map_or("/var/lib/lxc", |(_, top)| top);
                 let file = Path::new(top).join(&self.name).join("config");
                 let mut settings = Settings { root: file.with_file_name("rootfs"), ..Settings::default() };
-                settings.read_lxc(&file, MAX_INCLUDE_DEPTH);
+                let mut networks = BTreeMap::new();
+                settings.read_lxc(&file, MAX_INCLUDE_DEPTH, &mut networks);
+                settings.add_lxc_links(&networks);
                 Settings { file: file.exists().then_some(file), ..settings }
             }
         }
+    }
+
+    /// Only Linux has system containers.
+    #[cfg(not(target_os = "linux"))]
+    pub fn in_network<T: Send>(&self, _resource: &str, _work: impl FnOnce() -> T + Send) -> Option<T> {
+        None
     }
 
     fn nspawn_settings(&self) -> Settings {
@@ -150,8 +174,10 @@ impl Machine {
                     fields.rev().enumerate().for_each(|(at, layer)| settings.bind(layer, target, at == 0, false));
                 }
                 "Bridge" | "MACVLAN" | "IPVLAN" | "Interface" => {
-                    let names = value.split_whitespace().filter_map(|pair| pair.split(':').next());
-                    settings.links.extend(names.map(str::to_owned));
+                    for pair in value.split_whitespace() {
+                        let (link, inside) = pair.split_once(':').unwrap_or((pair, pair));
+                        settings.add_link(link, key == "Bridge", (key == "Interface").then_some(inside));
+                    }
                 }
                 "NetworkNamespacePath" => settings.shares_network = true,
                 _ => {}
@@ -201,6 +227,23 @@ impl Settings {
         }
     }
 
+    /// `inside` is the name in the container, if the link itself moves there.
+    fn add_link(&mut self, link: &str, is_bridge: bool, inside: Option<&str>) {
+        self.links.push(link.to_owned());
+        self.bridges.extend(is_bridge.then(|| link.to_owned()));
+        self.cards.extend(inside.map(|inside| Card { outside: link.to_owned(), inside: inside.to_owned() }));
+    }
+
+    /// `networks` has the values of the keys `lxc.net.N.NAME`.
+    fn add_lxc_links(&mut self, networks: &BTreeMap<String, String>) {
+        for (key, link) in networks.iter().filter(|(_, link)| !link.is_empty() && *link != LXC_BRIDGE) {
+            let Some(prefix) = key.strip_suffix(".link") else { continue };
+            let get = |name: &str| networks.get(&format!("{prefix}.{name}")).map(String::as_str);
+            let is_bridged = get("type") == Some("veth") && get("veth.mode") != Some("router");
+            self.add_link(link, is_bridged, (get("type") == Some("phys")).then(|| get("name").unwrap_or(link)));
+        }
+    }
+
     /// Adds a line in the format of fstab(5).
     fn mount(&mut self, line: &str) {
         if let [source, target, _, options, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -209,7 +252,7 @@ impl Settings {
         }
     }
 
-    fn read_lxc(&mut self, file: &Path, depth: usize) {
+    fn read_lxc(&mut self, file: &Path, depth: usize, networks: &mut BTreeMap<String, String>) {
         for (key, value) in assignments(file) {
             match (key.as_str(), &value.split_whitespace().collect::<Vec<_>>()[..]) {
                 ("lxc.rootfs.path", _) => {
@@ -220,26 +263,32 @@ impl Settings {
                 ("lxc.mount.entry", _) => self.mount(&value),
                 ("lxc.mount.fstab", _) => {
                     files::read_text(value.as_ref()).unwrap_or_default().lines().for_each(|line| self.mount(line));
+                    self.needed.push(value.clone().into());
                     self.includes.push(value.into());
                 }
                 ("lxc.include", _) if depth > 0 && !value.starts_with("/usr/share/") => {
                     let below = fs::read_dir(&value).into_iter().flatten().flatten().map(|entry| entry.path());
                     let all = below.filter(|path| path.extension().is_some_and(|kind| kind == "conf"));
-                    all.chain([PathBuf::from(&value)]).for_each(|path| self.read_lxc(&path, depth - 1));
+                    all.chain([PathBuf::from(&value)]).for_each(|path| self.read_lxc(&path, depth - 1, networks));
                     self.includes.push(value.into());
                 }
-                ("lxc.idmap", [class, _, first, count]) => {
-                    let file = if *class == "u" { "/etc/subuid" } else { "/etc/subgid" };
-                    self.id_maps.push((file, first.parse().unwrap_or(0), count.parse().unwrap_or(0)));
-                }
+                ("lxc.idmap", []) => self.id_maps.clear(),
+                ("lxc.idmap", fields) => self.id_maps.push(fields.join(":")),
                 ("lxc.namespace.share.net", [_]) => self.shares_network = true,
-                (_, [link]) if key.starts_with("lxc.net.") && key.ends_with(".link") && *link != LXC_BRIDGE => {
-                    self.links.push(value);
-                }
+                (_, [path, ..]) if path.starts_with('/') && names_file_of_host(&key) => self.needed.push(path.into()),
+                _ if key.starts_with("lxc.net.") => _ = networks.insert(key, value),
                 _ => {}
             }
         }
     }
+}
+
+/// Whether the value of an LXC key is a file that a start reads or runs. The hook `start` is a file of the container.
+fn names_file_of_host(key: &str) -> bool {
+    let hooks = ["pre-start", "pre-mount", "mount", "autodev", "start-host"];
+    key.strip_prefix("lxc.hook.").is_some_and(|hook| hooks.contains(&hook))
+        || (key.starts_with("lxc.net.") && key.ends_with(".script.up"))
+        || key == "lxc.seccomp.profile"
 }
 
 fn is_block_device(path: &Path) -> bool {

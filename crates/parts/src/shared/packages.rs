@@ -49,7 +49,12 @@ fn text_of(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
-fn is_locked(path: &Path) -> bool {
+/// The locks of all package managers, relative to a root.
+pub(crate) fn locks() -> impl Iterator<Item = String> {
+    DPKG_LOCKS.iter().map(|name| format!("{DPKG}/{name}")).chain(RPM_LOCKS.map(str::to_owned))
+}
+
+pub(crate) fn is_locked(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| fcntl_getlk(&file, &FlockType::WriteLock.into()).is_ok_and(|held| held.is_some()))
 }
 

@@ -1,54 +1,51 @@
 //! The unit of a system container, with the duties that systemd does not cover.
 //!
-//! LXC moves a container out of its unit's control group, and both engines can start one without the unit. The processes
-//! are therefore found by their root directory. The container's addresses are treated like floating ones: they are
-//! announced after a start, and are gone after a stop.
+//! The container's addresses are treated like floating ones: they are announced after a start, and are gone after a stop.
+//! A service that is down inside is only reported, because its cause would usually move with the container.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use hastmon_config as config;
 use hastmon_config::directory::DirectoryOptions;
+use hastmon_config::part_output::MACHINE_STARTS;
 use hastmon_sys::files::{self, Replace, replace_file};
 use hastmon_sys::{poll, proc};
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::inside::{Inside, Phase, save_seen};
+use super::run::Run;
+use super::services::Down;
 use super::{Engine, Machine, Settings};
 use crate::address::guest;
 use crate::shared::adoption::Adoption;
 use crate::shared::footprint::Footprint;
-use crate::shared::names::{resource_directory, run_directory};
+use crate::shared::names::run_directory;
 use crate::shared::watch::{SETTLING_CHECK_INTERVAL, Watch};
 use crate::unit::command::{now, run, search_path, stop_deadlines};
 use crate::unit::drop_in::{UnitGuard, write_private};
 use crate::unit::systemd::Systemd;
 use crate::{Part, PartState, exclude};
 
-/// For this long after a start, each check announces new addresses. That covers a slow boot with DHCP.
+/// For this long after a start, each check announces new addresses. A longer boot is reported as a problem. The time
+/// covers systemd's two minutes of waiting for a network.
 const BOOT_TIME: Duration = Duration::from_secs(180);
+/// The time between two looks at the services inside, whose failures cause no event on the host.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
+/// LXC's tools read the settings and try an ID map within milliseconds.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two searches for a container that runs on a standby.
 const STRAY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A container that runs outside its unit gets this long to shut down before a start. It is half of `start_timeout`.
 const STRAY_STOP_TIME: Duration = Duration::from_secs(30);
 /// LXC needs less than a second to create the first process, but systemd does not wait for that.
 const LAUNCH_TIME: Duration = Duration::from_secs(10);
+/// A start waits this long for the container's address, to announce it at once. After that, it takes up to a heartbeat.
+const ADDRESS_TIME: Duration = Duration::from_secs(3);
 /// The polling interval while processes come or go. A search reads one link of each process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The major and minor number of a device, and an inode.
-type Inode = (u32, u32, u64);
-
-/// The facts about a run that its end needs. They are noted in /run, because a kill must not wait for a disk.
-#[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
-struct Run {
-    /// `None` if the root is no directory. Only the engine then knows the processes.
-    root: Option<Inode>,
-    shares_network: bool,
-    began: Duration,
-}
 
 pub(crate) struct MachineUnit {
     pub(crate) unit: Systemd,
@@ -58,67 +55,20 @@ pub(crate) struct MachineUnit {
     pub(crate) directories: Vec<config::Part>,
 }
 
-fn inode(path: &Path) -> Option<Inode> {
-    // The root of another process may be on a network file system that hangs.
-    let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
-    Some((found.stx_dev_major, found.stx_dev_minor, found.stx_ino))
-}
-
-impl Run {
-    fn new(settings: &Settings) -> Self {
-        let is_own =
-            settings.root.is_absolute() && settings.root.is_dir() && inode(&settings.root) != inode("/".as_ref());
-        let root = if is_own { inode(&settings.root) } else { None };
-        Self { root, shares_network: settings.shares_network, began: now() }
-    }
-
-    /// The processes that have the container's root, and another PID namespace than the host. A `chroot` has not.
-    fn processes(&self) -> Result<Vec<Pid>, String> {
-        let (own, mut found) = (proc::link("self", "ns/pid"), Vec::new());
-        let all = proc::all().and_then(Iterator::collect::<Result<Vec<Pid>, _>>);
-        for process in all.map_err(|error| format!("cannot list the processes: {error}"))? {
-            if self.root.is_some()
-                && proc::link(process, "ns/pid") != own
-                && inode(&proc::path(process, "root")) == self.root
-            {
-                found.push(process);
-            }
-        }
-        Ok(found)
-    }
-
-    fn is_gone(&self) -> bool {
-        self.processes().is_ok_and(|all| all.is_empty())
-    }
-
-    /// The network namespace of the container's first process, unless others use it too.
-    fn network(&self) -> Option<File> {
-        let is_first = |process: &Pid| proc::status(process, "NSpid") == Some(format!("{process}\t1"));
-        let path = proc::path(self.processes().ok()?.into_iter().find(is_first)?, "ns/net");
-        let is_shared = self.shares_network || fs::read_link(&path).ok() == proc::link("self", "ns/net");
-        if is_shared { None } else { File::open(path).ok() }
-    }
-
-    fn send_kill(&self) {
-        self.processes().unwrap_or_default().into_iter().for_each(|process| _ = kill_process(process, Signal::KILL));
-    }
-}
-
 impl MachineUnit {
-    fn note(&self) -> PathBuf {
-        resource_directory(run_directory(), &self.resource).join(format!("machine-{}", self.machine.name))
-    }
-
     fn noted_run(&self) -> Option<Run> {
-        serde_json::from_slice(&fs::read(self.note()).ok()?).ok()
+        self.machine.noted_run(&self.resource)
     }
 
     fn run(&self) -> Run {
         self.noted_run().unwrap_or_else(|| Run::new(&self.machine.settings()))
     }
 
-    fn note_run(&self, run: Run) -> Result<(), String> {
-        write_private(&self.note(), &serde_json::to_string(&run).map_err(|error| error.to_string())?)
+    fn note_run(&self, run: &Run) -> Result<(), String> {
+        write_private(
+            &self.machine.note(&self.resource),
+            &serde_json::to_string(run).map_err(|error| error.to_string())?,
+        )
     }
 
     fn line_that_copies(&self, path: &Path) -> Option<&config::Part> {
@@ -128,6 +78,7 @@ impl MachineUnit {
     /// Checks the things outside the replicated directories that a start needs.
     fn check_host(&self) -> Result<(), String> {
         let (name, settings) = (&self.machine.name, self.machine.settings());
+        check_id_maps(name, &settings)?;
         // A container on other storage may get these from an earlier part.
         if self.line_that_copies(&settings.root).is_none() {
             return Ok(());
@@ -138,18 +89,65 @@ impl MachineUnit {
         {
             return Err(format!("the container {name} needs the interface {link}: create it on this host too"));
         }
-        let mut needed = settings.binds.iter().filter(|bind| !bind.is_optional).map(|bind| &bind.source);
+        if let Some(link) = settings.bridges.iter().find(|link| is_no_bridge(link)) {
+            return Err(format!("the container {name} needs a bridge, but {link} is none on this host"));
+        }
+        let mounted = settings.binds.iter().filter(|bind| !bind.is_optional).map(|bind| &bind.source);
+        let mut needed = mounted.chain(&settings.needed);
         if let Some(path) = needed.find(|path| !path.exists() && self.line_that_copies(path).is_none()) {
-            return Err(format!("the container {name} mounts {}: create it on this host too", path.display()));
+            return Err(format!("the container {name} needs {}: create it on this host too", path.display()));
         }
-        // LXC asks this program even as root, if it is installed.
-        let mut maps = settings.id_maps.iter().filter(|(_, _, count)| *count > 1);
-        match maps.find(|(file, first, count)| !allows_ids(file, *first, *count)) {
-            Some((file, first, count)) if Path::new("/usr/bin/newuidmap").exists() => {
-                Err(format!("the container {name} maps IDs that root may not use: add root:{first}:{count} to {file}"))
+        if self.machine.engine == Engine::Lxc
+            && settings.file.is_some()
+            && let Some(why) = refusal("lxc-info", &["--name", name, "--config", "lxc.rootfs.path"])
+        {
+            return Err(format!("LXC cannot load the settings of {name} on this host: {why}"));
+        }
+        Ok(())
+    }
+
+    /// The state of a container whose unit runs.
+    fn health(&self, run: &Run) -> PartState {
+        let starts = || PartState::Degraded(MACHINE_STARTS.into());
+        let Some(inside) = run.first().map(Inside) else {
+            return if run.root.is_some() { starts() } else { PartState::Running };
+        };
+        let name = &self.machine.name;
+        let systemctl = match self.machine.engine {
+            Engine::Nspawn => format!("systemctl -M {name}"),
+            Engine::Lxc => format!("lxc-attach -n {name} -- systemctl"),
+        };
+        let problem = |what: &str, command: &str| PartState::Degraded(format!("{what}: {systemctl} {command}"));
+        let services = match inside.phase() {
+            Phase::Changing => return starts(),
+            Phase::Rescue => return problem("the machine is in rescue or emergency mode", "--failed"),
+            Phase::Silent if !inside.is_installing() => {
+                return problem("the machine's systemd does not answer", "status");
             }
-            _ => Ok(()),
+            Phase::Silent | Phase::Unseen => return PartState::Running,
+            Phase::Listed(services) => services,
+        };
+        if services.shuts_down() || (services.boots() && inside.age() < BOOT_TIME) {
+            return starts();
+        } else if services.boots() {
+            let awaited = services.awaited().unwrap_or("a job");
+            return problem(&format!("the machine is still starting, and waits for {awaited}"), "list-jobs");
         }
+        let before = inside.seen();
+        let mut seen = before.clone();
+        let mut down = services.judge(&mut seen, inside.properties());
+        if inside.is_installing() {
+            down.retain(|(_, why)| *why == Down::Failed);
+        } else if seen != before {
+            save_seen(&self.machine.settings().root, &seen);
+        }
+        let Some((first, _)) = down.first() else { return PartState::Running };
+        let describe = |(name, why): &(&str, Down)| match why {
+            Down::Failed => format!("{name} has failed"),
+            Down::Stopped => format!("{name} is enabled but stopped"),
+        };
+        let all: Vec<String> = down.iter().map(describe).collect();
+        problem(&format!("in the machine, {}", all.join(", ")), &format!("status {first}"))
     }
 
     /// Adds or removes a hook that lets only the unit start an LXC container. It reaches the standbys with the file.
@@ -174,21 +172,24 @@ impl MachineUnit {
     fn prepare(&self) -> Result<Run, String> {
         let (name, settings) = (&self.machine.name, self.machine.settings());
         if self.unit.status() == PartState::Stopped {
-            self.end(self.run(), None, stop_deadlines(STRAY_STOP_TIME))?;
+            self.end(&self.run(), None, stop_deadlines(STRAY_STOP_TIME))?;
             // A killed systemd-nspawn leaves these behind, and then refuses to start.
             if self.machine.engine == Engine::Nspawn {
-                let export = run_directory().join("systemd/nspawn/unix-export").join(name);
-                let _ = (unmount(&export, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW), fs::remove_dir(&export));
+                // The place depends on the version of systemd.
+                for export in [format!("unix-export/{name}"), format!("{name}/unix-export")] {
+                    let export = run_directory().join("systemd/nspawn").join(export);
+                    let _ = (unmount(&export, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW), fs::remove_dir(&export));
+                }
                 ["vb", "ve"].iter().for_each(|kind| guest::remove_link(&format!("{kind}-{name}")));
             }
         }
         self.set_lxc_hook(&settings, true)?;
         let run = Run::new(&settings);
-        self.note_run(run).map(|()| run)
+        self.note_run(&run).map(|()| run)
     }
 
     /// Ends the processes that the unit has left, and takes the container's `network` away.
-    fn end(&self, run: Run, network: Option<File>, [graceful, end, _]: [Duration; 3]) -> Result<(), String> {
+    fn end(&self, run: &Run, network: Option<File>, [graceful, end, _]: [Duration; 3]) -> Result<(), String> {
         let (name, network) = (&self.machine.name, network.or_else(|| run.network()));
         if now() < graceful && !run.is_gone() {
             let request = match self.machine.engine {
@@ -203,15 +204,16 @@ impl MachineUnit {
             run.send_kill();
             run.is_gone()
         });
-        network.iter().for_each(guest::disconnect);
+        run.disconnect(network.as_ref());
         if let Some(process) = run.processes()?.first() {
             return Err(format!("the container {name} still has the process {} after a kill", proc::name(process)));
         }
-        files::remove(&self.note()).map_err(|error| format!("{} cannot be removed: {error}", self.note().display()))
+        let note = self.machine.note(&self.resource);
+        files::remove(&note).map_err(|error| format!("{} cannot be removed: {error}", note.display()))
     }
 
     /// Kills the container, and LXC's monitor, which could reboot it. The monitor has left the unit's group too.
-    fn send_kill(&self, run: Run) {
+    fn send_kill(&self, run: &Run) {
         let guard = UnitGuard::new(run_directory(), &self.resource, &format!("lxc@{}.service", self.machine.name));
         let monitors = guard.main_processes().into_iter().filter(|number| proc::name(number).ends_with("(lxc-start)"));
         monitors
@@ -228,15 +230,37 @@ impl MachineUnit {
     }
 }
 
-/// Whether a file like subuid(5) lets root use this range.
-fn allows_ids(file: &str, first: u64, count: u64) -> bool {
-    let covers = |line: &str| match line.split(':').map(|field| (field, field.parse::<u64>())).collect::<Vec<_>>()[..] {
-        [("root" | "0", _), (_, Ok(from)), (_, Ok(length))] => {
-            from <= first && first.saturating_add(count) <= from.saturating_add(length)
-        }
-        _ => false,
-    };
-    fs::read_to_string(file).unwrap_or_default().lines().any(covers)
+/// The error with which one of the engine's programs fails. One that is missing or late gives no verdict. Nor
+/// does one that runs without root, because it reads that user's settings.
+fn refusal(program: &str, arguments: &[&str]) -> Option<String> {
+    if !rustix::process::geteuid().is_root() {
+        return None;
+    }
+    let output = run(&search_path(), program, arguments, Some(now() + VERDICT_TIMEOUT)).ok()?;
+    // The time and the place in LXC's source precede the cause.
+    let first = output.text.lines().next().and_then(|line| line.rsplit(" - ").next()).unwrap_or_default();
+    (!output.status.success()).then(|| hastmon_sys::program::last_lines(first))
+}
+
+/// Lets LXC try the container's ID maps on an empty process.
+fn check_id_maps(name: &str, settings: &Settings) -> Result<(), String> {
+    let maps = settings.id_maps.iter().flat_map(|map| ["-m", map]);
+    if !settings.id_maps.is_empty()
+        && let Some(why) = refusal("lxc-usernsexec", &maps.chain(["--", "true"]).collect::<Vec<_>>())
+    {
+        // LXC quotes the error of newuidmap. The rest has a process ID, which would make each check a new problem.
+        let why = why.split('"').nth(1).unwrap_or(&why);
+        return Err(format!(
+            "LXC cannot map the IDs of {name} on this host: allow them for root in /etc/subuid and /etc/subgid ({why})"
+        ));
+    }
+    Ok(())
+}
+
+/// The bridges of Open vSwitch look like any other interface.
+fn is_no_bridge(link: &str) -> bool {
+    let has = |path: &str| Path::new("/sys/class/net").join(path).exists();
+    has(link) && !has(&format!("{link}/bridge")) && !has("ovs-system")
 }
 
 impl Adoption for MachineUnit {
@@ -281,6 +305,11 @@ impl Part for MachineUnit {
         {
             all.push(format!("the container has its own accounts, so add owners=numbers to `directory {path}`"));
         }
+        let has_unit =
+            |name: &str| ["usr/lib", "lib"].iter().any(|top| root.join(top).join("systemd/system").join(name).exists());
+        if has_unit("basic.target") && !has_unit("dbus.socket") {
+            all.push("hastmon cannot see whether the container's services run: install dbus in it".into());
+        }
         if self.noted_run().is_none() && !self.unit.runs_unmanaged() {
             all.extend(self.stray_fault().map(|why| format!("{why}, so hastmon will SHUT IT DOWN")));
         }
@@ -317,6 +346,9 @@ impl Part for MachineUnit {
         self.unit.start()?;
         let has_begun = || run.root.is_none() || !run.is_gone() || !self.unit.status().is_up();
         poll::until(now() + LAUNCH_TIME, POLL_INTERVAL, has_begun);
+        if let Some(network) = run.network() {
+            poll::until(now() + ADDRESS_TIME, POLL_INTERVAL * 5, || guest::announce(&network));
+        }
         if run.root.is_some() && run.is_gone() { self.unit.exit_reason().map_or(Ok(()), Err) } else { Ok(()) }
     }
 
@@ -328,26 +360,26 @@ impl Part for MachineUnit {
         let (deadlines @ [.., last_check], run) = (stop_deadlines(within), self.run());
         let network = run.network();
         let stopped = self.unit.stop(last_check.saturating_sub(now()));
-        self.end(run, network, deadlines).and(stopped)
+        self.end(&run, network, deadlines).and(stopped)
     }
 
     fn kill(&self, within: Duration) -> Result<(), String> {
         let ([_, end, last_check], run) = (stop_deadlines(within), self.run());
         let network = run.network();
-        self.send_kill(run);
-        network.iter().for_each(guest::disconnect);
+        self.send_kill(&run);
+        run.disconnect(network.as_ref());
         let killed = self.unit.kill(last_check.saturating_sub(now()));
-        self.end(run, None, [Duration::ZERO, end, last_check]).and(killed)
+        self.end(&run, None, [Duration::ZERO, end, last_check]).and(killed)
     }
 
     fn cut_off(&self, is_late: bool) {
-        let run = self.noted_run();
-        let network = run.and_then(|run| run.network());
+        let Some(run) = self.noted_run() else { return self.unit.cut_off(is_late) };
+        let network = run.network();
         if is_late {
-            run.into_iter().for_each(|run| self.send_kill(run));
+            self.send_kill(&run);
         }
         self.unit.cut_off(is_late);
-        network.iter().for_each(guest::disconnect);
+        run.disconnect(network.as_ref());
     }
 
     /// Also announces the container's new addresses, and notes a run that hastmon has taken over.
@@ -357,12 +389,12 @@ impl Part for MachineUnit {
             return self.stray_fault().map_or(state, PartState::Unclear);
         }
         match self.noted_run() {
-            Some(run) if now() < run.began + BOOT_TIME => run.network().iter().for_each(guest::announce),
+            Some(run) if now() < run.began + BOOT_TIME => _ = run.network().as_ref().map(guest::announce),
             // The next check tries again.
             None if state.is_up() => _ = self.prepare(),
             _ => {}
         }
-        state
+        if state == PartState::Running { self.health(&self.run()) } else { state }
     }
 
     fn exit_reason(&self) -> Option<String> {
@@ -379,18 +411,9 @@ impl Part for MachineUnit {
             watch.check_interval = watch.check_interval.min(STRAY_CHECK_INTERVAL);
         } else if self.noted_run().is_none_or(|run| now() < run.began + BOOT_TIME) {
             watch.check_interval = watch.check_interval.min(SETTLING_CHECK_INTERVAL);
+        } else {
+            watch.check_interval = watch.check_interval.min(HEALTH_INTERVAL);
         }
         watch
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn note_of_3728bba6_keeps_its_fields() {
-        let old = r#"{"root":[8,1,4711],"shares_network":true,"began":{"secs":9,"nanos":5}}"#;
-        hastmon_testing::golden::assert_kept(old, &serde_json::json!(serde_json::from_str::<Run>(old).unwrap()));
     }
 }
