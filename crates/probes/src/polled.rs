@@ -13,7 +13,7 @@ const MAX_COMM: usize = 19;
 pub(crate) struct Link(String);
 
 impl Link {
-    pub(crate) const fn new(name: String) -> Self {
+    pub(crate) const fn new(name: String, _units: &[String]) -> Self {
         Self(name)
     }
 

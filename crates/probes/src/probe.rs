@@ -72,7 +72,7 @@ pub struct Probe {
     pub retry: Duration,
     /// Extra variables for [`Target::Command`].
     pub environment: Vec<(String, String)>,
-    /// The units of systemd whose restart explains a failed attempt.
+    /// The units of systemd whose restart explains a failed attempt. A system container among them may own a link.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub units: Vec<String>,
 }

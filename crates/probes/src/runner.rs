@@ -44,7 +44,7 @@ impl Runner {
             Target::Tcp { host, port } => Kind::Tcp(host, port),
             Target::Unit(name) => Kind::Unit(Unit::new(name)),
             Target::Process(name) => Kind::Process(Process::new(name)),
-            Target::Link(name) => Kind::Link(Link::new(name)),
+            Target::Link(name) => Kind::Link(Link::new(name, &probe.units)),
             Target::Ping(hosts) => Kind::Ping(hosts),
             Target::Command(words) => Kind::Command(words, probe.environment.clone()),
         };
@@ -68,7 +68,7 @@ impl Runner {
 
     /// How long ago one of these units was last started on request.
     pub(crate) async fn last_restart(&self, units: &[String]) -> Option<Duration> {
-        last_restart(&self.context, units).await
+        if matches!(self.kind, Kind::Link(_)) { None } else { last_restart(&self.context, units).await }
     }
 
     /// Returns when an event shows that the target has changed since the last attempt. Safe to cancel.

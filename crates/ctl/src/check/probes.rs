@@ -64,7 +64,7 @@ pub(super) fn check(
                 None
             }
             (None, Attempt::None) => None,
-            (None, Attempt::Once { runs_here }) => Some(match try_once(probe, &resource.name, node) {
+            (None, Attempt::Once { runs_here }) => Some(match try_once(probe, resource, node) {
                 Outcome::Passed(how) => format!("passes: {how}"),
                 Outcome::Failed(why) if kind == ProbeKind::Check && !runs_here => {
                     format!("fails, but the resource is not known to run here: {why}")
@@ -84,9 +84,9 @@ pub(super) fn check(
     listed
 }
 
-fn try_once(probe: &Probe, resource: &str, node: &str) -> Outcome {
+fn try_once(probe: &Probe, resource: &Resource, node: &str) -> Outcome {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(run_once(&probes::runnable(probe, probe.interval, resource, node))),
+        Ok(runtime) => runtime.block_on(run_once(&probes::for_trial(probe, probe.interval, resource, node))),
         Err(error) => Outcome::Skipped(error.to_string()),
     }
 }

@@ -53,6 +53,12 @@ pub fn fault(resource: &Resource, kind: ProbeKind, probe: &Probe) -> Option<Stri
     hastmon_probes::validate(&runnable(probe, probe.interval, &resource.name, "")).err()
 }
 
+/// Like [`runnable`], for a trial outside the resource's own probes. A link may belong to a system container.
+pub fn for_trial(probe: &Probe, retry: Duration, resource: &Resource, node: &str) -> hastmon_probes::Probe {
+    let units = resource.exec.machines().cloned().collect();
+    hastmon_probes::Probe { units, ..runnable(probe, retry, &resource.name, node) }
+}
+
 /// Converts a configured probe into what the helper runs. `retry` is the time from a failed attempt to the next one.
 pub fn runnable(probe: &Probe, retry: Duration, resource: &str, node: &str) -> hastmon_probes::Probe {
     let target = match probe.target.clone() {

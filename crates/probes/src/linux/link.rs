@@ -1,12 +1,16 @@
-//! Tests that an interface is up and has a carrier.
+//! Tests that an interface is up and has a carrier. In place of an interface, the unit of a system container stands for
+//! all links that it uses.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use hastmon_parts::container::machine::{Machine, Settings};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
 use super::events::{self, Events};
+use super::uplinks;
 use crate::context::Context;
 use crate::outcome::{Outcome, Step};
 
@@ -15,13 +19,20 @@ const EVENT_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) struct Link {
     name: String,
+    /// The system containers of the resource.
+    machines: Vec<Machine>,
     events: Option<Events>,
     was_up: bool,
 }
 
 impl Link {
-    pub(crate) const fn new(name: String) -> Self {
-        Self { name, events: None, was_up: false }
+    pub(crate) fn new(name: String, units: &[String]) -> Self {
+        Self {
+            name,
+            machines: units.iter().filter_map(|unit| Machine::of_unit(unit)).collect(),
+            events: None,
+            was_up: false,
+        }
     }
 
     pub(crate) async fn attempt(&mut self, context: &Context) -> Step<String> {
@@ -44,20 +55,38 @@ impl Link {
     }
 
     async fn state(&self, context: &Context) -> Step<String> {
-        let name = self.name.clone();
+        let (name, machines) = (self.name.clone(), self.machines.clone());
         // The list waits for a kernel lock, which a slow driver can hold for seconds.
-        context.blocking(move || state(&name)).await
+        context.blocking(move || state(&name, &machines)).await
     }
 }
 
-fn state(name: &str) -> Step<String> {
-    let mut links =
-        getifaddrs().map_err(|error| Outcome::from_error("cannot list interfaces", &io::Error::from(error)))?;
-    let fault = match links.find(|link| link.interface_name == name).map(|link| link.flags) {
-        None => "does not exist",
-        Some(flags) if !flags.contains(InterfaceFlags::IFF_UP) => "is down",
-        Some(flags) if !flags.contains(InterfaceFlags::IFF_LOWER_UP | InterfaceFlags::IFF_RUNNING) => "has no carrier",
-        Some(_) => return Ok(format!("{name} is up")),
+fn state(name: &str, machines: &[Machine]) -> Step<String> {
+    let all = getifaddrs().map_err(|error| Outcome::from_error("cannot list interfaces", &io::Error::from(error)))?;
+    let links: BTreeMap<String, InterfaceFlags> = all.map(|link| (link.interface_name, link.flags)).collect();
+    let fault = if let Some(machine) = Machine::of_unit(name) {
+        let settings = [machine.settings()];
+        // An earlier part may create a missing link, and a bridge without an uplink gets its carrier from the container.
+        let matters = |link: &&String| {
+            settings[0].cards.iter().any(|card| card.outside == **link)
+                || (links.contains_key(*link) && !uplinks::is_isolated(link))
+        };
+        settings[0].links.iter().filter(matters).find_map(|link| fault_with(link, &links, &settings))
+    } else if uplinks::fault(name, &links).is_some() {
+        fault_with(name, &links, &machines.iter().map(Machine::settings).collect::<Vec<_>>())
+    } else {
+        None
     };
-    Err(Outcome::Failed(format!("{name} {fault}")))
+    fault.map_or_else(|| Ok(format!("{name} is up")), |fault| Err(Outcome::Failed(fault)))
+}
+
+/// The fault of a link that one of these containers may own. Such a card is down while its host has it, and missing
+/// from the host otherwise. The check of the parts reports a card that is nowhere.
+fn fault_with(name: &str, links: &BTreeMap<String, InterfaceFlags>, machines: &[Settings]) -> Option<String> {
+    let mut cards = machines.iter().flat_map(|settings| settings.cards.iter().map(move |card| (settings, card)));
+    match (cards.find(|(_, card)| card.outside == name), links.get(name)) {
+        (Some((settings, card)), None) => settings.lacks_carrier(card).then(|| format!("{name} has no carrier")),
+        (Some(_), Some(flags)) if !flags.contains(InterfaceFlags::IFF_UP) => None,
+        _ => uplinks::fault(name, links),
+    }
 }

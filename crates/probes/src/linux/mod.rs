@@ -5,6 +5,7 @@ mod link;
 mod process;
 mod restart;
 mod unit;
+mod uplinks;
 
 pub(crate) use link::Link;
 pub(crate) use process::Process;

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::time::Duration;
 
+use hastmon_parts::container::machine::Machine;
 use rustix::process::{FlockType, fcntl_getlk};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -23,9 +24,19 @@ const PACKAGE_LOCKS: [&str; 3] =
     ["/var/lib/dpkg/lock-frontend", "/var/lib/rpm/.rpm.lock", "/usr/lib/sysimage/rpm/.rpm.lock"];
 
 /// How long ago one of these units, or a unit that is `PartOf=` one, was last started on request. Zero during a restart.
-/// `None` if there was no such start, or systemd does not say.
+/// `None` if there was no such start, or systemd does not say. A restart inside a system container counts too.
 pub(crate) async fn last_restart(context: &Context, units: &[String]) -> Option<Duration> {
-    tokio::time::timeout(TIMEOUT, query(context, units)).await.ok()?.ok()?
+    let machines: Vec<Machine> = units.iter().filter_map(|unit| Machine::of_unit(unit)).collect();
+    let mut inside = None;
+    if !machines.is_empty() {
+        let ask = context.blocking(move || Ok(machines.iter().filter_map(Machine::last_restart).min()));
+        inside = tokio::time::timeout(TIMEOUT * 2, ask).await.ok().and_then(Result::ok).flatten();
+    }
+    if inside == Some(Duration::ZERO) {
+        return inside;
+    }
+    let on_host = tokio::time::timeout(TIMEOUT, query(context, units)).await.ok().and_then(Result::ok).flatten();
+    inside.into_iter().chain(on_host).min()
 }
 
 async fn query(context: &Context, names: &[String]) -> Step<Option<Duration>> {

@@ -63,6 +63,53 @@ fn a_link_is_reported_when_it_changes_and_only_then() {
 }
 
 #[test]
+fn a_bridge_and_the_links_above_it_need_a_port_that_is_no_guest() {
+    if !is_isolated(&["--net", "--mount"]) {
+        return;
+    }
+    let link = |name: &str| run(&probe(Target::Link(name.into())));
+    let passes = |name: &str| wait_until(|| matches!(link(name), Outcome::Passed(_)));
+    let fails =
+        |name: &str, why: &str| wait_until(|| matches!(link(name), Outcome::Failed(text) if text.ends_with(why)));
+    sh("mount -t sysfs none /sys; ip link add br0 up type bridge; ip link add upper link br0 up type macvlan");
+    let add_port = |name: &str, address: &str| {
+        sh(&format!(
+            "ip link add {name} address {address} master br0 up type veth peer far-{name}; ip link set far-{name} up"
+        ));
+    };
+    add_port("vb-box", "02:00:00:00:00:01");
+    passes("br0");
+    add_port("eth1", "02:00:00:00:00:02");
+    add_port("eth2", "02:00:00:00:00:03");
+    add_port("named", "fe:00:00:00:00:04");
+    sh("ip link set far-eth1 down");
+    fails("eth1", "eth1 has no carrier");
+    passes("upper");
+    sh("ip link set eth2 down");
+    fails("br0", "eth1 has no carrier, eth2 is down");
+    fails("upper", "upper has no uplink: br0 has no uplink: eth1 has no carrier, eth2 is down");
+    sh("for name in eth1 eth2 named; do ip link del $name; done");
+    fails("br0", "its last port was removed");
+}
+
+#[test]
+fn a_card_of_a_container_may_be_down_or_gone_but_needs_a_carrier() {
+    if !is_isolated(&["--net", "--mount"]) {
+        return;
+    }
+    sh(r"mount -t sysfs none /sys; mount -t ramfs none /var/lib; mkdir -p /var/lib/lxc/box
+        printf 'lxc.net.0.type = phys\nlxc.net.0.link = eth1\n' >/var/lib/lxc/box/config");
+    let link = |name: &str| run(&Probe { units: vec!["lxc@box".into()], ..probe(Target::Link(name.into())) });
+    let both_pass = || ["eth1", "lxc@box"].into_iter().for_each(|name| passed(link(name), "is up"));
+    both_pass();
+    failed(link("eth2"), "eth2 does not exist");
+    sh("ip link add eth1 type veth peer name peer");
+    both_pass();
+    sh("ip link set eth1 up");
+    ["eth1", "lxc@box"].into_iter().for_each(|name| failed(link(name), "eth1 has no carrier"));
+}
+
+#[test]
 fn ping_passes_when_any_host_answers() {
     if !is_isolated(&["--net", "--mount"]) {
         return;

@@ -156,7 +156,7 @@ impl InUse {
                 };
                 if can_try {
                     subjects.push((about, kind, old.is_healthy && reacts));
-                    runs.push((probes::runnable(probe, RETRY, &new.name, config.own_name()), probe.fall));
+                    runs.push((probes::for_trial(probe, RETRY, new, config.own_name()), probe.fall));
                 } else if old.role == Role::Primary {
                     warnings.push(untried(about));
                 }
