@@ -211,7 +211,7 @@ fn notes(config: &Config, nodes: &Nodes<'_>, reports: &BTreeMap<&str, Report>, a
         text.extend(["warning: the old secret stays valid until it is changed on ", &absent.join(", "), "\n"]);
     }
     for resource in config.resources.iter().filter(|resource| resource.exec.has_stack()) {
-        let left = Search::begin(resource, resource.own_name(&config.node)).file_warnings();
+        let left = Search::begin(resource, resource.own_name(&config.node), &config.resources).file_warnings();
         text.extend(left.iter().map(|warning| format!("warning: {warning}\n")));
     }
     if !config.remote_apply && names.len() > 1 {

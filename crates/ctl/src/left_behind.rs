@@ -13,7 +13,9 @@ use hastmon_host::cluster::call::{checked, json_of, op, with_json};
 use hastmon_host::helper::parts::footprint;
 use hastmon_host::script::printable;
 use hastmon_left_behind::sockets::listeners;
-use hastmon_left_behind::{Entry, Inventory, OP, Order, Scope, Survey, is_compared, listed, other_files};
+use hastmon_left_behind::{
+    Entry, Inventory, OP, Order, Rank, Scope, Survey, data_of_others, is_compared, listed, other_files,
+};
 use rustix::process::Pid;
 
 use crate::{client, forward};
@@ -22,6 +24,8 @@ use crate::{client, forward};
 const CALL_TIMEOUT: Duration = Duration::from_secs(135);
 /// The entries that are shown for a resource. They fit on a screen.
 const MAX_ENTRIES: usize = 15;
+/// The places without a resource that are named, all in one line.
+const MAX_UNRELATED: usize = 40;
 /// The usual places and the accounts are the same for all resources, so they are compared only for the first few.
 const MAX_WHOLE_COMPARISONS: usize = 4;
 
@@ -45,19 +49,35 @@ pub(crate) struct Search {
     open: Option<(String, BTreeSet<String>)>,
 }
 
-/// Compares the hosts for each of these resources. A place is named only for the first.
+/// Compares the hosts for each of these resources. The last one gets all entries that concern no resource.
 pub(crate) fn compare_hosts<'a>(searches: impl IntoIterator<Item = &'a mut Search>, control: &Path) {
-    let (mut named, mut whole) = (BTreeSet::new(), 0);
+    let (mut all, mut whole) = (Vec::new(), 0);
     for search in searches.into_iter().filter(|search| search.is_compared) {
         search.ask(control, if whole < MAX_WHOLE_COMPARISONS { Scope::Host } else { Scope::Service });
         whole += usize::from(!search.standbys.is_empty());
-        search.entries.retain(|entry| named.insert(entry.subject.clone()));
+        all.push(&mut search.entries);
+    }
+    gather_unrelated(all);
+}
+
+/// Moves the unrelated entries of all resources to the last one. Drops those that some resource has evidence for.
+pub(crate) fn gather_unrelated(mut resources: Vec<&mut Vec<Entry>>) {
+    let mut unrelated = Vec::new();
+    for entries in &mut resources {
+        unrelated.extend(entries.extract_if(.., |entry| entry.is_unrelated));
+    }
+    let (related, mut named): (Vec<&Entry>, _) = (resources.iter().flat_map(|it| it.iter()).collect(), BTreeSet::new());
+    let is_related = |entry: &Entry| related.iter().any(|known| Path::new(&entry.subject).starts_with(&known.subject));
+    unrelated.retain(|entry| !is_related(entry) && named.insert(entry.subject.clone()));
+    if let Some(last) = resources.last_mut() {
+        last.extend(unrelated);
     }
 }
 
 impl Search {
-    /// Lists the places that the service declares or has open on this host, which is the node `here`.
-    pub(crate) fn begin(resource: &Resource, here: &str) -> Self {
+    /// Lists the places that the service declares or has open on this host, which is the node `here`. `all` are the
+    /// resources of the configuration, one of which may move such a place.
+    pub(crate) fn begin(resource: &Resource, here: &str, all: &[Resource]) -> Self {
         let mut this = Self {
             resource: resource.name.clone(),
             here: here.to_owned(),
@@ -71,7 +91,8 @@ impl Search {
         {
             let footprint = footprint(parts, here, &resource.name);
             this.clients = clients::warning(resource, parts, &footprint.processes);
-            this.add_stores(here, Inventory::of(&footprint, parts, &resource.local_paths, &Order::default()).stores);
+            let order = Order { of_others: data_of_others(&resource.name, all), ..Order::default() };
+            this.add_stores(here, Inventory::of(&footprint, parts, &resource.local_paths, &order).stores);
             this.processes = footprint.processes;
         }
         this
@@ -126,6 +147,13 @@ impl Search {
         self.standbys.extend(found.standbys);
         found.unfinished.sort_unstable();
         found.unfinished.dedup();
+        let late: Vec<String> = found.unfinished.extract_if(.., |name| found.late.contains(name)).collect();
+        if !late.is_empty() {
+            let places = listed(&late);
+            self.gaps.insert(format!(
+                "some places were not compared in time ({places}): repeat this when the hosts are less busy"
+            ));
+        }
         if !found.unfinished.is_empty() {
             self.gaps.insert(format!(
                 "too many files to compare in {}: add a `directory` line for each that the service changes, and a \
@@ -143,8 +171,10 @@ impl Search {
     }
 
     fn add_entry(&mut self, entry: Entry) {
-        if self.entries.iter().all(|known| known.subject != entry.subject) {
-            self.entries.push(entry);
+        match self.entries.iter_mut().find(|known| known.subject == entry.subject) {
+            None => self.entries.push(entry),
+            Some(known) if known.is_unrelated && !entry.is_unrelated => *known = entry,
+            Some(_) => {}
         }
     }
 
@@ -174,8 +204,8 @@ impl Search {
 
     /// The warnings about files and accounts, and about anything that was not compared.
     pub(crate) fn file_warnings(&self) -> Vec<String> {
-        let lines = ranked(self.entries.clone()).into_iter().chain(self.gaps.iter().cloned());
-        lines.map(|text| self.line(&text)).collect()
+        let gaps = self.gaps.iter().map(|text| self.line(text));
+        gaps.chain(warnings(&self.resource, self.entries.clone())).collect()
     }
 
     /// All warnings.
@@ -188,12 +218,49 @@ impl Search {
     }
 }
 
-/// The texts of the most important entries, and one that names the others.
-pub(crate) fn ranked(mut entries: Vec<Entry>) -> Vec<String> {
+/// The warnings for the entries of a resource. Those that nothing ties to it come last, and not under its name.
+pub(crate) fn warnings(resource: &str, mut entries: Vec<Entry>) -> Vec<String> {
     entries.sort_by_key(|entry| entry.rank);
+    let (unrelated, related): (Vec<Entry>, _) = entries.into_iter().partition(|entry| entry.is_unrelated);
+    let (accounts, places): (Vec<Entry>, _) = unrelated.into_iter().partition(|entry| entry.rank == Rank::ACCOUNTS);
+    let mut lines: Vec<String> = ranked(related).iter().map(|text| format!("{resource}: {text}")).collect();
+    lines.extend(accounts.into_iter().map(|entry| entry.text));
+    if !places.is_empty() {
+        let names: Vec<&str> = places.iter().take(MAX_UNRELATED).map(|entry| entry.subject.as_str()).collect();
+        lines.push(format!(
+            "these places differ between the hosts, but no resource is known to use them: {}{}. Give each a `directory` \
+             line in the resource that uses it, or else a `local_path` line",
+            names.join(", "),
+            if places.len() > MAX_UNRELATED { ", and more" } else { "" }
+        ));
+    }
+    lines.iter().map(|line| printable::line(line)).collect()
+}
+
+/// The texts of the most important entries, and one that names the others.
+fn ranked(mut entries: Vec<Entry>) -> Vec<String> {
     let rest: Vec<String> =
         entries.split_off(entries.len().min(MAX_ENTRIES)).into_iter().map(|it| it.subject).collect();
     let more = (!rest.is_empty())
         .then(|| format!("more would stay behind in a move: {}. Settle the entries above first", listed(&rest)));
     entries.into_iter().map(|entry| entry.text).chain(more).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_goes_to_the_resource_with_evidence_and_the_others_share_one_line() {
+        let used = |name: &str| Entry::of_store(name.into(), format!("{name} would stay behind"));
+        let unrelated = |name: &str| Entry { is_used: false, is_unrelated: true, ..used(name) };
+        let mut alpha = vec![unrelated("/srv/chat"), unrelated("/srv/old"), used("/srv/both")];
+        let mut omega = vec![used("/srv/chat"), unrelated("/srv/old"), unrelated("/etc/cups"), used("/srv/both")];
+        gather_unrelated(vec![&mut alpha, &mut omega]);
+        assert_eq!(warnings("alpha", alpha), ["alpha: /srv/both would stay behind"]);
+        let lines = warnings("omega", omega);
+        assert_eq!(lines[..2], ["omega: /srv/chat would stay behind", "omega: /srv/both would stay behind"]);
+        assert!(lines.len() == 3 && lines[2].contains("to use them: /srv/old, /etc/cups. "), "{lines:?}");
+        assert!(!lines[2].contains("omega"));
+    }
 }

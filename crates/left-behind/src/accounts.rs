@@ -137,6 +137,7 @@ fn compare_some(
         rank: Rank::ACCOUNTS,
         subject: format!("{}{what} on {standby}", if is_used { "" } else { "other " }),
         is_used,
+        is_unrelated: !is_used,
         text: format!(
             "{what} on {standby} ({}): {remedy} ({GUIDE}), or add `local_path /etc/{file}` if each host has its own",
             listed(&names)

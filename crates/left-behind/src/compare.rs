@@ -7,7 +7,7 @@ use hastmon_config::word;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, Rank, listed};
-use super::inventory::{Inventory, Place};
+use super::inventory::{AUTHORIZED_KEYS, Inventory, Place};
 use super::usual::{self, SITES, is_configuration};
 use super::{Shape, accounts, jobs, remedy};
 
@@ -24,6 +24,9 @@ pub struct Comparison {
     pub entries: Vec<Entry>,
     /// The places in which no difference was found, but not all files were read. A second comparison reads further.
     pub unfinished: Vec<String>,
+    /// Those `unfinished` places for which a host had no time left.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub late: Vec<String>,
     /// The standbys that were compared.
     pub standbys: Vec<String>,
     /// For each standby that could not be compared, a message that says why.
@@ -47,7 +50,11 @@ pub fn compare((primary, own): (&str, &Inventory), (standby, theirs): (&str, &In
         }
         if entries.is_empty() && !(place.is_complete && (other.is_complete || has_all(place, other))) {
             found.unfinished.push(name.clone());
+            found.late.extend((place.is_late || other.is_late).then(|| name.clone()));
         }
+        // Each user's keys are compared, whether or not the service has to do with that user.
+        let is_unrelated = !place.concerns_service() || name.ends_with(AUTHORIZED_KEYS);
+        entries.iter_mut().for_each(|entry| entry.is_unrelated = is_unrelated && !entry.is_used);
         found.entries.extend(entries);
     }
     for top in SITES {
@@ -56,13 +63,15 @@ pub fn compare((primary, own): (&str, &Inventory), (standby, theirs): (&str, &In
         if inner.len() > MAX_SIBLINGS {
             let is_used = found.entries.iter().filter(is_inside).all(|entry| entry.is_used);
             let why = format!("it has {}", listed(&inner));
-            found.entries.push(stays_behind((Rank::DATA, is_used), top, &why, &Place::default()));
+            let is_unrelated = found.entries.iter().filter(is_inside).any(|entry| entry.is_unrelated);
+            let entry = stays_behind((Rank::DATA, is_used), top, &why, &Place::default());
+            found.entries.push(Entry { is_unrelated, ..entry });
         }
     }
     let all = found.entries.clone();
     let is_inner = |entry: &Entry| {
         let is_around = |outer: &Entry| {
-            let is_as_urgent = outer.is_used || !entry.is_used;
+            let is_as_urgent = (outer.is_used || !entry.is_used) && (entry.is_unrelated || !outer.is_unrelated);
             is_as_urgent && outer.subject != entry.subject && Path::new(&entry.subject).starts_with(&outer.subject)
         };
         // An entry within another is dropped, except for ssh keys: the line that is advised for the outer directory
@@ -220,7 +229,7 @@ impl Pair<'_> {
         let rank =
             if place.configures || place.evidence.is_some() { Rank::USED_CONFIGURATION } else { Rank::CONFIGURATION };
         let text = or_local(&format!("{what} {} {state}{evidence}: {remedy}", word(name)), name);
-        Entry { rank, subject: name.to_owned(), text, is_used }
+        Entry::new(rank, name.to_owned(), text, is_used)
     }
 
     /// The entry for the first path that the service uses, and that has another owner or mode on the standby.
@@ -241,7 +250,7 @@ impl Pair<'_> {
                 remedy(subject, &shape)
             );
             let (text, subject) = (or_local(&text, subject), subject.to_owned());
-            Some(Entry { rank: Rank::USED_CONFIGURATION, subject, text, is_used: true })
+            Some(Entry::new(Rank::USED_CONFIGURATION, subject, text, true))
         })
     }
 
@@ -253,7 +262,7 @@ impl Pair<'_> {
             "add the same line there".to_owned()
         };
         let text = format!("{} lacks a job of the service in {}: {remedy}", self.standby, word(file));
-        Entry { rank: Rank::BEHAVIOUR, subject: file.to_owned(), text: or_local(&text, file), is_used: true }
+        Entry::new(Rank::BEHAVIOUR, file.to_owned(), or_local(&text, file), true)
     }
 }
 
@@ -265,7 +274,7 @@ fn or_local(text: &str, path: &str) -> String {
 fn stays_behind((rank, is_used): (Rank, bool), name: &str, evidence: &str, place: &Place) -> Entry {
     let database = place.database.clone().filter(|(_, data)| Path::new(data).starts_with(name));
     let remedy = remedy(name, &Shape { has_keys: place.has_keys, database });
-    Entry { rank, subject: name.to_owned(), text: super::warning(name, name, evidence, &remedy), is_used }
+    Entry::new(rank, name.to_owned(), super::warning(name, name, evidence, &remedy), is_used)
 }
 
 #[cfg(test)]
@@ -325,6 +334,8 @@ mod tests {
             assert!(found.entries.is_empty() && found.unfinished == ["/srv/big"]);
         }
         assert_eq!(subjects(&found([("/srv/big", cut(&[("x", 1)]))], [("/srv/big", place(&[]))])), ["/srv/big"]);
+        let late = found([("/etc/x", Place { is_late: true, ..cut(&[]) })], [("/etc/x", place(&[]))]);
+        assert!(late.late == ["/etc/x"] && found([("/etc/x", cut(&[]))], []).late.is_empty());
         let shared = |sum| [("/srv/big", Place { identity: Some(7), is_complete: false, ..place(&[("x", sum)]) })];
         let found = found(shared(1), shared(2));
         assert!(found.entries.is_empty() && found.unfinished.is_empty(), "both nodes see the same directory");
@@ -332,11 +343,13 @@ mod tests {
 
     #[test]
     fn only_differences_in_files_that_the_service_uses_concern_it() {
-        let used = |files| Place { used: ["/etc/ldap/ldap.conf".into()].into(), ..place(files) };
+        let evidence = || Some("the service has it open".to_owned());
+        let used = |files| Place { used: ["/etc/ldap/ldap.conf".into()].into(), evidence: evidence(), ..place(files) };
         for (theirs, is_used) in [([("ldap.conf", 1), ("other", 2)], false), ([("ldap.conf", 2), ("other", 1)], true)] {
             let found =
                 found([("/etc/ldap", used(&[("ldap.conf", 1), ("other", 1)]))], [("/etc/ldap", place(&theirs))]);
             assert_eq!(found.entries.iter().map(|entry| entry.is_used).collect::<Vec<_>>(), [is_used]);
+            assert!(!found.entries[0].is_unrelated);
         }
         let key = |access: &str| {
             let access = [(String::new(), access.to_owned())].into();
@@ -349,7 +362,7 @@ mod tests {
     #[test]
     fn crontab_is_never_to_be_replicated() {
         let found = found([("/var/spool/cron", place(&[("crontabs/root", 1)]))], [("/var/spool/cron", place(&[]))]);
-        let [Entry { text, is_used: false, .. }] = &found.entries[..] else { panic!("{found:?}") };
+        let [Entry { text, is_used: false, is_unrelated: true, .. }] = &found.entries[..] else { panic!("{found:?}") };
         assert!(text.contains("crontabs/root is missing on b") && !text.contains("`directory"), "{text}");
     }
 

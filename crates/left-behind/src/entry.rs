@@ -18,7 +18,8 @@ impl Rank {
     pub const USED_DATA: Self = Self(10);
     /// A property of the running service that does not survive a move.
     pub(super) const BEHAVIOUR: Self = Self(15);
-    pub(super) const ACCOUNTS: Self = Self(20);
+    /// Accounts, which no line of the configuration can move.
+    pub const ACCOUNTS: Self = Self(20);
     pub(super) const DATA: Self = Self(30);
     pub(super) const USED_CONFIGURATION: Self = Self(40);
     /// The state of packages, which may belong to any service on the host.
@@ -38,12 +39,19 @@ pub struct Entry {
     /// There is evidence that the service itself is affected. Only such an entry is a problem of the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_used: bool,
+    /// No evidence ties the entry to the resource, so it may concern any program of the host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unrelated: bool,
 }
 
 impl Entry {
+    pub(super) const fn new(rank: Rank, subject: String, text: String, is_used: bool) -> Self {
+        Self { rank, subject, text, is_used, is_unrelated: false }
+    }
+
     /// The entry for a place that the service declares or has open.
     pub const fn of_store(subject: String, text: String) -> Self {
-        Self { rank: Rank::USED_DATA, subject, text, is_used: true }
+        Self::new(Rank::USED_DATA, subject, text, true)
     }
 
     /// The same entry, as another node than `node` reports it.
@@ -56,7 +64,7 @@ impl Entry {
     pub(super) fn finding(subject: String, text: &str, exempt: &Path, is_used: bool) -> Self {
         let exempt = exempt.to_string_lossy();
         let text = format!("{text}, or add `local_path {}` if that is intended", word(&exempt));
-        Self { rank: Rank::BEHAVIOUR, subject, text, is_used }
+        Self::new(Rank::BEHAVIOUR, subject, text, is_used)
     }
 }
 

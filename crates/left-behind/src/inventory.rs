@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::accounts::{self, Accounts};
 use super::digest::digest;
 use super::entry::Entry;
+use super::others::Others;
 use super::places::{self, Database, Mounts, head_of, is_disposable};
 use super::signs::Signs;
 use super::usual::{self, HostFiles, is_configuration};
@@ -64,7 +65,7 @@ const SHARED_NAMES: [&str; 12] = [
     "tls",
 ];
 const KEYS: &str = ".ssh";
-const AUTHORIZED_KEYS: &str = ".ssh/authorized_keys";
+pub(super) const AUTHORIZED_KEYS: &str = ".ssh/authorized_keys";
 const SSHD_SETTINGS: [&str; 2] = ["/etc/ssh/sshd_config", "/etc/ssh/sshd_config.d"];
 const HOST_KEYS: [&str; 3] = ["ecdsa", "ed25519", "rsa"];
 
@@ -92,6 +93,9 @@ pub struct Order {
     pub deep: Vec<String>,
     /// The paths that need no comparison for reasons outside the resource's lines; see [`elsewhere`](super::elsewhere).
     pub elsewhere: Vec<String>,
+    /// The data that other resources move, each with its resource; see [`data_of_others`](super::data_of_others).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub of_others: BTreeMap<String, String>,
     /// The places that the service uses on the primary. A standby has no process that would show them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub used: Vec<String>,
@@ -144,6 +148,9 @@ pub(super) struct Place {
     pub(super) files: BTreeMap<String, u64>,
     /// `files` lists all files of the place.
     pub(super) is_complete: bool,
+    /// The time limit has ended the listing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_late: bool,
     /// The directories in this place that the service writes to, each with the evidence. They are reported even while
     /// the hosts have equal files, because later writes would stay behind.
     pub(super) written: BTreeMap<String, String>,
@@ -170,7 +177,7 @@ impl Place {
         self.configures || self.evidence.is_some()
     }
 
-    fn concerns_service(&self) -> bool {
+    pub(super) fn concerns_service(&self) -> bool {
         self.has_evidence() || self.written.keys().any(|top| !self.guessed.contains(top))
     }
 }
@@ -183,7 +190,8 @@ impl Inventory {
     /// Makes the inventory of this host for the resource with these `parts`. `footprint` has the processes, users and
     /// declared places of those parts.
     pub fn of(footprint: &Footprint, parts: &[Part], local_paths: &[String], order: &Order) -> Self {
-        let (stores, skipped) = super::stores(footprint, parts, local_paths);
+        let others = Others::new(&order.of_others, &super::settled(parts, local_paths));
+        let (stores, skipped) = super::stores(footprint, parts, local_paths, &others);
         let mut this = Self { stores, skipped: skipped.iter().map(|path| text(path)).collect(), ..Self::default() };
         let local: Vec<PathBuf> = local_paths.iter().chain(&order.elsewhere).map(PathBuf::from).collect();
         let open = host_names::open_data(footprint, parts, &local);
@@ -206,7 +214,7 @@ impl Inventory {
             this.add_working_directories(footprint, &reader);
             this.add_ssh_keys(parts, &local, &reader.mounts);
         }
-        let configuration = this.add_uses(footprint, parts, &reader);
+        let configuration = this.add_uses(footprint, parts, &reader, &others);
         this.findings.extend(listeners::host_addresses(footprint, parts, &local, &configuration));
         for name in &order.used {
             // A witness can send an order too, so it gets no answer about the host's own files.
@@ -308,7 +316,13 @@ impl Inventory {
 
     /// Adds the configuration of the parts, the paths that it or a replicated directory refers to, and those that the
     /// service declares or has open. Returns the paths of the configuration.
-    fn add_uses(&mut self, footprint: &Footprint, parts: &[Part], reader: &Reader<'_>) -> Vec<PathBuf> {
+    fn add_uses(
+        &mut self,
+        footprint: &Footprint,
+        parts: &[Part],
+        reader: &Reader<'_>,
+        others: &Others,
+    ) -> Vec<PathBuf> {
         let mut tops: Vec<PathBuf> = footprint.settings.clone();
         tops.retain(|path| !places::is_of_host(path) && reader.mounts.is_on_disk(path));
         for path in tops.iter().filter(|path| reader.is_own(path) && reader.is_own(&real(&text(path)))) {
@@ -332,14 +346,18 @@ impl Inventory {
         foreign.extend(footprint.container_settings.iter().cloned());
         let is_foreign = |top: &PathBuf| foreign.iter().any(|path| path.starts_with(top) || top.starts_with(path));
         tops.retain(|top| !is_foreign(top) && !places::is_system_root(top));
-        let (referred, read) = references::find(&tops, |path| reader.may_be_referred_to(path));
-        for (path, reference) in referred {
-            self.add_use(&path, format!("{} refers to it", reference.by.display()), reference.is_per_user);
-        }
-        for (path, why) in named_and_open(footprint, parts, |path| reader.may_be_referred_to(path)) {
-            let path = references::resolved(&path);
-            if reader.may_be_referred_to(&path) {
-                self.add_use(&path, why, false);
+        let is_wanted = |path: &Path| reader.may_be_referred_to(path) || others.have(path);
+        let (referred, read) = references::find(&tops, is_wanted);
+        let referred =
+            referred.into_iter().map(|(path, it)| (path, format!("{} refers to it", it.by.display()), it.is_per_user));
+        let named = named_and_open(footprint, parts, is_wanted).into_iter();
+        for (path, why, is_per_user) in
+            referred.chain(named.map(|(path, why)| (references::resolved(&path), why, false)))
+        {
+            if let Some((subject, text)) = others.warning(&path, &why) {
+                self.stores.entry(subject).or_insert(text);
+            } else if reader.may_be_referred_to(&path) {
+                self.add_use(&path, why, is_per_user);
             }
         }
         read.into_iter().chain(footprint.container_settings.iter().cloned()).collect()
@@ -469,6 +487,7 @@ impl<'a> Reader<'a> {
         let (mut pending, mut room, mut is_cut) = (VecDeque::from([top.to_owned()]), limit, false);
         while let Some(path) = pending.pop_front() {
             if now() > self.began + TIME_LIMIT {
+                place.is_late = true;
                 return limit - room;
             }
             // A file that is gone by now was temporary.

@@ -14,6 +14,7 @@ mod inventory;
 mod jobs;
 mod listeners;
 mod needs;
+mod others;
 mod places;
 mod references;
 mod signs;
@@ -35,6 +36,8 @@ pub use self::entry::{Entry, Rank, listed};
 pub use self::host_names::other_files;
 pub use self::inventory::{Inventory, Order, Scope};
 pub use self::listeners::binds_addresses;
+use self::others::Others;
+pub use self::others::data_of_others;
 use self::places::{Database, Mounts};
 pub use self::signs::Signs;
 
@@ -97,7 +100,12 @@ pub fn elsewhere<'a>(own: &str, resources: impl IntoIterator<Item = &'a Resource
 
 /// Finds the places that the service declares or has open for writing, and that a move would leave behind. Returns the
 /// warning for each by its name, and their paths on this host.
-fn stores(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> (BTreeMap<String, String>, Vec<PathBuf>) {
+fn stores(
+    footprint: &Footprint,
+    parts: &[Part],
+    local_paths: &[String],
+    others: &Others,
+) -> (BTreeMap<String, String>, Vec<PathBuf>) {
     let (mut all, settled) = (footprint.stores.clone(), settled(parts, local_paths));
     let host_files = usual::HostFiles::new();
     for process in footprint.processes.iter().filter(|process| sees_host_files(**process)) {
@@ -119,7 +127,8 @@ fn stores(footprint: &Footprint, parts: &[Part], local_paths: &[String]) -> (BTr
             warnings.insert(format!("{container}:{}", store.seen_as.display()), describe(&store));
         } else {
             paths.push(real(&store.name));
-            warnings.insert(store.name.clone(), describe(&store));
+            let of_other = others.warning(&real(&store.name), &evidence(&store));
+            warnings.extend([of_other.unwrap_or_else(|| (store.name.clone(), describe(&store)))]);
         }
     }
     (warnings, paths)
@@ -213,22 +222,28 @@ fn stranded(mut stores: Vec<Store>, parts: &[Part], local_paths: &[String]) -> V
     stores
 }
 
-/// The warning for a store: why hastmon takes it for the service's data, and the line that would replicate it.
+/// Why hastmon takes a store for the service's data.
+fn evidence(store: &Store) -> String {
+    match &store.sign {
+        Sign::Declared(unit) => format!("{unit} declares it"),
+        Sign::Mounted(container) | Sign::Unnamed(container) => {
+            format!("{container} mounts it at {}", store.seen_as.display())
+        }
+        Sign::Open(file) => format!("{} is open for writing", file.display()),
+    }
+}
+
+/// The warning for a store, with its evidence and the line that would replicate it.
 fn describe(store: &Store) -> String {
     let (path, seen_as) = (real(&store.name), store.seen_as.display().to_string());
-    let evidence = match &store.sign {
-        Sign::Declared(unit) => format!("{unit} declares it"),
-        Sign::Mounted(container) => format!("{container} mounts it at {seen_as}"),
-        Sign::Open(file) => format!("{} is open for writing", file.display()),
-        Sign::Unnamed(container) => {
-            let remedy = if places::database_in(&path).is_some() { DATABASE_STEPS } else { "give it a named volume" };
-            return format!(
-                "{seen_as} in container {container} would stay behind in a move: {remedy}, or add `local_path {}` if \
-                 each host has its own",
-                word(&seen_as)
-            );
-        }
-    };
+    if let Sign::Unnamed(container) = &store.sign {
+        let remedy = if places::database_in(&path).is_some() { DATABASE_STEPS } else { "give it a named volume" };
+        return format!(
+            "{seen_as} in container {container} would stay behind in a move: {remedy}, or add `local_path {}` if each \
+             host has its own",
+            word(&seen_as)
+        );
+    }
     let name = if store.name.starts_with('/') { path.display().to_string() } else { store.name.clone() };
     let database = places::database_in(&path).map(|(kind, data)| (kind, data.display().to_string()));
     let remedy = if database.is_some() && matches!(store.sign, Sign::Mounted(_)) {
@@ -236,7 +251,7 @@ fn describe(store: &Store) -> String {
     } else {
         remedy(&name, &Shape { has_keys: lockout::has_keys(&path), database })
     };
-    warning(&store.name, &name, &evidence, &remedy)
+    warning(&store.name, &name, &evidence(store), &remedy)
 }
 
 /// The facts about a place that decide how it can be replicated.

@@ -174,7 +174,7 @@ pub(crate) fn check(
         checked.check_scripts(resource, &locations);
         parts::check(resource, own, &locations, &mut checked.found);
         checked.check_directories(&config, resource, &locations);
-        let search = Search::begin(resource, own);
+        let search = Search::begin(resource, own, &config.resources);
         search.warnings().into_iter().for_each(|text| checked.found.warning(text));
         checked.searches.insert(resource.name.clone(), search);
         if run && !resource.is_vote_only {

@@ -532,8 +532,10 @@ pub(crate) fn drill(args: &CtlArgs, options: &DrillArgs) -> Result<u8, ControlEr
 /// Searches this host, and lists the checks that read the application's content.
 fn begin_search(args: &CtlArgs, name: &str) -> (Search, Vec<String>) {
     let config = ConfigSource::new(&args.common).and_then(|source| source.read()).map(|(config, _)| config);
-    match config.as_ref().ok().and_then(|config| Some((config.resource(name)?, &config.node))) {
-        Some((resource, node)) => (Search::begin(resource, resource.own_name(node)), content::checks(resource)),
+    match config.as_ref().ok().and_then(|config| Some((config.resource(name)?, config))) {
+        Some((resource, config)) => {
+            (Search::begin(resource, resource.own_name(&config.node), &config.resources), content::checks(resource))
+        }
         None => (Search::unreadable(name), Vec::new()),
     }
 }

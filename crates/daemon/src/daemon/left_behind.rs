@@ -6,6 +6,7 @@
 
 pub(super) mod watch;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use hastmon_host::os::task::spawn_local;
 use hastmon_host::os::thread;
 use hastmon_host::script::prepare;
 use hastmon_left_behind::{
-    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Scope, Signs, Survey, compare, elsewhere,
+    Comparison, Entry, Inventory, OP, ORDER_VARIABLE, Order, Scope, Signs, Survey, compare, data_of_others, elsewhere,
 };
 
 /// Leaves time for the slowest answers of a container engine.
@@ -41,6 +42,7 @@ struct Search {
     resource: Resource,
     node: String,
     elsewhere: Vec<String>,
+    of_others: BTreeMap<String, String>,
     /// The other nodes that may run the resource.
     standbys: Vec<Peer>,
 }
@@ -73,6 +75,7 @@ impl Search {
             resolver,
             node: resource.own_name(&daemon.config().node).to_owned(),
             elsewhere: elsewhere(&resource.name, daemon.resources().iter().map(Supervisor::settings)),
+            of_others: data_of_others(&resource.name, daemon.resources().iter().map(Supervisor::settings)),
             resource: resource.clone(),
             standbys,
         })
@@ -124,6 +127,7 @@ impl Search {
                     let stores = stores.into_iter().map(|(subject, text)| Entry::of_store(subject, text));
                     all.entries.extend(stores.map(|entry| entry.on(&peer.name)));
                     all.unfinished.extend(found.unfinished);
+                    all.late.extend(found.late);
                     all.standbys.push(peer.name.clone());
                 }
                 Err(why) => all.gaps.push(format!("the files and accounts of {} were not compared: {why}", peer.name)),
@@ -140,7 +144,7 @@ impl Search {
         }
         let reason = "hastmon looks for files that a move would leave behind";
         let mut command = prepare((exec, name, false), &self.node, *role_on_start, (OP, TIME_LIMIT), reason)?;
-        let order = Order { elsewhere: self.elsewhere.clone(), ..order.clone() };
+        let order = Order { elsewhere: self.elsewhere.clone(), of_others: self.of_others.clone(), ..order.clone() };
         command.arg(OP).arg(name).args(local_paths).env(ORDER_VARIABLE, serde_json::to_string(&order)?);
         Ok(super::part_checks::run(&self.starter, command, TIME_LIMIT).await?.ok_or(io::ErrorKind::TimedOut)?.stdout)
     }

@@ -235,9 +235,7 @@ mod slow {
         // The difference lies beyond the names that are read at first.
         let fill = "mkdir -p /var/lib/share/z; cd /var/lib/share; touch $(seq 400); hostname >z/letter";
         [primary, standby].iter().for_each(|node| _ = cluster.site.machine(node).shell(fill));
-        let entry =
-            format!("/var/lib/share would stay behind in a move ({standby} lacks 1 of its files, such as z/letter)");
-        assert!(said().contains(&entry), "{}", said());
+        assert!(said().contains("no resource is known to use them: /var/lib/share."), "{}", said());
         stop(cluster, standby);
         assert!(said().contains(&format!("the files and accounts of {standby} were not compared")), "{}", said());
     }

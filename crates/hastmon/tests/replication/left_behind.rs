@@ -45,4 +45,34 @@ mod slow {
         PAIR.iter().for_each(|node| assert_eq!(cluster.ctl(node, &["reload"]).code, 0));
         wait_shown(cluster, "OK: ");
     }
+
+    #[test]
+    fn check_names_data_under_the_resource_that_uses_it_even_if_another_moves_it() {
+        let Some(cluster) = &Cluster::create(&resource::hosts(PAIR)) else { return };
+        for node in cluster.site.nodes() {
+            node.shell("cd /var/lib; mkdir alpha chat old; hostname | tee chat/contacts >old/state");
+            node.save("/var/lib/service", "exec sleep 1000");
+        }
+        let configure = |more: &str| {
+            cluster.configure(&format!(
+                "resource alpha {{\ndirectory /var/lib/alpha\n{more}\nprocess /bin/sleep 1001\n{LEASE}\n}}\n\
+                 resource omega {{\nprocess /bin/sh /var/lib/service /var/lib/chat\n{LEASE}\n}}\n"
+            ));
+        };
+        let wait_said = |text: &str| {
+            wait_some_within(LIMIT, &format!("check says {text}"), || {
+                pause(ASK_INTERVAL);
+                Some(cluster.ctl("w", &["check"]).stdout).filter(|said| said.contains(text))
+            })
+        };
+        configure("");
+        start_all(cluster);
+        let said = wait_said("omega: /var/lib/chat would stay behind in a move (");
+        assert!(!said.contains("alpha: /var/lib/") && said.matches("/var/lib/old").count() == 1, "{said}");
+        assert!(said.contains("no resource is known to use them: /var/lib/old."), "{said}");
+
+        configure("directory /var/lib/chat");
+        PAIR.iter().for_each(|node| assert_eq!(cluster.ctl(node, &["reload"]).code, 0));
+        wait_said("omega: /var/lib/chat would stay behind in a move, because it moves with alpha");
+    }
 }

@@ -8,7 +8,7 @@ use hastmon_left_behind::compare;
 use super::members::Member;
 use super::protocol::{Database, Facts, VERSION};
 use super::trees::{self, Replacement};
-use crate::left_behind::ranked;
+use crate::left_behind::{gather_unrelated, warnings};
 
 /// A member with its facts. The data nodes come first, in order of preference.
 pub(super) struct Host {
@@ -242,15 +242,17 @@ impl Plan {
     fn left_behind(&self, hosts: &[Host]) -> Vec<String> {
         let keeper = hosts.iter().find(|host| self.keep.iter().any(|(name, _)| name == host.name()));
         let Some(first) = keeper.or(hosts.first()) else { return Vec::new() };
-        let (mut lines, mut named) = (Vec::new(), BTreeSet::new());
+        let mut all = Vec::new();
         for (resource, own) in &first.facts.inventories {
             let others = hosts.iter().filter(|host| host.name() != first.name());
             let others = others.filter_map(|host| Some((host.name(), host.facts.inventories.get(resource)?)));
             let entries = others.flat_map(|other| compare((first.name(), own), other).entries);
-            let texts = ranked(entries.filter(|entry| named.insert(entry.subject.clone())).collect());
-            lines.extend(texts.iter().map(|text| format!("warning: {resource}: {text}")));
+            let mut named = BTreeSet::new();
+            all.push((resource, entries.filter(|entry| named.insert(entry.subject.clone())).collect::<Vec<_>>()));
         }
-        lines
+        gather_unrelated(all.iter_mut().map(|(_, entries)| entries).collect());
+        let lines = all.into_iter().flat_map(|(resource, entries)| warnings(resource, entries));
+        lines.map(|line| format!("warning: {line}")).collect()
     }
 
     /// The plan for the user, with one line for each change.

@@ -333,7 +333,8 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
         lines.extend(resource.no_takeover.clone().into_iter().chain(standbys).chain([why]));
     }
     let is_manual = view.resources.iter().any(|resource| resource.manual_takeover_node.is_some());
-    let mut searches: Vec<_> = config.resources.iter().map(|it| Search::begin(it, it.own_name(&config.node))).collect();
+    let mut searches: Vec<_> =
+        config.resources.iter().map(|it| Search::begin(it, it.own_name(&config.node), &config.resources)).collect();
     compare_hosts(&mut searches, &control);
     Ok(Outcome {
         is_ready,
