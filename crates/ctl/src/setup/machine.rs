@@ -11,13 +11,21 @@ use super::databases;
 use crate::cli::SetupArgs;
 use crate::client::ControlError;
 
-/// Adds the directories of the containers, as this host has them, and requires their links.
+/// The advice for an application that is set up from its parts.
+const RECOMMENDATION: &str = "an application with accounts, a host name in its data, or many services moves \
+                                         best as a whole machine: see /usr/share/doc/hastmon/docs/machine.md";
+
+/// Adds the directories of the containers, as this host has them, and requires their links. Recommends a container for
+/// other units.
 ///
 /// # Errors
 /// If a container cannot move as files.
 pub(super) fn add_lines(wanted: &mut SetupArgs) -> Result<(), ControlError> {
     let units = wanted.unit.iter().chain(&wanted.optional_unit);
     let machines: Vec<Machine> = units.filter_map(|unit| Machine::of_unit(unit)).collect();
+    if machines.is_empty() && !wanted.unit.is_empty() {
+        eprintln!("note: {RECOMMENDATION}");
+    }
     machines.iter().try_for_each(|machine| add_machine(machine, wanted))
 }
 

@@ -56,6 +56,16 @@ fn root_settings_mounts_and_bridge_are_found() {
 }
 
 #[test]
+fn setup_recommends_a_machine_for_units_and_does_not_have_them_stopped() {
+    if !is_isolated(&["--mount", "--net"]) {
+        return;
+    }
+    let (output, _) = setup("", &["--unit", "smbd"]);
+    assert!(output.stderr.contains("best as a whole machine"), "{output:?}");
+    assert!(output.stdout.contains("systemctl disable smbd\n"), "{output:?}");
+}
+
+#[test]
 fn container_that_cannot_move_as_files_is_refused_with_the_cause() {
     if !is_isolated(&["--mount", "--net"]) {
         return;
