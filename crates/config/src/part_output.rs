@@ -18,6 +18,8 @@ const RUNS: &str = "runs";
 const RUNS_IN_PART: &str = "runs, but ";
 /// Ends the message of a stack that has a container which may be migrating data.
 const STILL_STARTS: &str = "; the stack is still starting";
+/// Ends the message of a stack with a container that somebody has stopped. hastmon waits for it as for a start.
+const IS_HELD: &str = " unless you start it";
 /// The whole message of a system container that boots, or shuts down for a reboot.
 pub const MACHINE_STARTS: &str = "runs; the machine is starting";
 /// Begins the name of a script among the parts.
@@ -25,8 +27,8 @@ const SCRIPT_PREFIX: &str = "exec ";
 
 /// Stands for the version of an image that the node lacks. The unit that needs it would download the current one.
 pub const MISSING_IMAGE: &str = "missing";
-/// Stands for the version of an image if the engine gives no answer.
-pub const UNKNOWN_IMAGE: &str = "unknown";
+/// The most services in one resource. Each heartbeat reply carries their versions.
+pub const MAX_IMAGES: usize = 256;
 
 /// The line of a part that has a fault or a warning.
 pub fn fault_line(name: impl Display, message: &str) -> String {
@@ -54,6 +56,11 @@ pub fn stack_warning(problem: &str, is_starting: bool) -> String {
 /// Like [`stack_warning`], for an optional container that must be started again.
 pub fn incomplete_stack_warning(problem: &str, is_starting: bool) -> String {
     stack_warning(&format!("{RUNS_IN_PART}{problem}"), is_starting)
+}
+
+/// Like [`stack_warning`], for a service that somebody has stopped.
+pub fn held_stack_warning(service: &str, minutes: u64) -> String {
+    format!("service {service} was stopped by hand, and stays so for up to {minutes} minutes{IS_HELD}")
 }
 
 /// The state of a part according to one of its lines.
@@ -133,7 +140,8 @@ impl Reader {
             } else {
                 LineState::Faulty
             };
-            let is_starting = message.ends_with(STILL_STARTS) || message == MACHINE_STARTS;
+            let is_starting =
+                message.ends_with(STILL_STARTS) || message.ends_with(IS_HELD) || message == MACHINE_STARTS;
             return Some(PartReport { name: name.clone(), state, text: line.into(), is_starting });
         }
         None

@@ -5,13 +5,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::part_output::MISSING_IMAGE;
+use crate::config::part_output::{MAX_IMAGES, MISSING_IMAGE};
 use crate::lease::record::{checksum, verified_content};
 use crate::reason::sanitize::sanitize;
 
 const HEADER: &str = "hastmon images 1\n";
-/// Each heartbeat reply carries the images, so their number is limited.
-pub const MAX_IMAGES: usize = 256;
 /// The limit of a stored record. It suffices for `MAX_IMAGES` lines of the longest kind.
 pub const MAX_TEXT_LEN: usize = 512 * 1024;
 

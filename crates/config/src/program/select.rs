@@ -19,7 +19,12 @@ impl Program {
                 *line == name || line.split(' ').any(|word| word == name || word.rsplit('/').next() == Some(name))
             }
         };
-        let found: Vec<_> = lines.iter().enumerate().filter(is_meant).collect();
+        let mut found: Vec<_> = lines.iter().enumerate().filter(is_meant).collect();
+        // A service often has the name of its directory, which cannot be restarted.
+        let is_service = |(at, _): &(usize, &String)| parts.get(*at).is_some_and(|part| !part.is_replicated());
+        if found.iter().any(is_service) {
+            found.retain(is_service);
+        }
         let [(at, _)] = found[..] else {
             let list: Vec<_> = lines.iter().zip(1..).map(|(line, number)| format!("{number} ({line})")).collect();
             return Err(format!(
@@ -56,5 +61,7 @@ mod tests {
         for (name, why) in [("unit", "matches 2"), ("0", "matches 0"), ("postgresql", "database"), ("1", "database")] {
             assert!(select(name).unwrap_err().contains(why), "{name}");
         }
+        let stack = Program::from_lines("directory /srv/shop\ncompose /srv/shop").unwrap();
+        assert_eq!(stack.parts_to_restart("shop"), Ok(1..2));
     }
 }

@@ -158,8 +158,12 @@ impl Health {
     ) -> bool {
         let start_timeout = facts.settings.start_timeout;
         if facts.machine.is_some_and(|machine| machine.failure_record().has_starting_stack()) {
-            // A restart or a move could interrupt a migration. The stack limits this time.
+            // A restart or a move could interrupt a migration or a backup. The stack limits this time.
             for check in &mut self.checks {
+                let is_failure = outcome != ProbeOutcome::Passed && outcome != ProbeOutcome::Skipped;
+                if is_failure && check.may_await_restart() && check.run.as_ref().is_some_and(|run| run.id == id) {
+                    check.await_restart(cx.now + start_timeout);
+                }
                 check.extend_start(cx.now + start_timeout);
             }
         }

@@ -161,18 +161,18 @@ fn locate_previous(pidfile: &Path, store: &Store, config: &Config) -> WorkerLoca
     })
 }
 
-fn load(source: &ConfigSource, args: &DaemonArgs) -> Result<(Config, ApplyState), StartError> {
-    let (config, apply) = ApplyState::load(source, args.statedir.as_deref())?;
+fn load(args: &DaemonArgs) -> Result<(ConfigSource, Config, ApplyState), StartError> {
+    let source = ConfigSource::new(&args.common)?;
+    let (config, apply) = ApplyState::load(&source, args.statedir.as_deref())?;
     config.why_not_legacy().filter(|_| args.legacy_peers).map_or(Ok(()), |why| Err(StartError::NeedsLease(why)))?;
-    Ok((config, apply))
+    Ok((source, config, apply))
 }
 
 fn start(args: &DaemonArgs, readiness: Option<Readiness>) -> Result<(), StartError> {
     raise_priority();
     title::set_short_name();
     let again = fork_server::restart_args(args.foreground)?;
-    let source = ConfigSource::new(&args.common)?;
-    let (mut config, apply) = load(&source, args)?;
+    let (source, mut config, apply) = load(args)?;
     let limit = process::raise_descriptor_limit()?;
 
     let pidfile = Rc::new(RefCell::new(acquire_pidfile(&args.pidfile, previous_exit_timeout(&config))?));

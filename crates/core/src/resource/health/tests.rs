@@ -77,6 +77,20 @@ fn check_waits_for_a_stack_that_is_still_starting() {
     net.until(s(30), |net| net.runs(B, RESOURCE));
 }
 
+#[test]
+fn check_that_has_passed_waits_for_a_container_that_a_backup_has_stopped() {
+    let mut net = Net::of([&file(CHECK).replace("exec /r", "compose /srv/shop"); 3].map(String::as_str));
+    net.wait(s(15));
+    let line = format!("compose /srv/shop: {}", crate::config::part_output::held_stack_warning("db", 60));
+    net.nodes[A].host.output.push(line);
+    net.wait(s(15));
+    fail(&mut net, &[A], URL);
+    net.wait(s(120));
+    assert!(net.runs(A, RESOURCE) && count(&net, A, "probe_failed") == 0, "{:?}", net.events(A));
+    net.nodes[A].host.output.clear();
+    net.until(s(60), |net| net.runs(B, RESOURCE));
+}
+
 const MACHINE: &str = "unit \"lxc@box\"";
 
 /// Like [`running`], for a system container.

@@ -141,7 +141,7 @@ mod tests {
             let exec = Program::Parts(vec![address]);
             let target = |at| {
                 let (resource, exec) = (format!("r{at}"), exec.clone());
-                CheckTarget { resource, exec, node: "a".into(), role, is_detached: false, last_images: Vec::new() }
+                CheckTarget { resource, exec, node: "a".into(), role, is_detached: false }
             };
             let mut bench = Self(Schedule::default(), Instant::default());
             bench.0.set_targets(bench.1, (0..resources).map(target).collect());

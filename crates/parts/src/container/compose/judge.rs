@@ -1,7 +1,7 @@
 //! Decides which state the containers of a stack amount to. Does no I/O.
 
 use hastmon_config::ComposeLine;
-use hastmon_config::part_output::{incomplete_stack_warning, stack_warning};
+use hastmon_config::part_output::{held_stack_warning, incomplete_stack_warning, stack_warning};
 
 use super::model::{Condition, Dependency, Service};
 use super::stops::HOLD_TIME;
@@ -151,11 +151,7 @@ impl<'a> Judgement<'a> {
             return PartState::Stopped;
         }
         if let (Some(service), true) = (&self.held, self.minor.is_empty() && self.missing.is_empty()) {
-            let minutes = HOLD_TIME.as_secs() / 60;
-            return PartState::Degraded(stack_warning(
-                &format!("service {service} was stopped by hand, and stays so for up to {minutes} minutes"),
-                true,
-            ));
+            return PartState::Degraded(held_stack_warning(service, HOLD_TIME.as_secs() / 60));
         }
         match (self.failure(engine), self.minor.first(), self.doubtful.first()) {
             (Some(why), ..) => PartState::Unclear(why),

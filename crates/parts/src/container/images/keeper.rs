@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, SystemTime};
 
-use hastmon_config::part_output::{MISSING_IMAGE, fault_line};
+use hastmon_config::part_output::{MAX_IMAGES, MISSING_IMAGE, fault_line};
 use hastmon_sys::files::{self, Replace};
 use hastmon_sys::program::now;
 
@@ -245,6 +245,11 @@ impl<'a> Keeper<'a> {
         for (part, named) in parts.iter().enumerate() {
             let Some(containers) = named.part.containers() else { continue };
             let found = containers.survey().and_then(|survey| {
+                if services.len() + survey.workloads.len() > MAX_IMAGES {
+                    return Err(format!(
+                        "a resource can have {MAX_IMAGES} services: give this part to another resource"
+                    ));
+                }
                 // A stack may run before it is added to a resource.
                 let is_new = !recorded.keys().any(|service| service.starts_with(&survey.prefix));
                 let counts = survey.is_started && (self.goal.is_primary || is_new);

@@ -6,6 +6,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use hastmon_config::Part;
+use hastmon_config::part_output::MAX_IMAGES;
 use hastmon_sys::files;
 use hastmon_sys::program::now;
 
@@ -46,6 +47,9 @@ impl Stack {
         }
         self.check_kinds_of_volumes(model)?;
         let services = &model.services;
+        if services.len() > MAX_IMAGES {
+            return Err(format!("the stack has {} services, and a resource can have {MAX_IMAGES}", services.len()));
+        }
         if let Some(name) = self.engine.0.optional.iter().find(|name| services.iter().all(|it| it.name != **name)) {
             return Err(format!("the stack has no service {name}: correct optional="));
         }
