@@ -14,7 +14,7 @@ use hastmon_host::helper::parts::footprint;
 use hastmon_host::script::printable;
 use hastmon_left_behind::sockets::listeners;
 use hastmon_left_behind::{
-    Entry, Inventory, OP, Order, Rank, Scope, Survey, data_of_others, is_compared, listed, other_files,
+    Entry, Inventory, OP, Order, Scope, Survey, data_of_others, is_compared, listed, needs_other_remedy, other_files,
 };
 use rustix::process::Pid;
 
@@ -222,9 +222,9 @@ impl Search {
 pub(crate) fn warnings(resource: &str, mut entries: Vec<Entry>) -> Vec<String> {
     entries.sort_by_key(|entry| entry.rank);
     let (unrelated, related): (Vec<Entry>, _) = entries.into_iter().partition(|entry| entry.is_unrelated);
-    let (accounts, places): (Vec<Entry>, _) = unrelated.into_iter().partition(|entry| entry.rank == Rank::ACCOUNTS);
+    let (others, places): (Vec<Entry>, _) = unrelated.into_iter().partition(needs_other_remedy);
     let mut lines: Vec<String> = ranked(related).iter().map(|text| format!("{resource}: {text}")).collect();
-    lines.extend(accounts.into_iter().map(|entry| entry.text));
+    lines.extend(others.into_iter().map(|entry| entry.text));
     if !places.is_empty() {
         let names: Vec<&str> = places.iter().take(MAX_UNRELATED).map(|entry| entry.subject.as_str()).collect();
         lines.push(format!(
@@ -262,5 +262,6 @@ mod tests {
         assert_eq!(lines[..2], ["omega: /srv/chat would stay behind", "omega: /srv/both would stay behind"]);
         assert!(lines.len() == 3 && lines[2].contains("to use them: /srv/old, /etc/cups. "), "{lines:?}");
         assert!(!lines[2].contains("omega"));
+        assert_eq!(warnings("omega", vec![unrelated("/etc/crontab")]), ["/etc/crontab would stay behind"]);
     }
 }

@@ -266,6 +266,11 @@ impl Pair<'_> {
     }
 }
 
+/// Whether a `directory` line is no remedy: it cannot move accounts, and would make cron run a job on each host.
+pub fn needs_other_remedy(entry: &Entry) -> bool {
+    entry.rank == Rank::ACCOUNTS || jobs::is_of_cron(entry.subject.as_ref())
+}
+
 fn or_local(text: &str, path: &str) -> String {
     format!("{text}, or add `local_path {}` if each host has its own", word(path))
 }

@@ -18,8 +18,7 @@ impl Rank {
     pub const USED_DATA: Self = Self(10);
     /// A property of the running service that does not survive a move.
     pub(super) const BEHAVIOUR: Self = Self(15);
-    /// Accounts, which no line of the configuration can move.
-    pub const ACCOUNTS: Self = Self(20);
+    pub(super) const ACCOUNTS: Self = Self(20);
     pub(super) const DATA: Self = Self(30);
     pub(super) const USED_CONFIGURATION: Self = Self(40);
     /// The state of packages, which may belong to any service on the host.

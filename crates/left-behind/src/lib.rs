@@ -31,7 +31,7 @@ use hastmon_parts::{lockout, volume};
 use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
-pub use self::compare::{Comparison, compare};
+pub use self::compare::{Comparison, compare, needs_other_remedy};
 pub use self::entry::{Entry, Rank, listed};
 pub use self::host_names::other_files;
 pub use self::inventory::{Inventory, Order, Scope};

@@ -71,8 +71,11 @@ mod slow {
         assert!(!said.contains("alpha: /var/lib/") && said.matches("/var/lib/old").count() == 1, "{said}");
         assert!(said.contains("no resource is known to use them: /var/lib/old."), "{said}");
 
+        cluster.site.machine("b").shell("rm /var/lib/chat/contacts");
         configure("directory /var/lib/chat");
         PAIR.iter().for_each(|node| assert_eq!(cluster.ctl(node, &["reload"]).code, 0));
-        wait_said("omega: /var/lib/chat would stay behind in a move, because it moves with alpha");
+        let warning = "/var/lib/chat would stay behind in a move, because it moves with alpha";
+        let said = wait_said(warning);
+        assert!(said.lines().any(|line| line.starts_with("warning: omega: ") && line.contains(warning)), "{said}");
     }
 }
