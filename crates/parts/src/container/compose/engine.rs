@@ -231,6 +231,12 @@ impl Engine {
         Ok(all)
     }
 
+    /// A container that Compose has created for this project. Call this after the stack's own are removed.
+    pub(super) fn namesake(&self, project: &str, until: Option<Duration>) -> Result<Option<Container>, String> {
+        let ids = self.list(&["-aq", &format!("--filter=label={PROJECT_LABEL}={project}")], until)?;
+        Ok(self.inspect(&ids, until)?.into_iter().find(|container| !container.directory.is_empty()))
+    }
+
     fn ids(&self, until: Option<Duration>) -> Result<Vec<String>, String> {
         let mut ids = Vec::new();
         for filter in self.filters() {

@@ -71,6 +71,8 @@ pub(super) struct Model {
     pub(super) external_networks: Vec<String>,
     /// The networks that Compose creates.
     pub(super) own_networks: Vec<String>,
+    /// Those of them for which the engine chooses a subnet, each with its definition.
+    pub(super) chosen_subnets: BTreeMap<String, String>,
     /// The volumes that the services use, and that Compose does not create.
     pub(super) external_volumes: Vec<String>,
     pub(super) services: Vec<Service>,
@@ -158,7 +160,12 @@ impl Model {
             let (all, name) = if external.as_bool() == Some(true) || external.is_hash() {
                 (&mut self.external_networks, name.or(external["name"].as_str()).unwrap_or(key).to_owned())
             } else {
-                (&mut self.own_networks, name.map_or_else(|| format!("{prefix}_{key}"), str::to_owned))
+                let name = name.map_or_else(|| format!("{prefix}_{key}"), str::to_owned);
+                if networks[key]["ipam"]["config"].is_badvalue() {
+                    let definition = self.file.get("networks").and_then(|all| all.get(key));
+                    self.chosen_subnets.insert(name.clone(), definition.map(ToString::to_string).unwrap_or_default());
+                }
+                (&mut self.own_networks, name)
             };
             if !all.contains(&name) {
                 all.push(name);

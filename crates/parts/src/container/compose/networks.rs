@@ -1,12 +1,13 @@
-//! The networks of a stack. Compose creates the stack's own. hastmon creates an external one as the last primary had it.
+//! Gives a stack the networks that it had on the last primary. Docker up to 26 hands out subnets in turn, so after some
+//! rehearsals it would choose one that firewall rules do not expect, or that hides a LAN in 192.168.0.0/16.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use super::engine::Engine;
-use crate::container::images::Network;
+use super::model::Model;
+use crate::container::images::{Network, Surroundings};
 use crate::container::text;
 
 /// Marks a network that hastmon has created, and may therefore remove.
@@ -17,13 +18,19 @@ pub(super) fn list(engine: &Engine, filters: &[String], until: Option<Duration>)
     Ok(engine.run(&["network", "ls", "--format={{.Name}}"], filters, until)?.lines().map(str::to_owned).collect())
 }
 
-/// The definitions of those networks that exist.
-pub(super) fn describe(engine: &Engine, names: &[String], until: Option<Duration>) -> BTreeMap<String, Network> {
+/// Adds the definitions of the stack's networks that exist.
+pub(super) fn describe(engine: &Engine, model: &Model, found: &mut Surroundings, until: Option<Duration>) {
     let describe = |name: &String| {
         let output = engine.run(&["network", "inspect", "--"], std::slice::from_ref(name), until).ok()?;
         Some((name.clone(), definition(serde_json::from_str::<Vec<Value>>(&output).ok()?.first()?)))
     };
-    names.iter().filter_map(describe).collect()
+    found.networks.extend(model.external_networks.iter().filter_map(describe));
+    // Podman takes the first free subnet.
+    if !engine.is_podman() {
+        for (name, text) in &model.chosen_subnets {
+            found.own_networks.extend(describe(name).map(|(name, network)| (name, (text.clone(), network))));
+        }
+    }
 }
 
 /// Reads the description of Docker or of Podman.
@@ -63,23 +70,35 @@ fn definition(network: &Value) -> Network {
     found
 }
 
-/// Creates those of the external networks that this host lacks.
+/// Creates the networks that this host lacks. Compose creates those of its own that remain.
 pub(super) fn provide(
     engine: &Engine,
-    names: &[String],
-    known: &BTreeMap<String, Network>,
+    model: &Model,
+    known: &Surroundings,
     until: Option<Duration>,
 ) -> Result<(), String> {
-    let present = if names.is_empty() { Vec::new() } else { list(engine, &[], until)? };
-    for name in names.iter().filter(|name| !present.contains(name)) {
-        let Network { options, addresses } = known.get(name).ok_or_else(|| {
+    let is_unchanged =
+        |(name, (text, _)): &(&String, &(String, Network))| model.chosen_subnets.get(*name) == Some(text);
+    let own: Vec<_> = known.own_networks.iter().filter(is_unchanged).collect();
+    if own.is_empty() && model.external_networks.is_empty() {
+        return Ok(());
+    }
+    let present = list(engine, &[], until)?;
+    let create = |name: &String, options: &[String], addresses: &[String]| {
+        let last = [format!("--label={OWN_LABEL}=1"), "--".to_owned(), name.clone()];
+        engine.run(&["network", "create"], &[options, addresses, &last].concat(), until)
+    };
+    // Either kind may find its subnet given to another network of this host.
+    for (name, (_, Network { options, addresses })) in own {
+        if !present.contains(name) && !engine.is_podman() {
+            let _ = create(name, options, addresses);
+        }
+    }
+    for name in model.external_networks.iter().filter(|name| !present.contains(name)) {
+        let Network { options, addresses } = known.networks.get(name).ok_or_else(|| {
             format!("the external network {name} is missing: create it on the primary, or start the stack that defines it first")
         })?;
-        let last = [format!("--label={OWN_LABEL}=1"), "--".to_owned(), name.clone()];
-        let create =
-            |addresses: &[String]| engine.run(&["network", "create"], &[options, addresses, &last].concat(), until);
-        // The engine may have given the subnet to another network of this host.
-        create(addresses).or_else(|_| create(&[]))?;
+        create(name, options, addresses).or_else(|_| create(name, options, &[]))?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::goal::Goal;
 use super::image::Image;
-use super::survey::Surroundings;
+use super::survey::{Surroundings, Survey};
 
 /// What the node that has last started the resource runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub(super) struct Entry {
     pub(super) name: Option<String>,
     /// The image's ID on that node, if it has a container.
     pub(super) id: Option<String>,
+    /// The name has moved on to the version of another service.
+    pub(super) is_outrun: bool,
 }
 
 /// The last version of a service that has started successfully. The user's name moves to each such version, so that
@@ -44,6 +46,8 @@ pub(super) struct Followed {
     pub(super) named: Option<String>,
     /// The name, if hastmon has created it on this node.
     pub(super) created_name: Option<String>,
+    /// The version that has kept the name, because a container that hastmon does not run uses it.
+    pub(super) foreign: Option<String>,
 }
 
 /// The stored state of one node.
@@ -53,6 +57,8 @@ pub(super) struct Memory {
     pub(super) manifest: Manifest,
     /// By service.
     pub(super) followed: BTreeMap<String, Followed>,
+    /// The IDs of the containers that were here when another node had last started the resource.
+    pub(super) outdated: Vec<String>,
 }
 
 impl Memory {
@@ -64,6 +70,14 @@ impl Memory {
         }
         goal.recorded.clone()
     }
+
+    /// Whether the containers of a part show the versions that count. On the last primary, even stopped ones do: the user
+    /// may have upgraded them without hastmon.
+    pub(super) fn counts(&self, goal: &Goal, survey: &Survey, is_new: bool) -> bool {
+        let are_current =
+            !survey.containers.is_empty() && survey.containers.iter().all(|id| !self.outdated.contains(id));
+        (survey.is_started && (goal.is_primary || is_new)) || (goal.has_last_started() && are_current)
+    }
 }
 
 /// The facts about one service on this node.
@@ -73,7 +87,7 @@ pub(super) struct Seen {
     /// The name by which a start refers to the image, and the image that has it.
     pub(super) name: Option<String>,
     pub(super) named: Option<Image>,
-    /// The image of a container that counts: it runs on the primary, or a unit starts it again.
+    /// The image of a container that counts: see [`Memory::counts`]. So does one that a unit starts again.
     pub(super) running: Option<Image>,
     pub(super) recorded: Option<String>,
     /// A start on this node can use the recorded version.
@@ -127,9 +141,9 @@ impl Seen {
     /// `is_last`: this node has last started the resource, so its names are those that the user works with.
     pub(super) fn upgrade(&self, memory: &Memory, is_last: bool) -> Upgrade {
         let (entry, followed) = (memory.manifest.entries.get(&self.service), memory.followed.get(&self.service));
+        let names = entry.and_then(|entry| entry.name.as_ref()).zip(self.name.as_ref());
+        let is_renamed = names.is_some_and(|(old, new)| !Image::is_same_name(old, new));
         let Some(named) = self.named.clone() else {
-            let names = entry.and_then(|entry| entry.name.as_ref()).zip(self.name.as_ref());
-            let is_renamed = names.is_some_and(|(old, new)| !Image::is_same_name(old, new));
             return if is_last && (is_renamed || self.is_unstarted) { Upgrade::Lacking } else { Upgrade::None };
         };
         match followed {
@@ -140,7 +154,18 @@ impl Seen {
                 if is_last && is_rebuilt { Upgrade::To(named) } else { Upgrade::None }
             }
             Some(followed) if followed.version == named.version => Upgrade::Back(named),
+            Some(followed) if !is_renamed && followed.foreign.as_ref() == Some(&named.version) => {
+                if self.has_recorded {
+                    Upgrade::None
+                } else {
+                    Upgrade::Back(named)
+                }
+            }
             _ if is_last => Upgrade::To(named),
+            // The name was moved for another service.
+            _ if self.has_recorded && memory.manifest.entries.values().any(|other| other.version == named.version) => {
+                Upgrade::None
+            }
             Some(followed) if followed.named.as_ref() == Some(&named.version) => {
                 if self.has_recorded {
                     Upgrade::None
@@ -180,10 +205,11 @@ mod tests {
     }
 
     fn memory(followed: &str, named: &str) -> Memory {
-        let entry = Entry { version: "2".into(), name: Some("docker.io/library/shop:latest".into()), id: None };
+        let entry =
+            Entry { version: "2".into(), name: Some("docker.io/library/shop:latest".into()), ..Entry::default() };
         let followed = Followed { version: followed.into(), named: Some(named.into()), ..Followed::default() };
         let manifest = Manifest { entries: [("web".into(), entry)].into(), ..Manifest::default() };
-        Memory { manifest, followed: [("web".into(), followed)].into() }
+        Memory { manifest, followed: [("web".into(), followed)].into(), ..Memory::default() }
     }
 
     #[test]
@@ -215,6 +241,28 @@ mod tests {
         }
         let fresh = Memory { followed: BTreeMap::new(), ..memory("", "") };
         assert_eq!(seen(Some("1"), true).upgrade(&fresh, false), Upgrade::Back(image("1")));
+    }
+
+    #[test]
+    fn name_that_others_use_is_no_order() {
+        let mut shared = memory("2", "2");
+        shared.manifest.entries.insert("blog".into(), Entry { version: "3".into(), ..Entry::default() });
+        assert_eq!(seen(Some("3"), true).upgrade(&shared, false), Upgrade::None);
+        assert_eq!(seen(Some("3"), true).upgrade(&shared, true), Upgrade::To(image("3")));
+        shared.followed.get_mut("web").unwrap().foreign = Some("1".into());
+        assert_eq!(seen(Some("1"), true).upgrade(&shared, true), Upgrade::None);
+        let renamed = Seen { name: Some("shop:1".into()), ..seen(Some("1"), true) };
+        assert_eq!(renamed.upgrade(&shared, true), Upgrade::To(image("1")));
+    }
+
+    #[test]
+    fn stopped_container_counts_only_if_no_other_node_has_started_since() {
+        let memory = Memory { outdated: vec!["old".into()], ..Memory::default() };
+        let counts = |last: &str, id: &str| {
+            let goal = Goal { node: "a".into(), last_node: last.into(), ..Goal::default() };
+            memory.counts(&goal, &Survey { containers: vec![id.into()], ..Survey::default() }, false)
+        };
+        assert!(counts("a", "new") && !counts("a", "old") && !counts("b", "new"));
     }
 
     #[test]

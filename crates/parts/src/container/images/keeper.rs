@@ -22,6 +22,7 @@ use self::standby::Rehearsal;
 use super::catalog::Catalog;
 use super::decide::{Choice, Entry, Manifest, Memory, Seen, Upgrade};
 use super::goal::{Goal, Notice, Report};
+use super::image::Image;
 use super::kept::Kept;
 use super::peers::{self, Needs, Peers, Received};
 use super::plan::Plan;
@@ -193,6 +194,7 @@ impl<'a> Keeper<'a> {
         if self.goal.has_last_started() && (is_complete || self.goal.is_primary) {
             self.update_manifest(&services, &surveys, is_complete);
         }
+        self.note_outdated(&surveys);
         let plan = self.plan(&services, &recorded);
         let fault = plan.write(&self.goal.resource).err().or(fault);
         let lacks = |it: &&Service| {
@@ -202,7 +204,7 @@ impl<'a> Keeper<'a> {
             Some(fault_line(&parts.get(it.part)?.name, &format!("this host lacks the image of {}", it.seen.service)))
         });
         if fault.is_none() || self.goal.is_primary {
-            self.report.images = Some(versions(&services, if is_complete { None } else { Some(&recorded) }));
+            self.report.images = Some(self.versions(&services, &recorded, is_complete));
         }
         let fault = fault.or(lack);
         let is_possible = fault.is_none() && services.iter().all(|it| it.choice != Choice::Missing);
@@ -252,7 +254,7 @@ impl<'a> Keeper<'a> {
                 }
                 // A stack may run before it is added to a resource.
                 let is_new = !recorded.keys().any(|service| service.starts_with(&survey.prefix));
-                let counts = survey.is_started && (self.goal.is_primary || is_new);
+                let counts = self.memory.counts(&self.goal, &survey, is_new);
                 Ok((self.catalog.see(&survey, counts, (&self.kept, &self.memory), recorded)?, survey))
             });
             match found {
@@ -285,12 +287,15 @@ impl<'a> Keeper<'a> {
             let is_named = seen.named.as_ref().is_some_and(|image| image.version == version);
             let name = name.filter(|name| !Kept::is_own_name(name));
             let name = name.or(before.name).or(if is_named { seen.name.clone() } else { None });
-            manifest.entries.insert(seen.service.clone(), Entry { version, name, id: id.or(before.id) });
+            let is_run = |named: &Image| services.iter().any(|it| it.choice.version() == Some(&named.version));
+            let is_outrun = !is_named && seen.named.as_ref().is_some_and(is_run);
+            manifest.entries.insert(seen.service.clone(), Entry { version, name, id: id.or(before.id), is_outrun });
         }
         // A stopped stack, and a container that is being replaced, keep what they had.
         for survey in surveys {
             manifest.surroundings.host_names.extend(survey.surroundings.host_names.clone());
             manifest.surroundings.networks.extend(survey.surroundings.networks.clone());
+            manifest.surroundings.own_networks.extend(survey.surroundings.own_networks.clone());
         }
         let entries = &manifest.entries;
         let is_known = |key: &String| key.rsplit_once('#').is_some_and(|(service, _)| entries.contains_key(service));
@@ -303,6 +308,15 @@ impl<'a> Keeper<'a> {
         manifest.is_up =
             self.goal.is_up && is_complete && runs_all && is_recorded && surveys.iter().all(|it| !it.is_starting);
         (manifest.node, manifest.generation) = (self.goal.node.clone(), self.goal.generation);
+    }
+
+    fn note_outdated(&mut self, surveys: &[Survey]) {
+        let outdated = &mut self.memory.outdated;
+        if self.goal.is_standby() {
+            *outdated = surveys.iter().flat_map(|survey| survey.containers.clone()).collect();
+        } else if self.goal.is_primary && self.memory.manifest.is_up {
+            outdated.clear();
+        }
     }
 
     /// The record also covers a part that shows nothing now, such as a stack on a disk that only the primary mounts.
@@ -350,13 +364,19 @@ impl<'a> Keeper<'a> {
             self.notices.push(Notice::OtherVersion(others));
         }
     }
-}
 
-/// The versions for the cluster. `others` stand in for the services of a part that has not answered.
-fn versions(services: &[Service], others: Option<&BTreeMap<String, String>>) -> Vec<String> {
-    let mut all = others.cloned().unwrap_or_default();
-    for Service { seen, choice, .. } in services.iter().filter(|it| it.choice != Choice::Skipped) {
-        all.insert(seen.service.clone(), choice.version().map_or(MISSING_IMAGE, String::as_str).to_owned());
+    /// The versions for the cluster. The record stands in for the services of a part that has not answered.
+    fn versions(&self, services: &[Service], recorded: &BTreeMap<String, String>, is_complete: bool) -> Vec<String> {
+        let mut all = if is_complete { BTreeMap::new() } else { recorded.clone() };
+        // The last primary needs no order to start its own containers again.
+        let may_differ = self.goal.has_last_started() && !self.goal.is_primary;
+        for Service { seen, choice, .. } in services.iter().filter(|it| it.choice != Choice::Skipped) {
+            let version = match &seen.recorded {
+                Some(recorded) if may_differ && seen.running.is_some() => Some(recorded),
+                _ => choice.version(),
+            };
+            all.insert(seen.service.clone(), version.map_or(MISSING_IMAGE, String::as_str).to_owned());
+        }
+        all.iter().map(|(service, version)| format!("{service}={version}")).collect()
     }
-    all.iter().map(|(service, version)| format!("{service}={version}")).collect()
 }

@@ -110,6 +110,8 @@ pub struct Surroundings {
     pub host_names: BTreeMap<String, String>,
     /// The networks that stacks use and do not create, by name.
     pub networks: BTreeMap<String, Network>,
+    /// The networks for which Docker has chosen a subnet, by name. Each has the text that defines it in its Compose file.
+    pub own_networks: BTreeMap<String, (String, Network)>,
 }
 
 /// The options of `network create` that make an equal network.

@@ -74,7 +74,7 @@ impl Stack {
             options.extend(wanted.iter().map(|service| service.name.as_str()));
         }
         self.remove_rehearsed()?;
-        networks::provide(&self.engine, &model.external_networks, &plan.surroundings.networks, after(QUERY_TIMEOUT))?;
+        networks::provide(&self.engine, model, &plan.surroundings, after(QUERY_TIMEOUT))?;
         let output = self.run_compose(model, &plan, &replacements, &options)?;
 
         let (containers, engine) = (self.observe(after(QUERY_TIMEOUT))?, self.engine.name());

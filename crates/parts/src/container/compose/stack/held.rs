@@ -57,7 +57,7 @@ impl Stack {
         };
         let down: Vec<&Service> = services.iter().filter(is_down).collect();
         stops.services.retain(|name, _| down.iter().any(|service| service.name == *name));
-        if down.iter().any(|service| !stops.services.contains_key(&service.name)) {
+        if !down.is_empty() {
             // Podman has no event for a stop, but marks the container, as it does after a kill.
             let kinds = ["start", if self.engine.is_podman() { "kill" } else { "stop" }];
             // The event follows the exit.
@@ -66,7 +66,10 @@ impl Stack {
             for service in down {
                 let action = actions.get(&service.name).map_or("", String::as_str);
                 let is_marked = own(service).iter().any(|it| it.was_stopped && matches!(it.state, State::Exited(_)));
-                if action == "stop" || (is_marked && action != "kill") {
+                if action == "start" && !is_marked {
+                    // It has failed since the backup started it.
+                    stops.services.remove(&service.name);
+                } else if action == "stop" || (is_marked && action != "kill") {
                     stops.services.entry(service.name.clone()).or_insert_with(now);
                 }
             }

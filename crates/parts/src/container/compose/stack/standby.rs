@@ -60,8 +60,7 @@ impl Containers for Stack {
             }
         }
         if is_started {
-            survey.surroundings.networks =
-                networks::describe(&self.engine, &model.external_networks, after(QUERY_TIMEOUT));
+            networks::describe(&self.engine, model, &mut survey.surroundings, after(QUERY_TIMEOUT));
             let mut containers = containers.clone();
             self.phases().apply(&mut containers, hastmon_sys::program::now());
             survey.is_starting =
@@ -125,7 +124,14 @@ impl Containers for Stack {
         let services: Vec<&Service> = model.services.iter().filter(|it| !self.is_skipped(plan, it)).collect();
         let images =
             self.images(plan, model, &services)?.into_iter().map(|(service, (name, _))| (service, name)).collect();
-        networks::provide(&self.engine, &model.external_networks, &plan.surroundings.networks, after(QUERY_TIMEOUT))?;
+        // Compose would replace the containers of a stack that has the same name.
+        if let Some(Container { name, directory, .. }) = self.engine.namesake(&model.name, after(QUERY_TIMEOUT))? {
+            return Err(format!(
+                "container {name} belongs to another stack named {}, in {directory}: remove or rename that stack",
+                model.name
+            ));
+        }
+        networks::provide(&self.engine, model, &plan.surroundings, after(QUERY_TIMEOUT))?;
         self.record.write(Fact::Rehearsal, &derived::rehearsal(model, &images, &self.engine.0.directory))?;
         let mut command = self.engine.compose_alone(&self.record.path(Fact::Rehearsal), &model.name);
         self.engine.compose(

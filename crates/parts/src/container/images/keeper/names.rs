@@ -130,15 +130,19 @@ impl Keeper<'_> {
             self.catalog.expire();
             client.untag(&old);
         }
-        if let Some(name) = entry.name.filter(|name| Image::is_tag(name)) {
+        if let Some(name) = entry.name.filter(|name| Image::is_tag(name) && !entry.is_outrun) {
             match self.catalog.find(client, &name)? {
                 None => {
                     self.tag(client, &kept.id, &name)?;
                     followed.created_name = Some(name);
                 }
                 Some(present) if name_moves(&present, &kept, before.as_ref(), self.goal.has_last_started()) => {
-                    // The name may belong to another stack of this host.
-                    if client.run(&["ps", "-q", &format!("--filter=ancestor={}", present.id)])?.trim().is_empty() {
+                    // Another stack of this host may run a later version under the same name.
+                    let is_former = before.as_ref().is_some_and(|before| before.version == present.version);
+                    let users = ["ps", "-q", &format!("--filter=ancestor={}", present.id)];
+                    followed.foreign =
+                        (!is_former && !client.run(&users)?.trim().is_empty()).then_some(present.version);
+                    if followed.foreign.is_none() {
                         self.tag(client, &kept.id, &name)?;
                     }
                 }
