@@ -86,6 +86,10 @@ pub(super) fn rehearsal(model: &Model, images: &Replacements, directory: &str) -
         if let Some(deploy) = service.get_mut("deploy").and_then(Value::as_object_mut) {
             deploy.remove("restart_policy");
         }
+        if let Some(options) = service.get_mut("security_opt").and_then(Value::as_array_mut) {
+            // Compose would look for the profile beside this file.
+            options.retain(|option| option.as_str().is_none_or(|option| !option.starts_with("seccomp")));
+        }
         let labels = json!({REHEARSAL_LABEL: directory.replace('$', "$$")});
         let own = [
             ("image", json!(image)),
@@ -110,7 +114,7 @@ mod tests {
     fn model() -> Model {
         let file = "{name: shop, networks: {proxy: {external: true}}, volumes: {data: {}}, services: {
             web: {image: shop, build: ., restart: always, ports: ['80:80'], volumes: ['data:/d'], environment: {PW: hunter2},
-                pre_start: [{image: shop}, {image: tool}]},
+                security_opt: ['seccomp=./web.json', no-new-privileges], pre_start: [{image: shop}, {image: tool}]},
             db: {image: db, hostname: own}}}";
         Model::parse(file, &Project { directory: "/srv/shop".as_ref(), engine: "docker", name: None }).unwrap()
     }
@@ -122,7 +126,7 @@ mod tests {
     #[test]
     fn rehearsal_has_the_ports_and_networks_but_no_mount_and_no_secret() {
         let web = json!({"image": "kept:1", "ports": ["80:80"], "restart": "no", "entrypoint": ["/hastmon-rehearsal"],
-            "labels": {REHEARSAL_LABEL: "/srv/shop"}});
+            "labels": {REHEARSAL_LABEL: "/srv/shop"}, "security_opt": ["no-new-privileges"]});
         let expected = json!({"services": {"web": web}, "networks": {"proxy": {"external": true}}});
         assert_eq!(rehearsal(&model(), &replacements([("web", "kept:1")]), "/srv/shop"), expected);
     }

@@ -291,7 +291,14 @@ fn needed_files<'a>(service: &'a Yaml, file: &'a Yaml) -> impl Iterator<Item = &
     let devices = sources("devices").filter_map(|device| device.split(':').next()).filter(|path| path.starts_with('/'));
     let declared =
         ["configs", "secrets"].map(|kind| sources(kind).filter_map(move |name| file[kind][name]["file"].as_str()));
-    devices.chain(declared.into_iter().flatten())
+    // Compose creates the source of a mount that was written in the short form.
+    let is_needed = |it: &&Yaml| {
+        it["type"].as_str() == Some("bind")
+            && (it["bind"].is_badvalue() || it["bind"]["create_host_path"].as_bool() == Some(false))
+    };
+    let binds =
+        service["volumes"].as_vec().into_iter().flatten().filter(is_needed).filter_map(|it| it["source"].as_str());
+    devices.chain(declared.into_iter().flatten()).chain(binds)
 }
 
 fn to_json(yaml: &Yaml) -> Value {
@@ -413,5 +420,13 @@ volumes:
         for text in ["", "services: 3", "{"] {
             assert!(Model::parse(text, &project).is_err());
         }
+    }
+
+    #[test]
+    fn host_needs_only_the_mounts_that_compose_does_not_create() {
+        let file = "services: {web: {image: shop, volumes: ['/a:/a', {type: bind, source: /b, target: /b},
+            {type: bind, source: /c, target: /c, bind: {create_host_path: true}}, {type: volume, source: d, target: /d}]}}";
+        let model = Model::parse(file, &Project { directory: "/srv/shop".as_ref(), engine: "docker", name: None });
+        assert_eq!(model.unwrap().needed_files, [("web".to_owned(), PathBuf::from("/b"))]);
     }
 }

@@ -176,7 +176,7 @@ impl Stack {
         self.engine.remove(&["rm", "--force", "--volumes"], self.rehearsed()?, after(QUERY_TIMEOUT))
     }
 
-    /// A device, a secret or a configuration that this host lacks. An earlier part may provide it.
+    /// A device or a file that this host lacks. An earlier part may provide it.
     fn missing_file(&self, model: &Model) -> Option<String> {
         if self.earlier.iter().any(|part| matches!(part.plain(), Part::Unit(_) | Part::Filesystem { .. })) {
             return None;
