@@ -1,7 +1,8 @@
 //! Reads the state of the package manager. `root` is the directory into which it installs, which is normally `/`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{FlockType, fcntl_getlk};
@@ -15,6 +16,8 @@ const UNFINISHED: [&str; 3] = [" half-installed", " unpacked", " half-configured
 const RPM_LOCKS: [&str; 2] = ["var/lib/rpm/.rpm.lock", "usr/lib/sysimage/rpm/.rpm.lock"];
 /// Lists the configuration files that packages install through ucf(1).
 const UCF_FILES: &str = "var/lib/ucf/hashfile";
+/// Enough for the status of 50,000 packages.
+const MAX_LIST_LEN: u64 = 64 << 20;
 /// The files that dpkg renames or removes a moment later. Each host's dpkg needs its own.
 pub const TEMPORARY: [&str; 2] = ["*.dpkg-new", "*.dpkg-tmp"];
 
@@ -25,15 +28,20 @@ pub fn root_of(tree: &Path) -> Option<&Path> {
 
 /// Whether packages are being installed. An unattended upgrade also holds its lock between packages, which does not count.
 pub fn is_installing(root: &Path) -> bool {
-    let dpkg = root.join(DPKG);
-    if !DPKG_LOCKS.iter().any(|name| is_locked(&dpkg.join(name))) {
-        return RPM_LOCKS.iter().any(|name| is_locked(&root.join(name)));
+    is_installing_by(|name, test| test(&root.join(name)))
+}
+
+/// The same for a root whose links cannot be trusted. `ask` applies a test to the path of a name in that root.
+pub(crate) fn is_installing_by(ask: impl Fn(&str, fn(&Path) -> bool) -> bool) -> bool {
+    if !DPKG_LOCKS.iter().any(|name| ask(&format!("{DPKG}/{name}"), is_locked)) {
+        return RPM_LOCKS.iter().any(|name| ask(name, is_locked));
     }
     // dpkg has a journal while it runs, and writes the status before it removes that.
-    let is_unfinished =
-        |line: &str| line.starts_with("Status:") && UNFINISHED.iter().any(|state| line.ends_with(state));
-    dpkg.join("updates").read_dir().is_ok_and(|mut journal| journal.next().is_some())
-        || text_of(&dpkg.join("status")).lines().any(is_unfinished)
+    let has_unfinished = |path: &Path| {
+        text_of(path).lines().any(|line| line.starts_with("Status:") && UNFINISHED.iter().any(|it| line.ends_with(it)))
+    };
+    ask(&format!("{DPKG}/updates"), |path| path.read_dir().is_ok_and(|mut journal| journal.next().is_some()))
+        || ask(&format!("{DPKG}/status"), has_unfinished)
 }
 
 /// The configuration files of the installed packages, and the directories above them.
@@ -46,21 +54,19 @@ pub fn configuration_files(root: &Path) -> BTreeSet<PathBuf> {
 }
 
 fn text_of(path: &Path) -> String {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+    let mut bytes = Vec::new();
+    // A missing file lists no package.
+    let _ = File::open(path).and_then(|file| file.take(MAX_LIST_LEN).read_to_end(&mut bytes));
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The locks of all package managers, relative to a root.
-pub(crate) fn locks() -> impl Iterator<Item = String> {
-    DPKG_LOCKS.iter().map(|name| format!("{DPKG}/{name}")).chain(RPM_LOCKS.map(str::to_owned))
-}
-
-pub(crate) fn is_locked(path: &Path) -> bool {
+fn is_locked(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| fcntl_getlk(&file, &FlockType::WriteLock.into()).is_ok_and(|held| held.is_some()))
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::io::Read as _;
+    use std::fs;
     use std::process::{Child, Command, Stdio};
 
     use super::*;

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use hastmon_sys::files::{self, Replace, replace_file};
-use hastmon_sys::{proc, program};
+use hastmon_sys::{poll, proc, program};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
@@ -21,6 +21,10 @@ use crate::unit::command::{now, search_path};
 /// The time for the list of units, and again for their properties. It allows for a `daemon-reload`, and both together
 /// stay below the default `status_timeout`.
 const BUS_TIMEOUT: Duration = Duration::from_secs(4);
+const BUS_RETRY: Duration = Duration::from_millis(500);
+/// For this long after a start, each check announces new addresses. A longer boot is reported as a problem. The time
+/// covers systemd's two minutes of waiting for a network.
+pub(super) const BOOT_TIME: Duration = Duration::from_secs(180);
 /// The directory and the name of the list of services that have been seen running. It moves with the container, so
 /// that a service counts as failed if it does not start on the next host.
 const SEEN: [&str; 2] = ["var/cache", "hastmon-services"];
@@ -69,7 +73,8 @@ impl Inside {
 
     fn with_file<T>(&self, path: &str, read: impl FnOnce(&Path) -> T) -> Option<T> {
         let found = self.entry(path)?;
-        found.metadata().ok()?.is_file().then(|| read(&path_of(&found)))
+        let kind = found.metadata().ok()?.file_type();
+        (kind.is_file() || kind.is_dir()).then(|| read(&path_of(&found)))
     }
 
     pub(super) fn age(&self) -> Duration {
@@ -84,7 +89,7 @@ impl Inside {
     }
 
     pub(super) fn is_installing(&self) -> bool {
-        packages::locks().any(|lock| self.with_file(&lock, packages::is_locked) == Some(true))
+        packages::is_installing_by(|name, test| self.with_file(name, test) == Some(true))
     }
 
     /// Calls a method of systemd, and returns its first result.
@@ -116,7 +121,10 @@ impl Inside {
         }
         let has_bus = self.entry("run/dbus/system_bus_socket").is_some();
         let list = ["/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager", "ListUnits"];
-        if has_bus && let Some(units) = self.call(&list, now() + BUS_TIMEOUT) {
+        // systemd leaves the bus for a moment while it executes itself again.
+        let until = now() + BUS_TIMEOUT;
+        let is_final = |units: &Option<Value>| units.is_some() || !is_active("systemd-user-sessions");
+        if has_bus && let Some(units) = poll::repeat(until, BUS_RETRY, || self.call(&list, until), is_final) {
             return Phase::Listed(Services::parse(units));
         }
         // This service is active from the end of a boot until a shutdown.
@@ -139,7 +147,7 @@ impl Inside {
             Phase::Unseen | Phase::Rescue | Phase::Silent => return Some(self.age()),
             Phase::Listed(services) => (services, self.seen()),
         };
-        if services.boots() || services.shuts_down() || services.restarts_any(&seen) {
+        if (services.boots() && self.age() < BOOT_TIME) || services.shuts_down() || services.restarts_any(&seen) {
             return Some(Duration::ZERO);
         }
         let started_ago =

@@ -15,7 +15,7 @@ use hastmon_sys::{poll, proc};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::inside::{Inside, Phase, save_seen};
+use super::inside::{BOOT_TIME, Inside, Phase, save_seen};
 use super::run::Run;
 use super::services::Down;
 use super::{Engine, Machine, Settings};
@@ -29,9 +29,6 @@ use crate::unit::drop_in::{UnitGuard, write_private};
 use crate::unit::systemd::Systemd;
 use crate::{Part, PartState, exclude};
 
-/// For this long after a start, each check announces new addresses. A longer boot is reported as a problem. The time
-/// covers systemd's two minutes of waiting for a network.
-const BOOT_TIME: Duration = Duration::from_secs(180);
 /// The time between two looks at the services inside, whose failures cause no event on the host.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 /// LXC's tools read the settings and try an ID map within milliseconds.
@@ -129,9 +126,6 @@ impl MachineUnit {
         };
         if services.shuts_down() || (services.boots() && inside.age() < BOOT_TIME) {
             return starts();
-        } else if services.boots() {
-            let awaited = services.awaited().unwrap_or("a job");
-            return problem(&format!("the machine is still starting, and waits for {awaited}"), "list-jobs");
         }
         let before = inside.seen();
         let mut seen = before.clone();
@@ -140,6 +134,10 @@ impl MachineUnit {
             down.retain(|(_, why)| *why == Down::Failed);
         } else if seen != before {
             save_seen(&self.machine.settings().root, &seen);
+        }
+        if down.is_empty() && services.boots() {
+            let awaited = services.awaited().unwrap_or("a job");
+            return problem(&format!("the machine is still starting, and waits for {awaited}"), "list-jobs");
         }
         let Some((first, _)) = down.first() else { return PartState::Running };
         let describe = |(name, why): &(&str, Down)| match why {

@@ -49,12 +49,21 @@ impl Unit {
         let get = |name: &str| properties.pointer(&format!("/{name}/data")).unwrap_or(&Value::Null);
         let time = |name: &str| get(&format!("{name}TimestampMonotonic")).as_u64().unwrap_or_default();
         let (began, ended) = (time("ActiveEnter"), time("ActiveExit"));
+        let mut triggers = get("TriggeredBy").as_array().into_iter().flatten().filter_map(Value::as_str);
+        let is_timed = triggers.any(|name| name.rsplit('.').next() == Some("timer"));
+        if is_timed || get("Transient") == true {
+            return None;
+        }
         if self.state != "inactive" {
             let has_run = was_seen || ended.saturating_sub(began) >= SHORTEST_RUN;
             return (has_run && get("Result") != "success").then_some(Down::Failed);
         }
         // A stop that somebody requests leaves the active state before the process exits.
-        let has_finished = get("ExecMainCode") == EXITED && time("ExecMainExit") <= ended;
+        let has_exited = get("ExecMainCode") == EXITED && time("ExecMainExit") <= ended;
+        // A daemon also exits normally on a signal. Only one that D-Bus starts again may end when it is idle.
+        let is_daemon = ["notify", "notify-reload", "forking"].iter().any(|kind| get("Type") == kind)
+            && get("BusName").as_str().is_none_or(str::is_empty);
+        let has_finished = has_exited && !is_daemon;
         let is_enabled = get("UnitFileState").as_str().is_some_and(|state| state.starts_with("enabled"));
         let starts_on_demand = get("TriggeredBy").get(0).is_some();
         (is_enabled && !has_finished && !starts_on_demand).then_some(Down::Stopped)
@@ -159,7 +168,10 @@ mod tests {
             (failed, false, json!({"ActiveExitTimestampMonotonic": 3_000_000}), Some(Down::Failed)),
             (waits, true, json!({}), Some(Down::Failed)),
             (waits, true, json!({"Result": "success"}), None),
+            (failed, true, json!({"Transient": true}), None),
+            (failed, true, json!({"TriggeredBy": ["nightly.timer"]}), None),
             (dead, true, json!({}), Some(Down::Stopped)),
+            (dead, true, json!({"ExecMainExitTimestampMonotonic": 199_900, "Type": "notify"}), Some(Down::Stopped)),
             (dead, false, json!({}), None),
             (dead, true, json!({"UnitFileState": "disabled"}), None),
             (dead, true, json!({"TriggeredBy": ["smbd.socket"]}), None),
