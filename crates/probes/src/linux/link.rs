@@ -87,6 +87,14 @@ fn fault_with(name: &str, links: &BTreeMap<String, InterfaceFlags>, machines: &[
     match (cards.find(|(_, card)| card.outside == name), links.get(name)) {
         (Some((settings, card)), None) => settings.lacks_carrier(card).then(|| format!("{name} has no carrier")),
         (Some(_), Some(flags)) if !flags.contains(InterfaceFlags::IFF_UP) => None,
+        // Such a bridge gets its carrier from the container.
+        (None, Some(flags))
+            if flags.contains(InterfaceFlags::IFF_UP)
+                && machines.iter().any(|settings| settings.links.iter().any(|link| link == name))
+                && uplinks::is_isolated(name) =>
+        {
+            None
+        }
         _ => uplinks::fault(name, links),
     }
 }

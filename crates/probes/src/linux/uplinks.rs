@@ -34,6 +34,9 @@ fn uplinks(link: &str) -> Option<Vec<String>> {
         let is_uplink = |port: &String| is_card(port) || !address(port).starts_with(GUEST_ADDRESS);
         if lower.iter().any(is_uplink) {
             lower.retain(is_uplink);
+        } else if !lower.is_empty() {
+            // It may be a guest's, so the bridge will not miss it.
+            return Some(lower);
         }
     }
     let mut connected = CONNECTED.lock().ok()?;

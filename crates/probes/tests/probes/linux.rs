@@ -78,6 +78,9 @@ fn a_bridge_and_the_links_above_it_need_a_port_that_is_no_guest() {
         ));
     };
     add_port("vb-box", "02:00:00:00:00:01");
+    add_port("guest", "fe:00:00:00:00:05");
+    passes("br0");
+    sh("ip link del guest");
     passes("br0");
     add_port("eth1", "02:00:00:00:00:02");
     add_port("eth2", "02:00:00:00:00:03");
@@ -90,6 +93,19 @@ fn a_bridge_and_the_links_above_it_need_a_port_that_is_no_guest() {
     fails("upper", "upper has no uplink: br0 has no uplink: eth1 has no carrier, eth2 is down");
     sh("for name in eth1 eth2 named; do ip link del $name; done");
     fails("br0", "its last port was removed");
+}
+
+#[test]
+fn a_bridge_for_guests_needs_no_carrier_before_the_container_starts() {
+    if !is_isolated(&["--net", "--mount"]) {
+        return;
+    }
+    sh(r"mount -t sysfs none /sys; mount -t ramfs none /var/lib; mkdir -p /var/lib/lxc/box
+        printf 'lxc.net.0.type = veth\nlxc.net.0.link = nat0\n' >/var/lib/lxc/box/config
+        ip link add nat0 up type bridge; ip link add vb-other master nat0 type veth peer far");
+    let nat = probe(Target::Link("nat0".into()));
+    wait_until(|| matches!(run(&nat), Outcome::Failed(_)));
+    passed(run(&Probe { units: vec!["lxc@box".into()], ..nat }), "is up");
 }
 
 #[test]
