@@ -109,7 +109,7 @@ pub struct SetupArgs {
     /// Unit whose failure moves nothing
     #[arg(long, value_name = "NAME")]
     pub optional_unit: Vec<String>,
-    /// Compose stack to run, with its volumes; may be repeated
+    /// Compose stack and its volumes; may be repeated
     #[arg(long = "compose", value_name = "DIR")]
     pub stacks: Vec<String>,
     /// Path or volume that stays on each host
