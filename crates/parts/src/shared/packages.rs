@@ -1,10 +1,11 @@
 //! Reads the state of the package manager. `root` is the directory into which it installs, which is normally `/`.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use hastmon_sys::files;
+use rustix::fs::OFlags;
 use rustix::process::{FlockType, fcntl_getlk};
 
 const DPKG: &str = "var/lib/dpkg";
@@ -56,12 +57,13 @@ pub fn configuration_files(root: &Path) -> BTreeSet<PathBuf> {
 fn text_of(path: &Path) -> String {
     let mut bytes = Vec::new();
     // A missing file lists no package.
-    let _ = File::open(path).and_then(|file| file.take(MAX_LIST_LEN).read_to_end(&mut bytes));
+    let _ = files::open(path, OFlags::RDONLY).and_then(|file| file.take(MAX_LIST_LEN).read_to_end(&mut bytes));
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 fn is_locked(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| fcntl_getlk(&file, &FlockType::WriteLock.into()).is_ok_and(|held| held.is_some()))
+    files::open(path, OFlags::RDONLY)
+        .is_ok_and(|file| fcntl_getlk(&file, &FlockType::WriteLock.into()).is_ok_and(|held| held.is_some()))
 }
 
 #[cfg(test)]

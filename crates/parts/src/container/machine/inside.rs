@@ -57,6 +57,18 @@ fn path_of(found: &File) -> std::path::PathBuf {
     proc::own_descriptor(std::os::fd::AsRawFd::as_raw_fd(found))
 }
 
+fn with_file<T>(root: &Path, path: &str, read: impl FnOnce(&Path) -> T) -> Option<T> {
+    let found = find(root, path, OFlags::NOFOLLOW)?;
+    let kind = found.metadata().ok()?.file_type();
+    (kind.is_file() || kind.is_dir()).then(|| read(&path_of(&found)))
+}
+
+/// Reads the list of [`save_seen`]. The container itself may have mounted something over it.
+pub(super) fn load_seen(root: &Path) -> BTreeSet<String> {
+    let text = with_file(root, &SEEN.join("/"), files::read_text).and_then(Result::ok);
+    text.unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
 /// Saves the services that have been seen running. `root` is the host's path, which needs no ID mapping.
 pub(super) fn save_seen(root: &Path, seen: &BTreeSet<String>) {
     if let Some(directory) = find(root, SEEN[0], OFlags::DIRECTORY) {
@@ -71,25 +83,19 @@ impl Inside {
         find(&proc::path(self.0, "root"), path, OFlags::NOFOLLOW)
     }
 
-    fn with_file<T>(&self, path: &str, read: impl FnOnce(&Path) -> T) -> Option<T> {
-        let found = self.entry(path)?;
-        let kind = found.metadata().ok()?.file_type();
-        (kind.is_file() || kind.is_dir()).then(|| read(&path_of(&found)))
-    }
-
     pub(super) fn age(&self) -> Duration {
         let began = proc::stat(self.0).ok().flatten().and_then(|stat| stat.start_time.parse::<u64>().ok());
         let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
         began.map_or(Duration::ZERO, |began| uptime.saturating_sub(Duration::from_millis(began * 10)))
     }
 
-    pub(super) fn seen(&self) -> BTreeSet<String> {
-        let text = self.with_file(&SEEN.join("/"), files::read_text).and_then(Result::ok);
-        text.unwrap_or_default().lines().map(str::to_owned).collect()
+    /// The time since a service began its present run.
+    pub(super) fn started_ago(&self, name: &str) -> Option<Duration> {
+        self.entry(&format!("{INVOCATION}{name}"))?.metadata().ok()?.modified().ok()?.elapsed().ok()
     }
 
     pub(super) fn is_installing(&self) -> bool {
-        packages::is_installing_by(|name, test| self.with_file(name, test) == Some(true))
+        packages::is_installing_by(|name, test| with_file(&proc::path(self.0, "root"), name, test) == Some(true))
     }
 
     /// Calls a method of systemd, and returns its first result.
@@ -138,20 +144,19 @@ impl Inside {
     }
 
     /// See [`Machine::last_restart`](super::Machine::last_restart).
-    pub(super) fn last_restart(&self) -> Option<Duration> {
+    pub(super) fn last_restart(&self, root: &Path) -> Option<Duration> {
         if self.is_installing() {
             return Some(Duration::ZERO);
         }
         let (services, seen) = match self.phase() {
             Phase::Changing => return Some(Duration::ZERO),
             Phase::Unseen | Phase::Rescue | Phase::Silent => return Some(self.age()),
-            Phase::Listed(services) => (services, self.seen()),
+            Phase::Listed(services) => (services, load_seen(root)),
         };
         if (services.boots() && self.age() < BOOT_TIME) || services.shuts_down() || services.restarts_any(&seen) {
             return Some(Duration::ZERO);
         }
-        let started_ago =
-            |name| self.entry(&format!("{INVOCATION}{name}"))?.metadata().ok()?.modified().ok()?.elapsed().ok();
+        let started_ago = |name| self.started_ago(name);
         services.running().filter(|name| seen.contains(*name)).filter_map(started_ago).chain([self.age()]).min()
     }
 }
@@ -177,5 +182,6 @@ mod tests {
         save_seen(&root, &seen);
         assert_eq!(outside.read_dir().unwrap().count(), 0);
         assert_eq!(fs::read_to_string(root.join(SEEN.join("/"))).unwrap(), "smbd.service\n");
+        assert_eq!(load_seen(&root), seen);
     }
 }

@@ -15,7 +15,7 @@ use hastmon_sys::{poll, proc};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::inside::{BOOT_TIME, Inside, Phase, save_seen};
+use super::inside::{BOOT_TIME, Inside, Phase, load_seen, save_seen};
 use super::run::Run;
 use super::services::Down;
 use super::{Engine, Machine, Settings};
@@ -127,13 +127,14 @@ impl MachineUnit {
         if services.shuts_down() || (services.boots() && inside.age() < BOOT_TIME) {
             return starts();
         }
-        let before = inside.seen();
+        let root = self.machine.settings().root;
+        let before = load_seen(&root);
         let mut seen = before.clone();
-        let mut down = services.judge(&mut seen, inside.properties());
+        let mut down = services.judge(&mut seen, |name| inside.started_ago(name), inside.properties());
         if inside.is_installing() {
             down.retain(|(_, why)| *why == Down::Failed);
         } else if seen != before {
-            save_seen(&self.machine.settings().root, &seen);
+            save_seen(&root, &seen);
         }
         if down.is_empty() && services.boots() {
             let awaited = services.awaited().unwrap_or("a job");

@@ -110,9 +110,10 @@ impl Machine {
     /// of a service, or the installation of packages.
     #[must_use]
     pub fn last_restart(&self) -> Option<Duration> {
-        let run = Run::new(&self.settings());
+        let settings = self.settings();
+        let run = Run::new(&settings);
         match run.first() {
-            Some(first) => Inside(first).last_restart(),
+            Some(first) => Inside(first).last_restart(&settings.root),
             // A reboot has ended the first process. If the container has died instead, `status` reports that.
             None => run.root.map(|_| Duration::ZERO),
         }

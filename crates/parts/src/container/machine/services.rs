@@ -1,6 +1,7 @@
 //! Decides from the units of a system container whether it boots, and which of its services are down. Does no I/O.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -9,6 +10,9 @@ use serde_json::Value;
 const MAX_EXAMINED: usize = 8;
 /// A service that fails sooner has never worked, like one that needs hardware. In microseconds.
 const SHORTEST_RUN: u64 = 1_000_000;
+/// A service that systemd has restarted this often counts as failed until it has run for `STABLE_TIME`.
+const MANY_RESTARTS: u64 = 3;
+const STABLE_TIME: Duration = Duration::from_secs(30);
 /// `CLD_EXITED`: the main process was not ended by a signal.
 const EXITED: u64 = 1;
 
@@ -45,6 +49,11 @@ impl Unit {
         (is_down && self.job.is_empty()) || self.sub_state == "auto-restart"
     }
 
+    /// It runs, or its start is under way.
+    fn is_trying(&self) -> bool {
+        self.state == "active" || (self.state == "activating" && self.sub_state != "auto-restart")
+    }
+
     fn why_down(&self, was_seen: bool, properties: &Value) -> Option<Down> {
         let get = |name: &str| properties.pointer(&format!("/{name}/data")).unwrap_or(&Value::Null);
         let time = |name: &str| get(&format!("{name}TimestampMonotonic")).as_u64().unwrap_or_default();
@@ -53,6 +62,11 @@ impl Unit {
         let is_timed = triggers.any(|name| name.rsplit('.').next() == Some("timer"));
         if is_timed || get("Transient") == true {
             return None;
+        }
+        if self.is_trying() {
+            // With `Restart=always`, a restart may follow a normal exit.
+            let least = if self.state == "active" { MANY_RESTARTS } else { 1 };
+            return (get("Restart") != "always" && get("NRestarts").as_u64() >= Some(least)).then_some(Down::Failed);
         }
         if self.state != "inactive" {
             let has_run = was_seen || ended.saturating_sub(began) >= SHORTEST_RUN;
@@ -66,7 +80,8 @@ impl Unit {
         let has_finished = has_exited && !is_daemon;
         let is_enabled = get("UnitFileState").as_str().is_some_and(|state| state.starts_with("enabled"));
         let starts_on_demand = get("TriggeredBy").get(0).is_some();
-        (is_enabled && !has_finished && !starts_on_demand).then_some(Down::Stopped)
+        let is_skipped = get("ConditionResult") == false && time("Condition") > 0;
+        (is_enabled && !has_finished && !starts_on_demand && !is_skipped).then_some(Down::Stopped)
     }
 }
 
@@ -116,16 +131,27 @@ impl Services {
     }
 
     /// Returns the services that are down, failed ones first, and updates those that have been `seen` running.
-    pub(super) fn judge(&self, seen: &mut BTreeSet<String>, properties: impl Fn(&Unit) -> Value) -> Vec<(&str, Down)> {
+    pub(super) fn judge(
+        &self,
+        seen: &mut BTreeSet<String>,
+        started_ago: impl Fn(&str) -> Option<Duration>,
+        properties: impl Fn(&Unit) -> Value,
+    ) -> Vec<(&str, Down)> {
         seen.retain(|name| self.lasting().any(|unit| unit.name == *name));
-        let mut doubtful: Vec<&Unit> = self.lasting().filter(|it| it.may_be_down(seen.contains(&it.name))).collect();
-        doubtful.sort_by_key(|unit| (!seen.contains(&unit.name), unit.state == "inactive", &unit.name));
+        let is_doubtful = |unit: &&Unit| {
+            let was_seen = seen.contains(&unit.name);
+            let is_new = || unit.state == "activating" || started_ago(&unit.name).is_some_and(|ago| ago < STABLE_TIME);
+            unit.may_be_down(was_seen) || (was_seen && unit.is_trying() && is_new())
+        };
+        let mut doubtful: Vec<&Unit> = self.lasting().filter(is_doubtful).collect();
+        doubtful
+            .sort_by_key(|unit| (unit.is_trying(), !seen.contains(&unit.name), unit.state == "inactive", &unit.name));
         let mut down = Vec::new();
         for unit in doubtful.into_iter().take(MAX_EXAMINED) {
             let properties = properties(unit);
             if let Some(why) = unit.why_down(seen.contains(&unit.name), &properties) {
                 down.push((unit.name.as_str(), why));
-            } else if !properties.is_null() {
+            } else if !properties.is_null() && !unit.is_trying() {
                 seen.remove(&unit.name);
             }
         }
@@ -155,7 +181,7 @@ mod tests {
         all.as_object_mut().unwrap().values_mut().for_each(|value| *value = json!({"data": value.take()}));
         let mut seen = BTreeSet::from_iter(was_seen.then(|| "smbd.service".to_owned()));
         let services = services(&[["smbd.service", state, sub, ""]]);
-        let down = services.judge(&mut seen, |_| all.clone());
+        let down = services.judge(&mut seen, |_| Some(Duration::from_secs(8)), |_| all.clone());
         (down.first().map(|(_, why)| *why), !seen.is_empty())
     }
 
@@ -173,6 +199,9 @@ mod tests {
             (dead, true, json!({}), Some(Down::Stopped)),
             (dead, true, json!({"ExecMainExitTimestampMonotonic": 199_900, "Type": "notify"}), Some(Down::Stopped)),
             (dead, false, json!({}), None),
+            (dead, true, json!({"ConditionResult": false, "ConditionTimestampMonotonic": 5}), None),
+            (["active", "running"], true, json!({"NRestarts": 3}), Some(Down::Failed)),
+            (["activating", "start"], true, json!({"NRestarts": 1}), Some(Down::Failed)),
             (dead, true, json!({"UnitFileState": "disabled"}), None),
             (dead, true, json!({"TriggeredBy": ["smbd.socket"]}), None),
             (dead, true, json!({"ExecMainExitTimestampMonotonic": 199_900}), None),
@@ -181,6 +210,8 @@ mod tests {
             assert_eq!(verdict(state, was_seen, &changes), (expected, expected.is_some()), "{state:?} {changes}");
         }
         assert_eq!(verdict(["active", "running"], false, &json!({})), (None, true));
+        assert_eq!(verdict(["active", "running"], true, &json!({"NRestarts": 2})), (None, true));
+        assert_eq!(verdict(["activating", "start"], true, &json!({"NRestarts": 9, "Restart": "always"})), (None, true));
     }
 
     #[test]
