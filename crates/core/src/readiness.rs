@@ -136,7 +136,7 @@ pub struct Readiness {
     pub parts: Option<Message>,
     /// A problem around the resource although it runs on the node: clients may not reach it, or it cannot write.
     pub trouble: Option<Message>,
-    /// That problem is only a stack whose start is not over.
+    /// The `trouble` is only a stack whose start is not over.
     pub is_stack_starting: bool,
     /// The findings about the node as a whole.
     pub findings: Vec<crate::finding::Finding>,

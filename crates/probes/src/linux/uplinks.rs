@@ -35,7 +35,7 @@ fn uplinks(link: &str) -> Option<Vec<String>> {
         if lower.iter().any(is_uplink) {
             lower.retain(is_uplink);
         } else if !lower.is_empty() {
-            // It may be a guest's, so the bridge will not miss it.
+            // The port may be a guest's, so its removal is no fault.
             return Some(lower);
         }
     }

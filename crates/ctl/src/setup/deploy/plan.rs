@@ -101,7 +101,9 @@ fn faults_of(host: &Host, hosts: &[Host], is_serving: bool) -> Vec<String> {
     let daemons = || hosts.iter().filter_map(|other| other.facts.daemon.as_ref());
     let mut faults = facts.errors.clone();
     // A running cluster has its own addresses.
-    faults.extend(facts.taken.iter().filter(|_| !is_serving).cloned());
+    if !is_serving {
+        faults.extend(facts.taken.iter().cloned());
+    }
     for (resource, part) in &facts.running {
         let primary = facts.daemon.as_ref().and_then(|daemon| daemon.primaries.get(resource));
         if let Some(primary) = primary.filter(|primary| *primary != name) {
@@ -300,7 +302,9 @@ impl Plan {
             );
             steps.extend(self.database_steps(name));
             // The remarks would describe the database that is set aside.
-            steps.extend(facts.remarks.iter().filter(|_| !self.set_aside.contains_key(name)).cloned());
+            if !self.set_aside.contains_key(name) {
+                steps.extend(facts.remarks.iter().cloned());
+            }
             lines.extend(steps.into_iter().map(|step| format!("{name}: {step}")));
         }
         for host in hosts.iter().filter(|host| host.runs()) {

@@ -35,7 +35,7 @@ pub(super) struct Situation<'a> {
     /// The stack was started a short time ago. Many containers exit until another one is ready, and rely on their restart
     /// policy.
     pub(super) may_retry: bool,
-    /// That other container may belong to another stack.
+    /// The resource has other stacks, for whose containers this one may wait.
     pub(super) has_siblings: bool,
     /// Compose is still starting containers, or running their `pre_start` jobs.
     pub(super) is_launching: bool,

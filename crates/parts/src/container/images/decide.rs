@@ -8,7 +8,7 @@ use super::goal::Goal;
 use super::image::Image;
 use super::survey::{Surroundings, Survey};
 
-/// What the node that has last started the resource runs.
+/// The versions of the node that has last started the resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Manifest {

@@ -48,7 +48,7 @@ impl Image {
     }
 
     /// Whether two names are spellings of one. Podman reports a name with its registry and tag.
-    pub(super) fn is_same_name(first: &str, second: &str) -> bool {
+    pub(crate) fn is_same_name(first: &str, second: &str) -> bool {
         fn short(name: &str) -> &str {
             let name = name.strip_suffix(":latest").unwrap_or(name);
             let registries = ["docker.io/library/", "docker.io/", "localhost/"];

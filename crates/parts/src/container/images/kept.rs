@@ -17,7 +17,7 @@ use super::store::{Archive, Store};
 const PREFIX: &str = "localhost/hastmon/";
 /// Begins the tag of an image whose name a start has given to the recorded version.
 const DISPLACED: &str = "displaced-";
-/// So much of a resource's name is shown in the names of its images.
+/// The length of a resource's name in the names of its images.
 const MAX_NAME_LEN: usize = 40;
 
 /// The images of one resource.

@@ -102,7 +102,7 @@ pub enum Source {
     Container,
 }
 
-/// What containers have on the primary besides their images, and must find again after a move.
+/// The host names and networks that containers must find again after a move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Surroundings {

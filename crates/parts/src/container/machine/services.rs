@@ -49,7 +49,7 @@ impl Unit {
         (is_down && self.job.is_empty()) || self.sub_state == "auto-restart"
     }
 
-    /// It runs, or its start is under way.
+    /// Whether the service runs, or its start is under way.
     fn is_trying(&self) -> bool {
         self.state == "active" || (self.state == "activating" && self.sub_state != "auto-restart")
     }

@@ -59,10 +59,13 @@ impl Stack {
         let is_other = |it: &Container| {
             !it.is_one_off && images.get(&it.service).is_some_and(|(_, image)| !plan.has_version(&it.image_id, image))
         };
+        let is_renamed = |it: &Container| {
+            replacements.get(&it.service).is_some_and(|name| !Image::is_same_name(name, &it.image_name))
+        };
         let mut options = vec!["--no-start"];
         if !before.iter().any(Container::is_alive) && self.has_lost_network(before)? {
             options.push("--force-recreate");
-        } else if is_repair || (!replacements.is_empty() && !before.iter().any(is_other)) {
+        } else if is_repair || (before.iter().any(is_renamed) && !before.iter().any(is_other)) {
             // A moved name is no reason to replace a container, as it is none at a reboot.
             options.push("--no-recreate");
         } else if self.engine.is_podman() && before.iter().any(is_other) {

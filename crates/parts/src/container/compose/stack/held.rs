@@ -67,7 +67,7 @@ impl Stack {
                 let action = actions.get(&service.name).map_or("", String::as_str);
                 let is_marked = own(service).iter().any(|it| it.was_stopped && matches!(it.state, State::Exited(_)));
                 if action == "start" && !is_marked {
-                    // It has failed since the backup started it.
+                    // The service has failed after the backup started it.
                     stops.services.remove(&service.name);
                 } else if action == "stop" || (is_marked && action != "kill") {
                     stops.services.entry(service.name.clone()).or_insert_with(now);

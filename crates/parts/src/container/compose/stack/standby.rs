@@ -32,7 +32,7 @@ impl Containers for Stack {
             return Ok(survey);
         }
         let (model, client) = (self.model(&containers)?, self.engine.client());
-        for Service { name, image, .. } in &model.services {
+        for Service { name, image, may_finish, .. } in &model.services {
             let own = containers.iter().filter(|it| it.service == *name && !it.is_one_off);
             // While Compose replaces a container, both exist.
             let newest = own.clone().max_by_key(|container| &container.created_at);
@@ -44,7 +44,8 @@ impl Containers for Stack {
                 container,
                 is_started,
             };
-            survey.workloads.push(workload(name, image, newest.map(|it| (it.image_id.clone(), it.image_name.clone()))));
+            let shown = newest.map(|own| if *may_finish { latest_like(own, &containers) } else { own });
+            survey.workloads.push(workload(name, image, shown.map(|it| (it.image_id.clone(), it.image_name.clone()))));
             for (job, job_image) in model.jobs_of(name).filter(|(job, _)| job != name) {
                 // Its container is gone, so a job counts as upgraded with its service.
                 let is_current = client.find(image)?.zip(newest).is_some_and(|(named, it)| named.id == it.image_id);
@@ -184,6 +185,16 @@ impl Stack {
         let (service, path) = model.needed_files.iter().find(|(_, path)| !path.exists())?;
         Some(format!("service {service} needs {}, which this host lacks", path.display()))
     }
+}
+
+/// The container that shows the version for a job. One that has ended follows the services with the same image name,
+/// because its next run would migrate their data.
+fn latest_like<'a>(job: &'a Container, all: &'a [Container]) -> &'a Container {
+    if job.is_alive() || job.image_name.is_empty() {
+        return job;
+    }
+    let alike = all.iter().filter(|it| !it.is_one_off && it.image_name == job.image_name);
+    alike.max_by_key(|it| &it.created_at).unwrap_or(job)
 }
 
 /// Whether other programs have all the numbers that a port may get. Its address may arrive only with the resource.
