@@ -49,4 +49,12 @@ impl super::Resource {
     pub fn data_nodes(&self) -> impl Iterator<Item = &str> {
         self.replication.iter().flat_map(|replication| &replication.data_nodes).map(String::as_str)
     }
+
+    /// Whether files or container images may be sent to another node. A resource without data has images too.
+    pub fn shares_data_with(&self, node: &str) -> bool {
+        if self.replication.is_some() {
+            return self.data_nodes().any(|name| name == node);
+        }
+        self.peer_names.iter().any(|(address, name)| name == node && self.remotes.contains(address))
+    }
 }

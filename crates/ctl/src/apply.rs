@@ -38,6 +38,8 @@ use super::setup::key::KeyFile;
 use super::unlogged;
 use crate::cli::{ApplyArgs, CtlArgs};
 
+/// Set by `setup --deploy`, which must first tell the standbys of a new resource to give up their files, and then waits itself.
+pub(crate) const DEPLOY_VARIABLE: &str = "HASTMON_DEPLOY";
 const AT_ONCE: &str = "warning: with --at-once, all servers restart together, and a change that fails is not undone\n";
 const ALREADY_UNDONE: &str =
     "the last apply has been undone already, and the configuration from before it is in effect";
@@ -119,8 +121,14 @@ pub(super) fn apply(args: &CtlArgs, options: &ApplyArgs) -> Result<u8, ControlEr
     print(&format!("The configuration is in effect on {reached}. To see the result: hastmonctl cluster\n"))?;
     give_back.run(&nodes, &plan.order)?;
     // A first start may need the nodes that are absent.
-    let works = !absent.is_empty() || await_added(&config, &added, wait, || commit::look(&nodes, &plan.order));
+    let works = !absent.is_empty()
+        || is_deployment()
+        || await_added(&config, &added, wait, || commit::look(&nodes, &plan.order));
     Ok(if works { report_absent(absent) } else { sysexits::REFUSED })
+}
+
+fn is_deployment() -> bool {
+    std::env::var_os(DEPLOY_VARIABLE).is_some()
 }
 
 /// Waits for the resources that the change has added, and reports each. Returns whether all of them work.

@@ -27,7 +27,8 @@ pub(super) struct GiveBack {
 }
 
 impl GiveBack {
-    /// A service returns only to a node that runs it now, because any other may have old data.
+    /// A service returns only to a node that runs it now, because any other may have old data. One that `setup`
+    /// has just added, and that has never worked, returns to its host in any case.
     pub(super) fn plan(options: &ApplyArgs, reports: &BTreeMap<&str, Report>, absent: &[&str]) -> Self {
         let mut plan = Self::default();
         if !options.rollback {
@@ -39,7 +40,9 @@ impl GiveBack {
                 let (effect, parts) = (report.preview.effects.get(name), printable::line(parts));
                 let remedy = if options.at_once || !absent.is_empty() {
                     "roll back while all nodes answer, and without --at-once".to_owned()
-                } else if matches!(effect, Some(Effect::Stopped | Effect::Restarted | Effect::Readdressed)) {
+                } else if super::is_deployment()
+                    || matches!(effect, Some(Effect::Stopped | Effect::Restarted | Effect::Readdressed))
+                {
                     notes.insert(name, format!("{name}: {parts} will then run on {node} without hastmon, as before\n"));
                     plan.services.push((node.to_string(), name.clone(), parts));
                     continue;

@@ -52,6 +52,8 @@ struct Shared {
     files: Files,
     key: Option<Zeroizing<String>>,
     tokens: BTreeMap<String, Zeroizing<String>>,
+    /// The options have added a service to an existing configuration.
+    has_addition: bool,
 }
 
 /// How far a plan was carried out. The lists include a host on which the step has failed.
@@ -137,6 +139,15 @@ pub(crate) fn deploy(common: &CommonArgs, mut wanted: SetupArgs) -> Result<u8, C
         }
     };
     print(&format!("\n{}", printable::text(&outcome.text)))?;
+    if let Some(login) = logins.iter().find(|login| plan.apply_on.as_ref() == Some(&login.node))
+        && shared.has_addition
+        && plan.start.is_empty()
+        && (outcome.is_broken || outcome.down.contains(&wanted.resource))
+    {
+        let mut databases = hosts.iter().flat_map(|host| &host.facts.databases);
+        log_sink::report(&take_back(login, databases.any(|it| it.resource == wanted.resource)));
+        return Ok(sysexits::REFUSED);
+    }
     if outcome.is_broken {
         log_sink::report(&give_up(&hosts, &logins, &shared.files, &reached));
         return Ok(sysexits::REFUSED);
@@ -264,7 +275,7 @@ fn configuration(
     if let (Some(old), Some(new)) = (step::load(node, &old), step::load(node, &files)) {
         addition::check(&old, &new, &wanted.resource).map_err(|why| vec![why])?;
     }
-    Ok(Shared { files, key, ..Shared::default() })
+    Ok(Shared { has_addition: files != old, files, key, ..Shared::default() })
 }
 
 /// Shows the plan. Returns an exit code unless it is to be carried out.
@@ -294,7 +305,7 @@ fn carry_out(
     plan: &Plan,
     hosts: &[Host],
     logins: &mut [Login<'_>],
-    Shared { files, key, tokens }: &Shared,
+    Shared { files, key, tokens, .. }: &Shared,
     (options, reached): (&DeployArgs, &mut Reached),
 ) -> Result<Outcome, String> {
     let mut on = |name: &str, what: &str, work: &dyn Fn(&Host, &mut Login<'_>) -> Result<(), String>| {
@@ -358,6 +369,14 @@ fn carry_out(
     let _ = print("Waiting until the standbys are ready.\n");
     let first = logins.first().ok_or("there is no host")?;
     first.ask(Step::Await(options.wait.unwrap_or(DEFAULT_WAIT))).map_err(|why| format!("{}: {why}", first.node))
+}
+
+/// Undoes an addition to a running cluster. Returns the lines for the user.
+fn take_back(login: &Login<'_>, has_database: bool) -> String {
+    match login.ask::<()>(Step::RollBack { has_database }) {
+        Ok(()) => format!("{BROKEN}The addition was undone. Correct the cause above, and run setup again."),
+        Err(why) => format!("{BROKEN}{why}\nTo undo the addition, run on {}: hastmonctl apply --rollback", login.node),
+    }
 }
 
 /// Undoes a deployment whose service does not work, if that is safe. Returns the lines for the user.

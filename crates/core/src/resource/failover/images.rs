@@ -56,13 +56,15 @@ impl Supervisor {
 
     /// The state for the helper that keeps the images.
     pub fn image_facts(&self) -> ImageFacts<'_> {
-        let is_heard = |node: &&str| self.quorum().is_some_and(|quorum| quorum.reply_of(node).is_some());
+        let gets_images = |node: &&String| {
+            self.settings.shares_data_with(node) && self.quorum().is_some_and(|quorum| quorum.reply_of(node).is_some())
+        };
         let has_started =
             |machine: &RoleMachine| machine.state() == State::Run && !machine.failure_record().has_starting_stack();
         let is_detached = matches!(self.restrictions().maintenance(), Some((Maintenance::Detach, _)));
         ImageFacts {
             last: &self.carryover.last_images.start,
-            peers: self.settings.data_nodes().filter(is_heard).map(String::from).collect(),
+            peers: self.settings.nodes.iter().filter(gets_images).cloned().collect(),
             is_up: self.role == Role::Primary && self.current.machine().is_some_and(has_started),
             is_left_alone: self.is_paused() || is_detached || self.role == Role::Init,
         }
@@ -235,6 +237,11 @@ mod tests {
         assert!(!is_ready(&net));
         net.kill(A);
         net.until(s(10), |net| net.runs(B, RESOURCE));
+    }
+
+    #[test]
+    fn resource_without_data_sends_its_images_to_the_standby_only() {
+        assert_eq!(running("web=1").resource(A, RESOURCE).image_facts().peers, ["b"]);
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub(super) enum Step {
     Forget { files: Files, was_new: bool },
     /// Lets the primary's files replace those in the directories of these resources.
     YieldFiles(BTreeSet<String>),
+    /// Undoes the last `Apply`. Its services return to the hosts that ran them before, unless a database has moved.
+    RollBack { has_database: bool },
     /// Writes the files, and runs `hastmonctl apply` with the statement that these hosts are off.
     Apply { files: Files, off: Vec<String> },
     /// Returns an [`Outcome`] once a failover would work, or after this time.
@@ -64,7 +66,7 @@ impl Step {
             Self::Forget { .. } => Some("put its configuration away"),
             Self::YieldFiles(_) => Some("set its files aside"),
             Self::Run(_) => Some("finished the command"),
-            Self::Apply { .. } | Self::Await(_) => None,
+            Self::Apply { .. } | Self::RollBack { .. } | Self::Await(_) => None,
         }
     }
 }
@@ -175,6 +177,9 @@ pub(super) struct Outcome {
     pub(super) is_ready: bool,
     /// A service has failed, and has not stayed up since.
     pub(super) is_broken: bool,
+    /// The resources that run nowhere.
+    #[serde(default)]
+    pub(super) down: Vec<String>,
     /// A takeover needs an operator's command.
     #[serde(default)]
     pub(super) is_manual: bool,

@@ -70,6 +70,7 @@ fn carry_out(Request { node, step }: Request) -> Result<Value, String> {
         Step::SetAside { files, directories } => json!(Target::new(&node, &files)?.set_aside(&directories)?),
         Step::Forget { files, was_new } => json!(Target::new(&node, &files)?.forget(was_new)?),
         Step::Apply { files, off } => json!(Target::new(&node, &files)?.apply(&off)?),
+        Step::RollBack { has_database } => json!(roll_back(has_database)?),
         Step::YieldFiles(names) => json!(names.iter().try_for_each(|name| yield_files(&node, name))?),
         Step::Run(arguments) => json!(run(&node, &arguments)?),
         Step::Await(limit) => {
@@ -218,7 +219,9 @@ impl Target {
         self.back_up()?;
         let previous = self.write(&self.files)?;
         let statements = off.iter().map(|node| format!("--host-is-off={node}"));
-        let status = Command::new(INSTALLED).args(["apply", "--yes"]).args(statements).stdout(io::stderr()).status();
+        let mut command = Command::new(INSTALLED);
+        command.args(["apply", "--yes"]).args(statements).env(crate::apply::DEPLOY_VARIABLE, "1");
+        let status = command.stdout(io::stderr()).status();
         match status.map_err(|error| format!("cannot run {INSTALLED}: {error}"))?.code() {
             Some(0) => Ok(()),
             // A refused file must not take effect at the next restart.
@@ -228,6 +231,16 @@ impl Target {
             _ => Err("apply has failed".to_string()),
         }
     }
+}
+
+fn roll_back(has_database: bool) -> Result<(), String> {
+    let mut command = Command::new(INSTALLED);
+    command.args(["apply", "--rollback", "--yes"]).stdout(io::stderr());
+    if !has_database {
+        command.env(crate::apply::DEPLOY_VARIABLE, "1");
+    }
+    let status = command.status().map_err(|error| format!("cannot run {INSTALLED}: {error}"))?;
+    if status.success() { Ok(()) } else { Err("the rollback has failed".to_owned()) }
 }
 
 fn yield_files(node: &str, resource: &str) -> Result<(), String> {
@@ -360,6 +373,7 @@ fn await_failover(source: &ConfigSource, limit: Duration) -> Result<Outcome, Str
     Ok(Outcome {
         is_ready,
         is_broken: services.is_broken(),
+        down: view.resources.iter().filter(|it| it.health == Health::Down).map(|it| it.name.clone()).collect(),
         is_manual,
         left_behind: searches.iter().flat_map(Search::file_warnings).collect(),
         is_incomplete: searches.iter().any(Search::has_entries),

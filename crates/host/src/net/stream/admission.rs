@@ -123,7 +123,7 @@ impl DataPeer {
         let named = resource.peer_names.iter().filter(|(_, node)| node == name);
         let paths = named.flat_map(|(address, _)| address.paths());
         let addresses: Vec<Address> = paths.map(|path| Address { alternates: Vec::new(), ..path.clone() }).collect();
-        if name == me || addresses.is_empty() || !resource.data_nodes().any(|node| node == name) {
+        if name == me || addresses.is_empty() || !resource.shares_data_with(name) {
             return Err(AdmissionError::NoDataNode(name.to_owned()));
         }
         let key = resource.key.clone().ok_or_else(|| failed("copying between nodes needs a `secret`"))?;
