@@ -17,6 +17,7 @@ mod peers;
 mod plan;
 pub mod rehearsal;
 mod store;
+mod surroundings;
 mod survey;
 mod transfer;
 
@@ -25,4 +26,5 @@ pub use self::goal::{Answer, Goal, Notice, Report, Request, RequestKind};
 pub use self::image::Image;
 pub use self::keeper::{Event, run};
 pub use self::plan::Plan;
-pub use self::survey::{Containers, Network, Source, Surroundings, Survey, Workload};
+pub use self::surroundings::{Network, Surroundings};
+pub use self::survey::{Containers, Source, Survey, Workload};

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::goal::Goal;
 use super::image::Image;
-use super::survey::{Surroundings, Survey};
+use super::surroundings::Surroundings;
+use super::survey::Survey;
 
 /// The versions of the node that has last started the resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::client::Client;
 use super::image::Image;
 use super::kept::Kept;
-use super::survey::Surroundings;
+use super::surroundings::Surroundings;
 use crate::shared::names::{resource_directory, run_directory};
 
 /// The instructions for a start. Without any, it uses the images that the names refer to.

@@ -11,7 +11,8 @@ use hastmon_sys::program::now;
 use super::super::goal::Goal;
 use super::super::plan::Plan;
 use super::super::rehearsal;
-use super::super::survey::{Containers, Network, Survey};
+use super::super::surroundings::Network;
+use super::super::survey::{Containers, Survey};
 use crate::sequence::Named;
 
 /// An unchanged resource is rehearsed again after this time, because the host may have changed.
