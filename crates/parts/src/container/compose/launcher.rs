@@ -1,5 +1,5 @@
 //! The Compose that starts containers. It runs `pre_start` jobs and waits for them, which may take longer than the hook.
-//! It therefore has its own process group and is on record, so that each stop ends it.
+//! The process has its own process group and is recorded, so that each stop ends it.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};

@@ -32,7 +32,7 @@ pub(super) fn serve<T>(socket: &Path, engine: &Path, names: HostNames, work: imp
     let (is_over, shared) = (Arc::clone(&has_ended), Arc::new((engine.to_owned(), names)));
     thread::Builder::new().spawn(move || {
         for client in listener.incoming().flatten().take_while(|_| !is_over.load(Ordering::SeqCst)) {
-            // Whoever reaches the engine is root on this host.
+            // Access to the engine gives root on this host.
             if socket_peercred(&client).is_ok_and(|peer| peer.uid == rustix::process::geteuid()) {
                 let shared = Arc::clone(&shared);
                 // Compose reports a connection that fails.

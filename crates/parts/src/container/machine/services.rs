@@ -39,7 +39,7 @@ pub(super) struct Services(Vec<Unit>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Down {
     Failed,
-    /// It is enabled, so the next boot would start it.
+    /// The service is enabled, so the next boot would start it.
     Stopped,
 }
 
